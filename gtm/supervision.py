@@ -51,20 +51,20 @@ class _Failure:
     summary: str
     restarted: bool
 
-    def alert(self, name: str, *, with_message: bool) -> str:
+    def alert(self, task_or_item_name: str, *, with_message: bool) -> str:
         state = "failed and was restarted" if self.restarted else "failed"
         cause = self.summary if with_message else self.summary.partition(":")[0]
-        return f"{name} {'keeps failing' if self.count >= _PERSISTENT_AFTER else state}: {cause}"
+        return f"{task_or_item_name} {'keeps failing' if self.count >= _PERSISTENT_AFTER else state}: {cause}"
 
 
 @contextmanager
-def contained(event: str, **fields: object) -> Iterator[ContainedResult]:
-    """Log any exception as `event` and suppress it. Cancellation and `FatalError` still propagate."""
+def contained(log_event: str, **fields: object) -> Iterator[ContainedResult]:
+    """Log any exception as `log_event` and suppress it. Cancellation and `FatalError` still propagate."""
     outcome = ContainedResult()
 
     def report(error: Exception) -> None:
         outcome.error = _summary(error)
-        _log.exception(event, **fields)
+        _log.exception(log_event, **fields)
 
     with _catching(report):
         yield outcome
@@ -182,13 +182,13 @@ class TaskSupervisor:
         with _catching(report, reraise):
             yield
 
-    def _record(self, task: str, name: str, error: Exception, *, restarted: bool) -> _Failure:
+    def _record(self, task: str, task_or_item_name: str, error: Exception, *, restarted: bool) -> _Failure:
         self._counter.labels(task).inc()
         failures = self._recent()
-        count = failures[name].count + 1 if name in failures else 1
-        failures[name] = _Failure(self._clock(), count, _summary(error), restarted)
+        count = failures[task_or_item_name].count + 1 if task_or_item_name in failures else 1
+        failures[task_or_item_name] = _Failure(self._clock(), count, _summary(error), restarted)
         self._failures = failures
-        return failures[name]
+        return failures[task_or_item_name]
 
     def _recent(self) -> dict[str, _Failure]:
         since_s = self._clock() - _HEALTHY_AFTER_S

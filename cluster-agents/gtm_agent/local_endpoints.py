@@ -11,7 +11,7 @@ def local_endpoints(observed: ObservedService, region: str, cluster: str) -> tup
         LocalEndpoint(
             address=evaluated.endpoint.address,
             port=evaluated.endpoint.port,
-            ports=observed.service.target_ports(evaluated.endpoint),
+            target_ports=observed.service.target_ports(evaluated.endpoint),
             locality=endpoint_locality(evaluated.endpoint, region),
             health=EndpointHealth(evaluated.condition.value),
             labels=labels_of(evaluated.endpoint, region, cluster),

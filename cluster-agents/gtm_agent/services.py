@@ -44,7 +44,7 @@ class ProbeSpec:
     """How to probe each endpoint of a service.
 
     `target` is an HTTP path, a gRPC service name, or a query that runs once per service and is compared with
-    `bounds`. `port` 0 means the endpoint's port. A probe other than a query fails after `timeout_s`.
+    `query_bounds`. `port` 0 means the endpoint's port. A probe other than a query fails after `timeout_s`.
     `check` is the full specification, if the source gave one. The other fields then only summarize it.
     """
 
@@ -54,7 +54,7 @@ class ProbeSpec:
     interval_s: float = 1.0
     timeout_s: float = 1.0
     thresholds: Thresholds = Thresholds(rise=3, fall=2)
-    bounds: Bounds = Bounds()
+    query_bounds: Bounds = Bounds()
     check: HealthCheck | None = None
 
 

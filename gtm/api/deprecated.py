@@ -11,8 +11,10 @@ from gtm.api.routes import ROUTES
 from gtm.control.drills.local_runner import LocalDrills
 from gtm.control.manager_protocol import Manager
 
-ANSWERS = {(route.method, route.path): route.response for route in ROUTES if route.response is not None}
-QUERIES = {route.path: route.queries for route in ROUTES if route.queries}
+ANSWERS = {
+    (route.method, route.path): route.response_type for route in ROUTES if route.response_type is not None
+}
+QUERIES = {route.path: route.query_parameters for route in ROUTES if route.query_parameters}
 CONDITIONAL = "documents"
 
 

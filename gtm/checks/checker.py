@@ -141,13 +141,13 @@ class AddressCheck:
                 await self._exchange(connection, headers)
             return
         checker, is_busy = self._checker, self._is_busy
-        offers = self._tls.offers(is_busy=is_busy)
+        offers = self._tls.offers(is_checker_busy=is_busy)
         for offer in offers:
             with ExitStack() as stack:
                 connection = stack.enter_context(closing(Connection(self._address, self._port)))
                 await connection.connect()
                 try:
-                    await self._tls.handshake(connection, offer, is_busy=is_busy)
+                    await self._tls.handshake(connection, offer, is_checker_busy=is_busy)
                 except (ssl.SSLError, ConnectionError):
                     if offer is offers[-1]:
                         raise

@@ -46,9 +46,9 @@ class _Target:
 
 
 @dataclass(slots=True)
-class _Name(Generic[Key]):
+class _WatchedHost(Generic[Key]):
     task: "asyncio.Task[None]"
-    keys: set[Key] = field(default_factory=set)
+    target_keys: set[Key] = field(default_factory=set)
     resolution: Resolution | None = None
 
 
@@ -57,7 +57,7 @@ class CheckScheduler(Generic[Key]):
 
     It calls `on_change(key)` on the event loop as soon as `results(key)` changes, but never from `update`.
     `on_outcome` is called after every single check, for metrics. The first checks of new targets start at 500
-    per second, or within `first_within_s` if that is sooner.
+    per second, or within `first_check_within_s` if that is sooner.
 
     With `group_of`, the rules of `apply_group_result` apply to the targets that it maps to the same value.
     """
@@ -69,7 +69,7 @@ class CheckScheduler(Generic[Key]):
         *,
         on_outcome: Callable[[Outcome], None] = lambda _: None,
         lookup: Lookup | None = None,
-        first_within_s: float = float("inf"),
+        first_check_within_s: float = float("inf"),
         user_agent: str = "gtm-health-check",
         group_of: Callable[[Key], Hashable] | None = None,
     ) -> None:
@@ -77,14 +77,14 @@ class CheckScheduler(Generic[Key]):
         self._keys_by_group: dict[Hashable, list[Key]] = {}
         self._on_change = on_change
         self._on_outcome = on_outcome
-        self._first_within_s = first_within_s
+        self._first_within_s = first_check_within_s
         self._checker = Checker(settings, user_agent)
         self._resolver = Resolver(lookup)
         self._group = asyncio.TaskGroup()
         self._starts = asyncio.Semaphore(_STARTS_PER_ITERATION)
         self._running = False
         self._targets: dict[Key, _Target] = {}
-        self._names: dict[str, _Name[Key]] = {}
+        self._names: dict[str, _WatchedHost[Key]] = {}
         self._logged: dict[str, float] = {}
 
     async def __aenter__(self) -> Self:
@@ -182,8 +182,8 @@ class CheckScheduler(Generic[Key]):
                 continue
             if host not in self._names:
                 watch = self._resolver.watch(host, partial(self._on_resolution, host), self.results(key))
-                self._names[host] = _Name(self._group.create_task(watch, name=f"resolve {host}"))
-            self._names[host].keys.add(key)
+                self._names[host] = _WatchedHost(self._group.create_task(watch, name=f"resolve {host}"))
+            self._names[host].target_keys.add(key)
             if self._names[host].resolution is not None:
                 asyncio.get_running_loop().call_soon(self._follow_name, key)
 
@@ -200,10 +200,10 @@ class CheckScheduler(Generic[Key]):
                 state.task.cancel()
                 state.task = None
         if name := self._names.get(target.spec.host):
-            name.keys.discard(key)
+            name.target_keys.discard(key)
 
     def _drop_unused_names(self) -> None:
-        for host in [host for host, name in self._names.items() if not name.keys]:
+        for host in [host for host, name in self._names.items() if not name.target_keys]:
             self._names.pop(host).task.cancel()
 
     def _on_resolution(self, host: str, resolution: Resolution) -> None:
@@ -212,7 +212,7 @@ class CheckScheduler(Generic[Key]):
             self._log_local_error(resolution.error, host)
         if resolution != name.resolution:
             name.resolution = resolution
-            for key in list(name.keys):
+            for key in list(name.target_keys):
                 self._follow_name(key)
 
     def _follow_name(self, key: Key) -> None:

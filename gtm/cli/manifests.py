@@ -109,7 +109,7 @@ def _with_namespace(file: Path, text: str, namespace: str) -> str:
         return text  # the loader reports syntax errors
     lines: list[str] = []
     for document in documents:
-        lines += [""] * (document.line - 1 - len(lines))
+        lines += [""] * (document.first_line - 1 - len(lines))
         lines.append(f"--- {json.dumps(document.value, ensure_ascii=False)}")
     return _UNPRINTABLE_IN_YAML.sub(lambda match: f"\\u{ord(match[0]):04x}", "\n".join(lines))
 

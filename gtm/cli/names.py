@@ -32,23 +32,23 @@ def unique_namespace(name: str, namespaces: Iterable[str]) -> str:
     return candidates[0] if candidates else ""
 
 
-async def find_namespace(client: ApiClient, kind: str, name: str, *, implied: bool = False) -> str:
+async def find_namespace(client: ApiClient, kind: str, name: str, *, include_implied: bool = False) -> str:
     """Return the namespace of the only `kind` resource called `name`, or '' if there is none.
 
-    `implied` includes the services that clusters export without a GlobalService.
+    `include_implied` includes the services that clusters export without a GlobalService.
     """
-    resources = await client.get("documents", kind=kind, name=name, implied=str(implied).lower())
+    resources = await client.get("documents", kind=kind, name=name, implied=str(include_implied).lower())
     return unique_namespace(name, (resource["metadata"]["namespace"] for resource in resources))
 
 
-async def resolve_service(client: ApiClient, text: str, namespace: str = "") -> ServiceKey:
+async def resolve_service(client: ApiClient, service_or_host: str, namespace: str = "") -> ServiceKey:
     """Return the service with this name or host. The manager is not asked for a name with a namespace."""
-    namespace, name = split_name(text, namespace)
-    if not name or "/" in namespace or text.startswith("/"):
-        raise ConfigError([f"{text!r} is not of the form name or namespace/name"])
-    if "." in name and "/" not in text:  # a service's name has no dots
+    namespace, name = split_name(service_or_host, namespace)
+    if not name or "/" in namespace or service_or_host.startswith("/"):
+        raise ConfigError([f"{service_or_host!r} is not of the form name or namespace/name"])
+    if "." in name and "/" not in service_or_host:  # a service's name has no dots
         return await _service_of_host(client, name, namespace)
-    namespace = namespace or await find_namespace(client, "GlobalService", name, implied=True)
+    namespace = namespace or await find_namespace(client, "GlobalService", name, include_implied=True)
     if not namespace:
         raise ConfigError([f"{name}: there is no such service; see `gtm services`"])
     return ServiceKey(namespace, name)

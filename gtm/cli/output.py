@@ -195,7 +195,7 @@ def _break_glass_client(identity: Path | None) -> "ApiClient":
         raise ConfigError(
             ["GTM_ETCD: http:// is allowed only for an etcd on this machine; remote members require TLS"]
         )
-    return BreakGlassClient(endpoints, directory, plain=is_plaintext)
+    return BreakGlassClient(endpoints, directory, plaintext=is_plaintext)
 
 
 def resolve_identity_dir(identity_dir: Path | None) -> Path | None:

@@ -11,7 +11,7 @@ from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.dnssec.signer import MissingPrivateKey, Signer, SigningBudgetExceeded
 from gtm.dns.geo.ranges import IPAddress, unmapped
 from gtm.dns.protocol.cookies import CLIENT_SIZE, CookieCheck, CookieSecrets, check_cookie
-from gtm.dns.protocol.edns import CAVEATS, EDE_TEXTS, UDP_SIZE, Caveat, Ede, Edns, read_edns, write_opt
+from gtm.dns.protocol.edns import CAVEATS, EDE_TEXTS, UDP_SIZE, Caveat, Ede, Edns, opt_to_wire, read_edns
 from gtm.dns.protocol.message import (
     AA,
     CD,
@@ -25,10 +25,17 @@ from gtm.dns.protocol.message import (
     Question,
     Rcode,
     Type,
-    read_question,
-    read_records,
+    question_from_wire,
+    records_from_wire,
 )
-from gtm.dns.protocol.tsig import TsigError, TsigKeys, TsigSigner, append_tsig_error, read_tsig, verify_tsig
+from gtm.dns.protocol.tsig import (
+    TsigError,
+    TsigKeys,
+    TsigSigner,
+    append_tsig_error,
+    tsig_from_wire,
+    verify_tsig,
+)
 from gtm.dns.responder.lookup import LookupResult, lookup
 from gtm.dns.responder.sign_response import sign_lookup_result
 
@@ -148,11 +155,11 @@ def _respond_signed(
     """Verify TSIG before any other check (RFC 8945 section 5.2), and sign the response if it is valid."""
     secrets = header.secrets
     try:
-        signed_query = read_tsig(query)
+        signed_query = tsig_from_wire(query)
         if signed_query is None:
             return _respond(header, query, client, table, now, draw)
         error = verify_tsig(signed_query, secrets.tsig_keys, now)
-        header = replace(header, question=read_question(query))
+        header = replace(header, question=question_from_wire(query))
     except MalformedMessageError:
         return _empty_response(header, Rcode.NOTIMP if header.flags & _OPCODE_MASK else Rcode.FORMERR)
     if error is not TsigError.NOERROR:
@@ -178,11 +185,11 @@ def _respond(
     parsed = header
     try:
         if questions == 1:
-            parsed = replace(header, question=read_question(query))
+            parsed = replace(header, question=question_from_wire(query))
         elif not opcode and questions:
             return _empty_response(parsed, Rcode.FORMERR)
         offset = parsed.question.end if parsed.question else 12
-        records, end = read_records(query, offset, answers + authorities + additionals)
+        records, end = records_from_wire(query, offset, answers + authorities + additionals)
         edns = read_edns(records, header.transport)
     except MalformedMessageError:
         return _empty_response(header, Rcode.NOTIMP) if opcode else _empty_response(parsed, Rcode.FORMERR)
@@ -327,18 +334,18 @@ def _opt_record(
     scope_prefixlen: int = 0,
     rcode: int = 0,
     ede: Ede | None = None,
-    text: str = "",
+    ede_text: str = "",
     is_signed: bool = False,
 ) -> bytes:
     """Return the response's OPT record, or empty bytes if the query had none."""
     if query.edns is None:
         return b""
-    return write_opt(
+    return opt_to_wire(
         query.edns,
         extended_rcode=rcode >> 4,
         scope_prefixlen=scope_prefixlen,
         ede=ede,
-        ede_text=text,
+        ede_text=ede_text,
         nsid=query.secrets.nsid,
         keepalive_s=query.secrets.keepalive_s if query.transport == "tcp" else None,
         server_cookie=query.cookie.server_cookie if query.cookie else b"",
@@ -361,7 +368,7 @@ def _empty_response(query: _Query, rcode: Rcode, ede: Ede | None = None) -> Resp
     error text is omitted if it does not fit (RFC 8914 section 3).
     """
     writer = MessageWriter(query.question)
-    opt = _opt_record(query, rcode=rcode, ede=ede, text=EDE_TEXTS[ede] if ede is not None else "")
+    opt = _opt_record(query, rcode=rcode, ede=ede, ede_text=EDE_TEXTS[ede] if ede is not None else "")
     if len(writer.buffer) + len(opt) > query.max_size:
         opt = _opt_record(query, rcode=rcode, ede=ede)
     wire = _to_wire_with_header(query, writer, rcode, 0, (0, 0, 0), opt)
@@ -378,7 +385,9 @@ def _render(
     code, text = CAVEATS.get(result.caveat, (None, ""))
     opt = _opt_record(query, scope_prefixlen=scope_prefixlen, ede=code, is_signed=result.is_signed)
     opt_with_text = (
-        _opt_record(query, scope_prefixlen=scope_prefixlen, ede=code, text=text, is_signed=result.is_signed)
+        _opt_record(
+            query, scope_prefixlen=scope_prefixlen, ede=code, ede_text=text, is_signed=result.is_signed
+        )
         if text and opt
         else opt
     )
@@ -395,11 +404,16 @@ def _render(
 
 
 def _to_wire_with_header(
-    query: _Query, writer: MessageWriter, rcode: int, flags: int, counts: tuple[int, int, int], opt: bytes
+    query: _Query,
+    writer: MessageWriter,
+    rcode: int,
+    flags: int,
+    section_counts: tuple[int, int, int],
+    opt: bytes,
 ) -> bytes:
     """Write the header: set QR, copy the opcode, RD and CD from the query, and clear RA, AD and Z."""
     flags |= QR | (query.flags & _OPCODE_MASK) | (query.flags & (RD | CD)) | (rcode & 0xF)
-    answers, authorities, additionals = counts
+    answers, authorities, additionals = section_counts
     HEADER.pack_into(
         writer.buffer, 0, query.message_id, flags, 1 if query.question else 0,
         answers, authorities, additionals + (1 if opt else 0),

@@ -147,19 +147,19 @@ def _build_zone_tables(
     steered_names: Mapping[bytes, str] = {}
     if plan and inputs:
         claims = HostClaims(tables, zones_by_key, inputs, services)
-        findings, steered_names = claims.assign(plan), claims.steered_names
+        findings, steered_names = claims.assign(plan), claims.service_by_steered_name
     for table in tables.values():
         _fill_empty_non_terminals(table)
     aliases = AliasFlattener(tables, zones_by_key, steered_names, locality_count, external_addresses)
     findings += aliases.flatten()
     if plan and inputs:
         names_by_service: dict[str, tuple[bytes, ...]] = {}
-        for key, service in (*steered_names.items(), *aliases.alias_services.items()):
+        for key, service in (*steered_names.items(), *aliases.service_by_alias.items()):
             names_by_service[service] = (*names_by_service.get(service, ()), key)
         cnames = CnameTargets(AliasChains(tables, zones_by_key, steered_names), inputs, external_addresses)
         for key, service in steered_names.items():
             cnames.rewrite(key, service)
-        for key, service in aliases.alias_services.items():
+        for key, service in aliases.service_by_alias.items():
             if service:
                 cnames.rewrite(key, service, flatten=True)
         findings += tuple(dict.fromkeys(cnames.findings))

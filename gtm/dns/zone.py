@@ -176,14 +176,14 @@ def _can_ignore(out_of_zone: Sequence[ZoneRecord], in_zone: Sequence[ZoneRecord]
     return not out_of_zone or (are_stray_lines and any(record.location for record in in_zone))
 
 
-def _record_set(values: Collection[tuple[bytes, int]]) -> RecordSet:
-    return RecordSet(min(ttl for _, ttl in values), tuple(rdata for rdata, _ in values))
+def _record_set(rdata_ttl_pairs: Collection[tuple[bytes, int]]) -> RecordSet:
+    return RecordSet(min(ttl for _, ttl in rdata_ttl_pairs), tuple(rdata for rdata, _ in rdata_ttl_pairs))
 
 
-def _fallback_ttl(records: Sequence[ZoneRecord], key: bytes) -> int | None:
+def _fallback_ttl(records: Sequence[ZoneRecord], apex: bytes) -> int | None:
     """Return the TTL without $TTL: the SOA MINIMUM (RFC 1035 section 3.3.13), capped to a valid TTL."""
     for record in records:
-        if record.rtype == Type.SOA and record.owner == key:
+        if record.rtype == Type.SOA and record.owner == apex:
             return min(int.from_bytes(record.rdata[-4:], "big"), MAX_TTL)
     return None
 

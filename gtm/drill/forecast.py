@@ -48,9 +48,9 @@ class Forecast(Impact, frozen=True, kw_only=True):
 
 
 def overrides_of(
-    spec: DrillPlanSpec, share: float, *, owner: str, now: float, duration_s: float
+    spec: DrillPlanSpec, moved_fraction: float, *, owner: str, now: float, duration_s: float
 ) -> list[Override]:
-    """Return the overrides for the scenario's drains and withdrawals, moving `share` of the traffic."""
+    """Return the overrides for the scenario's drains and withdrawals, moving `moved_fraction` of traffic."""
     overrides = []
     for action in spec.method:
         fault = action.provider
@@ -64,7 +64,7 @@ def overrides_of(
             created_at=now,
             expires_at=now + duration_s,
             service=fault.service,
-            step=share,
+            step=moved_fraction,
             # One step, and no second one while the phase holds.
             every_s=1e6,
             side=Side(fault.side) if isinstance(fault, WithdrawFault) and fault.side else msgspec.UNSET,
@@ -76,7 +76,7 @@ def overrides_of(
 def world_during(world: World, spec: DrillPlanSpec, *, is_lab: bool) -> World:
     """Return the state with all faults and overrides applied. In a lab, a cut also affects agents."""
     for action in spec.method:
-        world = _after_fault(world, action.provider, lab=is_lab)
+        world = _after_fault(world, action.provider, is_lab=is_lab)
     overrides = world.overrides
     drill_overrides = overrides_of(spec, 1.0, owner="forecast", now=world.clock, duration_s=1e9)
     for number, override in enumerate([*drill_overrides, *_expected_shifts(world, spec)]):
@@ -181,13 +181,13 @@ def shares_of(plan: RoutingPlan) -> Shares:
     return {f"{service} from {route.source}": route.weights for service, route in _routes(plan)}
 
 
-def _after_fault(world: World, fault: FaultPart, *, lab: bool) -> World:
+def _after_fault(world: World, fault: FaultPart, *, is_lab: bool) -> World:
     """Apply a link, gateway or backend fault. Losing an agent, manager or etcd moves no traffic."""
     if isinstance(fault, CutFault):
-        if lab and fault.peer is None:
+        if is_lab and fault.peer is None:
             return mark_cluster_lost(world, fault.cluster)  # its agent is cut off as well
         peers = fault.clusters_cut_off(fault.cluster, active_agent_clusters(world))
-        return mark_links_down(world, [(fault.cluster, peer) for peer in peers], includes_public=lab)
+        return mark_links_down(world, [(fault.cluster, peer) for peer in peers], includes_public=is_lab)
     if (
         not isinstance(fault, ProcessFault)
         or fault.count != "all"

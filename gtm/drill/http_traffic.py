@@ -45,7 +45,7 @@ class Visits:
             await asyncio.sleep(max(0.0, sample.at + REQUEST_INTERVAL_S - time.monotonic()))
 
 
-async def visit(session: aiohttp.ClientSession, probe: ProbePart, kind: str) -> tuple[Sample, str]:
+async def visit(session: aiohttp.ClientSession, probe: ProbePart, sample_kind: str) -> tuple[Sample, str]:
     """Send one probe request. Return the sample and the failure reason, which is empty on success."""
     provider = probe.provider
     started = time.monotonic()
@@ -67,7 +67,7 @@ async def visit(session: aiohttp.ClientSession, probe: ProbePart, kind: str) -> 
     is_expected = status in expected_statuses
     sample = Sample(
         at=started,
-        kind=kind,
+        kind=sample_kind,
         label=probe.name,
         ok=is_expected,
         answered=bool(status),

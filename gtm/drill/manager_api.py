@@ -175,15 +175,15 @@ def unexplained_alerts(
     return unexplained
 
 
-def _subjects(incident: Incident, words: set[str]) -> set[str]:
+def _subjects(incident: Incident, alert_words: set[str]) -> set[str]:
     """Return an incident's clusters. Its text also names the clusters that took over, so it comes last."""
-    return set(incident.clusters) or words
+    return set(incident.clusters) or alert_words
 
 
-def _kind_from(words: set[str]) -> str:
+def _kind_from(alert_words: set[str]) -> str:
     """Guess the kind of an alert from a manager that sends no incidents."""
     kinds = {"etcd": "etcd-unreachable", "clock": "clock-skew", "impaired": "impaired"}
-    return next((kind for word, kind in kinds.items() if word in words), "")
+    return next((kind for word, kind in kinds.items() if word in alert_words), "")
 
 
 def may_disrupt_managers(spec: DrillPlanSpec, *, is_lab: bool) -> bool:

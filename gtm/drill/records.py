@@ -127,10 +127,10 @@ def link_of(encoded_report: bytes) -> ReportChainLink | str:
     return ReportChainLink(link.sequence, link.previous, _digest(encoded_report))
 
 
-def check_history(records: Mapping[str, bytes]) -> list[str]:
-    """Describe every break in the chain of reports. `records` may include `retention/drills`."""
-    links = {key: link_of(value) for key, value in records.items() if key.endswith("/report")}
-    return check_links(links, records.get(HEAD), records.get(keys.DRILLS_CHECKPOINT))
+def check_history(values_by_store_key: Mapping[str, bytes]) -> list[str]:
+    """Describe every break in the chain of reports. `values_by_store_key` may include `retention/drills`."""
+    links = {key: link_of(value) for key, value in values_by_store_key.items() if key.endswith("/report")}
+    return check_links(links, values_by_store_key.get(HEAD), values_by_store_key.get(keys.DRILLS_CHECKPOINT))
 
 
 def check_links(
@@ -174,8 +174,12 @@ def check_links(
     return errors
 
 
-def _describe_missing(first: int, last: int) -> str:
-    return f"report {first} is missing" if first == last else f"reports {first} to {last} are missing"
+def _describe_missing(first_sequence: int, last_sequence: int) -> str:
+    return (
+        f"report {first_sequence} is missing"
+        if first_sequence == last_sequence
+        else f"reports {first_sequence} to {last_sequence} are missing"
+    )
 
 
 def _digest(value: bytes) -> str:

@@ -199,21 +199,21 @@ def _parse_bundle_object(document: Mapping[str, object], trust_domain: str) -> B
     return Bundle(trust_domain, unique, sequence, DEFAULT_REFRESH_HINT_S if hint is None else hint)
 
 
-def _integer(document: Mapping[str, object], name: str) -> int | None:
-    value = document.get(name)
+def _integer(document: Mapping[str, object], member_name: str) -> int | None:
+    value = document.get(member_name)
     if value is None:
         return None
     if isinstance(value, bool) or not isinstance(value, int):
-        raise WireError(f"bundle: {name} must be an integer")
+        raise WireError(f"bundle: {member_name} must be an integer")
     return value
 
 
-def _parse_authority(index: int, element: object) -> bytes | None:
-    if not isinstance(element, dict):
+def _parse_authority(index: int, jwk: object) -> bytes | None:
+    if not isinstance(jwk, dict):
         raise WireError(f"bundle: keys[{index}] must be an object")
-    if element.get("kty") not in KNOWN_KEY_TYPES or element.get("use") != USE_X509:
+    if jwk.get("kty") not in KNOWN_KEY_TYPES or jwk.get("use") != USE_X509:
         return None
-    chain = element.get("x5c")
+    chain = jwk.get("x5c")
     if chain is None or chain == []:
         return None
     if not isinstance(chain, list) or not isinstance(chain[0], str):
@@ -258,5 +258,5 @@ def _key_members(certificate: x509.Certificate) -> dict[str, object]:
     raise WireError("bundle: only RSA and EC (P-256, P-384, P-521) authorities can be published")
 
 
-def _base64url(number: int, size: int) -> str:
-    return base64.urlsafe_b64encode(number.to_bytes(size, "big")).rstrip(b"=").decode()
+def _base64url(number: int, size_bytes: int) -> str:
+    return base64.urlsafe_b64encode(number.to_bytes(size_bytes, "big")).rstrip(b"=").decode()

@@ -114,10 +114,10 @@ def _check_signature(leaf: x509.Certificate, signed: SignedText, purpose: str) -
         raise WireError("its signature is invalid") from error
 
 
-def _check_depth(authority: x509.Certificate, depth: int) -> None:
-    """Raise WireError if the CA's path length constraint forbids `depth` intermediates below it."""
+def _check_depth(authority: x509.Certificate, intermediate_count: int) -> None:
+    """Raise WireError if the CA's path length constraint forbids `intermediate_count` CAs below it."""
     max_depth = authority.extensions.get_extension_for_class(x509.BasicConstraints).value.path_length
-    if max_depth is not None and depth > max_depth:
+    if max_depth is not None and intermediate_count > max_depth:
         raise WireError("its chain violates a CA's path length constraint")
 
 

@@ -29,11 +29,11 @@ _NUMBERS = {
 
 
 def read_samples(
-    data: bytes, *, rate_title: str = "", default_timezone: tzinfo = UTC
+    data: bytes, *, rate_column_title: str = "", default_timezone: tzinfo = UTC
 ) -> list[tuple[float, float]]:
     """Return (Unix time, rate) for each row with a rate. Raises ConfigError.
 
-    `rate_title` is the title of the rates, and `default_timezone` applies to times without an offset.
+    `rate_column_title` is the title of the rates, and `default_timezone` applies to times without an offset.
     """
     rows = _rows(_decode(data))
     start = next(number for number, (_, cells) in enumerate(rows) if _is_data(cells))
@@ -46,7 +46,7 @@ def read_samples(
     for line, cells in rows:
         if any(cells[width:]):
             raise ConfigError([f"line {line}: has more than {width} cells; quote numbers that have a comma"])
-    rate_column = _rate_column(titles, rows, time_column, _ascii_digits(rate_title))
+    rate_column = _rate_column(titles, rows, time_column, _ascii_digits(rate_column_title))
     rows = [(line, [*cells, *[""] * width]) for line, cells in rows]
     rows = [(line, cells) for line, cells in rows if cells[rate_column].lower() not in _MISSING]
     if not rows:
@@ -128,9 +128,13 @@ def _rate_column(titles: Sequence[str], rows: Sequence[_Row], time_column: int, 
     return numeric.pop() if numeric else int(time_column == 0)
 
 
-def _is_day_first(cells: Sequence[tuple[int, str]]) -> bool:
+def _is_day_first(line_cell_pairs: Sequence[tuple[int, str]]) -> bool:
     """Return whether dates that end with the year start with the day, judged by all of them."""
-    dates = [(line, match) for line, cell in cells if (match := _DATE.fullmatch(cell)) and len(match[1]) < 4]
+    dates = [
+        (line, match)
+        for line, cell in line_cell_pairs
+        if (match := _DATE.fullmatch(cell)) and len(match[1]) < 4
+    ]
     if not dates or any(date[2] == "." or int(date[1]) > 12 for _, date in dates):
         return True
     if any(int(date[3]) > 12 for _, date in dates):
@@ -139,11 +143,13 @@ def _is_day_first(cells: Sequence[tuple[int, str]]) -> bool:
     raise ConfigError([f"line {line}: {date[0]} may start with the day or the month; write YYYY-MM-DD"])
 
 
-def _decimal_separator(cells: Sequence[tuple[int, str]]) -> str:
+def _decimal_separator(line_cell_pairs: Sequence[tuple[int, str]]) -> str:
     """Return the decimal separator that fits the most numbers."""
-    point, comma = (sum(bool(pattern.fullmatch(cell)) for _, cell in cells) for pattern in _NUMBERS.values())
+    point, comma = (
+        sum(bool(pattern.fullmatch(cell)) for _, cell in line_cell_pairs) for pattern in _NUMBERS.values()
+    )
     if point == comma:
-        for line, cell in cells:
+        for line, cell in line_cell_pairs:
             if "," in cell and _is_number(cell):
                 raise ConfigError([f"line {line}: the comma in {cell} is ambiguous; write rates as 1234.5"])
     return "," if comma > point else "."
@@ -172,9 +178,9 @@ def _time(line: int, cell: str, zone: tzinfo, *, day_first: bool) -> float:
         raise error from None
 
 
-def _rate(line: int, cell: str, decimal: str) -> float:
-    if _NUMBERS[decimal].fullmatch(cell) and re.match(r"\+?[.,]?\d", cell):
-        rate = float(re.sub(f"[^-+0-9eE{decimal}]", "", cell).replace(",", "."))
+def _rate(line: int, cell: str, decimal_separator: str) -> float:
+    if _NUMBERS[decimal_separator].fullmatch(cell) and re.match(r"\+?[.,]?\d", cell):
+        rate = float(re.sub(f"[^-+0-9eE{decimal_separator}]", "", cell).replace(",", "."))
         if rate <= MAX_REQUEST_RATE:
             return rate
     expected = f"a rate from 0 to {MAX_REQUEST_RATE:g} requests per second, without a unit"

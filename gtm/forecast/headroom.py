@@ -20,13 +20,14 @@ from gtm.routing.optimizer.load_cost import load_limits_of
 class Headroom:
     """One service's routes and current demand by source, and the limits of its clusters in requests/s.
 
-    `limits` omits clusters that are drained or out of rotation, and is None if the capacity is unknown.
+    `max_rps_by_cluster` omits clusters that are drained or out of rotation, and is None if the capacity is
+    unknown.
     """
 
     service: str
-    routes: Mapping[str, Route]
+    route_by_source: Mapping[str, Route]
     demand_by_source: Mapping[str, float]
-    limits: Mapping[str, float] | None
+    max_rps_by_cluster: Mapping[str, float] | None
 
     @property
     def demand(self) -> float:
@@ -36,18 +37,22 @@ class Headroom:
     def demand_fractions(self) -> dict[str, float]:
         """Return each source's fraction of the demand. Without demand, all clusters count equally."""
         rates = {
-            source: rate for source, rate in self.demand_by_source.items() if rate and source in self.routes
+            source: rate
+            for source, rate in self.demand_by_source.items()
+            if rate and source in self.route_by_source
         }
-        callers = [name for name, route in self.routes.items() if route.source.kind is SourceKind.CLUSTER]
-        rates = rates or dict.fromkeys(callers or self.routes, 1.0)
+        callers = [
+            name for name, route in self.route_by_source.items() if route.source.kind is SourceKind.CLUSTER
+        ]
+        rates = rates or dict.fromkeys(callers or self.route_by_source, 1.0)
         total = sum(rates.values())
         return {source: rate / total for source, rate in rates.items()}
 
-    def loads(self, rates: Mapping[str, Values]) -> dict[str, Values]:
+    def loads(self, rates_by_source: Mapping[str, Values]) -> dict[str, Values]:
         """Return each cluster's load if the sources sent these rates with today's split."""
         loads: dict[str, Values] = {}
-        for source, rate in rates.items():
-            for target in self.routes[source].targets:
+        for source, rate in rates_by_source.items():
+            for target in self.route_by_source[source].targets:
                 loads[target.cluster] = loads.get(target.cluster, 0.0) + rate * (target.weight / 100)
         return loads
 
@@ -58,9 +63,9 @@ class Headroom:
         Limits are ignored, because the result tells an autoscaler which limits are needed.
         """
         routes = [
-            (rate, self.routes[name])
+            (rate, self.route_by_source[name])
             for name, rate in self.demand_by_source.items()
-            if rate and name in self.routes
+            if rate and name in self.route_by_source
         ]
         routes = [(rate, route) for rate, route in routes if route.targets]
         names = {target.cluster for _, route in routes for target in route.targets}
@@ -99,7 +104,7 @@ def _limits(service: ServiceInputs, routes: Mapping[str, Route]) -> dict[str, fl
     usable = {target.cluster for route in routes.values() if not route.outcome for target in route.targets}
     usable |= {fallback.cluster for route in routes.values() for fallback in route.fallbacks}
     limits = {
-        name: round(load_limits_of(service, capacity, rates[name], name, 100).limit, 3)
+        name: round(load_limits_of(service, capacity, rates[name], name, 100).soft_limit_rps, 3)
         for name in service.cluster_names
         if name in usable and not service.active_overrides[name].drains
     }

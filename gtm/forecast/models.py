@@ -52,7 +52,7 @@ class Prediction:
     expected: Values
     low: Values
     high: Values
-    models: list[str]
+    top_model_per_step: list[str]
 
 
 def predict(series: Series, steps: Steps) -> Prediction:
@@ -100,16 +100,16 @@ class _Models:
             window: _moving_mean(values, window) for window in {*_AVERAGES.values(), *_LEVELS.values()}
         }
 
-    def run(self, origins: Steps, steps_ahead: Steps) -> Values:
+    def run(self, origin_steps: Steps, steps_ahead: Steps) -> Values:
         """Return one row for each of `MODELS`, with NaN where a model lacks data."""
-        rows = [self._means[window][origins] for window in _AVERAGES.values()]
+        rows = [self._means[window][origin_steps] for window in _AVERAGES.values()]
         recent = self._means[HOUR // 2]
-        slope = (recent[origins] - recent[np.maximum(origins - HOUR // 2, 0)]) / (HOUR // 2)
+        slope = (recent[origin_steps] - recent[np.maximum(origin_steps - HOUR // 2, 0)]) / (HOUR // 2)
         rows.append(
-            np.maximum(0.0, recent[origins] + slope * (np.minimum(steps_ahead, 6 * HOUR) + HOUR // 4))
+            np.maximum(0.0, recent[origin_steps] + slope * (np.minimum(steps_ahead, 6 * HOUR) + HOUR // 4))
         )
         for period, count in _SEASONS.values():
-            earlier = origins - period * (np.arange(1, count + 1)[:, None] + (steps_ahead - 1) // period)
+            earlier = origin_steps - period * (np.arange(1, count + 1)[:, None] + (steps_ahead - 1) // period)
             seasonal_values = np.where(
                 earlier + steps_ahead >= 0, self._values[np.maximum(earlier + steps_ahead, 0)], np.nan
             )
@@ -118,16 +118,16 @@ class _Models:
                 # Scale each period by itself, so that a level shift between two of them does no harm.
                 level = self._means[window]
                 earlier_level = np.where(earlier >= 0, level[np.maximum(earlier, 0)], np.nan)
-                ratio = (level[origins] + _EPSILON) / (earlier_level + _EPSILON)
+                ratio = (level[origin_steps] + _EPSILON) / (earlier_level + _EPSILON)
                 rows.append(_median(seasonal_values * np.clip(ratio, 1 / _MAX_LEVEL_RATIO, _MAX_LEVEL_RATIO)))
         return np.array(rows)
 
-    def backtest(self, horizon: int) -> _Backtest:
+    def backtest(self, horizon_steps: int) -> _Backtest:
         """Run the models on the last week. The errors are NaN for a model with too few predictions."""
         count = len(self._values)
         targets = np.arange(max(0, count - WEEK), count)
         # Vary long horizons. Exactly one day ahead, the latest value would pass for a seasonal model.
-        steps_ahead = horizon - targets * 7 % (horizon // 2 if horizon > 12 * HOUR else 1)
+        steps_ahead = horizon_steps - targets * 7 % (horizon_steps // 2 if horizon_steps > 12 * HOUR else 1)
         origins = np.maximum(targets - steps_ahead, 0)
         known = (targets >= steps_ahead) & ~np.isnan(self._values[targets] + self._values[origins])
         predicted = self.run(origins[known], steps_ahead[known])
@@ -142,11 +142,14 @@ class _Models:
         return _Backtest(predicted, actual, recent * usable, usual * usable)
 
 
-def _moving_mean(values: Values, window: int) -> Values:
+def _moving_mean(values: Values, window_steps: int) -> Values:
     known = ~np.isnan(values)
     sums = np.cumsum(np.where(known, values, 0.0))
     counts = np.cumsum(known)
-    sums[window:], counts[window:] = sums[window:] - sums[:-window], counts[window:] - counts[:-window]
+    sums[window_steps:], counts[window_steps:] = (
+        sums[window_steps:] - sums[:-window_steps],
+        counts[window_steps:] - counts[:-window_steps],
+    )
     means: Values = np.maximum(sums, 0.0) / np.where(counts, counts, np.nan)
     return means
 
@@ -179,18 +182,20 @@ def _weights(tested: _Backtest, short_horizon: _Backtest) -> Values:
     return weights
 
 
-def _blend(candidates: Values, weights: Values) -> Values:
-    present = weights[:, None] * ~np.isnan(candidates)
-    blended: Values = np.nansum(present * candidates, axis=0) / present.sum(axis=0)
+def _blend(model_predictions: Values, weights: Values) -> Values:
+    present = weights[:, None] * ~np.isnan(model_predictions)
+    blended: Values = np.nansum(present * model_predictions, axis=0) / present.sum(axis=0)
     return blended
 
 
-def _interval(expected: Values, predicted: Values, actual: Values) -> tuple[Values, Values]:
+def _interval(expected: Values, backtest_predicted: Values, backtest_actual: Values) -> tuple[Values, Values]:
     """Return the bounds around `expected` that held in the backtest, with errors relative to the level."""
-    if len(actual) < _MIN_SCORED:
+    if len(backtest_actual) < _MIN_SCORED:
         return np.full_like(expected, np.nan), np.full_like(expected, np.nan)
-    floor = actual.mean() / 4 + _EPSILON
+    floor = backtest_actual.mean() / 4 + _EPSILON
     tail = (100 - INTERVAL_PERCENT) / 2
-    below, above = np.percentile((actual - predicted) / (predicted + floor), (tail, 100 - tail))
+    below, above = np.percentile(
+        (backtest_actual - backtest_predicted) / (backtest_predicted + floor), (tail, 100 - tail)
+    )
     scale = expected + floor
     return np.maximum(0.0, expected + min(below, 0.0) * scale), expected + max(above, 0.0) * scale

@@ -18,7 +18,9 @@ def steps_between(start_s: float, end_s: float) -> Steps:
     return np.arange(step_at(start_s), step_at(end_s) + 1)
 
 
-def source_fractions(headroom: Headroom, histories: Mapping[str, Series], steps: Steps) -> dict[str, Values]:
+def source_fractions(
+    headroom: Headroom, source_histories: Mapping[str, Series], steps: Steps
+) -> dict[str, Values]:
     """Return each source's fraction of the demand in these steps, because regions peak at different times.
 
     Today's fractions apply unless every source with demand has a history.
@@ -26,12 +28,12 @@ def source_fractions(headroom: Headroom, histories: Mapping[str, Series], steps:
     today = {
         source: np.full(len(steps), fraction) for source, fraction in headroom.demand_fractions().items()
     }
-    if not today.keys() <= histories.keys():
+    if not today.keys() <= source_histories.keys():
         return today
     rates = {
         name: predict(history, steps).expected
-        for name, history in histories.items()
-        if name in headroom.routes
+        for name, history in source_histories.items()
+        if name in headroom.route_by_source
     }
     total = np.sum(list(rates.values()), axis=0)
     return {
@@ -42,15 +44,15 @@ def source_fractions(headroom: Headroom, histories: Mapping[str, Series], steps:
 
 def fleet_overloads(headroom: Headroom, prediction: Prediction, now_s: float) -> list[PredictedOverload]:
     """Return when all clusters in rotation are overloaded, and when all but the largest are."""
-    if not headroom.limits:
+    if not headroom.max_rps_by_cluster:
         return []
-    total_limit = sum(headroom.limits.values())
-    largest = max(headroom.limits, key=headroom.limits.__getitem__)
+    total_limit = sum(headroom.max_rps_by_cluster.values())
+    largest = max(headroom.max_rps_by_cluster, key=headroom.max_rps_by_cluster.__getitem__)
     overloads = [
         PredictedOverload("fleet", "", total_limit, *_crossings(prediction, 1.0, total_limit, now_s))
     ]
-    if len(headroom.limits) > 1:
-        remaining_limit = total_limit - headroom.limits[largest]
+    if len(headroom.max_rps_by_cluster) > 1:
+        remaining_limit = total_limit - headroom.max_rps_by_cluster[largest]
         overloads.append(
             PredictedOverload(
                 "without-largest",
@@ -74,7 +76,7 @@ def forecast_demand(
     shares = headroom.loads(source_fractions(headroom, source_histories, total.steps))
     clusters = [
         PredictedOverload("cluster", name, limit, *_crossings(total, shares.get(name, 0.0), limit, now_s))
-        for name, limit in (headroom.limits or {}).items()
+        for name, limit in (headroom.max_rps_by_cluster or {}).items()
     ]
     rows = np.round([total.steps * STEP_S, total.expected, total.low, total.high], 3).T.tolist()
     return DemandForecast(
@@ -84,7 +86,7 @@ def forecast_demand(
         interval_percent=INTERVAL_PERCENT,
         points=[
             ForecastPoint(at, expected, _none_if_nan(low), _none_if_nan(high), model)
-            for (at, expected, low, high), model in zip(rows, total.models, strict=True)
+            for (at, expected, low, high), model in zip(rows, total.top_model_per_step, strict=True)
         ],
         overloads=[*fleet_overloads(headroom, total, now_s), *clusters],
     )
@@ -92,7 +94,9 @@ def forecast_demand(
 
 def drain_warning(headroom: Headroom, prediction: Prediction, cluster: str, now_s: float) -> str | None:
     """Return a warning if the predicted demand may exceed the limit of the clusters other than this one."""
-    remaining_limit = sum(limit for name, limit in (headroom.limits or {}).items() if name != cluster)
+    remaining_limit = sum(
+        limit for name, limit in (headroom.max_rps_by_cluster or {}).items() if name != cluster
+    )
     expected_at, earliest_at = _crossings(prediction, 1.0, remaining_limit, now_s)
     limit = f"the limit of {remaining_limit:.0f}/s without {cluster}"
     if expected_at is not None:
@@ -123,15 +127,17 @@ def overload_alert(headroom: Headroom, overloads: list[PredictedOverload]) -> st
 
 
 def _crossings(
-    total: Prediction, share: Values | float, limit: float, now_s: float
+    total_demand: Prediction, share: Values | float, limit_rps: float, now_s: float
 ) -> tuple[float | None, float | None]:
     """Return when this share of the expected demand, and of the interval's upper end, exceeds a limit."""
 
     def first_crossing(values: Values) -> float | None:
-        over = total.steps[values * share > limit]
+        over = total_demand.steps[values * share > limit_rps]
         return max(now_s, float(over[0] * STEP_S)) if len(over) else None
 
-    return first_crossing(total.expected), first_crossing(np.fmax(total.expected, total.high))
+    return first_crossing(total_demand.expected), first_crossing(
+        np.fmax(total_demand.expected, total_demand.high)
+    )
 
 
 def _none_if_nan(value: float) -> float | None:

@@ -27,7 +27,7 @@ class ClusterView:
 
     name: str
     active: bool
-    state: str
+    lifecycle_state: str
     site: str
     region: str
     locality: Locality
@@ -80,11 +80,11 @@ def without_agent(view: ClusterView) -> ClusterView:
     """Return the view that applies to a cluster's targets. They depend on no agent, so they need not join."""
     if view.is_agentless:
         return view
-    active = view.state != "leaving"
+    active = view.lifecycle_state != "leaving"
     return replace(
         view,
         active=active,
-        state="active" if active else view.state,
+        lifecycle_state="active" if active else view.lifecycle_state,
         ledger=ClusterLedger(),
         verdict=ClusterVerdict(liveness=Liveness.FRESH, active=active, agentless=True),
         ramps_paused_at=None,
@@ -97,7 +97,7 @@ def _implicit_view(name: str) -> ClusterView:
     return ClusterView(
         name=name,
         active=True,
-        state="active",
+        lifecycle_state="active",
         site=name,
         region="",
         locality=Locality(),
@@ -141,7 +141,7 @@ def _view(world: World, name: str, cluster: Cluster) -> ClusterView:
     return ClusterView(
         name=name,
         active=cluster.spec.state == "active",
-        state=cluster.spec.state,
+        lifecycle_state=cluster.spec.state,
         site=cluster.site,
         region=cluster.spec.locality.region,
         locality=Locality(

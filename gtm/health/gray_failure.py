@@ -71,10 +71,10 @@ def evidence_of(signal: Signal, peers: Signal, symptom: Symptom) -> ImpairmentEv
 
 @dataclass(frozen=True, slots=True)
 class GrayFailureDetector:
-    """The tests of one service, with its thresholds. `past_latency_ms` is the tested cluster's usual p90."""
+    """The tests of one service, with its thresholds. `baseline_p90_ms` is the tested cluster's usual p90."""
 
     settings: GrayFailurePart
-    past_latency_ms: float | None = None
+    baseline_p90_ms: float | None = None
 
     def error_limit(self, usual_error_ratio: float) -> float:
         """Return the error ratio above which a cluster is impaired, if `usual_error_ratio` is the normal
@@ -93,7 +93,7 @@ class GrayFailureDetector:
         if usual_ms is None:
             return math.inf
         return max(
-            1000 * self.settings.latency, self.settings.factor * max(usual_ms, self.past_latency_ms or 0)
+            1000 * self.settings.latency, self.settings.factor * max(usual_ms, self.baseline_p90_ms or 0)
         )
 
     def outliers(self, signals: Mapping[str, Signal]) -> list[str]:
@@ -105,12 +105,12 @@ class GrayFailureDetector:
             name for name, signal in signals.items() if signal.error_ratio > floor or latencies[name] > limit
         ]
 
-    def peers_of(self, name: str, signals: Mapping[str, Signal]) -> Signal:
+    def peers_of(self, cluster_name: str, signals: Mapping[str, Signal]) -> Signal:
         """Pool the other clusters' samples, without the bad ones, unless those are the majority.
 
         Otherwise two impaired clusters would hide each other.
         """
-        peers = [signal for cluster, signal in signals.items() if cluster != name]
+        peers = [signal for cluster, signal in signals.items() if cluster != cluster_name]
         latencies = [latency_ms for peer in peers if (latency_ms := peer.latency_ms(QUANTILE)) is not None]
         typical_ms = median_low(latencies) if latencies else None
         healthy_peers = [peer for peer in peers if self.exceeds(peer, 0.0, typical_ms, STRICT_Z) is None]
@@ -189,16 +189,18 @@ class GrayFailureDetector:
         )
         return TrafficHealth.HEALTHY if is_healthy else TrafficHealth.UNSURE
 
-    def other_cause(self, name: str, signals: Mapping[str, Signal], symptom: Symptom) -> ShiftBlocker | None:
+    def other_cause(
+        self, cluster_name: str, signals: Mapping[str, Signal], symptom: Symptom
+    ) -> ShiftBlocker | None:
         """Return whether one class of callers or one subset explains a cluster's symptom."""
-        signal = signals[name]
+        signal = signals[cluster_name]
         if symptom is Symptom.ERRORS and len(signal.callers) > 1:
             attempts, errors = max(signal.callers.values(), key=lambda counts: counts[1])
             rest_attempts = sum(n for n, _ in signal.callers.values()) - attempts
             rest_errors = sum(n for _, n in signal.callers.values()) - errors
             if self._is_spared(rest_errors, rest_attempts, errors / max(1, attempts)):
                 return ShiftBlocker.ONE_CALLER
-        peers = [peer for cluster, peer in signals.items() if cluster != name]
+        peers = [peer for cluster, peer in signals.items() if cluster != cluster_name]
         for subset, subset_signal in signal.subsets.items():
             elsewhere = pool(peer.subsets.get(subset, NO_TRAFFIC) for peer in peers)
             # A canary that has replaced the old version in one cluster has no sibling to be compared with.

@@ -68,11 +68,11 @@ class SilenceWatch:
         last = self._last_heartbeats.get(witness)
         return last.quiet_s if last is not None else 0.0
 
-    def _track_heartbeat(self, world: World, name: str, elapsed_s: float) -> _LastHeartbeat:
-        heartbeat = world.heartbeats.get(name)
-        last = self._last_heartbeats.get(name)
+    def _track_heartbeat(self, world: World, witness_name: str, elapsed_s: float) -> _LastHeartbeat:
+        heartbeat = world.heartbeats.get(witness_name)
+        last = self._last_heartbeats.get(witness_name)
         if last is None:
-            last = self._last_heartbeats[name] = _LastHeartbeat(heartbeat)
+            last = self._last_heartbeats[witness_name] = _LastHeartbeat(heartbeat)
         elif heartbeat is not None and heartbeat != last.heartbeat:
             last.heartbeat, last.quiet_s = heartbeat, 0.0
         else:
@@ -80,26 +80,29 @@ class SilenceWatch:
             last.quiet_s += elapsed_s
         return last
 
-    def _propose(self, world: World, name: str, last: _LastHeartbeat) -> LedgerWrite | None:
-        ledger = world.cluster_ledgers.get(name, ClusterLedger())
+    def _propose(self, world: World, witness_name: str, last: _LastHeartbeat) -> LedgerWrite | None:
+        ledger = world.cluster_ledgers.get(witness_name, ClusterLedger())
         if ledger.silent is None:
             if last.quiet_s < self._silence_after_s:
                 return None
             rounds = {witness: heartbeat.round for witness, heartbeat in sorted(world.heartbeats.items())}
             record = replace(ledger, silent=HeartbeatLoss(at=world.clock, rounds=rounds))
-            return _liveness_write(world, name, record, f"{name} stopped sending heartbeats")
-        heartbeat_revision = world.revisions.get(keys.heartbeat(name), 0)
+            return _liveness_write(world, witness_name, record, f"{witness_name} stopped sending heartbeats")
+        heartbeat_revision = world.revisions.get(keys.heartbeat(witness_name), 0)
         if last.heartbeat is not None and heartbeat_revision > world.revisions.get(
-            keys.cluster_ledger(name), 0
+            keys.cluster_ledger(witness_name), 0
         ):
             return _liveness_write(
-                world, name, replace(ledger, silent=None, lost=None), f"{name} resumed sending heartbeats"
+                world,
+                witness_name,
+                replace(ledger, silent=None, lost=None),
+                f"{witness_name} resumed sending heartbeats",
             )
         return None
 
 
-def _liveness_write(world: World, name: str, record: ClusterLedger, reason: str) -> LedgerWrite:
-    ledger_key, heartbeat_key = keys.cluster_ledger(name), keys.heartbeat(name)
+def _liveness_write(world: World, witness_name: str, record: ClusterLedger, reason: str) -> LedgerWrite:
+    ledger_key, heartbeat_key = keys.cluster_ledger(witness_name), keys.heartbeat(witness_name)
     return LedgerWrite(
         key=ledger_key,
         record=record,
@@ -117,7 +120,7 @@ class ClockAdvance:
 
     plan_time: float
     mod_revision: int
-    key: str = keys.CLOCK
+    store_key: str = keys.CLOCK
 
 
 class ClockWatch:
@@ -157,13 +160,13 @@ class ClockWatch:
         self._last_proposal = (advance.plan_time, self._unchanged_s)
         return advance
 
-    def _restart_timer(self, clock: float, revision: int) -> None:
+    def _restart_timer(self, plan_time: float, revision: int) -> None:
         """Restart the timer. If this watch proposed the current value, count from that proposal."""
-        if self._last_proposal is not None and self._last_proposal[0] == clock:
+        if self._last_proposal is not None and self._last_proposal[0] == plan_time:
             self._unchanged_s -= self._last_proposal[1]
         else:
             self._unchanged_s = 0.0
-        self._last_clock = (clock, revision)
+        self._last_clock = (plan_time, revision)
         self._last_proposal = None
 
 

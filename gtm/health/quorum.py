@@ -27,30 +27,34 @@ ROUNDS_AFTER_SILENCE = 2
 class Electorate:
     """The witnesses of the fleet.
 
-    `registered` omits those at LOST sites, and `regions` groups their names by region. `rounds` holds the
-    last completed probe round of each witness that may vote: it has a heartbeat, is not silent, and reached
-    another site in that round.
+    `witness_by_name` omits those at LOST sites, and `witnesses_by_region` groups their names by region.
+    `completed_round_by_voter` holds the last completed probe round of each witness that may vote: it has a
+    heartbeat, is not silent, and reached another site in that round.
     """
 
-    registered: Mapping[str, RegisteredWitness]
-    regions: Mapping[str, frozenset[str]]
-    silent: frozenset[str]
-    rounds: Mapping[str, int]
+    witness_by_name: Mapping[str, RegisteredWitness]
+    witnesses_by_region: Mapping[str, frozenset[str]]
+    silent_witnesses: frozenset[str]
+    completed_round_by_voter: Mapping[str, int]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tally:
     """The result of one vote. `has_quorum` means that a quorum voted unreachable."""
 
-    unreachable: tuple[str, ...]
-    reachable: tuple[str, ...]
-    counted: int
+    voted_unreachable: tuple[str, ...]
+    voted_reachable: tuple[str, ...]
+    counted_witness_count: int
     has_quorum: bool
 
     @property
     def ends_withdrawal(self) -> bool:
         """Return whether valid votes, not just missing ones, show that the subject is reachable again."""
-        return not self.has_quorum and bool(self.reachable) and len(self.reachable) >= len(self.unreachable)
+        return (
+            not self.has_quorum
+            and bool(self.voted_reachable)
+            and len(self.voted_reachable) >= len(self.voted_unreachable)
+        )
 
 
 def electorate(world: World) -> Electorate:
@@ -74,10 +78,10 @@ def electorate(world: World) -> Electorate:
     for witness in registered:
         regions.setdefault(witness.region, []).append(witness.name)
     return Electorate(
-        registered={witness.name: witness for witness in registered},
-        regions={region: frozenset(names) for region, names in regions.items()},
-        silent=silent,
-        rounds=rounds,
+        witness_by_name={witness.name: witness for witness in registered},
+        witnesses_by_region={region: frozenset(names) for region, names in regions.items()},
+        silent_witnesses=silent,
+        completed_round_by_voter=rounds,
     )
 
 
@@ -95,7 +99,7 @@ def lost_sites(world: World, clusters: Mapping[str, Cluster]) -> frozenset[str]:
     return frozenset(lost - alive)
 
 
-def isolated_by(world: World, lost: Collection[str]) -> frozenset[str]:
+def isolated_by(world: World, lost_site_names: Collection[str]) -> frozenset[str]:
     """Return the witnesses that would reach no other site, and so could not vote, if these sites were lost.
 
     A site can be reached at an active cluster's gateways, or at a Witness's `ready` address.
@@ -107,16 +111,20 @@ def isolated_by(world: World, lost: Collection[str]) -> frozenset[str]:
         for name, cluster in world.clusters().items()
         if cluster.spec.state == "active" and name not in agentless
     }
-    reachable.difference_update(lost)
+    reachable.difference_update(lost_site_names)
     return frozenset(witness.name for witness in witnesses if reachable <= {witness.site})
 
 
-def probers(electorate: Electorate, cluster: str, site: str) -> tuple[RegisteredWitness, ...]:
+def probers(electorate: Electorate, cluster: str, cluster_site: str) -> tuple[RegisteredWitness, ...]:
     """Return up to 15 witnesses at other sites to probe a cluster, by rendezvous hash across regions."""
-    registered = electorate.registered
+    registered = electorate.witness_by_name
     queues = [
-        (name for name in _ranked(electorate.regions[region], cluster) if registered[name].site != site)
-        for region in _ranked(frozenset(electorate.regions), cluster)
+        (
+            name
+            for name in _ranked(electorate.witnesses_by_region[region], cluster)
+            if registered[name].site != cluster_site
+        )
+        for region in _ranked(frozenset(electorate.witnesses_by_region), cluster)
     ]
     interleaved = filter(None, chain.from_iterable(zip_longest(*queues)))
     return tuple(registered[name] for name in sorted(islice(interleaved, MAX_COUNTED_WITNESSES)))
@@ -134,14 +142,16 @@ def probed_by(world: World, witness: str) -> tuple[str, ...]:
 
 
 def counted_witnesses(
-    electorate: Electorate, cluster: str, site: str, region: str
+    electorate: Electorate, cluster: str, cluster_site: str, cluster_region: str
 ) -> tuple[RegisteredWitness, ...]:
     """Return the witnesses whose votes on a cluster are counted."""
-    chosen = probers(electorate, cluster, site)
-    if len(electorate.regions) < 3:
+    chosen = probers(electorate, cluster, cluster_site)
+    if len(electorate.witnesses_by_region) < 3:
         return chosen
     return tuple(
-        witness for witness in chosen if not (witness.region == region and witness.name in electorate.silent)
+        witness
+        for witness in chosen
+        if not (witness.region == cluster_region and witness.name in electorate.silent_witnesses)
     )
 
 
@@ -150,7 +160,7 @@ def tally(
     witnesses: Sequence[RegisteredWitness],
     probe_result_of: Callable[[str], bool | None],
     *,
-    is_stale: bool,
+    is_cluster_stale: bool,
     silence: HeartbeatLoss | None,
 ) -> Tally:
     """Count one vote. `probe_result_of` returns a witness's probe result, or None if it has none.
@@ -160,8 +170,10 @@ def tally(
     unreachable: list[RegisteredWitness] = []
     reachable: list[str] = []
     for witness in witnesses:
-        completed_round = electorate.rounds.get(witness.name)
-        if completed_round is None or (is_stale and not _begun_after(silence, witness.name, completed_round)):
+        completed_round = electorate.completed_round_by_voter.get(witness.name)
+        if completed_round is None or (
+            is_cluster_stale and not _begun_after(silence, witness.name, completed_round)
+        ):
             continue
         is_reachable = probe_result_of(witness.name)
         if is_reachable is False:
@@ -169,15 +181,15 @@ def tally(
         elif is_reachable:
             reachable.append(witness.name)
     return Tally(
-        unreachable=tuple(witness.name for witness in unreachable),
-        reachable=tuple(reachable),
-        counted=len(witnesses),
+        voted_unreachable=tuple(witness.name for witness in unreachable),
+        voted_reachable=tuple(reachable),
+        counted_witness_count=len(witnesses),
         has_quorum=2 * len(unreachable) > len(witnesses) and _spans_failure_domains(electorate, unreachable),
     )
 
 
 def _spans_failure_domains(electorate: Electorate, voters: Sequence[RegisteredWitness]) -> bool:
-    if len(electorate.regions) > 1:
+    if len(electorate.witnesses_by_region) > 1:
         return len({witness.region for witness in voters}) > 1
     return len({witness.site for witness in voters}) > 1
 

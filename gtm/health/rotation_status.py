@@ -69,13 +69,16 @@ def evaluate_rotation(
     report: ServiceReport | None,
     access: Access,
     overrides: ActiveOverrides,
-    source: str | None = None,
+    source_cluster: str | None = None,
 ) -> RotationStatus:
-    """Apply the first matching row, then overrides. `source` is the calling cluster for `ingress` access."""
+    """Apply the first matching row, then overrides.
+
+    `source_cluster` is the calling cluster for `ingress` access.
+    """
     side = SIDES.get(access)
     out_reason = _nothing_to_address(view, report, side)
     if out_reason is None and side is not None and report is not None:
-        out_reason = _by_votes(view, side, source) or _unserved(view, report, side)
+        out_reason = _by_votes(view, side, source_cluster) or _unserved(view, report, side)
     if out_reason is None and (down := overrides.down(side)) is not None:
         out_reason = _forced(Reason.FORCED_DOWN, view, down)
     if out_reason is not None or report is None:
@@ -104,7 +107,7 @@ def evaluate_targets(
     details = {"cluster": view.name}
     addressable = any(address.value for address in destinations.all)
     if not view.active:
-        out_reason = Because(Reason.NOT_ACTIVE, details | {"state": view.state})
+        out_reason = Because(Reason.NOT_ACTIVE, details | {"state": view.lifecycle_state})
     elif (down := overrides.down(Side.PUBLIC)) is not None:
         out_reason = _forced(Reason.FORCED_DOWN, view, down)
     elif not addressable and not any(address.sites for address in destinations.all):
@@ -129,7 +132,7 @@ def all_failing(view: ClusterView, destinations: ClusterDestinations) -> Rotatio
 
 def _nothing_to_address(view: ClusterView, report: ServiceReport | None, side: Side | None) -> Because | None:
     if not view.active:
-        return Because(Reason.NOT_ACTIVE, {"cluster": view.name, "state": view.state})
+        return Because(Reason.NOT_ACTIVE, {"cluster": view.name, "state": view.lifecycle_state})
     if report is None:
         return Because(Reason.NOT_EXPORTED, {"cluster": view.name})
     if report.total <= 0:
@@ -159,7 +162,7 @@ def _served(report: ServiceReport, side: Side) -> tuple[str, ...]:
     return report.served.ingress if side is Side.INGRESS else report.served.public
 
 
-def _by_votes(view: ClusterView, side: Side, source: str | None) -> Because | None:
+def _by_votes(view: ClusterView, side: Side, source_cluster: str | None) -> Because | None:
     ledger, self_probe = view.ledger, view.self_probe_failed_listeners
     if ledger.lost is None and not (ledger.sides or ledger.links or self_probe):
         return None
@@ -169,8 +172,8 @@ def _by_votes(view: ClusterView, side: Side, source: str | None) -> Because | No
     if side.value in view.ledger.sides:
         voters = ", ".join(view.ledger.sides[side.value].voters) or "nobody"
         return Because(Reason.UNREACHABLE, details | {"voters": voters})
-    if side is Side.INGRESS and source is not None and source in view.ledger.links:
-        return Because(Reason.LINK_DOWN, details | {"source": source})
+    if side is Side.INGRESS and source_cluster is not None and source_cluster in view.ledger.links:
+        return Because(Reason.LINK_DOWN, details | {"source": source_cluster})
     if side.value in view.self_probe_failed_listeners:
         return Because(Reason.UNREACHABLE, details | {"voters": "its own agent"})
     return None

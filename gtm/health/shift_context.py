@@ -19,20 +19,20 @@ class ShiftContext:
     now: float
     detector: GrayFailureDetector
     ramp: RampPart
-    clusters: Collection[str]
+    clusters_in_rotation: Collection[str]
     signals: Mapping[str, Signal]
     forced_up: Collection[str]
     is_idle: Callable[[str], bool]
     """Whether a cluster lacks a signal only because the plan sends it no requests."""
-    receivers: Callable[[str], Collection[str]]
+    receivers_of: Callable[[str], Collection[str]]
     """The clusters that take the traffic that a cluster loses, or would take it."""
     utilisation_without: Callable[[str, Collection[str]], float]
     """How full a cluster's alternatives would be with its traffic, not counting the given clusters."""
     may_return: Callable[[Impairment], bool]
     """Whether flap damping and the failback policy let a recovered cluster ramp up."""
-    percent_for: Callable[[str, float], int] = lambda _name, share: math.ceil(100 * share)
+    min_percent_for_share: Callable[[str, float], int] = lambda _name, share: math.ceil(100 * share)
     """The lowest percentage that leaves a cluster with this fraction of its requests."""
-    members: Collection[str] = ()
+    all_clusters: Collection[str] = ()
     """The service's clusters, in rotation or not."""
 
     @cached_property

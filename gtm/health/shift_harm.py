@@ -160,10 +160,20 @@ def _has_far_more_client_errors(detector: GrayFailureDetector, sample: Signal, r
     return reference.by_outcome and _is_far_more(detector, counts, reference_counts)
 
 
-def _is_far_more(detector: GrayFailureDetector, counts: tuple[int, int], reference: tuple[int, int]) -> bool:
+def _is_far_more(
+    detector: GrayFailureDetector,
+    count_and_total: tuple[int, int],
+    reference_count_and_total: tuple[int, int],
+) -> bool:
     """Compare two pairs of a count and its sample size."""
-    if min(counts[1], reference[1]) < MIN_SAMPLE:
+    if min(count_and_total[1], reference_count_and_total[1]) < MIN_SAMPLE:
         return False
-    ratio, reference_ratio = counts[0] / counts[1], reference[0] / reference[1]
-    is_certain = wilson_interval(*counts, STRICT_Z)[0] > wilson_interval(*reference, STRICT_Z)[1]
+    ratio, reference_ratio = (
+        count_and_total[0] / count_and_total[1],
+        reference_count_and_total[0] / reference_count_and_total[1],
+    )
+    is_certain = (
+        wilson_interval(*count_and_total, STRICT_Z)[0]
+        > wilson_interval(*reference_count_and_total, STRICT_Z)[1]
+    )
     return is_certain and ratio > max(reference_ratio + FAR_MORE, detector.error_limit(reference_ratio))

@@ -65,14 +65,14 @@ class ShiftReview:
         self._detector, self._settings = context.detector, context.detector.settings
         self._signal = context.signals.get(cluster, NO_TRAFFIC)
 
-    def reason_to_stop(self, headroom: float = 1.0) -> ShiftBlocker | None:
+    def reason_to_stop(self, max_utilisation: float = 1.0) -> ShiftBlocker | None:
         """Return a reason that both prevents a shift and ends one."""
         if self._settings.action != "shift":
             return ShiftBlocker.ALERT_ONLY
         if self._cluster in self._context.forced_up:
             return ShiftBlocker.FORCED_UP
         shifted = [name for name, record in self._competing_records.items() if record.percent < 100]
-        is_full = self._context.utilisation_without(self._cluster, shifted) > headroom
+        is_full = self._context.utilisation_without(self._cluster, shifted) > max_utilisation
         return ShiftBlocker.NO_CAPACITY if is_full else None
 
     def reason_not_to_start(self) -> ShiftBlocker | None:
@@ -105,7 +105,7 @@ class ShiftReview:
     def are_too_many(self) -> bool:
         states = (ImpairmentState.SUSPECT, ImpairmentState.IMPAIRED)
         impaired_count = 1 + sum(record.state in states for record in self._competing_records.values())
-        return impaired_count > max(1, self._settings.max_impaired * len(self._context.clusters))
+        return impaired_count > max(1, self._settings.max_impaired * len(self._context.clusters_in_rotation))
 
     @cached_property
     def _competing_records(self) -> dict[str, Impairment]:
@@ -114,11 +114,12 @@ class ShiftReview:
         return {
             name: record
             for name, record in self._peer_records.items()
-            if name in self._context.clusters and (not loses_requests or self._loses_requests(name, record))
+            if name in self._context.clusters_in_rotation
+            and (not loses_requests or self._loses_requests(name, record))
         }
 
-    def _loses_requests(self, name: str, record: Impairment) -> bool:
-        signal = self._context.signals.get(name, NO_TRAFFIC)
+    def _loses_requests(self, cluster: str, record: Impairment) -> bool:
+        signal = self._context.signals.get(cluster, NO_TRAFFIC)
         hangs = signal.hung > self._settings.error_rate * signal.attempts
         # An overloaded cluster is slow first, so its evidence can be older than its errors.
         error_ratio = wilson_interval(signal.errors, signal.attempts, LENIENT_Z)[0]
@@ -128,7 +129,7 @@ class ShiftReview:
     @cached_property
     def _receivers(self) -> dict[str, Signal]:
         signals = self._context.signals
-        return {name: signals[name] for name in self._context.receivers(self._cluster) if name in signals}
+        return {name: signals[name] for name in self._context.receivers_of(self._cluster) if name in signals}
 
     @cached_property
     def _receivers_that_were_healthy(self) -> list[Signal]:
@@ -164,7 +165,7 @@ class ShiftReview:
             return False
         if fails_more_than_slow_source(self._detector, moved, self._signal, self._record.evidence):
             return True
-        detector = dataclasses.replace(self._detector, past_latency_ms=self._receivers_usual_ms)
+        detector = dataclasses.replace(self._detector, baseline_p90_ms=self._receivers_usual_ms)
         receivers = [replace(signal, errors=0) for signal in self._receivers_that_were_healthy]
         have_slowed = detector.have_degraded(receivers, self._record.evidence)
         return have_slowed and is_no_faster(detector, pool(receivers), self._signal)

@@ -69,14 +69,14 @@ def next_impairments(context: ShiftContext, records: Mapping[str, Impairment]) -
     keeps_baselines = context.detector.settings.action == "shift"
     if keeps_baselines:
         names.update(context.signals)
-    result = {name: record for name, record in records.items() if name in context.clusters}
+    result = {name: record for name, record in records.items() if name in context.clusters_in_rotation}
     for name, record in records.items():
         # A cluster that leaves the rotation keeps only its usual latency.
         has_baseline = keeps_baselines and record.usual_latency_ms is not None
-        if name not in result and name in context.members and has_baseline:
+        if name not in result and name in context.all_clusters and has_baseline:
             is_healthy = record.state is _State.BASELINE
             result[name] = record if is_healthy else baseline(record.usual_latency_ms, context.now)
-    for name in sorted(names.intersection(context.clusters)):
+    for name in sorted(names.intersection(context.clusters_in_rotation)):
         # Each cluster sees the steps of those before it, so two shifts never count on the same capacity.
         advanced = _ClusterSteps(context, name, result).advance()
         if advanced is None:
@@ -86,13 +86,13 @@ def next_impairments(context: ShiftContext, records: Mapping[str, Impairment]) -
     return dict(sorted(result.items()))
 
 
-def damped_wait_s(record: Impairment, seconds: float) -> float:
+def damped_wait_s(record: Impairment, base_wait_s: float) -> float:
     """Return a wait, doubled for each of the cluster's relapses."""
-    return seconds * (1 << max(0, min(record.relapses, MAX_DOUBLINGS)))
+    return base_wait_s * (1 << max(0, min(record.relapses, MAX_DOUBLINGS)))
 
 
-def _retry_wait_s(undos: int) -> float:
-    return RETRY_S[max(0, min(undos, len(RETRY_S) - 1))]
+def _retry_wait_s(undone_shift_count: int) -> float:
+    return RETRY_S[max(0, min(undone_shift_count, len(RETRY_S) - 1))]
 
 
 def may_be_due(record: Impairment, last_checked_at: float, now: float) -> bool:
@@ -124,11 +124,11 @@ def may_be_due(record: Impairment, last_checked_at: float, now: float) -> bool:
 class _ClusterSteps:
     """The transitions of one cluster's record."""
 
-    def __init__(self, context: ShiftContext, name: str, records: Mapping[str, Impairment]) -> None:
-        self._context, self._cluster, self._now = context, name, context.now
-        self._record = records.get(name)
+    def __init__(self, context: ShiftContext, cluster_name: str, records: Mapping[str, Impairment]) -> None:
+        self._context, self._cluster, self._now = context, cluster_name, context.now
+        self._record = records.get(cluster_name)
         self._settings = context.detector.settings
-        self._signal = context.signals.get(name)
+        self._signal = context.signals.get(cluster_name)
         self._keeps_baseline = self._settings.action == "shift"
         is_healthy = self._record is None or self._record.state in (_State.BASELINE, _State.RECOVERED)
         if self._keeps_baseline and is_healthy and self._signal is not None:
@@ -136,8 +136,10 @@ class _ClusterSteps:
         past_ms = self._record.usual_latency_ms if self._record else None
         if past_ms is None and self._signal is not None:
             past_ms = self._signal.usual_latency_ms
-        self._detector = dataclasses.replace(context.detector, past_latency_ms=past_ms)
-        self._peer_records = {cluster: record for cluster, record in records.items() if cluster != name}
+        self._detector = dataclasses.replace(context.detector, baseline_p90_ms=past_ms)
+        self._peer_records = {
+            cluster: record for cluster, record in records.items() if cluster != cluster_name
+        }
 
     @cached_property
     def _peers(self) -> Signal:
@@ -146,9 +148,9 @@ class _ClusterSteps:
     def _symptom(self, signal: Signal) -> Symptom | None:
         """Return how the cluster is worse than its peers. A slowdown that they share does not count."""
         detector = self._detector
-        if detector.past_latency_ms is not None:
+        if detector.baseline_p90_ms is not None:
             slowdown = shared_slowdown(self._context.signals, self._peer_records)
-            detector = dataclasses.replace(detector, past_latency_ms=detector.past_latency_ms * slowdown)
+            detector = dataclasses.replace(detector, baseline_p90_ms=detector.baseline_p90_ms * slowdown)
         return detector.compare(signal, self._peers)
 
     def advance(self) -> Impairment | None:
@@ -196,8 +198,8 @@ class _ClusterSteps:
     def _enter(self, record: Impairment, state: ImpairmentState) -> Impairment:
         return replace(record, state=state, since=self._now, unsure_since=None)
 
-    def _has_waited(self, record: Impairment, since: float, seconds: float) -> bool:
-        return self._now - since >= damped_wait_s(record, seconds)
+    def _has_waited(self, record: Impairment, since: float, base_wait_s: float) -> bool:
+        return self._now - since >= damped_wait_s(record, base_wait_s)
 
     def _watch(self, record: Impairment | None) -> Impairment | None:
         """Handle a cluster that has its whole share and is not confirmed to be impaired."""
@@ -205,7 +207,7 @@ class _ClusterSteps:
         is_outlier = signal is not None and self._cluster in self._context.outliers
         symptom = self._symptom(signal) if signal is not None and is_outlier else None
         if signal is not None and symptom is not None:
-            usual_ms = self._detector.past_latency_ms
+            usual_ms = self._detector.baseline_p90_ms
             record = record or Impairment(state=_State.BASELINE, usual_latency_ms=usual_ms)
             evidence = evidence_of(signal, self._peers, symptom)
             if record.state is not _State.SUSPECT:
@@ -274,7 +276,7 @@ class _ClusterSteps:
         needed = max(MIN_TRICKLE_RATE / rate, min(self._settings.trickle, USEFUL_TRICKLE_RATE / rate))
         if evidence.symptom is Symptom.ERRORS and evidence.error_ratio:
             needed = max(needed, min(MAX_MILD_TRICKLE, TRICKLE_ERROR_RATE / (evidence.error_ratio * rate)))
-        percent = self._context.percent_for(self._cluster, needed)
+        percent = self._context.min_percent_for_share(self._cluster, needed)
         return max(round(100 * self._settings.trickle), min(MAX_TRICKLE, percent))
 
     def _is_alone(self, signal: Signal) -> bool:
@@ -282,7 +284,7 @@ class _ClusterSteps:
         context = self._context
         if self._settings.action != "shift" or self._cluster != context.busiest:
             return False
-        others = [name for name in context.clusters if name != self._cluster]
+        others = [name for name in context.clusters_in_rotation if name != self._cluster]
         return (
             bool(others)
             and signal.requests_per_second >= max(MIN_COMPARE_RATE, 100 * self._peers.requests_per_second)

@@ -16,12 +16,12 @@ from gtm.model.world import World
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WantedCheck:
-    """One address or host name to check. `key` identifies it in the witness's vote.
+    """One address or host name to check. `target_key` identifies it in the witness's vote.
 
     Without a `check`, the witness only resolves the name and reports its addresses as healthy.
     """
 
-    key: str
+    target_key: str
     cluster: str
     host: str
     port: int | None
@@ -37,11 +37,11 @@ def wanted_checks(world: World, witness: str) -> dict[ServiceKey, tuple[WantedCh
     checks_all = witness in world.planners()
     checks_by_service = {}
     for key, document in world.global_services().items():
-        wanted = {check.key: check for check in service_checks(world, document)}
+        wanted = {check.target_key: check for check in service_checks(world, document)}
         if wanted and (
             checks_all
             or witnesses is None
-            or any(prober.name == witness for prober in probers(witnesses, str(key), site=""))
+            or any(prober.name == witness for prober in probers(witnesses, str(key), cluster_site=""))
         ):
             checks_by_service[key] = tuple(wanted.values())
     return checks_by_service
@@ -64,21 +64,23 @@ def service_checks(world: World, document: GlobalService) -> Iterator[WantedChec
                 if gateway.is_foreign and gateway.ports.public:
                     port = check.port or gateway.ports.public
                     for address in filter(is_address, gateway.addresses):
-                        yield WantedCheck(key=address, cluster=cluster, host=address, port=port, check=check)
+                        yield WantedCheck(
+                            target_key=address, cluster=cluster, host=address, port=port, check=check
+                        )
     for target in spec.targets or ():
         key, cluster = target.key, target.cluster
         if check is not None and target.check:
             port = target.port or (spec.ports[0].port if check.default_port is None else check.default_port)
             own_check = check.model_copy(update={"host": target.host}) if target.host else check
-            yield WantedCheck(key=key, cluster=cluster, host=target.name, port=port, check=own_check)
+            yield WantedCheck(target_key=key, cluster=cluster, host=target.name, port=port, check=own_check)
         elif target.address is not None and not target.is_ip and not _is_checked(spec, key):
-            yield WantedCheck(key=key, cluster=cluster, host=target.name, port=None, check=None)
+            yield WantedCheck(target_key=key, cluster=cluster, host=target.name, port=None, check=None)
 
 
-def _is_checked(spec: GlobalServiceSpec, key: str) -> bool:
+def _is_checked(spec: GlobalServiceSpec, target_key: str) -> bool:
     """Return whether another cluster has a checked target with this key, which resolves the name too."""
     return spec.health_check is not None and any(
-        target.check and target.key == key for target in spec.targets or ()
+        target.check and target.key == target_key for target in spec.targets or ()
     )
 
 
@@ -129,11 +131,16 @@ def undetected_live_loss(
             vote and key in vote.targets for key in checked
         )
 
-    surviving_voters = {name for name in voters.voting if voters.sites[name] not in lost_sites}
+    surviving_voters = {
+        name for name in voters.voting_witnesses if voters.site_by_witness[name] not in lost_sites
+    }
     unable = sorted(filter(cannot_check, surviving_voters)) if spec.health_check is not None else []
-    surviving_sites = {voters.sites[name] for name in surviving_voters.difference(unable)}
+    surviving_sites = {voters.site_by_witness[name] for name in surviving_voters.difference(unable)}
     reason = undetected_loss(
-        spec, cluster, len(surviving_sites), len({voters.sites[name] for name in voters.voting})
+        spec,
+        cluster,
+        len(surviving_sites),
+        len({voters.site_by_witness[name] for name in voters.voting_witnesses}),
     )
     if unable and (reason or not surviving_sites):
         cause = f"{', '.join(unable)} cannot check its targets (see `gtm status`)"

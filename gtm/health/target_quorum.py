@@ -29,10 +29,10 @@ QUORUM_SITES = 2
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TargetVoters:
-    """`sites` holds the site of each registered witness, and `voting` the witnesses whose votes count."""
+    """The site of each registered witness, and the witnesses whose votes count."""
 
-    sites: Mapping[str, str] = field(default_factory=dict)
-    voting: frozenset[str] = frozenset()
+    site_by_witness: Mapping[str, str] = field(default_factory=dict)
+    voting_witnesses: frozenset[str] = frozenset()
     is_single_site: bool = False
 
 
@@ -40,7 +40,9 @@ def target_voters(world: World) -> TargetVoters:
     """Return the witnesses. The votes of a fleet's only witness count even without a heartbeat."""
     sites = {name: witness.site for name, witness in world.witnesses().items()}
     voting = frozenset(name for name in sites if len(sites) == 1 or liveness(world, name) is Liveness.FRESH)
-    return TargetVoters(sites=sites, voting=voting, is_single_site=len(set(sites.values())) == 1)
+    return TargetVoters(
+        site_by_witness=sites, voting_witnesses=voting, is_single_site=len(set(sites.values())) == 1
+    )
 
 
 def awaits_first_check(world: World) -> bool:
@@ -127,9 +129,9 @@ class ClusterDestinations(msgspec.Struct, frozen=True, gc=False):
         """Whether `failed_family` holds healthy addresses, which are out only because they are drained."""
         return any(address.healthy for address in self._failed_family())
 
-    def answers(self, *, cnames: bool) -> tuple[str, ...]:
+    def answers(self, *, want_cnames: bool) -> tuple[str, ...]:
         """Return the usable addresses or CNAMEs, or else the unhealthy ones. The heaviest come first."""
-        return tuple(_weights([address for address in self._answers() if address.is_cname == cnames]))
+        return tuple(_weights([address for address in self._answers() if address.is_cname == want_cnames]))
 
     def failed_family(self) -> tuple[str, ...]:
         """Return the addresses of an IP version that has no usable address, if the other version has one."""
@@ -180,14 +182,14 @@ def _weights(addresses: Sequence[TargetAddress]) -> dict[str, float]:
 class ServiceVotes:
     """The votes on one service, by witness, and the destinations whose failure its ledger records.
 
-    `drains` holds the active drains of the service's addresses and host names.
+    `drain_by_address` holds the active drains of the service's addresses and host names.
     """
 
     spec: GlobalServiceSpec
     voters: TargetVoters = field(default_factory=TargetVoters)
-    votes: Mapping[str, TargetVotes] = field(default_factory=dict)
+    votes_by_witness: Mapping[str, TargetVotes] = field(default_factory=dict)
     recorded_failures: Collection[str] = ()
-    drains: Mapping[str, Override] = field(default_factory=dict)
+    drain_by_address: Mapping[str, Override] = field(default_factory=dict)
 
     def of_targets(self) -> dict[str, ClusterDestinations]:
         by_cluster: dict[str, list[TargetAddress]] = {}
@@ -196,7 +198,7 @@ class ServiceVotes:
             default_weight = 1 if target.cluster in weighted else None
             weight = default_weight if target.weight is None else target.weight
             for address in self._destinations(target):
-                drain = self.drains.get(address.value) or self.drains.get(target.name)
+                drain = self.drain_by_address.get(address.value) or self.drain_by_address.get(target.name)
                 by_cluster.setdefault(target.cluster, []).append(
                     msgspec.structs.replace(address, weight=weight, drain=drain)
                 )
@@ -221,14 +223,14 @@ class ServiceVotes:
                 TargetAddress(target=key, value=target.name, is_cname=is_cname, checked=checked)
             )
             return
-        witness_results = self._results(key, self.voters.voting)
-        addresses = _addresses(witness_results) or _addresses(self._results(key, self.voters.sites))
+        witness_results = self._results(key, self.voters.voting_witnesses)
+        addresses = _addresses(witness_results) or _addresses(self._results(key, self.voters.site_by_witness))
         if not addresses:
             unresolved = TargetAddress(
                 target=key, value=UNRESOLVED, checked=checked, healthy=False, sites=len(witness_results)
             )
             yield msgspec.structs.replace(
-                unresolved, provisional=bool(self.voters.sites) and not witness_results
+                unresolved, provisional=bool(self.voters.site_by_witness) and not witness_results
             )
         passing = {
             address for results in witness_results for address, result in results.items() if result.healthy
@@ -244,21 +246,25 @@ class ServiceVotes:
             else:
                 yield self._decide(TargetAddress(target=key, value=address, checked=checked))
 
-    def _results(self, key: str, witnesses: Collection[str]) -> list[Mapping[str, AddressVote]]:
-        witness_results = (vote.targets.get(key) for name, vote in self.votes.items() if name in witnesses)
+    def _results(self, target_key: str, witnesses: Collection[str]) -> list[Mapping[str, AddressVote]]:
+        witness_results = (
+            vote.targets.get(target_key) for name, vote in self.votes_by_witness.items() if name in witnesses
+        )
         return [results for results in witness_results if results]
 
     def _decide(self, destination: TargetAddress) -> TargetAddress:
         if not destination.checked:
             return destination
         results = [
-            (self.voters.sites[witness], result)
-            for witness, vote in self.votes.items()
-            if witness in self.voters.voting and (result := destination.result_of(vote)) is not None
+            (self.voters.site_by_witness[witness], result)
+            for witness, vote in self.votes_by_witness.items()
+            if witness in self.voters.voting_witnesses and (result := destination.result_of(vote)) is not None
         ]
         healthy = self._is_healthy(destination, [(site, result.healthy) for site, result in results])
         if healthy:
-            provisional = bool(self.voters.sites) and all(result.provisional for _, result in results)
+            provisional = bool(self.voters.site_by_witness) and all(
+                result.provisional for _, result in results
+            )
         else:
             lenient = [(site, result.healthy or result.provisional) for site, result in results]
             provisional = destination.id not in self.recorded_failures and self._is_healthy(
@@ -267,10 +273,10 @@ class ServiceVotes:
         sites = len({site for site, _ in results})
         return msgspec.structs.replace(destination, healthy=healthy, sites=sites, provisional=provisional)
 
-    def _is_healthy(self, destination: TargetAddress, results: Iterable[tuple[str, bool]]) -> bool:
+    def _is_healthy(self, destination: TargetAddress, site_results: Iterable[tuple[str, bool]]) -> bool:
         """Count the results, each of which is a witness's site and whether the check passes."""
         balance: dict[str, int] = {}
-        for site, passes in results:
+        for site, passes in site_results:
             balance[site] = balance.get(site, 0) + (1 if passes else -1)
         failing = sum(net_votes < 0 for net_votes in balance.values())
         passing = len(balance) - failing

@@ -57,7 +57,7 @@ def cluster_writes(
         return ()
     witnesses = electorate(world)
     reporters: dict[str, set[str]] = {}
-    for witness in unreachable_by_witness.keys() & witnesses.rounds.keys():
+    for witness in unreachable_by_witness.keys() & witnesses.completed_round_by_voter.keys():
         for cluster in unreachable_by_witness[witness]:
             reporters.setdefault(cluster, set()).add(witness)
     writes = [
@@ -97,16 +97,16 @@ class _ClusterVote:
     def is_stale(self) -> bool:
         return self.view.verdict.liveness is not Liveness.FRESH
 
-    def probe_result(self, witness: str, names: tuple[str, ...], side: Side) -> bool | None:
+    def probe_result(self, witness: str, gateway_names: tuple[str, ...], side: Side) -> bool | None:
         vantages = self.world.vantages.get(witness)
-        return reachable(vantages.get(self.view.name), names, side) if vantages is not None else None
+        return reachable(vantages.get(self.view.name), gateway_names, side) if vantages is not None else None
 
-    def count(self, names: tuple[str, ...], side: Side) -> Tally:
+    def count(self, gateway_names: tuple[str, ...], side: Side) -> Tally:
         return tally(
             self.electorate,
             self.counted_witnesses,
-            lambda witness: self.probe_result(witness, names, side),
-            is_stale=self.is_stale,
+            lambda witness: self.probe_result(witness, gateway_names, side),
+            is_cluster_stale=self.is_stale,
             silence=self.view.ledger.silent,
         )
 
@@ -151,7 +151,7 @@ def _cluster_write(
     return LedgerWrite(
         key=keys.cluster_ledger(view.name),
         record=record,
-        compares=_compares(vote),
+        compares=_revisions_to_compare(vote),
         reason="; ".join(vote.reasons),
     )
 
@@ -180,9 +180,9 @@ def _update_withdrawals(
     for subject, count in tallies.items():
         withdrawal = before.get(subject)
         if withdrawal is None and count.has_quorum:
-            after[subject] = vote.withdraw(subject, count.unreachable)
+            after[subject] = vote.withdraw(subject, count.voted_unreachable)
         elif withdrawal is not None and count.ends_withdrawal:
-            vote.end(subject, count.reachable)
+            vote.end(subject, count.voted_reachable)
         elif withdrawal is not None:
             after[subject] = withdrawal
     for subject in sorted(before.keys() - tallies.keys()):
@@ -200,7 +200,9 @@ def _link_withdrawals(
     changed = 0
     for source in sorted({*after, *reporters}):
         is_reachable = (
-            vote.probe_result(source, names, Side.INGRESS) if source in vote.electorate.rounds else None
+            vote.probe_result(source, names, Side.INGRESS)
+            if source in vote.electorate.completed_round_by_voter
+            else None
         )
         is_active_peer = source in fleet and fleet[source].active and source != view.name
         if source in after and (is_reachable or not is_active_peer or not names):
@@ -225,11 +227,11 @@ def _lost(vote: _ClusterVote, tallies: Mapping[Side, Tally]) -> Withdrawal | Non
         return view.ledger.lost
     if view.ledger.silent is None or not tallies or not all(count.has_quorum for count in tallies.values()):
         return None
-    voters = tuple(sorted({name for count in tallies.values() for name in count.unreachable}))
+    voters = tuple(sorted({name for count in tallies.values() for name in count.voted_unreachable}))
     return vote.withdraw("LOST", voters)
 
 
-def _compares(vote: _ClusterVote) -> tuple[tuple[str, int], ...]:
+def _revisions_to_compare(vote: _ClusterVote) -> tuple[tuple[str, int], ...]:
     """Return the revisions to compare: the ledger, the votes and, if the cluster is silent, its heartbeat."""
     name, revisions = vote.view.name, vote.world.revisions
     input_keys = [keys.cluster_ledger(name)]

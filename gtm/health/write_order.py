@@ -16,15 +16,15 @@ def live_planners(world: World) -> frozenset[str]:
     return frozenset(name for name in world.planners() if name in world.heartbeats)
 
 
-def is_first_writer(name: str, key: str, planners: frozenset[str]) -> bool:
+def is_first_writer(planner: str, store_key: str, planners: frozenset[str]) -> bool:
     """Return whether it is this planner's turn to write a key. It always is if no planner is known."""
-    return not planners or name == rank_by_affinity(planners, key)[0]
+    return not planners or planner == rank_by_affinity(planners, store_key)[0]
 
 
-def rank_by_affinity(names: Iterable[str], key: str) -> tuple[str, ...]:
+def rank_by_affinity(names: Iterable[str], hash_key: str) -> tuple[str, ...]:
     """Order the names for a key. Adding or removing one name leaves the order of the others unchanged."""
-    return tuple(sorted(names, key=lambda name: (_affinity(name, key), name)))
+    return tuple(sorted(names, key=lambda name: (_affinity(name, hash_key), name)))
 
 
-def _affinity(name: str, key: str) -> bytes:
-    return blake2b(f"{name}\0{key}".encode(), digest_size=8).digest()
+def _affinity(name: str, hash_key: str) -> bytes:
+    return blake2b(f"{name}\0{hash_key}".encode(), digest_size=8).digest()

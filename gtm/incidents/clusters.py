@@ -37,70 +37,70 @@ def cluster_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             yield from _rejections(world, name)
 
 
-def _lost(plan: RoutingPlan, split: TrafficSplit, name: str, verdict: ClusterVerdict) -> Incident:
-    services = services_in(plan, name)
+def _lost(plan: RoutingPlan, split: TrafficSplit, cluster: str, verdict: ClusterVerdict) -> Incident:
+    services = services_in(plan, cluster)
     return Incident(
-        id=f"cluster-lost/{name}",
+        id=f"cluster-lost/{cluster}",
         kind="cluster-lost",
         severity=IncidentSeverity.CRITICAL,
         started_s=verdict.silent_since,
-        summary=f"{name}: the agent is silent and a quorum of witnesses cannot reach the cluster",
+        summary=f"{cluster}: the agent is silent and a quorum of witnesses cannot reach the cluster",
         services=services,
-        clusters=(name,),
-        effect=f"{name} is out of rotation until its agent reports again.",
+        clusters=(cluster,),
+        effect=f"{cluster} is out of rotation until its agent reports again.",
         reaction=where_traffic_goes(split, services),
-        next_step=f"Restore {name}. `gtm witnesses` shows what the witnesses cannot reach.",
+        next_step=f"Restore {cluster}. `gtm witnesses` shows what the witnesses cannot reach.",
     )
 
 
-def _silent(plan: RoutingPlan, name: str, verdict: ClusterVerdict) -> Incident:
+def _silent(plan: RoutingPlan, cluster: str, verdict: ClusterVerdict) -> Incident:
     return Incident(
-        id=f"agent-silent/{name}",
+        id=f"agent-silent/{cluster}",
         kind="agent-silent",
         severity=IncidentSeverity.WARNING,
         started_s=verdict.silent_since,
-        summary=f"{name}: the agent of {name} is silent",
-        services=services_in(plan, name),
-        clusters=(name,),
-        effect=f"gtm would not see the backends of {name} fail.",
+        summary=f"{cluster}: the agent of {cluster} is silent",
+        services=services_in(plan, cluster),
+        clusters=(cluster,),
+        effect=f"gtm would not see the backends of {cluster} fail.",
         reaction="Its last report stays in effect, so no traffic moves.",
-        next_step=f"Restart the agent, or move traffic with `gtm drain {name}`.",
+        next_step=f"Restart the agent, or move traffic with `gtm drain {cluster}`.",
     )
 
 
 def _listener_out(
-    plan: RoutingPlan, split: TrafficSplit, name: str, verdict: ClusterVerdict, ledger: ClusterLedger
+    plan: RoutingPlan, split: TrafficSplit, cluster: str, verdict: ClusterVerdict, ledger: ClusterLedger
 ) -> Incident:
-    services = services_in(plan, name)
+    services = services_in(plan, cluster)
     return Incident(
-        id=f"listener-out/{name}",
+        id=f"listener-out/{cluster}",
         kind="listener-out",
         severity=IncidentSeverity.WARNING,
         started_s=min((withdrawal.at for withdrawal in ledger.sides.values()), default=None),
-        summary=f"{name}: no witness reaches its {' and '.join(verdict.sides_out)} listener",
+        summary=f"{cluster}: no witness reaches its {' and '.join(verdict.sides_out)} listener",
         services=services,
-        clusters=(name,),
+        clusters=(cluster,),
         effect="The listener is out of rotation until its gateways respond again.",
         reaction=where_traffic_goes(split, services),
-        next_step=f"Check the gateways of {name} and the network. `gtm witnesses` names the voters.",
+        next_step=f"Check the gateways of {cluster} and the network. `gtm witnesses` names the voters.",
     )
 
 
 def _partly_unreachable(
-    plan: RoutingPlan, name: str, verdict: ClusterVerdict, ledger: ClusterLedger
+    plan: RoutingPlan, cluster: str, verdict: ClusterVerdict, ledger: ClusterLedger
 ) -> Iterator[Incident]:
     """Yield the incidents of single gateways and of single links."""
     known = {gateway.name for gateway in verdict.gateways}
     if gateways := sorted(known & {listener.partition("/")[0] for listener in ledger.gateways}):
         yield Incident(
-            id=f"gateway-out/{name}",
+            id=f"gateway-out/{cluster}",
             kind="gateway-out",
             severity=IncidentSeverity.WARNING,
             started_s=min(withdrawal.at for withdrawal in ledger.gateways.values()),
-            summary=f"{name}: the witnesses cannot reach gateway {name_some(gateways)}",
-            services=services_in(plan, name),
-            clusters=(name,),
-            effect=f"{name} has less gateway capacity.",
+            summary=f"{cluster}: the witnesses cannot reach gateway {name_some(gateways)}",
+            services=services_in(plan, cluster),
+            clusters=(cluster,),
+            effect=f"{cluster} has less gateway capacity.",
             reaction="Its other gateways take the traffic.",
             next_step="Restart the gateway. `gtm witnesses` names the voters.",
         )
@@ -111,14 +111,14 @@ def _partly_unreachable(
     ]
     if sources:
         yield Incident(
-            id=f"link-down/{name}",
+            id=f"link-down/{cluster}",
             kind="link-down",
             severity=IncidentSeverity.WARNING,
             started_s=min((withdrawal.at for withdrawal in ledger.links.values()), default=None),
-            summary=f"{name} is unreachable from {name_some(sources)}",
-            services=services_in(plan, name),
-            clusters=(name, *sources),
-            effect=f"Callers in {name_some(sources)} cannot use {name}.",
+            summary=f"{cluster} is unreachable from {name_some(sources)}",
+            services=services_in(plan, cluster),
+            clusters=(cluster, *sources),
+            effect=f"Callers in {name_some(sources)} cannot use {cluster}.",
             reaction="Their requests go to the other clusters.",
             next_step="Check the network between them. `gtm witnesses` shows the failing paths.",
         )

@@ -78,7 +78,7 @@ def compute_incidents(
 def compute_activity(world: World, process_facts: ProcessFacts = HEALTHY_PROCESS) -> list[Activity]:
     """Return the rollouts, overrides and returns that run as planned, oldest first."""
     offset_s = _unix_offset_s(world, process_facts)
-    returns = return_activity(world, process_facts.previous)
+    returns = return_activity(world, process_facts.previous_incidents)
     activity = [
         replace(entry, started_s=(entry.started_s or 0.0) + offset_s)
         for entry in (*rollout_activity(world), *override_activity(world), *returns)
@@ -91,7 +91,7 @@ def _traffic_incidents(world: World, plan: RoutingPlan, facts: ProcessFacts) -> 
         *cluster_incidents(world, plan),
         *down_incidents(world, plan),
         *forced_up_incidents(world, plan),
-        *rotation_incidents(world, plan, facts.previous),
+        *rotation_incidents(world, plan, facts.previous_incidents),
         *impairment_incidents(world, plan),
     ]
     explained = {
@@ -101,8 +101,8 @@ def _traffic_incidents(world: World, plan: RoutingPlan, facts: ProcessFacts) -> 
         for service in incident.services
         for cluster in incident.clusters
     }
-    errors = error_incidents(world, explained, facts.previous)
-    return [*merge_by_cause(incidents), *errors, *client_error_incidents(world, facts.previous)]
+    errors = error_incidents(world, explained, facts.previous_incidents)
+    return [*merge_by_cause(incidents), *errors, *client_error_incidents(world, facts.previous_incidents)]
 
 
 def _urgency(incident: Incident) -> tuple[bool, bool, float]:
@@ -123,7 +123,7 @@ def _unix_offset_s(world: World, facts: ProcessFacts) -> float:
 def _with_start_times(incidents: Iterable[Incident], world: World, facts: ProcessFacts) -> Iterator[Incident]:
     """Convert recorded plan times to Unix times. Other incidents start when the process first sees them."""
     offset_s = _unix_offset_s(world, facts)
-    first_seen = {incident.id: incident.started_s for incident in facts.previous}
+    first_seen = {incident.id: incident.started_s for incident in facts.previous_incidents}
     for incident in incidents:
         # A new store has plan time 0 until its clock is first written.
         recorded_s = incident.started_s + offset_s if incident.started_s else facts.now_s

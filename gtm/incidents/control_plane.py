@@ -31,18 +31,18 @@ def etcd_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
             summary=shortage.problem,
             next_step=sentence(shortage.fix),
         )
-    if not facts.connected:
+    if not facts.is_etcd_connected:
         yield Incident(
             id="etcd-unreachable",
             kind="etcd-unreachable",
             severity=IncidentSeverity.CRITICAL,
-            started_s=world.clock if facts.ready else None,
+            started_s=world.clock if facts.has_loaded_state else None,
             summary="etcd is unreachable",
             effect="Routing is frozen at the last known state; traffic is still being served.",
             reaction="No failover can be recorded until etcd returns.",
             next_step="Restore etcd: see docs/operations/etcd-outage.md.",
         )
-    if not facts.ready:
+    if not facts.has_loaded_state:
         yield Incident(
             id="no-state",
             kind="no-state",
@@ -72,7 +72,7 @@ def etcd_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
 
 def process_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
     """Yield this process's errors and, while etcd is reachable, those that heartbeats report."""
-    heartbeats = sorted(world.heartbeats.items()) if facts.connected else []
+    heartbeats = sorted(world.heartbeats.items()) if facts.is_etcd_connected else []
     for name, heartbeat in heartbeats:
         clusters = () if heartbeat.roles else (name,)
         for kind, subject, summary, effect, next_step in _heartbeat_problems(name, heartbeat, facts):
@@ -136,7 +136,7 @@ def incident_from_text(kind: str, subject: str, text: str, next_step: str = "") 
 
 
 def _heartbeat_problems(
-    name: str, heartbeat: Heartbeat, facts: ProcessFacts
+    process_name: str, heartbeat: Heartbeat, facts: ProcessFacts
 ) -> Iterator[tuple[str, str, str, str, str]]:
     """Yield (kind, subject, summary, effect, next step)."""
     ahead_s = (
@@ -144,26 +144,45 @@ def _heartbeat_problems(
     )
     if not -ALERT_CLOCK_SKEW_S - LONGEST_LEASE_S <= ahead_s <= ALERT_CLOCK_SKEW_S:
         direction = "ahead of" if ahead_s > 0 else "behind"
-        summary = f"{name}: its clock is {abs(ahead_s):.0f} s {direction} this process's"
-        yield "clock-skew", name, summary, "Certificates may be rejected.", "Run NTP on both."
+        summary = f"{process_name}: its clock is {abs(ahead_s):.0f} s {direction} this process's"
+        yield "clock-skew", process_name, summary, "Certificates may be rejected.", "Run NTP on both."
     if unserved_s(heartbeat) > UNSERVED_S:
-        summary = f"{name}: its agent has had no manager for {unserved_s(heartbeat):.0f} s"
+        summary = f"{process_name}: its agent has had no manager for {unserved_s(heartbeat):.0f} s"
         next_step = "Check the managers' xds port and the network path to it."
-        yield "agent-unserved", name, summary, "Its gateways keep their last configuration.", next_step
+        yield (
+            "agent-unserved",
+            process_name,
+            summary,
+            "Its gateways keep their last configuration.",
+            next_step,
+        )
     if heartbeat.identity_fault:
         summary = (
-            f"{name}: its new identity is invalid, so it uses the previous one: {heartbeat.identity_fault}"
+            f"{process_name}: its new identity is invalid, so it uses the previous one: "
+            f"{heartbeat.identity_fault}"
         )
-        yield "identity-invalid", name, summary, "", "Replace its identity files, then run `gtm doctor`."
+        yield (
+            "identity-invalid",
+            process_name,
+            summary,
+            "",
+            "Replace its identity files, then run `gtm doctor`.",
+        )
     if heartbeat.check_error:
-        summary = f"witness {name} cannot check {heartbeat.check_error}"
+        summary = f"witness {process_name} cannot check {heartbeat.check_error}"
         next_step = "Check its `checks` settings and its resolver."
-        yield "check-error", name, summary, "It would not see that target fail.", next_step
-    if name == facts.name:
+        yield "check-error", process_name, summary, "It would not see that target fail.", next_step
+    if process_name == facts.name:
         return  # This process reports the remaining problems as its own errors.
     for alert in (heartbeat.secondary_alerts or {}).values():
-        subject = f"{name}/{fingerprint(alert)}"
-        yield "process-fault", subject, f"DNS node {name}: {alert}", "", f"See the log of {name}."
+        subject = f"{process_name}/{fingerprint(alert)}"
+        yield (
+            "process-fault",
+            subject,
+            f"DNS node {process_name}: {alert}",
+            "",
+            f"See the log of {process_name}.",
+        )
     for alert in heartbeat.task_alerts or ():
-        summary = f"{name if heartbeat.roles else f'the agent of {name}'}: {alert}"
-        yield "process-fault", f"{name}/{fingerprint(alert)}", summary, "", "Its log has the details."
+        summary = f"{process_name if heartbeat.roles else f'the agent of {process_name}'}: {alert}"
+        yield "process-fault", f"{process_name}/{fingerprint(alert)}", summary, "", "Its log has the details."

@@ -19,7 +19,7 @@ def local_answers_by_node(world: World, facts: ProcessFacts) -> dict[str, tuple[
     nodes: dict[str, tuple[Sequence[LocalAnswer], int]] = {
         name: (heartbeat.local_answers, heartbeat.local_answer_count or 0)
         for name, heartbeat in world.heartbeats.items()
-        if facts.connected and heartbeat.local_answers
+        if facts.is_etcd_connected and heartbeat.local_answers
     }
     if facts.local_answers is not None:
         nodes[facts.name] = facts.local_answers, len(facts.local_answers)
@@ -67,14 +67,14 @@ def removed_name_incidents(world: World) -> Iterator[Incident]:
         )
 
 
-def _fix(world: World, removed: str) -> str:
+def _fix(world: World, removed_host: str) -> str:
     """Say where to restore a name. A service with nearly the same host probably has a typo."""
     owners = {
         host: document.key
         for document in world.global_services().values()
         for host in document.spec.hosts
-        if host != removed and abs(len(host) - len(removed)) <= _MAX_TYPO_LENGTH
+        if host != removed_host and abs(len(host) - len(removed_host)) <= _MAX_TYPO_LENGTH
     }
-    if similar := get_close_matches(removed, owners, n=1, cutoff=0.9):
+    if similar := get_close_matches(removed_host, owners, n=1, cutoff=0.9):
         return f"check `spec.hosts` of {owners[similar[0]]}, which has the similar name {similar[0]}"
     return "restore the name in `spec.hosts` of its GlobalService, or in its DnsZone"

@@ -27,9 +27,9 @@ class ProcessFacts:
     """The process's Unix time. Without it, plan time counts as Unix time and no clock is checked."""
     state_age_s: float = 0.0
     """Seconds since the state was last known to be current."""
-    connected: bool = True
+    is_etcd_connected: bool = True
     """Whether etcd is reachable."""
-    ready: bool = True
+    has_loaded_state: bool = True
     """Whether any state has been loaded."""
     etcd_shortage: EtcdShortage | None = None
     errors: Sequence[str] = ()
@@ -39,5 +39,5 @@ class ProcessFacts:
     """How the process's DNS answers differ from the plan. None means that its heartbeat applies."""
     resource_findings: Sequence[Finding] = ()
     """The result of `gtm.incidents.resources.routing_findings`, which is too slow for every call."""
-    previous: Sequence[Incident] = ()
+    previous_incidents: Sequence[Incident] = ()
     """The process's previous list. Incidents keep their start times from it."""

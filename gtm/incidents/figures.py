@@ -70,11 +70,11 @@ def live_routes(service: ServicePlan, silent: SilentClusters) -> list[Route]:
 
 
 def planned_shares(
-    service: ServicePlan, rates: Mapping[str, float], silent: SilentClusters
+    service: ServicePlan, rate_by_source: Mapping[str, float], silent: SilentClusters
 ) -> defaultdict[str, float]:
     """Return each cluster's fraction of the demand. Without demand, all client localities count equally."""
     routes = live_routes(service, silent)
-    weighted = [(route, rate) for route in routes if (rate := rates.get(str(route.source)))]
+    weighted = [(route, rate) for route in routes if (rate := rate_by_source.get(str(route.source)))]
     if not weighted:
         clients = [route for route in routes if route.source.kind is SourceKind.CLIENTS and route.targets]
         weighted = [(route, 1.0) for route in clients or routes]
@@ -122,13 +122,15 @@ def client_arrivals(demand: Demand, silent: SilentClusters) -> dict[tuple[str, s
     return dict(arrivals)
 
 
-def arrival_percentages(arrivals: Iterable[Mapping[str, float]], silent: SilentClusters) -> dict[str, float]:
+def arrival_percentages(
+    rates_by_cluster: Iterable[Mapping[str, float]], silent: SilentClusters
+) -> dict[str, float]:
     """Add up rates by cluster, and return each cluster's percentage. The result is empty if it is unknown.
 
     It is unknown if clients last arrived at a STALE cluster, because they still do, at an unknown rate.
     """
     totals = defaultdict[str, float](float)
-    for rates in arrivals:
+    for rates in rates_by_cluster:
         for cluster, rate in rates.items():
             totals[cluster] += rate
     if not silent.stale.isdisjoint(totals):

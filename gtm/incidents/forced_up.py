@@ -48,17 +48,17 @@ def _is_forced_up(active: ActiveOverrides) -> bool:
     return active.force_up is not None and not (active.drains or active.force_down)
 
 
-def fails_health_checks(world: World, plan: RoutingPlan, name: str, cluster: str) -> bool:
+def fails_health_checks(world: World, plan: RoutingPlan, service_name: str, cluster: str) -> bool:
     """Return whether all endpoints, all targets or all external gateways of a service fail in a cluster.
 
     A standby counts too, because a failover would send the traffic to it.
     """
-    counts = plan.services[name].clusters.get(cluster)
+    counts = plan.services[service_name].clusters.get(cluster)
     if counts is None:
         return False
     if counts.total and not (counts.healthy or counts.degraded):
         return True
-    key = ServiceKey.parse(name)
+    key = ServiceKey.parse(service_name)
     resource, ledger = world.global_services().get(key), world.service_ledgers.get(key)
     if resource is None or ledger is None or not ledger.failed:
         return False

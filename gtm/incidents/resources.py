@@ -89,17 +89,17 @@ def unknown_cluster_incidents(world: World, plan: RoutingPlan) -> Iterator[Incid
         )
 
 
-def _passed_over(routing: Routing, service: ServicePlan, unknown: str) -> list[str]:
-    """Return the unlisted clusters that would have traffic if `unknown` were their name.
+def _passed_over(routing: Routing, service: ServicePlan, unknown_cluster: str) -> list[str]:
+    """Return the unlisted clusters that would have traffic if `unknown_cluster` were their name.
 
     If all clusters are listed, the name is left over from a removed cluster and changes nothing.
     """
     serving = {target.cluster for route in service.routes for target in route.targets}
     if routing.strategy == "weighted":
-        listed, has_moved = set(routing.weights), bool(routing.weights.get(unknown))
-    elif routing.strategy == "failover" and unknown in routing.order:
+        listed, has_moved = set(routing.weights), bool(routing.weights.get(unknown_cluster))
+    elif routing.strategy == "failover" and unknown_cluster in routing.order:
         listed = set(routing.order)
-        has_moved = serving.isdisjoint(routing.order[: routing.order.index(unknown)])
+        has_moved = serving.isdisjoint(routing.order[: routing.order.index(unknown_cluster)])
     else:
         return []
     return sorted(service.clusters.keys() - listed - serving) if has_moved else []

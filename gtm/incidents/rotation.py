@@ -35,7 +35,7 @@ FAILBACK_OVERRIDE_S = 10
 class _Absence:
     """One service's state in one cluster. `detail` is a phrase that explains it."""
 
-    kind: str
+    incident_kind: str
     since: float | None
     detail: str
     is_standby: bool = False
@@ -74,9 +74,11 @@ def rotation_incidents(world: World, plan: RoutingPlan, previous: Sequence[Incid
             ):
                 absence = _ramping(world.clock, spec, ledger, paths)
             absence = absence or _partly_out(world, name, spec, service, ledger, cluster)
-            if absence is None or (absence.kind == "listener-out" and plan.clusters[cluster].sides_out):
+            if absence is None or (
+                absence.incident_kind == "listener-out" and plan.clusters[cluster].sides_out
+            ):
                 continue  # `gtm.incidents.clusters` reports a listener that is out for all services.
-            groups.setdefault((absence.kind, cluster), {})[name] = absence
+            groups.setdefault((absence.incident_kind, cluster), {})[name] = absence
     split = TrafficSplit(world, plan)
     for (kind, cluster), absences in sorted(groups.items()):
         yield _incident(split, kind, cluster, absences)
@@ -137,9 +139,13 @@ def _clusters_to_check(
 
 
 def _out_of_rotation(
-    spec: GlobalServiceSpec, service: ServicePlan, ledger: ServiceLedger, cluster: str, paths: Sequence[str]
+    spec: GlobalServiceSpec,
+    service: ServicePlan,
+    ledger: ServiceLedger,
+    cluster: str,
+    ledger_entry_keys: Sequence[str],
 ) -> _Absence | None:
-    out = {path: ledger.out[path] for path in paths if path in ledger.out}
+    out = {path: ledger.out[path] for path in ledger_entry_keys if path in ledger.out}
     failures = {path: record for path, record in out.items() if record.reason not in DELIBERATE_ABSENCES}
     if not failures:
         grouped = [record.at for record in out.values() if record.reason == Reason.GROUPED]
@@ -174,21 +180,25 @@ def _is_standby(spec: GlobalServiceSpec, service: ServicePlan, cluster: str) -> 
 
 
 def _failed_recently(
-    world: World, key: ServiceKey, ledger: ServiceLedger, cluster: str, paths: Sequence[str]
+    world: World, key: ServiceKey, ledger: ServiceLedger, cluster: str, ledger_entry_keys: Sequence[str]
 ) -> bool:
     """Return whether a recorded failure is newer than the end of the cluster's last override."""
     ended = world.cleared[cluster].at if cluster in world.cleared else {}
     override_ended_at = max(ended.get("", 0.0), ended.get(str(key), 0.0))
-    return any(ledger.penalty[path][0] >= override_ended_at for path in paths if path in ledger.penalty)
+    return any(
+        ledger.penalty[path][0] >= override_ended_at for path in ledger_entry_keys if path in ledger.penalty
+    )
 
 
 def _ramping(
-    now: float, spec: GlobalServiceSpec, ledger: ServiceLedger, paths: Sequence[str]
+    now: float, spec: GlobalServiceSpec, ledger: ServiceLedger, ledger_entry_keys: Sequence[str]
 ) -> _Absence | None:
     ramp = spec.routing.ramp
-    starts = [ledger.returned[path] for path in paths if path in ledger.returned]
+    starts = [ledger.returned[path] for path in ledger_entry_keys if path in ledger.returned]
     levels = [StepRamp(start, ramp.step, ramp.every).percent(now) for start in starts]
-    level = min([*levels, *(ledger.held[path] for path in paths if path in ledger.held)], default=100)
+    level = min(
+        [*levels, *(ledger.held[path] for path in ledger_entry_keys if path in ledger.held)], default=100
+    )
     if level >= 100:
         return None
     return _Absence("recovering", min(starts, default=None), f"ramping up, now at {level} %")
@@ -196,7 +206,7 @@ def _ramping(
 
 def _partly_out(
     world: World,
-    name: str,
+    service_name: str,
     spec: GlobalServiceSpec,
     service: ServicePlan,
     ledger: ServiceLedger,
@@ -208,7 +218,7 @@ def _partly_out(
             return _Absence("awaiting-failback", shift.since, "")
         return _Absence("recovering", shift.since, f"at {shift.percent} % of its share after a gray failure")
     if ledger.failed and counts.has_targets:
-        failing = _failing_addresses(world, name, spec, ledger.failed, cluster)
+        failing = _failing_addresses(world, service_name, spec, ledger.failed, cluster)
         return _Absence("address-failing", None, name_some(failing)) if failing and counts.healthy else None
     if cluster in ledger.declined and 0 < 2 * counts.healthy < counts.total:
         detail = f"{counts.healthy} of {counts.total} endpoints are healthy"
@@ -217,15 +227,18 @@ def _partly_out(
 
 
 def _failing_addresses(
-    world: World, name: str, spec: GlobalServiceSpec, failed: Sequence[str], cluster: str
+    world: World, service_name: str, spec: GlobalServiceSpec, failed_target_keys: Sequence[str], cluster: str
 ) -> list[str]:
-    """Return a cluster's failed addresses that are not drained. Each of `failed` is `<key>[ <address>]`."""
-    drained = address_drains(world.overrides.values(), name, world.clock)
+    """Return a cluster's failed addresses that are not drained.
+
+    Each of `failed_target_keys` is `<key>[ <address>]`.
+    """
+    drained = address_drains(world.overrides.values(), service_name, world.clock)
     addresses = []
     for target in spec.targets or ():
         if target.cluster != cluster or target.name in drained:
             continue
-        for entry in failed:
+        for entry in failed_target_keys:
             key, _, address = entry.rpartition(" ")
             if entry == target.key:
                 addresses.append(target.name)
@@ -234,15 +247,19 @@ def _failing_addresses(
     return addresses
 
 
-def _incident(split: TrafficSplit, kind: str, cluster: str, absences: Mapping[str, _Absence]) -> Incident:
-    services = sorted(absences)
+def _incident(
+    split: TrafficSplit, kind: str, cluster: str, absence_by_service: Mapping[str, _Absence]
+) -> Incident:
+    services = sorted(absence_by_service)
     names, first = name_some(services), services[0]
-    detail = absences[first].detail + ("" if len(services) == 1 else f" for {first}")
+    detail = absence_by_service[first].detail + ("" if len(services) == 1 else f" for {first}")
     reaction = where_traffic_goes(split, services)
     next_step = f"Repair {cluster}. `gtm explain {first}` shows the failing checks."
     summary = f"{cluster} is out of rotation for {names}: {detail}"
     effect = f"{cluster} gets none of that traffic."
-    if kind in ("cluster-out", "listener-out") and all(absence.is_standby for absence in absences.values()):
+    if kind in ("cluster-out", "listener-out") and all(
+        absence.is_standby for absence in absence_by_service.values()
+    ):
         summary = f"the standby {summary}"
         effect = f"No request is affected, but traffic cannot fail over to {cluster}."
         reaction = f"Nothing had to move. {reaction}"
@@ -273,7 +290,8 @@ def _incident(split: TrafficSplit, kind: str, cluster: str, absences: Mapping[st
         kind=kind,
         severity=IncidentSeverity.WARNING,
         started_s=min(
-            (absence.since for absence in absences.values() if absence.since is not None), default=None
+            (absence.since for absence in absence_by_service.values() if absence.since is not None),
+            default=None,
         ),
         summary=summary,
         services=tuple(services),
@@ -281,5 +299,5 @@ def _incident(split: TrafficSplit, kind: str, cluster: str, absences: Mapping[st
         effect=effect,
         reaction=reaction,
         next_step=next_step,
-        may_be_intended=all(absence.is_empty for absence in absences.values()),
+        may_be_intended=all(absence.is_empty for absence in absence_by_service.values()),
     )

@@ -153,11 +153,12 @@ def client_error_incidents(world: World, previous: Collection[Incident] = ()) ->
 
 
 def error_incidents(
-    world: World, explained_pairs: Collection[tuple[str, str]], previous: Collection[Incident]
+    world: World, explained_service_clusters: Collection[tuple[str, str]], previous: Collection[Incident]
 ) -> Iterator[Incident]:
     """Yield an incident for each service whose requests fail, if no single cluster is to blame.
 
-    `explained_pairs` has the (service, cluster) pairs of other incidents, and `previous` is the last list.
+    `explained_service_clusters` has the (service, cluster) pairs of other incidents, and `previous` is the
+    last list.
     """
     ongoing = {incident.id for incident in previous}
     reported = {
@@ -177,7 +178,9 @@ def error_incidents(
                 signal, errors=_failures(signal, is_ongoing=is_ongoing, was_reported=was_reported)
             )
             for cluster, signal in world.current_signals(key).items()
-            if signal.attempts and (name, cluster) not in explained_pairs and cluster not in suspects
+            if signal.attempts
+            and (name, cluster) not in explained_service_clusters
+            and cluster not in suspects
         }
         attempts = sum(signal.attempts for signal in signals.values())
         errors = sum(signal.errors for signal in signals.values())

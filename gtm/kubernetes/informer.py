@@ -76,22 +76,22 @@ class InformerMetrics:
 
 @dataclass(frozen=True, slots=True)
 class WatchedResource(Generic[Shape]):
-    """A kind to follow. `paths` has its collection in each API version, with the preferred version first.
+    """A kind to follow. `collection_paths` has its collection in each API version, the preferred one first.
 
     `keep_on_mass_deletion` keeps objects that a suspect list lacks. `never_empty` marks a kind that every
-    working cluster has. `may_be_absent` marks a kind whose CRD may be missing; if `absent_poll_s` is set,
-    that is normal and the informer looks for the CRD only that often.
+    working cluster has. `may_be_absent` marks a kind whose CRD may be missing; if `missing_crd_poll_s` is
+    set, that is normal and the informer looks for the CRD only that often.
     """
 
     name: str
-    paths: tuple[str, ...]
+    collection_paths: tuple[str, ...]
     object_type: type[Shape]
     metadata_only: bool = False
     keep_on_mass_deletion: bool = False
     never_empty: bool = False
     may_be_absent: bool = False
     label_selector: str = ""
-    absent_poll_s: float = 0.0
+    missing_crd_poll_s: float = 0.0
 
 
 class Informer(Generic[Shape]):
@@ -113,7 +113,7 @@ class Informer(Generic[Shape]):
         self._undelivered: list[ObjectChange[Shape]] = []
         self._decoder = msgspec.json.Decoder(resource.object_type)
         self._versions: dict[ServiceKey, str] = {}
-        self._paths = list(resource.paths)
+        self._paths = list(resource.collection_paths)
         self._missing_versions = 0
         self._suspect_missing: set[ServiceKey] = set()
         self._revision = ""
@@ -181,16 +181,20 @@ class Informer(Generic[Shape]):
         self._apply_list(versions, changed, revision)
 
     def _apply_list(
-        self, versions: dict[ServiceKey, str], changed: dict[ServiceKey, Shape], revision: str
+        self,
+        resource_versions: dict[ServiceKey, str],
+        changed: dict[ServiceKey, Shape],
+        list_resource_version: str,
     ) -> None:
-        missing = self._versions.keys() - versions.keys()
+        missing = self._versions.keys() - resource_versions.keys()
         is_suspect = (
-            len(missing) > max(MAX_MISSING_COUNT, MAX_MISSING_FRACTION * len(self._versions)) or not versions
+            len(missing) > max(MAX_MISSING_COUNT, MAX_MISSING_FRACTION * len(self._versions))
+            or not resource_versions
         )
         self._suspect_missing = set(missing) if self._resource.keep_on_mass_deletion and is_suspect else set()
         deleted = missing - self._suspect_missing
-        self._versions = {key: self._versions[key] for key in self._suspect_missing} | versions
-        self._revision = revision
+        self._versions = {key: self._versions[key] for key in self._suspect_missing} | resource_versions
+        self._revision = list_resource_version
         self.is_served = True
         self._missing_versions = 0
         self.responded.set()
@@ -270,7 +274,7 @@ class Informer(Generic[Shape]):
         if self._missing_versions < len(self._paths):
             return None
         self._missing_versions = 0
-        self._paths = list(self._resource.paths)
+        self._paths = list(self._resource.collection_paths)
         self.is_served = False
         self.responded.set()
         if self._versions:
@@ -280,7 +284,7 @@ class Informer(Generic[Shape]):
         if not self.listed.is_set():
             self.listed.set()
             self._on_changes([])
-        return self._resource.absent_poll_s
+        return self._resource.missing_crd_poll_s
 
     def _on_watch_started(self) -> None:
         if self._suspect_missing:
@@ -299,7 +303,7 @@ class Informer(Generic[Shape]):
         self._errors.inc()
         self._using_last_known.set(state is not InformerState.ABSENT)
         cause = reason.partition(":")[0]
-        is_expected = state is InformerState.ABSENT and self._resource.absent_poll_s
+        is_expected = state is InformerState.ABSENT and self._resource.missing_crd_poll_s
         if (state, cause) != (self.state, self._last_cause) and not is_expected:
             object_count = len(self._versions)
             kind = self._resource.name

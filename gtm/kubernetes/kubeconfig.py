@@ -71,7 +71,7 @@ class Credential:
 
     authorization: str = field(default="", repr=False)
     certificate_and_key: bytes = field(default=b"", repr=False)
-    expires_s: float | None = None
+    expires_at: float | None = None
     """Unix time; None if the expiry is unknown."""
 
 
@@ -175,10 +175,10 @@ def _credential(user: _User, directory: Path) -> Credential:
     return Credential(authorization, certificate + b"\n" + key if certificate else b"")
 
 
-def _read(directory: Path, file: str | None, data: str | None = None) -> bytes:
+def _read(directory: Path, file: str | None, inline_base64: str | None = None) -> bytes:
     """Return inline base64 data or a file's content, or nothing if neither is configured."""
-    if data:
-        return base64.b64decode(data)
+    if inline_base64:
+        return base64.b64decode(inline_base64)
     if not file:
         return b""
     content = (directory / file).read_bytes()

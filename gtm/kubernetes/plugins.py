@@ -92,7 +92,7 @@ class CachedPlugin:
                 _log.warning("kubernetes_credential_plugin_failed", reason=str(error))
             self._error = str(error)
         else:
-            lifetime_s = math.inf if credential.expires_s is None else credential.expires_s - time.time()
+            lifetime_s = math.inf if credential.expires_at is None else credential.expires_at - time.time()
             self._credential = credential
             self._error = ""
             self._expires_at = loop.time() + max(_MIN_LIFETIME_S, lifetime_s)
@@ -211,4 +211,4 @@ async def _run_auth_provider(entry: dict[str, object]) -> Credential:
     except (ConfigException, aiohttp.ClientError, OSError, ValueError, KeyError, TypeError) as error:
         raise CredentialsError(f"auth-provider {entry.get('name')}: {error!r}") from error
     # The library refreshes a token in its last five minutes, so asking once a minute is enough.
-    return Credential(loaded.api_key.get("BearerToken", ""), expires_s=time.time() + 75)
+    return Credential(loaded.api_key.get("BearerToken", ""), expires_at=time.time() + 75)

@@ -114,7 +114,7 @@ class Lab:
 
     def client(self) -> ApiClient:
         """Return an API client with the operator's identity."""
-        return ApiClient([manager.api for manager in self.topology.managers], self.paths.operator)
+        return ApiClient([manager.api_address for manager in self.topology.managers], self.paths.operator)
 
     def dashboard(self, manager: ManagerSite) -> str:
         """Return a link that logs a browser in to the manager's dashboard."""
@@ -204,7 +204,7 @@ class Lab:
         node = {
             candidate.name: candidate for candidate in (*self.topology.managers, *self.topology.dns_nodes)
         }[name]
-        subcommand = ["serve"] if node.xds else ["dns", "node"]
+        subcommand = ["serve"] if node.xds_address else ["dns", "node"]
         command = [
             sys.executable,
             "-m",
@@ -213,7 +213,7 @@ class Lab:
             "--config",
             str(self.paths.config(name)),
         ]
-        await self._launch(name, node.site, "manager" if node.xds else "dns", command)
+        await self._launch(name, node.site, "manager" if node.xds_address else "dns", command)
 
     async def start_agent(self, cluster: ClusterSite) -> None:
         name = f"agent-{cluster.name}"
@@ -227,7 +227,7 @@ class Lab:
         secrets_dir = bootstrap.with_suffix(".secrets")
         secrets_dir.mkdir(exist_ok=True)
         files = render_file_secrets(
-            cluster=cluster.name, trust_domain=cluster.trust_domain, identity=identity
+            cluster=cluster.name, trust_domain=cluster.trust_domain, identity_directory=identity
         )
         for name, text in files.items():
             (secrets_dir / name).write_text(text)
@@ -237,10 +237,10 @@ class Lab:
                 cluster=cluster.name,
                 trust_domain=cluster.trust_domain,
                 locality=Locality(cluster.name, gateway.zone),
-                agent_address=cluster.agent_xds,
+                agent_address=cluster.agent_xds_address,
                 identity=identity,
-                admin=f"{gateway.address}:{gateway.admin_port}",
-                secrets=secrets_dir,
+                admin_address=f"{gateway.address}:{gateway.admin_port}",
+                secrets_directory=secrets_dir,
                 memory_limit_bytes=self.gateway_memory_bytes,
             )
         )
@@ -428,8 +428,8 @@ class Lab:
 
     def _write_context(self) -> None:
         context = Context(
-            managers=tuple(manager.api for manager in self.topology.managers),
-            dns=tuple(node.dns for node in self.topology.dns_nodes),
+            managers=tuple(manager.api_address for manager in self.topology.managers),
+            dns=tuple(node.dns_address for node in self.topology.dns_nodes),
             identity=str(self.paths.operator),
             owner_pid=os.getpid(),
             owner_started=process_start_time(os.getpid()),

@@ -150,12 +150,12 @@ class Load:
     def _make_caller(
         self, caller: EgressCaller, session: aiohttp.ClientSession
     ) -> Callable[[int], Coroutine[Any, Any, None]]:
-        async def call(number: int) -> None:
+        async def call(request_index: int) -> None:
             if os.path.exists(caller.paused):  # noqa: ASYNC240  # a look-up on tmpfs
                 return
-            authority = caller.authorities[number % len(caller.authorities)]
+            authority = caller.authorities[request_index % len(caller.authorities)]
             request = Request(at=time.monotonic(), kind="egress", source=caller.source, target=authority)
-            turn = number % len(caller.gateways)
+            turn = request_index % len(caller.gateways)
             gateways = (*caller.gateways[turn:], *caller.gateways[:turn])
             hops = [f"http://{gateway}{caller.path}" for gateway in gateways]
             hops = hops[:1] if caller.timeout_s else self._preferred(hops)
@@ -197,12 +197,12 @@ class Load:
     def _make_dns_client(self) -> Callable[[int], Coroutine[Any, Any, None]]:
         sources = [(client.source, client.address) for client in self._config.clients if not client.pinned]
 
-        async def look_up(number: int) -> None:
-            source, address = sources[number % len(sources)]
-            host = self._config.dns_hosts[number // len(sources) % len(self._config.dns_hosts)]
+        async def look_up(query_index: int) -> None:
+            source, address = sources[query_index % len(sources)]
+            host = self._config.dns_hosts[query_index // len(sources) % len(self._config.dns_hosts)]
             request = Request(at=time.monotonic(), kind="dns", source=source, target=host)
             resolver = self._resolver(address)
-            reply = await resolver.query(host, first_server_index=number % len(self._config.nameservers))
+            reply = await resolver.query(host, first_server_index=query_index % len(self._config.nameservers))
             request.hops = reply.tried_servers
             request.answers = sorted(reply.addresses)
             request.ok = reply.ok
@@ -212,19 +212,21 @@ class Load:
 
         return look_up
 
-    def _resolver(self, address: str) -> StubResolver:
-        return self._resolvers.setdefault(address, StubResolver(address, self._config.nameservers))
+    def _resolver(self, source_address: str) -> StubResolver:
+        return self._resolvers.setdefault(
+            source_address, StubResolver(source_address, self._config.nameservers)
+        )
 
-    def _preferred(self, hops: list[str]) -> list[str]:
+    def _preferred(self, gateway_urls: list[str]) -> list[str]:
         """Hops that failed within the last second go to the end."""
         now = time.monotonic()
-        return sorted(hops, key=lambda hop: self._avoid_until.get(hop, 0.0) > now)
+        return sorted(gateway_urls, key=lambda hop: self._avoid_until.get(hop, 0.0) > now)
 
     async def _attempt_hops(
         self,
         request: Request,
         session: aiohttp.ClientSession,
-        hops: list[str],
+        gateway_urls: list[str],
         host: str,
         last_timeout_s: float = LAST_ATTEMPT_TIMEOUT_S,
         expected_status: int = HTTPStatus.OK,
@@ -233,8 +235,8 @@ class Load:
 
         Only the last hop gets the long timeout. If it is down, a hop that was merely slow gets that timeout.
         """
-        attempts = deque((hop, FIRST_ATTEMPT_TIMEOUT_S) for hop in hops[:-1])
-        attempts.extend((hop, last_timeout_s) for hop in hops[-1:])
+        attempts = deque((hop, FIRST_ATTEMPT_TIMEOUT_S) for hop in gateway_urls[:-1])
+        attempts.extend((hop, last_timeout_s) for hop in gateway_urls[-1:])
         slow_hops: list[str] = []
         while attempts:
             hop, timeout_s = attempts.popleft()

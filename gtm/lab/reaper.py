@@ -36,20 +36,20 @@ class Reaper:
         self.process.wait()
 
 
-def data_dir(token: str) -> Path:
+def data_dir(lab_id: str) -> Path:
     """Return the directory for the lab's frequently written data, on tmpfs if available."""
     shared_memory = Path("/dev/shm")  # noqa: S108  # etcd on tmpfs where there is one
     base = shared_memory if os.access(shared_memory, os.W_OK) else Path(tempfile.gettempdir())
-    return base / f"gtm-lab-{token}"
+    return base / f"gtm-lab-{lab_id}"
 
 
-def start_reaper(token: str, lab_dir: Path) -> Reaper:
+def start_reaper(lab_id: str, lab_dir: Path) -> Reaper:
     """Start the reaper and write the lab's token to its directory."""
-    (lab_dir / _MARKER_FILE).write_text(token)
+    (lab_dir / _MARKER_FILE).write_text(lab_id)
     read_end, write_end = os.pipe()
     os.set_inheritable(write_end, False)
     process = subprocess.Popen(
-        [sys.executable, "-m", "gtm.lab.reaper", token, str(lab_dir)],
+        [sys.executable, "-m", "gtm.lab.reaper", lab_id, str(lab_dir)],
         stdin=read_end,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
@@ -71,11 +71,11 @@ def clean_up_leftovers(lab_dir: Path) -> bool:
     return True
 
 
-def _clean_up(token: str, lab_dir: Path) -> None:
+def _clean_up(lab_id: str, lab_dir: Path) -> None:
     """Retry for a second: a forking process gets its token late, and a dying one may still write."""
     for _ in range(_CLEANUP_ATTEMPTS):
-        kill_marked(token)
-        for directory in (lab_dir, data_dir(token)):
+        kill_marked(lab_id)
+        for directory in (lab_dir, data_dir(lab_id)):
             shutil.rmtree(directory, ignore_errors=True)
         time.sleep(_PAUSE_S)
 

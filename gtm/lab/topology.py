@@ -84,11 +84,11 @@ class ClusterSite:
     gateways: tuple[GatewaySite, ...]
     backends: tuple[BackendSite, ...]
     replacement_backends: tuple[BackendSite, ...]
-    agent_xds: str
-    agent_api: str
+    agent_xds_address: str
+    agent_api_address: str
     client_address: str
     sidecars: tuple[SidecarSite, ...] = ()
-    sidecar_xds: str = ""
+    sidecar_xds_address: str = ""
 
     @property
     def trust_domain(self) -> str:
@@ -107,15 +107,15 @@ class EtcdSite:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ManagerSite:
-    """A manager (`xds` set) or a DNS node (`dns` set). Its dashboard uses plain HTTP."""
+    """A manager (`xds_address` set) or a DNS node (`dns_address` set). Its dashboard uses plain HTTP."""
 
     name: str
     site: str
-    api: str
-    health: str
+    api_address: str
+    health_address: str
     dashboard_address: str
-    xds: str = ""
-    dns: str = ""
+    xds_address: str = ""
+    dns_address: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -152,20 +152,22 @@ _SITES = (
 def make_topology(pick_port: PickPort) -> Topology:
     """Return the lab's layout. `pick_port` returns a free port on an address."""
 
-    def listen_address(net: int, host: int) -> str:
-        address = f"127.0.{net}.{host}"
+    def listen_address(subnet_octet: int, host_octet: int) -> str:
+        address = f"127.0.{subnet_octet}.{host_octet}"
         return f"{address}:{pick_port(address)}"
 
-    def node(name: str, site: str, host: int, *, xds: bool = False, dns: bool = False) -> ManagerSite:
+    def node(
+        name: str, site: str, host_octet: int, *, serves_xds: bool = False, serves_dns: bool = False
+    ) -> ManagerSite:
         net = {row[0]: row[1] for row in _SITES}[site]
         return ManagerSite(
             name=name,
             site=site,
-            api=listen_address(net, host),
-            health=listen_address(net, host),
-            dashboard_address=listen_address(net, host),
-            xds=listen_address(net, host) if xds else "",
-            dns=listen_address(net, host) if dns else "",
+            api_address=listen_address(net, host_octet),
+            health_address=listen_address(net, host_octet),
+            dashboard_address=listen_address(net, host_octet),
+            xds_address=listen_address(net, host_octet) if serves_xds else "",
+            dns_address=listen_address(net, host_octet) if serves_dns else "",
         )
 
     return Topology(
@@ -183,8 +185,8 @@ def make_topology(pick_port: PickPort) -> Topology:
             )
             for number, (name, net, _, _) in enumerate(_SITES, start=1)
         ),
-        managers=(node("manager-1", "eu", 5, xds=True), node("manager-2", "us", 5, xds=True)),
-        dns_nodes=(node("dns-1", "eu", 6, dns=True), node("dns-2", "ap", 6, dns=True)),
+        managers=(node("manager-1", "eu", 5, serves_xds=True), node("manager-2", "us", 5, serves_xds=True)),
+        dns_nodes=(node("dns-1", "eu", 6, serves_dns=True), node("dns-2", "ap", 6, serves_dns=True)),
     )
 
 
@@ -200,8 +202,8 @@ def with_sidecars(topology: Topology, pick_port: PickPort) -> Topology:
         )
 
     def extend(cluster: ClusterSite, *sidecars: SidecarSite) -> ClusterSite:
-        agent = cluster.agent_xds.rpartition(":")[0]
-        return replace(cluster, sidecars=sidecars, sidecar_xds=f"{agent}:{pick_port(agent)}")
+        agent = cluster.agent_xds_address.rpartition(":")[0]
+        return replace(cluster, sidecars=sidecars, sidecar_xds_address=f"{agent}:{pick_port(agent)}")
 
     eu, us, *others = topology.clusters
     payments = sidecar("payments", f"127.0.{us.subnet_octet}.51")
@@ -217,9 +219,9 @@ def with_sidecars(topology: Topology, pick_port: PickPort) -> Topology:
 
 
 def _cluster(
-    name: str, net: int, coordinates: Coordinates, gateway_count: int, pick_port: PickPort
+    name: str, subnet_octet: int, coordinates: Coordinates, gateway_count: int, pick_port: PickPort
 ) -> ClusterSite:
-    base = f"127.0.{net}"
+    base = f"127.0.{subnet_octet}"
 
     def gateway(number: int) -> GatewaySite:
         address = f"{base}.{number}"
@@ -233,20 +235,20 @@ def _cluster(
             admin_port=pick_port(address),
         )
 
-    def backend(zone: str, first_host: int, suffix: str = "") -> BackendSite:
-        addresses = (f"{base}.{first_host}", f"{base}.{first_host + 1}")
+    def backend(zone: str, first_host_octet: int, suffix: str = "") -> BackendSite:
+        addresses = (f"{base}.{first_host_octet}", f"{base}.{first_host_octet + 1}")
         return BackendSite(
             name=f"{name}-{zone}{suffix}", zone=zone, addresses=addresses, port=pick_port(addresses[0])
         )
 
     return ClusterSite(
         name=name,
-        subnet_octet=net,
+        subnet_octet=subnet_octet,
         coordinates=coordinates,
         gateways=tuple(gateway(number) for number in range(1, gateway_count + 1)),
         backends=(backend("a", 11), backend("b", 21)),
         replacement_backends=(backend("a", 31, "-next"), backend("b", 41, "-next")),
-        agent_xds=f"{base}.8:{pick_port(f'{base}.8')}",
-        agent_api=f"{base}.8:{pick_port(f'{base}.8')}",
+        agent_xds_address=f"{base}.8:{pick_port(f'{base}.8')}",
+        agent_api_address=f"{base}.8:{pick_port(f'{base}.8')}",
         client_address=f"{base}.100",
     )

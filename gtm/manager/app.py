@@ -240,9 +240,9 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             return []
         return sorted(name for name, errors in self._assignments.faults.items() if errors)
 
-    def _serving_position(self, view: str, agent_position: Position | None) -> Position | None:
+    def _serving_position(self, snapshot_view: str, agent_position: Position | None) -> Position | None:
         """Return the assignment's store position, or None while it is behind the agent's position."""
-        position = self._assignments.position(view) if self._assignments else None
+        position = self._assignments.position(snapshot_view) if self._assignments else None
         if position is not None and (agent_position is None or position >= agent_position):
             return position
         return None

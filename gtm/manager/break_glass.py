@@ -148,14 +148,14 @@ class BreakGlassBackend:
 
 
 class BreakGlassClient(ApiClient):
-    """An API client that runs its own in-process API server. `endpoints` are etcd's, as host:port.
+    """An API client that runs its own in-process API server. `etcd_endpoints` are etcd's, as host:port.
 
-    Set `plain` for a local etcd without TLS.
+    Set `plaintext` for a local etcd without TLS.
     """
 
     scheme = "http"
 
-    def __init__(self, endpoints: Sequence[str], identity: Path, *, plain: bool = False) -> None:
+    def __init__(self, etcd_endpoints: Sequence[str], identity: Path, *, plaintext: bool = False) -> None:
         super().__init__(["etcd"], identity)
         files = IdentityFiles(identity)
         kind, name = files.load().spiffe_id.role() or ("", "")
@@ -169,7 +169,7 @@ class BreakGlassClient(ApiClient):
                 ]
             )
         tls = TlsFiles(ca=files.bundle_path, certificate=files.svid_path, key=files.key_path)
-        self._options = EtcdOptions(tuple(endpoints), tls=None if plain else tls)
+        self._options = EtcdOptions(tuple(etcd_endpoints), tls=None if plaintext else tls)
         self._caller = Caller(name=name, role=Role.ADMIN, proof=Proof.BREAK_GLASS)
         self._stack = AsyncExitStack()
 

@@ -26,7 +26,7 @@ class DnsService:
         registry: CollectorRegistry,
         *,
         state_age_s: Callable[[], float],
-        connected: Callable[[], bool],
+        is_etcd_connected: Callable[[], bool],
         geography_file: GeographyFile | None,
     ) -> None:
         dns = settings.dns
@@ -46,7 +46,7 @@ class DnsService:
             witness,
             witness_timing(settings.witness),
             registry,
-            connected=connected,
+            is_etcd_connected=is_etcd_connected,
             state_dir=settings.state_dir,
         )
         self._secondaries = Secondaries(

@@ -178,7 +178,7 @@ class PlanningNode(ABC, Generic[Settings]):
             findings |= dict.fromkeys(self._publications.findings)
         findings |= dict.fromkeys(check_ingress_hosts(self.world))
         observed = sorted(
-            map(str, observed_services(self.world, by_default=self._settings.mode == "observe"))
+            map(str, observed_services(self.world, observe_by_default=self._settings.mode == "observe"))
         )
         if observed:
             names = ", ".join(observed[:5]) + (f" and {len(observed) - 5} more" if len(observed) > 5 else "")
@@ -256,7 +256,7 @@ class PlanningNode(ABC, Generic[Settings]):
             self.store,
             self._follower,
             outputs,
-            name=self.name,
+            node_name=self.name,
             silence_after_s=self._settings.witness.lease,
             registry=self._registry,
         )
@@ -267,7 +267,7 @@ class PlanningNode(ABC, Generic[Settings]):
             self._witness,
             self._registry,
             state_age_s=self.state_age_s,
-            connected=lambda: self._follower.connected,
+            is_etcd_connected=lambda: self._follower.connected,
             geography_file=geography_file,
         )
 
@@ -287,7 +287,7 @@ class PlanningNode(ABC, Generic[Settings]):
             self._registry,
             make_election=lambda role: Election(self.store, role, self.name, self._elections),
             is_connected=lambda: self._follower.connected,
-            name=self.name,
+            manager_name=self.name,
             list_incidents=self.incident_tracker.update_in_thread,
         )
 

@@ -82,15 +82,15 @@ def any_of_conditions(conditions: Iterable[Condition]) -> Condition:
     return _simplest(AnyOf, conditions)
 
 
-def _simplest(kind: type[All | AnyOf], parts: Iterable[Condition]) -> Condition:
+def _simplest(combinator: type[All | AnyOf], conditions: Iterable[Condition]) -> Condition:
     """Combine parts. An empty part of the same kind is dropped, and one of the other kind is the result."""
     operands = []
-    for condition in parts:
+    for condition in conditions:
         if isinstance(condition, (Check, Not)) or condition.conditions:
             operands.append(condition)
-        elif not isinstance(condition, kind):
+        elif not isinstance(condition, combinator):
             return condition
-    return operands[0] if len(operands) == 1 else kind(tuple(operands))
+    return operands[0] if len(operands) == 1 else combinator(tuple(operands))
 
 
 def negate_condition(condition: Condition) -> Condition:
@@ -112,12 +112,12 @@ def restrict_checks(
     return all_of_conditions(operands) if isinstance(condition, All) else any_of_conditions(operands)
 
 
-def _tests_attribute(condition: Condition, of: RequestAttribute) -> bool:
+def _tests_attribute(condition: Condition, attribute: RequestAttribute) -> bool:
     if isinstance(condition, Check):
-        return condition.attribute is of
+        return condition.attribute is attribute
     if isinstance(condition, Not):
-        return _tests_attribute(condition.condition, of)
-    return any(_tests_attribute(operand, of) for operand in condition.conditions)
+        return _tests_attribute(condition.condition, attribute)
+    return any(_tests_attribute(operand, attribute) for operand in condition.conditions)
 
 
 def resolve_unknown_checks(
@@ -287,16 +287,17 @@ class ServiceSecurity:
             )
 
         def resolve_all(
-            policies: tuple[AccessPolicy, ...], *, fits: bool = False
+            policies: tuple[AccessPolicy, ...], *, assume_match: bool = False
         ) -> tuple[AccessPolicy, ...]:
             return tuple(
                 AccessPolicy(
-                    policy.name, resolve_unknown_checks(policy.condition, is_unknown, assume_match=fits)
+                    policy.name,
+                    resolve_unknown_checks(policy.condition, is_unknown, assume_match=assume_match),
                 )
                 for policy in policies
             )
 
-        allow = resolve_all(self.allow, fits=True) if self.allow is not None else None
+        allow = resolve_all(self.allow, assume_match=True) if self.allow is not None else None
         return ServiceSecurity(
             deny=resolve_all(self.deny),
             allow=allow,
@@ -304,16 +305,17 @@ class ServiceSecurity:
             jwt_issuers=self.jwt_issuers,
         )
 
-    def _narrowed(self, of: RequestAttribute, known: Condition = NEVER) -> "ServiceSecurity":
+    def _narrowed(self, attribute: RequestAttribute, precondition: Condition = NEVER) -> "ServiceSecurity":
         if not any(
-            _tests_attribute(policy.condition, of)
+            _tests_attribute(policy.condition, attribute)
             for policy in (*self.deny, *(self.allow or ()), *self.audit)
         ):
             return self
 
         def restrict_all(policies: tuple[AccessPolicy, ...]) -> tuple[AccessPolicy, ...]:
             return tuple(
-                AccessPolicy(policy.name, restrict_checks(policy.condition, of, known)) for policy in policies
+                AccessPolicy(policy.name, restrict_checks(policy.condition, attribute, precondition))
+                for policy in policies
             )
 
         allow = restrict_all(self.allow) if self.allow is not None else None

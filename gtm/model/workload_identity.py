@@ -74,27 +74,29 @@ def names_gateway(check: Check) -> bool:
 def replace_identity_checks(security: ServiceSecurity, bind: Binder) -> ServiceSecurity:
     """Return the policies with each identity check replaced by the result of `bind`."""
 
-    def bind_all(policies: tuple[AccessPolicy, ...], *, admits: bool) -> tuple[AccessPolicy, ...]:
+    def bind_all(policies: tuple[AccessPolicy, ...], *, match_allows: bool) -> tuple[AccessPolicy, ...]:
         return tuple(
-            AccessPolicy(policy.name, _bind_checks(policy.condition, bind, admits=admits))
+            AccessPolicy(policy.name, _bind_checks(policy.condition, bind, match_allows=match_allows))
             for policy in policies
         )
 
-    allow = bind_all(security.allow, admits=True) if security.allow is not None else None
+    allow = bind_all(security.allow, match_allows=True) if security.allow is not None else None
     return replace(
         security,
-        deny=bind_all(security.deny, admits=False),
+        deny=bind_all(security.deny, match_allows=False),
         allow=allow,
-        audit=bind_all(security.audit, admits=False),
+        audit=bind_all(security.audit, match_allows=False),
     )
 
 
-def _bind_checks(condition: Condition, bind: Binder, *, admits: bool) -> Condition:
+def _bind_checks(condition: Condition, bind: Binder, *, match_allows: bool) -> Condition:
     if isinstance(condition, Check):
-        return bind(condition, admits) if condition.attribute is RequestAttribute.IDENTITY else condition
+        return (
+            bind(condition, match_allows) if condition.attribute is RequestAttribute.IDENTITY else condition
+        )
     if isinstance(condition, Not):
-        return negate_condition(_bind_checks(condition.condition, bind, admits=not admits))
-    parts = [_bind_checks(operand, bind, admits=admits) for operand in condition.conditions]
+        return negate_condition(_bind_checks(condition.condition, bind, match_allows=not match_allows))
+    parts = [_bind_checks(operand, bind, match_allows=match_allows) for operand in condition.conditions]
     return all_of_conditions(parts) if isinstance(condition, All) else any_of_conditions(parts)
 
 
@@ -120,10 +122,10 @@ def for_egress(security: ServiceSecurity, trust: WorkloadTrust | None) -> Servic
     if trust is None or not trust.enforce:
         return security.for_unknown_caller()
 
-    def bind(check: Check, admits: bool) -> Condition:
+    def bind(check: Check, match_allows: bool) -> Condition:
         gateway = (
             NEVER
-            if admits and not names_gateway(check)
+            if match_allows and not names_gateway(check)
             else replace(check, attribute=RequestAttribute.GATEWAY)
         )
         return any_of_conditions([gateway, _on_workload(check, trust)])

@@ -136,14 +136,14 @@ def report(changes: Changes, cluster: str, plan: RoutingPlan) -> tuple[Changes, 
     return remaining, messages
 
 
-def _message(kind: str, summary: str, cluster: str, services: list[str], details: list[str]) -> Message:
+def _message(event_type: str, summary: str, cluster: str, services: list[str], details: list[str]) -> Message:
     count = len(services)
     if count > 1:
         more = f" and {count - _MAX_NAMED} more" if count > _MAX_NAMED else ""
         details = [*details, f"Services: {', '.join(services[:_MAX_NAMED])}{more}"]
     subject = services[0] if count == 1 else f"{count} services"
     return Message(
-        type=kind,
+        type=event_type,
         summary=one_line(summary.format(cluster=cluster, services=subject)),
         details=lines(details),
         cluster=cluster,
@@ -216,11 +216,11 @@ def _reasons(condition: Condition, services: frozenset[str], plan: RoutingPlan) 
                 yield from (str(because) for because in causes if because.reason is not Reason.FALLBACK)
 
 
-def _describe_split(name: str, service: ServicePlan | None) -> str:
+def _describe_split(service_name: str, service: ServicePlan | None) -> str:
     """Say where a service's traffic goes, or that no cluster is healthy."""
     routes = service.routes if service else ()
     if outcome := next((route.outcome for route in routes if route.outcome), None):
-        return f"{name}: {outcome}"
+        return f"{service_name}: {outcome}"
     clusters = sorted({target.cluster for route in routes for target in route.targets})
     more = f" and {len(clusters) - _MAX_NAMED} more" if len(clusters) > _MAX_NAMED else ""
-    return f"{name} is served by {', '.join(clusters[:_MAX_NAMED])}{more}" if clusters else ""
+    return f"{service_name} is served by {', '.join(clusters[:_MAX_NAMED])}{more}" if clusters else ""

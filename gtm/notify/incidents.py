@@ -37,8 +37,8 @@ class IncidentAnnouncer:
     An incident is stored after `wait_s`, and ends after `quiet_s` in which no manager sees it.
     """
 
-    def __init__(self, name: str, wait_s: float, quiet_s: float) -> None:
-        self._name = name
+    def __init__(self, manager_name: str, wait_s: float, quiet_s: float) -> None:
+        self._name = manager_name
         self._wait_s = wait_s
         self._quiet_s = quiet_s
         self._seen: dict[str, tuple[float, float]] = {}
@@ -50,22 +50,22 @@ class IncidentAnnouncer:
 
     def step(
         self,
-        stored: Mapping[str, OpenIncident],
+        stored_incidents: Mapping[str, OpenIncident],
         incidents: Sequence[Incident],
         messages: Sequence[Message],
         *,
         heartbeats: Mapping[str, Heartbeat],
         changing_clusters: Collection[str],
-        settled: bool,
+        is_plan_settled: bool,
         now: float,
     ) -> tuple[dict[str, OpenIncident], list[Message]]:
         """Return the incidents to store, and `messages` with their incidents, followed by new messages.
 
         `changing_clusters` will soon have a message of another type, so their incidents wait for it.
         """
-        self._note_announcements(stored, now)
-        self._note_sightings(stored, incidents, now)
-        draft = _Draft(stored, incidents, self._name, heartbeats)
+        self._note_announcements(stored_incidents, now)
+        self._note_sightings(stored_incidents, incidents, now)
+        draft = _Draft(stored_incidents, incidents, self._name, heartbeats)
         # Without a heartbeat, the other managers would ignore this one's signature and end its incidents.
         if self._name in heartbeats:
             for incident in incidents:
@@ -77,7 +77,7 @@ class IncidentAnnouncer:
             if incident.kind not in ROTATION_KINDS:
                 return False
             is_new = incident.id in self._seen and now < self._seen[incident.id][0] + self._quiet_s
-            is_unconfirmed = is_new and (not settled or incident.kind == "impaired")
+            is_unconfirmed = is_new and (not is_plan_settled or incident.kind == "impaired")
             return is_unconfirmed or any(cluster in changing_clusters for cluster in incident.clusters)
 
         due = self._due_messages(draft, awaits_another_type, now)
@@ -102,20 +102,22 @@ class IncidentAnnouncer:
                 yield draft.resolve(group)
 
     def _note_sightings(
-        self, stored: Mapping[str, OpenIncident], incidents: Sequence[Incident], now: float
+        self, stored_incidents: Mapping[str, OpenIncident], incidents: Sequence[Incident], now: float
     ) -> None:
         """Keep the first sighting across short gaps, so that an incident that flaps quickly still counts."""
         self._seen = {key: times for key, times in self._seen.items() if now < times[1] + self._quiet_s}
         for incident in incidents:
             self._seen[incident.id] = self._seen.get(incident.id, (now, now))[0], now
-        self._unseen_since = {key: since for key, since in self._unseen_since.items() if key in stored}
+        self._unseen_since = {
+            key: since for key, since in self._unseen_since.items() if key in stored_incidents
+        }
 
-    def _note_announcements(self, stored: Mapping[str, OpenIncident], now: float) -> None:
-        announced = {key for key, entry in stored.items() if entry.announced}
+    def _note_announcements(self, stored_incidents: Mapping[str, OpenIncident], now: float) -> None:
+        announced = {key for key, entry in stored_incidents.items() if entry.announced}
         if self._announced is not None:
             for key in announced - self._announced:
-                self._announced_at[stored[key].incident.kind] = now
-            for key in self._announced - stored.keys():
+                self._announced_at[stored_incidents[key].incident.kind] = now
+            for key in self._announced - stored_incidents.keys():
                 self._seen.pop(key, None)
         self._announced = announced
 
@@ -125,15 +127,15 @@ class _Draft:
 
     def __init__(
         self,
-        stored: Mapping[str, OpenIncident],
+        stored_incidents: Mapping[str, OpenIncident],
         incidents: Sequence[Incident],
-        name: str,
+        manager_name: str,
         heartbeats: Mapping[str, Heartbeat],
     ) -> None:
         self._current = {incident.id: incident for incident in incidents}
-        self._name = name
+        self._name = manager_name
         self._heartbeats = heartbeats
-        self.entries = {key: self._signed(entry) for key, entry in stored.items()}
+        self.entries = {key: self._signed(entry) for key, entry in stored_incidents.items()}
 
     def add(self, incident: Incident) -> None:
         """Store a new incident if there is room. One that has become critical is announced again."""

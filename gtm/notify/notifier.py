@@ -44,7 +44,7 @@ class Notifier:
     """An output of the planner. `publish` only keeps references, so no destination can delay planning.
 
     `make_election` returns the election for a role. Raises ConfigError if a destination's files are unusable.
-    `name` is the manager's, and `list_incidents` returns the list that its `gtm status` shows.
+    `manager_name` is the manager's, and `list_incidents` returns the list that its `gtm status` shows.
     """
 
     def __init__(
@@ -56,13 +56,13 @@ class Notifier:
         *,
         make_election: Callable[[str], Election],
         is_connected: Callable[[], bool],
-        name: str = "",
+        manager_name: str = "",
         list_incidents: ListIncidents | None = None,
     ) -> None:
         self._store = store
         self._settings = settings
         self._is_connected = is_connected
-        self._recorder = Recorder(store, settings, name=name, list_incidents=list_incidents)
+        self._recorder = Recorder(store, settings, manager_name=manager_name, list_incidents=list_incidents)
         self._state: PlannedState | None = None
         self._replaced: deque[PlannedState] = deque(maxlen=16)
         """Earlier states with the result of a rollout that the latest state has lost."""
@@ -106,10 +106,10 @@ class Notifier:
                 with suppress(StoreUnavailable, StaleWrite):  # the next pass retries, here or elsewhere
                     while self._replaced:
                         earlier = self._replaced[0]
-                        if not await self._recorder.step(earlier.world, earlier.plan, settled=False):
+                        if not await self._recorder.step(earlier.world, earlier.plan, is_plan_settled=False):
                             self._replaced.popleft()
                     state = self._state
-                    await self._recorder.step(state.world, state.plan, settled=state.settled)
+                    await self._recorder.step(state.world, state.plan, is_plan_settled=state.settled)
                 with suppress(StoreUnavailable):
                     await self._check_cursors()
             await asyncio.sleep(POLL_INTERVAL_S)

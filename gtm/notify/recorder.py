@@ -56,7 +56,7 @@ ListIncidents = Callable[[], Awaitable[Sequence[Incident]]]
 class Recorder:
     """One manager's writer of the log. `clock` times only waits, on this machine.
 
-    `name` is the name of the manager's heartbeat. Without `list_incidents`, no incident is recorded.
+    `manager_name` is the name of the manager's heartbeat. Without `list_incidents`, no incident is recorded.
     """
 
     def __init__(
@@ -65,7 +65,7 @@ class Recorder:
         settings: NotificationSettings,
         clock: Callable[[], float] = time.monotonic,
         *,
-        name: str = "",
+        manager_name: str = "",
         list_incidents: ListIncidents | None = None,
     ) -> None:
         self._store = store
@@ -74,7 +74,9 @@ class Recorder:
         self._drills = DrillResults(store)
         self._list_incidents = list_incidents
         self._list_again_at = 0.0
-        self._announcer = IncidentAnnouncer(name, settings.group_wait, MAX_GROUP_WAITS * settings.group_wait)
+        self._announcer = IncidentAnnouncer(
+            manager_name, settings.group_wait, MAX_GROUP_WAITS * settings.group_wait
+        )
         self._incidents: dict[str, OpenIncident] = {}
         self._head: LogHead | None = None
         self._revision = 0
@@ -88,10 +90,10 @@ class Recorder:
         """The number of the newest log entry."""
         return self._head.sequence if self._head else 0
 
-    async def step(self, world: World, plan: RoutingPlan, *, settled: bool = True) -> bool:
+    async def step(self, world: World, plan: RoutingPlan, *, is_plan_settled: bool = True) -> bool:
         """Record what is new, and return whether anything was. Raises StaleWrite and StoreUnavailable.
 
-        While the plan is not `settled`, more of a failure may still reach the ledger, so groups wait.
+        While the plan is not `is_plan_settled`, more of a failure may still reach the ledger, so groups wait.
         """
         before = await self._read_head(world)
         head, messages = await self._drills.read(before, world.clock)
@@ -110,18 +112,20 @@ class Recorder:
                 head = replace(
                     head, position=world.position, rollouts=rollouts, secondaries=secondaries or msgspec.UNSET
                 )
-            for cluster in self._due(changes, settled=settled):
+            for cluster in self._due(changes, is_plan_settled=is_plan_settled):
                 if len(messages) < _MESSAGES_PER_WRITE:
                     changes, cluster_messages = report(changes, cluster, plan)
                     messages += cluster_messages
-            incidents, messages = await self._add_incidents(world, changes, messages, settled=settled)
+            incidents, messages = await self._add_incidents(
+                world, changes, messages, is_plan_settled=is_plan_settled
+            )
         if changes is self._changes and head == before and incidents == self._incidents and not messages:
             return False
         await self._append(head, changes, incidents, messages)
         return True
 
     async def _add_incidents(
-        self, world: World, changes: Changes, messages: list[Message], *, settled: bool
+        self, world: World, changes: Changes, messages: list[Message], *, is_plan_settled: bool
     ) -> tuple[dict[str, OpenIncident], list[Message]]:
         began_s = self._clock()
         if self._list_incidents is None or (began_s < self._list_again_at and not messages):
@@ -137,11 +141,11 @@ class Recorder:
             messages,
             heartbeats=world.heartbeats,
             changing_clusters=changes.waiting().keys(),
-            settled=settled,
+            is_plan_settled=is_plan_settled,
             now=now,
         )
 
-    def _due(self, changes: Changes, *, settled: bool) -> list[str]:
+    def _due(self, changes: Changes, *, is_plan_settled: bool) -> list[str]:
         now = self._clock()
         wait_s = self._settings.group_wait
         groups = {}
@@ -152,7 +156,7 @@ class Recorder:
         return [
             cluster
             for cluster, (_, first_seen, last_seen) in groups.items()
-            if (settled and now >= last_seen + wait_s) or now >= first_seen + MAX_GROUP_WAITS * wait_s
+            if (is_plan_settled and now >= last_seen + wait_s) or now >= first_seen + MAX_GROUP_WAITS * wait_s
         ]
 
     async def _append(

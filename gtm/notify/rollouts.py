@@ -19,13 +19,15 @@ Reported = dict[str, tuple[str, int]]
 """By service, the run and the number of its last reported event."""
 
 
-def rollout_results(before: Mapping[str, tuple[str, int]], world: World) -> tuple[Reported, list[Message]]:
-    """Return the messages for the events after `before`, and what has then been reported."""
+def rollout_results(
+    last_reported_events: Mapping[str, tuple[str, int]], world: World
+) -> tuple[Reported, list[Message]]:
+    """Return the messages for the events after `last_reported_events`, and what has then been reported."""
     after: Reported = {}
     messages = []
     for key, record in sorted(world.rollouts.items()):
         service = str(key)
-        run_id, reported = before.get(service, ("", 0))
+        run_id, reported = last_reported_events.get(service, ("", 0))
         if run_id == record.run_id:
             after[service] = (run_id, reported)
         for event in record.events:
@@ -45,7 +47,7 @@ def rollout_results(before: Mapping[str, tuple[str, int]], world: World) -> tupl
             after[service] = (record.run_id, event.number)
             messages.append(message)
             if len(messages) == MAX_PER_WRITE:
-                return {**before, **after}, messages
+                return {**last_reported_events, **after}, messages
     return after, messages
 
 
@@ -58,9 +60,9 @@ def last_events(world: World) -> Reported:
     }
 
 
-def replaces_a_run(before: World, after: World) -> bool:
-    """Return whether a rollout's record in `before` is deleted or belongs to another run in `after`."""
-    return before.rollouts is not after.rollouts and any(
+def replaces_a_run(last_reported_events: World, after: World) -> bool:
+    """Return whether a rollout's last reported event is deleted or belongs to another run in `after`."""
+    return last_reported_events.rollouts is not after.rollouts and any(
         key not in after.rollouts or after.rollouts[key].run_id != record.run_id
-        for key, record in before.rollouts.items()
+        for key, record in last_reported_events.rollouts.items()
     )

@@ -9,13 +9,15 @@ from gtm.notify.message import Message, lines, one_line
 _MAX_PER_WRITE, _MAX_DETAILS = 4, 10
 
 
-def secondary_changes(recorded: tuple[str, ...], world: World) -> tuple[tuple[str, ...], list[Message]]:
-    """Return the failing secondaries to record, and a message for each difference from `recorded`."""
+def secondary_changes(
+    recorded_failing: tuple[str, ...], world: World
+) -> tuple[tuple[str, ...], list[Message]]:
+    """Return the failing secondaries to record, and a message for each difference from `recorded_failing`."""
     alerts = defaultdict[str, list[str]](list)
     for node, heartbeat in sorted(world.heartbeats.items()):
         for server, alert in (heartbeat.secondary_alerts or {}).items():
             alerts[server].append(f"DNS node {node}: {alert}")
-    changed = sorted(alerts.keys() ^ set(recorded))[:_MAX_PER_WRITE]
+    changed = sorted(alerts.keys() ^ set(recorded_failing))[:_MAX_PER_WRITE]
     messages = []
     for server in changed:
         if server in alerts:
@@ -24,4 +26,4 @@ def secondary_changes(recorded: tuple[str, ...], world: World) -> tuple[tuple[st
             kind, summary = "secondary.recovered", f"No DNS node reports a problem with secondary {server}"
         details = lines(alerts.get(server, [])[:_MAX_DETAILS])
         messages.append(Message(type=kind, summary=one_line(summary), details=details, name=one_line(server)))
-    return tuple(sorted(set(recorded) ^ set(changed))), messages
+    return tuple(sorted(set(recorded_failing) ^ set(changed))), messages

@@ -32,24 +32,28 @@ _log = structlog.get_logger()
 
 
 class Sender:
-    """Sends while this manager leads the destination's election. `outcomes` counts by destination, result."""
+    """Sends while this manager leads the destination's election.
+
+    `outcome_counter` counts by destination, result.
+    """
 
     def __init__(
         self,
         store: Store,
-        name: str,
+        destination_name: str,
         webhook: Webhook,
         election: Election,
-        outcomes: Counter,
+        outcome_counter: Counter,
         backoff: Backoff,
     ) -> None:
         self._store = store
-        self._name = name
+        self._name = destination_name
         self._webhook = webhook
         self._election = election
         self._backoff = backoff
         self._delivered, self._failed, self._dropped, self._set_aside = (
-            outcomes.labels(name, result) for result in ("delivered", "failed", "dropped", "set_aside")
+            outcome_counter.labels(destination_name, result)
+            for result in ("delivered", "failed", "dropped", "set_aside")
         )
         self._last_delivered = ("", 0)
         """The ID and sequence of the last delivery, so that a failed write of the cursor repeats nothing."""
@@ -123,16 +127,16 @@ class Sender:
         self._rejections.clear()
         return True
 
-    async def _read_after(self, previous: int) -> tuple[int, Notification] | None:
-        """Return the sequence and the notification that follow `previous`, or None at the end of the log."""
-        entries = (await self._store.list(LOG, start=log_key(previous + 1), limit=1)).entries
-        if not entries or (sequence := sequence_of(entries[0])) <= previous:
+    async def _read_after(self, previous_sequence: int) -> tuple[int, Notification] | None:
+        """Return the sequence and notification after `previous_sequence`, or None at the end of the log."""
+        entries = (await self._store.list(LOG, start=log_key(previous_sequence + 1), limit=1)).entries
+        if not entries or (sequence := sequence_of(entries[0])) <= previous_sequence:
             return None
         notification = decode(entries[0], Notification)
-        if notification is None or sequence > previous + 1:
+        if notification is None or sequence > previous_sequence + 1:
             if notification is not None:
                 sequence -= 1  # the gap ends before this entry
-            notification = _gap_notice(previous, sequence, notification)
+            notification = _gap_notice(previous_sequence, sequence, notification)
         return sequence, notification
 
     async def _send_from(self, cursor: Cursor, sequence: int, notification: Notification) -> Cursor:
@@ -172,7 +176,7 @@ class Sender:
                 rejected.append(notification)
         return None, []
 
-    def _cursor_past(self, accepted: int, rejected: list[Notification], error: Rejected) -> Cursor:
+    def _cursor_past(self, accepted_sequence: int, rejected: list[Notification], error: Rejected) -> Cursor:
         """Report the rejected notifications as set aside, and return the cursor that skips them."""
         self._set_aside.inc(len(rejected))
         for notification in rejected:
@@ -186,7 +190,7 @@ class Sender:
             )
         first = rejected[0].message
         set_aside = SetAside(count=len(rejected), type=first.type, error=str(error), at_s=round(time.time()))
-        return Cursor(sequence=accepted, set_aside=set_aside)
+        return Cursor(sequence=accepted_sequence, set_aside=set_aside)
 
     async def _deliver(self, sequence: int, notification: Notification) -> None:
         if self._last_delivered == (notification.id, sequence):
@@ -205,14 +209,16 @@ class Sender:
             self._dropped.inc(dropped)
             _log.error("notifications_dropped", destination=self._name, count=dropped)
 
-    async def _write(self, revision: int, cursor: Cursor) -> None:
+    async def _write(self, expected_revision: int, cursor: Cursor) -> None:
         key = CURSORS + self._name
-        await self._store.commit([Compare(key, revision)], [Put(key, msgspec.json.encode(cursor))])
+        await self._store.commit([Compare(key, expected_revision)], [Put(key, msgspec.json.encode(cursor))])
 
 
-def _gap_notice(after: int, last: int, following: Notification | None) -> Notification:
-    """Return the notice for the entries up to `last`, which have left the log or are corrupt."""
-    count = last - after
+def _gap_notice(
+    previous_sequence: int, last_missing_sequence: int, following: Notification | None
+) -> Notification:
+    """Return the notice for the entries up to `last_missing_sequence`, which left the log or are corrupt."""
+    count = last_missing_sequence - previous_sequence
     message = Message(
         type="notifications.dropped",
         summary=f"Notifications dropped: {count} could not be delivered before they left the log",
@@ -220,4 +226,6 @@ def _gap_notice(after: int, last: int, following: Notification | None) -> Notifi
         dropped=count,
     )
     at_s = following.at_s if following else time.time()
-    return Notification(id=f"msg_dropped_{after}_{last}_{int(at_s)}", at_s=at_s, message=message)
+    return Notification(
+        id=f"msg_dropped_{previous_sequence}_{last_missing_sequence}_{int(at_s)}", at_s=at_s, message=message
+    )

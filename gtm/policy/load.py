@@ -103,12 +103,14 @@ class LoadedManifest:
         if finding.line is not None or source is None:
             return finding
         if finding.document not in self._lines:
-            self._lines[finding.document] = {render_path(path): line for path, line in source.lines.items()}
+            self._lines[finding.document] = {
+                render_path(path): line for path, line in source.line_by_path.items()
+            }
         lines = self._lines[finding.document]
         path = finding.path
         while path and path not in lines:
             path = path[: max(path.rfind("."), path.rfind("["), 0)]
-        return replace(finding, line=lines[path] if path else source.line)
+        return replace(finding, line=lines[path] if path else source.first_line)
 
 
 def load_text(text: str) -> LoadedManifest:
@@ -128,8 +130,8 @@ def load_text(text: str) -> LoadedManifest:
             continue
         key = str(document.key)
         if key in sources:
-            message = f"is defined twice in this manifest, first on line {sources[key].line}"
-            findings.append(_error(key, message, "keep one", source.line))
+            message = f"is defined twice in this manifest, first on line {sources[key].first_line}"
+            findings.append(_error(key, message, "keep one", source.first_line))
             continue
         sources[key] = source
         documents.append(document)
@@ -138,8 +140,10 @@ def load_text(text: str) -> LoadedManifest:
     return LoadedManifest(documents, findings, sources)
 
 
-def _error(document: str, message: str, hint: str, line: int | None = None) -> Finding:
-    return Finding(severity=Severity.ERROR, document=document, path="", message=message, hint=hint, line=line)
+def _error(document_name: str, message: str, hint: str, line: int | None = None) -> Finding:
+    return Finding(
+        severity=Severity.ERROR, document=document_name, path="", message=message, hint=hint, line=line
+    )
 
 
 def _items(text_documents: Iterable[TextDocument]) -> Iterator[TextDocument]:
@@ -155,22 +159,22 @@ def _items(text_documents: Iterable[TextDocument]) -> Iterator[TextDocument]:
             yield source
             continue
         lines_by_item: dict[int, dict[Path, int]] = {}
-        for path, line in source.lines.items():
+        for path, line in source.line_by_path.items():
             if len(path) > 1 and path[0] == "items" and isinstance(path[1], int):
                 lines_by_item.setdefault(path[1], {})[path[2:]] = line
         for index, item in enumerate(items):
             lines = lines_by_item.get(index, {})
-            yield TextDocument(value=item, line=lines.get((), source.line), lines=lines)
+            yield TextDocument(value=item, first_line=lines.get((), source.first_line), line_by_path=lines)
 
 
-def _load_document(source: TextDocument, number: int) -> tuple[Document | None, list[Finding]]:
+def _load_document(source: TextDocument, document_number: int) -> tuple[Document | None, list[Finding]]:
     value = source.value
     if not isinstance(value, dict):
         message = f"is {'a list' if isinstance(value, list) else 'a plain value'}, not a mapping"
         hint = "a resource needs apiVersion, kind, metadata and spec"
-        return None, [_error(f"document {number}", message, hint, source.line)]
+        return None, [_error(f"document {document_number}", message, hint, source.first_line)]
     value = _with_default_namespace(with_current_spelling(value))
-    name = _name(value, number)
+    name = _name(value, document_number)
     skip_warning = _skip_warning(str(value.get("apiVersion")).partition("/")[0], str(value.get("kind")))
     if skip_warning is not None:
         return None, [_to_finding(skip_warning, name, source, Severity.WARNING)]
@@ -208,52 +212,58 @@ def _validate(model: type[Document], value: Raw) -> tuple[Document | None, list[
         return None, list(explain_validation_error(error, model, value))
 
 
-def _is_foreign(group: str, kind: str) -> bool:
+def _is_foreign(api_group: str, kind: str) -> bool:
     """Return whether a kind belongs to an unrelated controller, such as cert-manager's Certificate."""
-    is_traffic_group = any(group == suffix or group.endswith(f".{suffix}") for suffix in _TRAFFIC_GROUPS)
-    has_known_name = kind in KINDS and (group, kind) != ("argoproj.io", "Rollout")
-    return "." in group and not is_traffic_group and not has_known_name and kind not in _REPLACEMENTS
+    is_traffic_group = any(
+        api_group == suffix or api_group.endswith(f".{suffix}") for suffix in _TRAFFIC_GROUPS
+    )
+    has_known_name = kind in KINDS and (api_group, kind) != ("argoproj.io", "Rollout")
+    return "." in api_group and not is_traffic_group and not has_known_name and kind not in _REPLACEMENTS
 
 
-def _skip_warning(group: str, kind: str) -> FieldError | None:
+def _skip_warning(api_group: str, kind: str) -> FieldError | None:
     """Return the warning for a kind that gtm skips instead of rejecting, or None."""
-    if group in _KUBERNETES_GROUPS and kind not in KINDS:
+    if api_group in _KUBERNETES_GROUPS and kind not in KINDS:
         remedy = _REPLACEMENTS.get(kind, "apply it with kubectl")
         return FieldError(
             path=("kind",), reason=f"{kind} is a built-in Kubernetes kind, so it is skipped", remedy=remedy
         )
-    if _is_foreign(group, kind):
-        reason = f"{kind} of {group} doesn't configure gateways, so it is skipped"
+    if _is_foreign(api_group, kind):
+        reason = f"{kind} of {api_group} doesn't configure gateways, so it is skipped"
         unrelated = FieldError(path=("kind",), reason=reason, remedy="apply it with kubectl")
-        return other_product_notice(group, kind) or unrelated
-    hint = SKIPPED_KINDS.get((group, kind))
+        return other_product_notice(api_group, kind) or unrelated
+    hint = SKIPPED_KINDS.get((api_group, kind))
     reason = "isn't needed by gtm, so it is skipped"
     return FieldError(path=("kind",), reason=reason, remedy=hint) if hint is not None else None
 
 
-def _with_default_namespace(value: dict[str, Raw]) -> dict[str, Raw]:
+def _with_default_namespace(manifest: dict[str, Raw]) -> dict[str, Raw]:
     """Put Istio and Gateway API resources without a namespace into `default`, as `kubectl` does."""
-    metadata = value.get("metadata")
-    if str(value.get("kind")) not in VERSIONS or not isinstance(metadata, dict) or metadata.get("namespace"):
-        return value
-    return {**value, "metadata": {**metadata, "namespace": "default"}}
+    metadata = manifest.get("metadata")
+    if (
+        str(manifest.get("kind")) not in VERSIONS
+        or not isinstance(metadata, dict)
+        or metadata.get("namespace")
+    ):
+        return manifest
+    return {**manifest, "metadata": {**metadata, "namespace": "default"}}
 
 
-def _name(value: dict[str, Raw], number: int) -> str:
-    metadata = value.get("metadata")
-    kind = value.get("kind")
+def _name(manifest: dict[str, Raw], document_number: int) -> str:
+    metadata = manifest.get("metadata")
+    kind = manifest.get("kind")
     if not (isinstance(metadata, dict) and isinstance(kind, str) and isinstance(metadata.get("name"), str)):
-        return f"document {number}"
+        return f"document {document_number}"
     namespace = metadata.get("namespace")
     return "/".join(
         [kind, *([namespace] if isinstance(namespace, str) and namespace else []), str(metadata["name"])]
     )
 
 
-def _kind_error(value: dict[str, Raw]) -> FieldError | None:
+def _kind_error(manifest: dict[str, Raw]) -> FieldError | None:
     """Return the error in a resource's kind or apiVersion, or None if both are supported."""
-    kind = value.get("kind")
-    version = value.get("apiVersion")
+    kind = manifest.get("kind")
+    version = manifest.get("apiVersion")
     if kind is None:
         return FieldError(path=("kind",), reason="is missing", remedy=f"known: {', '.join(KINDS)}")
     if version is None:
@@ -284,26 +294,28 @@ def _kind_error(value: dict[str, Raw]) -> FieldError | None:
     return None
 
 
-def _suggest_kind(kind: str, group: str) -> str:
+def _suggest_kind(kind: str, api_group: str) -> str:
     """Suggest the API group's kind that `kind` misspells, or return an empty string."""
-    kinds = {name.lower(): name for name, versions in VERSIONS.items() if versions[0].startswith(f"{group}/")}
+    kinds = {
+        name.lower(): name for name, versions in VERSIONS.items() if versions[0].startswith(f"{api_group}/")
+    }
     close = get_close_matches(kind.lower(), kinds, n=1, cutoff=0.9)
     return f"did you mean {kinds[close[0]]}?" if close else ""
 
 
 def _to_finding(
-    error: FieldError, name: str, source: TextDocument, severity: Severity = Severity.ERROR
+    error: FieldError, document_name: str, source: TextDocument, severity: Severity = Severity.ERROR
 ) -> Finding:
     lines = (
-        source.lines[error.path[:depth]]
+        source.line_by_path[error.path[:depth]]
         for depth in range(len(error.path), -1, -1)
-        if error.path[:depth] in source.lines
+        if error.path[:depth] in source.line_by_path
     )
     return Finding(
         severity=severity,
-        document=name,
+        document=document_name,
         path=render_path(error.path),
         message=error.reason,
         hint=error.remedy,
-        line=next(lines, source.line),
+        line=next(lines, source.first_line),
     )

@@ -54,13 +54,13 @@ def build_request(key: ec.EllipticCurvePrivateKey) -> bytes:
 
 
 def sign_request(
-    cluster: str, value: bytes, ca: CaSecret, now: datetime, lifetime: timedelta
+    cluster: str, encoded_exchange: bytes, ca: CaSecret, now: datetime, lifetime: timedelta
 ) -> bytes | None:
     """Return the response to the value at `cluster`'s key, or None if the value is already a response.
 
     Raises WireError for an invalid request or a CA that cannot sign.
     """
-    exchange = _decode(value)
+    exchange = _decode(encoded_exchange)
     if not exchange.request:
         return None
     public_key = _requested_key(exchange.request)
@@ -82,12 +82,14 @@ def sign_request(
     return msgspec.json.encode(Exchange(certificate=certificate.public_bytes(Encoding.PEM).decode()))
 
 
-def accept_response(identity: IdentitySecret, value: bytes, ca: CaSecret, now: datetime) -> IdentitySecret:
+def accept_response(
+    identity: IdentitySecret, encoded_exchange: bytes, ca: CaSecret, now: datetime
+) -> IdentitySecret:
     """Return the renewed identity, or `identity` unless the value is a valid certificate for its request."""
     if identity.pending_key is None:
         return identity
     try:
-        certificate = load_pem_chain(_decode(value).certificate.encode())[0]
+        certificate = load_pem_chain(_decode(encoded_exchange).certificate.encode())[0]
         spiffe_id = check_leaf(certificate, now)
     except WireError:
         return identity
@@ -98,9 +100,9 @@ def accept_response(identity: IdentitySecret, value: bytes, ca: CaSecret, now: d
     return replace(identity, chain=(certificate,), key=identity.pending_key, pending_key=None)
 
 
-def _decode(value: bytes) -> Exchange:
+def _decode(encoded_exchange: bytes) -> Exchange:
     try:
-        return msgspec.json.decode(value, type=Exchange)
+        return msgspec.json.decode(encoded_exchange, type=Exchange)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise WireError(f"not a certificate signing request: {error}") from error
 

@@ -135,16 +135,19 @@ class CaSecret:
                 return replace(self, roots=self.roots[:1])
 
 
-def load_key(data: Mapping[str, bytes], name: str) -> ec.EllipticCurvePrivateKey | None:
-    """Parse the private key `name` of a Secret, if it has one. Raises WireError, without quoting the key."""
-    if name not in data:
+def load_key(secret_data: Mapping[str, bytes], entry_name: str) -> ec.EllipticCurvePrivateKey | None:
+    """Parse the private key `entry_name` of a Secret, if it has one.
+
+    Raises WireError, without quoting the key.
+    """
+    if entry_name not in secret_data:
         return None
     try:
-        key = load_pem_private_key(data[name], password=None)
+        key = load_pem_private_key(secret_data[entry_name], password=None)
     except (ValueError, TypeError):
-        raise WireError(f"{name} is not an unencrypted PEM private key") from None
+        raise WireError(f"{entry_name} is not an unencrypted PEM private key") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise WireError(f"{name} is not an ECDSA key")
+        raise WireError(f"{entry_name} is not an ECDSA key")
     return key
 
 

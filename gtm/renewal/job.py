@@ -91,11 +91,11 @@ class _Run:
         except GtmError as error:
             self.errors.append(f"{subject}: {error}")
 
-    async def read_ca(self, name: str) -> CaSecret:
-        ca = CaSecret.from_data(await self._secrets.read(name))
+    async def read_ca(self, secret_name: str) -> CaSecret:
+        ca = CaSecret.from_data(await self._secrets.read(secret_name))
         if ca.expires_soon(self._now):
             self.errors.append(
-                f"Secret {name}: the root CA of {ca.trust_domain} is valid only until "
+                f"Secret {secret_name}: the root CA of {ca.trust_domain} is valid only until "
                 f"{ca.not_after:%Y-%m-%d %H:%M} UTC, and so are its certificates; rotate the root"
             )
         return ca
@@ -164,15 +164,17 @@ class _Run:
                 f"its renewal yet; check the renewal jobs of gtm-manager, and that Cluster {cluster} exists"
             )
 
-    async def _read(self, name: str) -> IdentitySecret:
-        return IdentitySecret.from_data(await self._secrets.read(name))
+    async def _read(self, secret_name: str) -> IdentitySecret:
+        return IdentitySecret.from_data(await self._secrets.read(secret_name))
 
-    async def _save(self, name: str, previous: IdentitySecret, identity: IdentitySecret) -> IdentitySecret:
+    async def _save(
+        self, secret_name: str, previous: IdentitySecret, identity: IdentitySecret
+    ) -> IdentitySecret:
         if identity.to_data() != previous.to_data():
-            await self._secrets.write(name, identity.to_data())
+            await self._secrets.write(secret_name, identity.to_data())
             log.info(
                 "identity_renewed" if identity.chain != previous.chain else "identity_updated",
-                name=name,
+                name=secret_name,
                 spiffe_id=str(identity.spiffe_id),
                 expires=identity.not_after.isoformat(),
             )

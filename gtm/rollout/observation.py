@@ -64,9 +64,11 @@ def observe(
     )
     fleet_baseline = add_samples(live_baselines.values())
 
-    def compare(label: str, names: Collection[str]) -> VersionComparison:
-        baseline_clusters = [name for name in names if name in baselines] or list(live_baselines or baselines)
-        new_sample = add_samples(new[name] for name in names)
+    def compare(cluster_label: str, cluster_names: Collection[str]) -> VersionComparison:
+        baseline_clusters = [name for name in cluster_names if name in baselines] or list(
+            live_baselines or baselines
+        )
+        new_sample = add_samples(new[name] for name in cluster_names)
         old_sample = add_samples(baselines[name] for name in baseline_clusters)
         regression = find_regression(new_sample, old_sample, record.limits)
         if (
@@ -75,7 +77,7 @@ def observe(
             and not find_regression(new_sample, fleet_baseline, record.limits)
         ):
             regression = None  # the old version has become just as bad since the baseline was taken
-        return VersionComparison(cluster=label, new=new_sample, old=old_sample, regression=regression)
+        return VersionComparison(cluster=cluster_label, new=new_sample, old=old_sample, regression=regression)
 
     serving = _serving_clusters(world, record, plan)
     measured = [name for name in serving if name in new]
@@ -174,13 +176,13 @@ def _unavailable(world: World, record: RolloutRecord, plan: ServicePlan) -> Iter
 
 
 def _missing_data(
-    world: World, record: RolloutRecord, serving: Collection[str], wave: VersionComparison
+    world: World, record: RolloutRecord, serving_clusters: Collection[str], wave_comparison: VersionComparison
 ) -> str:
-    silent = [name for name in serving if name not in world.heartbeats]
+    silent = [name for name in serving_clusters if name not in world.heartbeats]
     if silent:
         return f"no data from {', '.join(silent)}: no agent heartbeat"
-    if not wave.new.requests:
+    if not wave_comparison.new.requests:
         return f"no requests to {record.new_version} are reported"
-    if not wave.old.requests:
+    if not wave_comparison.old.requests:
         return f"no requests to {record.old_version} are reported to compare with"
     return ""

@@ -23,10 +23,12 @@ def enter_phase(
     return record if record.active else replace(record, finished_at=now, baselines={})
 
 
-def begin_step(record: RolloutRecord, wave: int, step: int, now: float, actor: str = "") -> RolloutRecord:
+def begin_step(
+    record: RolloutRecord, wave_index: int, step_index: int, now: float, actor: str = ""
+) -> RolloutRecord:
     """Return the record at the start of a step, with nothing observed yet."""
     empty = RequestSample()
-    record = replace(record, wave=wave, step=step, observed_at=now, data_at=now)
+    record = replace(record, wave=wave_index, step=step_index, observed_at=now, data_at=now)
     record = replace(record, baked_s=0.0, requests=0.0, new=empty, old=empty)
     return enter_phase(record, RolloutPhase.PROGRESSING, now, describe_step(record), actor=actor)
 

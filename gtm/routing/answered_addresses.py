@@ -35,12 +35,14 @@ def _replacements(service: ServicePlan, route: Route, failed_cluster: ServiceClu
 def answered_families(plan: RoutingPlan, service: ServicePlan, route: Route) -> set[str]:
     """Return the address families in which a route has an address that is in rotation."""
 
-    def families_of(name: str) -> set[str]:
-        cluster = service.clusters[name]
+    def families_of(cluster_name: str) -> set[str]:
+        cluster = service.clusters[cluster_name]
         if cluster.cnames:
             return {"IPv4", "IPv6"}
         gateways = (
-            gateway for gateway in plan.clusters[name].gateways if gateway.name in cluster.public_gateways
+            gateway
+            for gateway in plan.clusters[cluster_name].gateways
+            if gateway.name in cluster.public_gateways
         )
         return _families(
             cluster.addresses or (address for gateway in gateways for address in gateway.addresses)

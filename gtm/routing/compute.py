@@ -85,14 +85,15 @@ class PlanMemory:
 class Replanned:
     """The result of `replan`. `changed_services` holds the services that were replanned or deleted.
 
-    `incomplete` holds the services for which only removals were applied. The next `replan` completes them.
+    `incomplete_services` holds the services for which only removals were applied. The next `replan` completes
+    them.
     """
 
     plan: RoutingPlan
     writes: tuple[LedgerWrite, ...]
     memory: PlanMemory
     changed_services: frozenset[ServiceKey] = field(default_factory=frozenset)
-    incomplete: frozenset[ServiceKey] = field(default_factory=frozenset)
+    incomplete_services: frozenset[ServiceKey] = field(default_factory=frozenset)
 
 
 def compute_plan(world: World) -> tuple[RoutingPlan, tuple[LedgerWrite, ...]]:
@@ -165,7 +166,7 @@ def replan(memory: PlanMemory | None, world: World, *, removals_only: bool = Fal
             pending_services=pending,
         ),
         changed_services=changed,
-        incomplete=frozenset(key for key in dirty if not planned[key].is_complete),
+        incomplete_services=frozenset(key for key in dirty if not planned[key].is_complete),
     )
 
 
@@ -193,7 +194,7 @@ def _plan_services(
         impaired = (
             review_impairments(service, candidates, fleet, result.plan.routes) if result.is_complete else None
         )
-        write = service_write(fleet.world, service, candidates, result.settled, impaired)
+        write = service_write(fleet.world, service, candidates, result.settled_shares, impaired)
         planned[service.key] = PlannedService(
             cluster_names=service.cluster_names,
             plan=result.plan,
@@ -253,7 +254,7 @@ def _replan_under_ceilings(
         planned[key] = PlannedService(
             cluster_names=service.cluster_names,
             plan=result.plan,
-            write=service_write(fleet.world, service, candidates, result.settled, impaired),
+            write=service_write(fleet.world, service, candidates, result.settled_shares, impaired),
             loads=planned[key].loads,
             is_constrained=True,
         )
@@ -261,9 +262,9 @@ def _replan_under_ceilings(
 
 
 def _assemble(
-    fleet: FleetInputs, service_plans: dict[str, ServicePlan], pending: Iterable[ServicePlan]
+    fleet: FleetInputs, service_plans: dict[str, ServicePlan], pending_plans: Iterable[ServicePlan]
 ) -> RoutingPlan:
-    times = [plan.next_change_at for plan in pending if plan.next_change_at is not None]
+    times = [plan.next_change_at for plan in pending_plans if plan.next_change_at is not None]
     demand_expiry = next_demand_expiry(fleet.world, fleet.demand)
     if demand_expiry is not None:
         times.append(demand_expiry)
@@ -283,7 +284,7 @@ def _services_to_replan(memory: PlanMemory, fleet: FleetInputs) -> Collection[Se
     old_world = memory.fleet.world
     if not world.clock >= old_world.clock or old_fleet.cluster_views.keys() != fleet.cluster_views.keys():
         return fleet.services
-    if old_fleet.costs is not fleet.costs and old_fleet.costs.rows != fleet.costs.rows:
+    if old_fleet.costs is not fleet.costs and old_fleet.costs.row_by_source != fleet.costs.row_by_source:
         return fleet.services
     if old_fleet.ceilings.keys() != fleet.ceilings.keys():
         return fleet.services
@@ -327,7 +328,7 @@ def _services_to_replan(memory: PlanMemory, fleet: FleetInputs) -> Collection[Se
 
 
 def _services_to_check(
-    memory: PlanMemory, fleet: FleetInputs, new_demand: Iterable[str]
+    memory: PlanMemory, fleet: FleetInputs, services_with_new_demand: Iterable[str]
 ) -> Iterable[ServiceKey]:
     """Return the services that may need replanning while clusters, costs and overrides are unchanged."""
     old_fleet = memory.fleet
@@ -337,7 +338,7 @@ def _services_to_check(
         keys |= changed_keys(getattr(world, field_name), getattr(old_fleet.world, field_name))
     if old_fleet.voters != fleet.voters:
         keys.update(world.target_votes)
-    for service_name in new_demand:
+    for service_name in services_with_new_demand:
         namespace, _, name = service_name.partition("/")  # a load report may hold any text
         keys.add(ServiceKey(namespace, name))
     return keys & fleet.services.keys()
@@ -396,7 +397,7 @@ class _CostChanges:
 
     def affects(self, resource: GlobalService, cluster_names: Collection[str]) -> bool:
         """Return whether the changes can affect the plan of a service in these clusters."""
-        columns = [self._after.columns[name] for name in cluster_names] if self._columns else []
+        columns = [self._after.column_by_cluster[name] for name in cluster_names] if self._columns else []
         if self._columns.isdisjoint(columns):
             return False
         routing = resource.spec.routing

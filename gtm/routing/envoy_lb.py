@@ -196,18 +196,23 @@ def _weighted(
     )
 
 
-def _panic_loads(level: Sequence[LocalityHosts], load: int) -> tuple[LocalityLoad, ...]:
-    return tuple(LocalityLoad(panic=share) for share in _split(load, [locality.hosts for locality in level]))
+def _panic_loads(level: Sequence[LocalityHosts], load_percent: int) -> tuple[LocalityLoad, ...]:
+    return tuple(
+        LocalityLoad(panic=share) for share in _split(load_percent, [locality.hosts for locality in level])
+    )
 
 
 def _level_loads(
-    level: Sequence[LocalityHosts], healthy: int, degraded: int, overprovisioning_percent: int
+    level: Sequence[LocalityHosts],
+    healthy_load_percent: int,
+    degraded_load_percent: int,
+    overprovisioning_percent: int,
 ) -> tuple[LocalityLoad, ...]:
     splits = [
         _split_by_weight(level, load, available_hosts, overprovisioning_percent)
         for load, available_hosts in (
-            (healthy, [locality.healthy for locality in level]),
-            (degraded, [locality.degraded for locality in level]),
+            (healthy_load_percent, [locality.healthy for locality in level]),
+            (degraded_load_percent, [locality.degraded for locality in level]),
         )
     ]
     return tuple(
@@ -217,19 +222,22 @@ def _level_loads(
 
 
 def _split_by_weight(
-    level: Sequence[LocalityHosts], load: int, available_hosts: Sequence[int], overprovisioning_percent: int
+    level: Sequence[LocalityHosts],
+    load_percent: int,
+    available_hosts: Sequence[int],
+    overprovisioning_percent: int,
 ) -> list[float]:
     """Split a level's load by effective weight, or by available hosts if all weights are zero."""
     weights = [
         effective_weight(locality.weight, hosts, locality.hosts - locality.excluded, overprovisioning_percent)
         for locality, hosts in zip(level, available_hosts, strict=True)
     ]
-    return _split(load, weights if any(weights) else available_hosts)
+    return _split(load_percent, weights if any(weights) else available_hosts)
 
 
-def _split(load: int, weights: Sequence[float]) -> list[float]:
+def _split(load_percent: int, weights: Sequence[float]) -> list[float]:
     total = sum(weights)
-    return [load * weight / total if total else 0.0 for weight in weights]
+    return [load_percent * weight / total if total else 0.0 for weight in weights]
 
 
 def _split_by_host_count(levels: Sequence[PriorityLevel]) -> tuple[int, ...]:

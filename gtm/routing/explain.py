@@ -106,7 +106,7 @@ def explain_service(
         for status in target_statuses(world, inputs)
     ]
     for address in sorted(
-        {override.cluster for override in inputs.overrides.values()} - set(inputs.cluster_names)
+        {override.cluster for override in inputs.overrides_by_id.values()} - set(inputs.cluster_names)
     ):
         lines += _override_lines(inputs, address, plan.plan_time)
     if service_plan.hosts:
@@ -187,19 +187,25 @@ def _load_lines(service: ServiceInputs, plan: RoutingPlan, world: World) -> list
     ]
 
 
-def _evidence_lines(service: ServiceInputs, plan: RoutingPlan, name: str) -> list[ExplanationLine]:
-    verdict = plan.clusters.get(name)
+def _evidence_lines(service: ServiceInputs, plan: RoutingPlan, cluster_name: str) -> list[ExplanationLine]:
+    verdict = plan.clusters.get(cluster_name)
     lines = (
-        [ExplanationLine(step="cluster", subject=name, text=_describe_liveness(verdict, plan.plan_time))]
+        [
+            ExplanationLine(
+                step="cluster", subject=cluster_name, text=_describe_liveness(verdict, plan.plan_time)
+            )
+        ]
         if verdict
         else []
     )
-    report = service.reports.get(name)
-    if (targets := service.targets_of(name)) is not None:
+    report = service.reports.get(cluster_name)
+    if (targets := service.targets_of(cluster_name)) is not None:
         text = f"{targets.healthy} of {len(targets.all)} targets healthy"
-        lines.append(ExplanationLine(step="report", subject=name, text=text))
+        lines.append(ExplanationLine(step="report", subject=cluster_name, text=text))
     elif report is None:
-        lines.append(ExplanationLine(step="report", subject=name, text="does not export this service"))
+        lines.append(
+            ExplanationLine(step="report", subject=cluster_name, text="does not export this service")
+        )
     if report is not None:
         text = (
             f"{report.healthy} of {report.total} endpoints healthy, {report.degraded} degraded; served by "
@@ -210,16 +216,18 @@ def _evidence_lines(service: ServiceInputs, plan: RoutingPlan, name: str) -> lis
                 else ""
             )
         )
-        lines.append(ExplanationLine(step="report", subject=name, text=text))
+        lines.append(ExplanationLine(step="report", subject=cluster_name, text=text))
     return (
-        lines + _override_lines(service, name, plan.plan_time) + _ledger_lines(service, name, plan.plan_time)
+        lines
+        + _override_lines(service, cluster_name, plan.plan_time)
+        + _ledger_lines(service, cluster_name, plan.plan_time)
     )
 
 
 def _override_lines(service: ServiceInputs, subject: str, now: float) -> list[ExplanationLine]:
     """Describe the overrides of a cluster or an address."""
     lines = []
-    for override_id, override in service.overrides.items():
+    for override_id, override in service.overrides_by_id.items():
         if override.cluster == subject:
             text = f"{override.action} by {override.owner}, {_describe_expiry(override, now)} ({override_id})"
             lines.append(ExplanationLine(step="override", subject=subject, text=f"{text}: {override.reason}"))
@@ -237,10 +245,10 @@ def _describe_expiry(override: Override, now: float) -> str:
     )
 
 
-def _ledger_lines(service: ServiceInputs, name: str, now: float) -> list[ExplanationLine]:
+def _ledger_lines(service: ServiceInputs, cluster_name: str, now: float) -> list[ExplanationLine]:
     texts = []
     for access in Access:
-        key = ledger_key(name, access)
+        key = ledger_key(cluster_name, access)
         if key in service.ledger.out:
             absence = service.ledger.out[key]
             texts.append(
@@ -252,9 +260,11 @@ def _ledger_lines(service: ServiceInputs, name: str, now: float) -> list[Explana
             texts.append(f"{access} ramp paused at {service.ledger.held[key]} %")
         if key in service.ledger.drains:
             texts.append(f"{access} drained for {humanize_duration(now - service.ledger.drains[key][0])}")
-    if name in service.ledger.declined:
-        texts.append(f"fell below half healthy {humanize_duration(now - service.ledger.declined[name])} ago")
-    return [ExplanationLine(step="fact", subject=name, text=text) for text in texts]
+    if cluster_name in service.ledger.declined:
+        texts.append(
+            f"fell below half healthy {humanize_duration(now - service.ledger.declined[cluster_name])} ago"
+        )
+    return [ExplanationLine(step="fact", subject=cluster_name, text=text) for text in texts]
 
 
 def _route_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine]:
@@ -347,24 +357,26 @@ def _gateway_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine
     return [ExplanationLine(step="gateways", subject=route.source.name, text=text, source=source)]
 
 
-def _locality_hosts(service: ServiceInputs, caller: str, name: str, weight: int) -> LocalityHosts:
+def _locality_hosts(
+    service: ServiceInputs, source_cluster: str, cluster_name: str, weight: int
+) -> LocalityHosts:
     """Return a locality's host counts: reported ones for the local cluster, one healthy host for a peer."""
-    counts = service.counts[name]
-    if name == caller:
+    counts = service.counts[cluster_name]
+    if cluster_name == source_cluster:
         return LocalityHosts(weight, counts.total, counts.healthy, counts.degraded)
     return LocalityHosts(weight, 1, 1)
 
 
-def _describe_eligibility(service: ServiceInputs, name: str, source: Source) -> str:
+def _describe_eligibility(service: ServiceInputs, cluster_name: str, source: Source) -> str:
     caller = source.name if source.kind is SourceKind.CLUSTER else None
     if caller is None:
         access = Access.PUBLIC
-    elif caller == name:
+    elif caller == cluster_name:
         access = Access.LOCAL
     else:
         access = Access.INGRESS
-    candidate = build_candidate(service, name, access, caller)
-    rule = _deciding_rule(service, name, access, caller)
+    candidate = build_candidate(service, cluster_name, access, caller)
+    rule = _deciding_rule(service, cluster_name, access, caller)
     return f"{access}: {_describe_candidate(candidate)}; decided by: {rule}"
 
 
@@ -375,12 +387,14 @@ def _describe_candidate(candidate: CandidateCluster) -> str:
     return f"in rotation, {candidate.healthy} % available, allowed {candidate.percent} % of its share{reason}"
 
 
-def _deciding_rule(service: ServiceInputs, name: str, access: Access, caller: str | None) -> str:
+def _deciding_rule(
+    service: ServiceInputs, cluster_name: str, access: Access, source_cluster: str | None
+) -> str:
     """Return the row of the decision table in `gtm.health.rotation_status` that matched."""
-    status = rotation_status(service, name, access, caller)
+    status = rotation_status(service, cluster_name, access, source_cluster)
     if status.because is not None:
         return status.because.reason.value
-    if service.targets_of(name, access) is not None:
+    if service.targets_of(cluster_name, access) is not None:
         return "the health of its targets"
     return "its current health report" if access in SIDES else "its health report, for local callers"
 

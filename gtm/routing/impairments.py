@@ -72,17 +72,17 @@ def review_impairments(
         now=service.now,
         detector=detector,
         ramp=service.spec.routing.ramp,
-        clusters=percent_by_cluster,
+        clusters_in_rotation=percent_by_cluster,
         signals=signals,
         forced_up=[
             name for name in percent_by_cluster if service.active_overrides[name].force_up is not None
         ],
         is_idle=view.is_idle,
-        receivers=view.receivers,
+        receivers_of=view.receivers,
         utilisation_without=view.utilisation_without,
         may_return=view.may_return,
-        percent_for=view.percent_for,
-        members=service.cluster_names,
+        min_percent_for_share=view.percent_for,
+        all_clusters=service.cluster_names,
     )
     before = service.ledger.impaired or {}
     impairments = next_impairments(context, before)
@@ -217,30 +217,35 @@ class _ServiceView:
             if impairment.percent < 100
         ]
 
-    def _routes_to(self, name: str) -> list[Route]:
-        return [route for route in self.routes if any(target.cluster == name for target in route.targets)]
+    def _routes_to(self, cluster_name: str) -> list[Route]:
+        return [
+            route for route in self.routes if any(target.cluster == cluster_name for target in route.targets)
+        ]
 
-    def is_idle(self, name: str) -> bool:
-        return name in self.fleet.world.heartbeats and self._planned_loads.get(name, 0.0) < IDLE_BELOW_RPS
+    def is_idle(self, cluster_name: str) -> bool:
+        return (
+            cluster_name in self.fleet.world.heartbeats
+            and self._planned_loads.get(cluster_name, 0.0) < IDLE_BELOW_RPS
+        )
 
-    def receivers(self, name: str) -> list[str]:
+    def receivers(self, cluster_name: str) -> list[str]:
         """Return the other targets of the cluster's routes, or else the first fallback, unless shifted."""
-        skipped = {name, *self._shifted}
+        skipped = {cluster_name, *self._shifted}
         receivers: set[str] = set()
-        for route in self._routes_to(name):
+        for route in self._routes_to(cluster_name):
             targets = [target.cluster for target in route.targets if target.cluster not in skipped]
             fallbacks = [fallback.cluster for fallback in route.fallbacks if fallback.cluster not in skipped]
             receivers.update(targets or fallbacks[:1])
         return sorted(receivers)
 
-    def percent_for(self, name: str, share: float) -> int:
+    def percent_for(self, cluster_name: str, remaining_fraction: float) -> int:
         """Return the lowest percentage that leaves a cluster with this fraction of its requests.
 
         DNS and then the cluster's gateway both reduce public requests, unless other gateways send some back.
         """
-        signal = self.signals.get(name)
+        signal = self.signals.get(cluster_name)
         public_fraction = 0.0
-        sources = [route.source for route in self._routes_to(name)]
+        sources = [route.source for route in self._routes_to(cluster_name)]
         # DNS sends no clients to the gateway of a cluster that is out of rotation.
         gateways = sum(
             source.kind is SourceKind.CLUSTER and source.name in self.percent_by_cluster for source in sources
@@ -248,25 +253,30 @@ class _ServiceView:
         if signal is not None and signal.attempts and gateways == 1:
             public_fraction = signal.callers.get(CallerClass.PUBLIC, (0, 0))[0] / signal.attempts
         for percent in range(1, 100):
-            if percent * (1 - public_fraction + public_fraction * percent / 100) >= 100 * share - 1e-9:
+            if (
+                percent * (1 - public_fraction + public_fraction * percent / 100)
+                >= 100 * remaining_fraction - 1e-9
+            ):
                 return percent
         return 100
 
-    def utilisation_without(self, name: str, shifted: Collection[str]) -> float:
+    def utilisation_without(self, cluster_name: str, shifted_clusters: Collection[str]) -> float:
         service = self.service
-        routes = self._routes_to(name)
+        routes = self._routes_to(cluster_name)
         allowed = {cluster for route in routes for cluster in _clusters_of(route)}
-        if name in self._shifted and allowed == {name}:
+        if cluster_name in self._shifted and allowed == {cluster_name}:
             # Only callers without an alternative are left. The shift has moved all the others.
             choices = map(_clusters_of, self.routes)
-            allowed.update(*(clusters for clusters in choices if name in clusters))
+            allowed.update(*(clusters for clusters in choices if cluster_name in clusters))
         sharing = [
             cluster
             for cluster in self.percent_by_cluster
-            if cluster == name or cluster in allowed or not routes
+            if cluster == cluster_name or cluster in allowed or not routes
         ]
-        others = [cluster for cluster in sharing if cluster != name and cluster not in shifted]
-        # A shift that is not in `shifted` gives way to this one, so its cluster counts in full.
+        others = [
+            cluster for cluster in sharing if cluster != cluster_name and cluster not in shifted_clusters
+        ]
+        # A shift that is not in `shifted_clusters` gives way to this one, so its cluster counts in full.
         percent_by_cluster = {**self.percent_by_cluster, **dict.fromkeys(self._shifted, 100)}
         endpoints = {
             cluster: service.counts[cluster].healthy * percent_by_cluster[cluster] / 100 for cluster in others
@@ -285,8 +295,8 @@ class _ServiceView:
             capacity = MAX_LOAD_GROWTH * sum(endpoints.values())
         return load / capacity if capacity > 0 else math.inf
 
-    def _max_load(self, name: str) -> float:
-        limit = self.service.spec.capacity.limits.get(name) if self.service.spec.capacity else None
+    def _max_load(self, cluster_name: str) -> float:
+        limit = self.service.spec.capacity.limits.get(cluster_name) if self.service.spec.capacity else None
         return limit.at_most if limit is not None and limit.at_most is not None else math.inf
 
     def may_return(self, impairment: Impairment) -> bool:

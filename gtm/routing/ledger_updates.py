@@ -67,10 +67,10 @@ class _LedgerDraft:
     absences: dict[str, OutOfRotation]
     recovered_at: dict[str, float]
     penalty: dict[str, Penalty]
-    paused_ramps: dict[str, int]
+    paused_ramp_percents: dict[str, int]
     below_half_since: dict[str, float]
-    drains: dict[str, tuple[float, float, float]]
-    settled: BudgetedShares | msgspec.UnsetType
+    drain_schedules: dict[str, tuple[float, float, float]]
+    settled_shares: BudgetedShares | msgspec.UnsetType
     reasons: list[str] = field(default_factory=list)
     changed_clusters: set[str] = field(default_factory=set)
 
@@ -83,12 +83,12 @@ def service_write(
     world: World,
     service: ServiceInputs,
     candidates: CandidateClusters,
-    settled: BudgetedShares | msgspec.UnsetType | None = None,
+    settled_shares: BudgetedShares | msgspec.UnsetType | None = None,
     impaired: Mapping[str, Impairment] | None = None,
 ) -> LedgerWrite | None:
     """Return the next ledger write for one service, or None if the ledger is up to date.
 
-    `settled` holds the settled shares to record. UNSET clears them, and None leaves them unchanged.
+    `settled_shares` holds the settled shares to record. UNSET clears them, and None leaves them unchanged.
     `impaired` holds the gray failures to record, and None leaves those unchanged.
     """
     old_ledger = service.ledger
@@ -100,11 +100,11 @@ def service_write(
         dict(old_ledger.held),
         dict(old_ledger.declined),
         dict(old_ledger.drains),
-        old_ledger.settled if settled is None else settled,
+        old_ledger.settled if settled_shares is None else settled_shares,
     )
-    if settled is not None:
+    if settled_shares is not None:
         draft.reasons.append(
-            "settled shares cleared" if settled is msgspec.UNSET else "settled shares moved one step"
+            "settled shares cleared" if settled_shares is msgspec.UNSET else "settled shares moved one step"
         )
     _forget_undeclared(draft)
     for candidate in candidates.values():
@@ -173,43 +173,45 @@ def _transition(draft: _LedgerDraft, candidate: CandidateCluster, candidates: Ca
         _record_ramp_progress(draft, candidate, key)
 
 
-def _record_removal(draft: _LedgerDraft, candidate: CandidateCluster, key: str, reason: Reason) -> None:
+def _record_removal(draft: _LedgerDraft, candidate: CandidateCluster, entry_key: str, reason: Reason) -> None:
     now = draft.service.now
-    absence = draft.absences.get(key)
+    absence = draft.absences.get(entry_key)
     if absence is None:
-        draft.absences[key] = OutOfRotation(at=now, reason=reason.value)
+        draft.absences[entry_key] = OutOfRotation(at=now, reason=reason.value)
         if reason.value not in DELIBERATE_ABSENCES:
-            draft.penalty[key] = penalty_after_failure(draft.penalty.get(key), now)
-        draft.note(candidate.cluster, f"{key} is out: {reason.value}")
+            draft.penalty[entry_key] = penalty_after_failure(draft.penalty.get(entry_key), now)
+        draft.note(candidate.cluster, f"{entry_key} is out: {reason.value}")
     elif (absence.reason in DELIBERATE_ABSENCES) != (reason.value in DELIBERATE_ABSENCES):
         since = absence.at if reason.value in DELIBERATE_ABSENCES else now
-        draft.absences[key] = OutOfRotation(at=since, reason=reason.value)
-        draft.note(candidate.cluster, f"{key} stays out: {reason.value}")
-    draft.drains.pop(key, None)
-    had_recovered = draft.recovered_at.pop(key, None) is not None
+        draft.absences[entry_key] = OutOfRotation(at=since, reason=reason.value)
+        draft.note(candidate.cluster, f"{entry_key} stays out: {reason.value}")
+    draft.drain_schedules.pop(entry_key, None)
+    had_recovered = draft.recovered_at.pop(entry_key, None) is not None
     if absence is not None and had_recovered and reason.value not in DELIBERATE_ABSENCES:
-        draft.penalty[key] = penalty_after_failure(draft.penalty.get(key), now)  # it flapped before failback
-    if draft.paused_ramps.pop(key, None) is not None or had_recovered:
-        draft.note(candidate.cluster, f"{key} stopped recovering")
+        draft.penalty[entry_key] = penalty_after_failure(
+            draft.penalty.get(entry_key), now
+        )  # it flapped before failback
+    if draft.paused_ramp_percents.pop(entry_key, None) is not None or had_recovered:
+        draft.note(candidate.cluster, f"{entry_key} stopped recovering")
 
 
 def _record_recovery(
-    draft: _LedgerDraft, candidate: CandidateCluster, key: str, *, is_only_cluster: bool
+    draft: _LedgerDraft, candidate: CandidateCluster, entry_key: str, *, is_only_cluster: bool
 ) -> None:
     service = draft.service
     view = service.view(candidate.cluster, candidate.access)
-    if is_only_cluster or is_shared(draft.absences[key], service.spec, service.now):
-        del draft.absences[key]
-        draft.recovered_at.pop(key, None)
+    if is_only_cluster or is_shared(draft.absences[entry_key], service.spec, service.now):
+        del draft.absences[entry_key]
+        draft.recovered_at.pop(entry_key, None)
         reason = "no other cluster is in rotation" if is_only_cluster else "all clusters had failed together"
-        draft.note(candidate.cluster, f"{key} recovered and takes traffic at once: {reason}")
-    elif failback_blocker(service, view, key, service.active_overrides[candidate.cluster]) is None:
-        del draft.absences[key]
-        draft.recovered_at[key] = service.now
-        draft.note(candidate.cluster, f"{key} recovered and is ramping up")
-    elif key not in draft.recovered_at:
-        draft.recovered_at[key] = service.now
-        draft.note(candidate.cluster, f"{key} recovered and is waiting for failback")
+        draft.note(candidate.cluster, f"{entry_key} recovered and takes traffic at once: {reason}")
+    elif failback_blocker(service, view, entry_key, service.active_overrides[candidate.cluster]) is None:
+        del draft.absences[entry_key]
+        draft.recovered_at[entry_key] = service.now
+        draft.note(candidate.cluster, f"{entry_key} recovered and is ramping up")
+    elif entry_key not in draft.recovered_at:
+        draft.recovered_at[entry_key] = service.now
+        draft.note(candidate.cluster, f"{entry_key} recovered and is waiting for failback")
 
 
 def _record_shared_outage(draft: _LedgerDraft, candidates: Sequence[CandidateCluster]) -> None:
@@ -235,56 +237,57 @@ def _record_shared_outage(draft: _LedgerDraft, candidates: Sequence[CandidateClu
                 draft.penalty[candidate.key] = (absence.at, max(0.0, points - PENALTY_PER_FAILURE))
 
 
-def _record_ramp_progress(draft: _LedgerDraft, candidate: CandidateCluster, key: str) -> None:
+def _record_ramp_progress(draft: _LedgerDraft, candidate: CandidateCluster, entry_key: str) -> None:
     """Record a drain that starts or is undone, or a ramp that pauses, resumes or finishes."""
     service = draft.service
     view = service.view(candidate.cluster, candidate.access)
-    ramp = recovery_ramp(service, key)
-    if _record_drain(draft, candidate, key):
+    ramp = recovery_ramp(service, entry_key)
+    if _record_drain(draft, candidate, entry_key):
         return
-    if view.ramps_paused_at is not None and ramp is not None and ramp_percent(service, view, key) < 100:
-        del draft.recovered_at[key]
-        draft.paused_ramps[key] = ramp_percent(service, view, key)
+    if view.ramps_paused_at is not None and ramp is not None and ramp_percent(service, view, entry_key) < 100:
+        del draft.recovered_at[entry_key]
+        draft.paused_ramp_percents[entry_key] = ramp_percent(service, view, entry_key)
         draft.note(
             candidate.cluster,
-            f"{key} paused at {draft.paused_ramps[key]} % while {candidate.cluster} is silent",
+            f"{entry_key} paused at {draft.paused_ramp_percents[entry_key]} % "
+            f"while {candidate.cluster} is silent",
         )
-    elif view.ramps_paused_at is None and key in draft.paused_ramps:
+    elif view.ramps_paused_at is None and entry_key in draft.paused_ramp_percents:
         ramp_settings = service.spec.routing.ramp
-        draft.recovered_at[key] = resume_ramp(
-            draft.paused_ramps.pop(key), service.now, ramp_settings.step, ramp_settings.every
+        draft.recovered_at[entry_key] = resume_ramp(
+            draft.paused_ramp_percents.pop(entry_key), service.now, ramp_settings.step, ramp_settings.every
         ).started_at
-        draft.note(candidate.cluster, f"{key} resumed ramping up")
+        draft.note(candidate.cluster, f"{entry_key} resumed ramping up")
     elif ramp is not None and service.now >= ramp.end + service.spec.dns.ttl.max:
-        del draft.recovered_at[key]
-        draft.note(candidate.cluster, f"{key} has ramped up")
+        del draft.recovered_at[entry_key]
+        draft.note(candidate.cluster, f"{entry_key} has ramped up")
 
 
-def _record_drain(draft: _LedgerDraft, candidate: CandidateCluster, key: str) -> bool:
+def _record_drain(draft: _LedgerDraft, candidate: CandidateCluster, entry_key: str) -> bool:
     """Record a drain that starts or ends. Returns True if one ended early and now ramps back up."""
     service = draft.service
     overrides = draft.service.overrides_for(candidate.cluster, candidate.access)
     if overrides.drains:
         furthest = max(overrides.drains, key=lambda drain: _drain_progress(service, drain))
         drain_schedule = (furthest.created_at, furthest.step, furthest.every_s)
-        if draft.drains.get(key) != drain_schedule and all(map(math.isfinite, drain_schedule)):
-            draft.drains[key] = drain_schedule
-            draft.note(candidate.cluster, f"{key} is being drained")
+        if draft.drain_schedules.get(entry_key) != drain_schedule and all(map(math.isfinite, drain_schedule)):
+            draft.drain_schedules[entry_key] = drain_schedule
+            draft.note(candidate.cluster, f"{entry_key} is being drained")
         return False
-    cancelled_percent = cancelled_drain_percent(service, overrides, key)
+    cancelled_percent = cancelled_drain_percent(service, overrides, entry_key)
     if cancelled_percent is None:
         return False
-    del draft.drains[key]
-    draft.recovered_at.pop(key, None)
+    del draft.drain_schedules[entry_key]
+    draft.recovered_at.pop(entry_key, None)
     if service.view(candidate.cluster, candidate.access).ramps_paused_at is not None:
-        draft.paused_ramps[key] = cancelled_percent
+        draft.paused_ramp_percents[entry_key] = cancelled_percent
     elif cancelled_percent < 100:
         ramp_settings = service.spec.routing.ramp
-        draft.recovered_at[key] = resume_ramp(
+        draft.recovered_at[entry_key] = resume_ramp(
             cancelled_percent, service.now, ramp_settings.step, ramp_settings.every
         ).started_at
-        draft.paused_ramps.pop(key, None)
-    draft.note(candidate.cluster, f"{key} is no longer drained and ramps up from {cancelled_percent} %")
+        draft.paused_ramp_percents.pop(entry_key, None)
+    draft.note(candidate.cluster, f"{entry_key} is no longer drained and ramps up from {cancelled_percent} %")
     return True
 
 
@@ -292,17 +295,17 @@ def _drain_progress(service: ServiceInputs, drain: Override) -> int:
     return StepRamp(drain.created_at, drain.step, drain.every_s).percent(service.now)
 
 
-def _record_below_half(draft: _LedgerDraft, name: str, is_suppressed: bool) -> None:
+def _record_below_half(draft: _LedgerDraft, cluster_name: str, is_suppressed: bool) -> None:
     """Record that a cluster is under half healthy. A flapping one recovers only when damping ends."""
-    is_low = is_below_half_healthy(draft.service.counts[name]) or (
-        is_suppressed and name in draft.below_half_since
+    is_low = is_below_half_healthy(draft.service.counts[cluster_name]) or (
+        is_suppressed and cluster_name in draft.below_half_since
     )
-    if is_low and name not in draft.below_half_since:
-        draft.below_half_since[name] = draft.service.now
-        draft.note(name, f"{name} fell below half of its endpoints")
-    elif not is_low and name in draft.below_half_since:
-        del draft.below_half_since[name]
-        draft.note(name, f"{name} has half of its endpoints again")
+    if is_low and cluster_name not in draft.below_half_since:
+        draft.below_half_since[cluster_name] = draft.service.now
+        draft.note(cluster_name, f"{cluster_name} fell below half of its endpoints")
+    elif not is_low and cluster_name in draft.below_half_since:
+        del draft.below_half_since[cluster_name]
+        draft.note(cluster_name, f"{cluster_name} has half of its endpoints again")
 
 
 def _forget_undeclared(draft: _LedgerDraft) -> None:
@@ -310,9 +313,9 @@ def _forget_undeclared(draft: _LedgerDraft) -> None:
         draft.absences,
         draft.recovered_at,
         draft.penalty,
-        draft.paused_ramps,
+        draft.paused_ramp_percents,
         draft.below_half_since,
-        draft.drains,
+        draft.drain_schedules,
     ):
         for key in [key for key in facts if key.partition("/")[0] not in draft.service.cluster_views]:
             del facts[key]
@@ -330,10 +333,10 @@ def _ledger(draft: _LedgerDraft) -> ServiceLedger:
         out=draft.absences,
         returned=draft.recovered_at,
         penalty=penalties,
-        held=draft.paused_ramps,
+        held=draft.paused_ramp_percents,
         declined=draft.below_half_since,
-        drains=draft.drains,
-        settled=draft.settled,
+        drains=draft.drain_schedules,
+        settled=draft.settled_shares,
         failed=_failed_addresses(draft.service) or msgspec.UNSET,
         impaired=draft.service.ledger.impaired,
     )

@@ -30,7 +30,7 @@ OwnResults = dict[TargetAddress, bool | None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalResults:
-    """A node's own results for one service. `is_connected` means that it reaches the store.
+    """A node's own results for one service. `is_store_reachable` means that it reaches the store.
 
     `failed_gateways` and `passed_gateways` hold the names of agents' public gateways, by cluster. The caller
     leaves out the failures on which a quorum can decide.
@@ -39,7 +39,7 @@ class LocalResults:
     votes: TargetVotes = field(default_factory=TargetVotes)
     failed_gateways: Mapping[str, frozenset[str]] = field(default_factory=dict)
     passed_gateways: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    is_connected: bool = True
+    is_store_reachable: bool = True
 
 
 def plan_with_local_results(
@@ -98,16 +98,16 @@ def plan_with_local_results(
     )
 
 
-def _own_results(service: ServiceInputs, name: str, local_results: LocalResults) -> OwnResults:
-    destinations = service.destinations.get(name)
+def _own_results(service: ServiceInputs, cluster_name: str, local_results: LocalResults) -> OwnResults:
+    destinations = service.destinations.get(cluster_name)
     by_gateway: dict[str, bool] = {}
-    if (destinations is None or not destinations.are_targets) and name in service.reports:
-        view = service.cluster_views[name]
-        usable = usable_gateways(view, service.reports[name], Side.PUBLIC)
+    if (destinations is None or not destinations.are_targets) and cluster_name in service.reports:
+        view = service.cluster_views[cluster_name]
+        usable = usable_gateways(view, service.reports[cluster_name], Side.PUBLIC)
         gateways = [gateway for gateway in view.verdict.gateways if gateway.name in usable]
         destinations = destinations or ServiceVotes(service.spec).of_gateways(gateways)
         for passed, names in ((True, local_results.passed_gateways), (False, local_results.failed_gateways)):
-            listed = [gateway for gateway in gateways if gateway.name in names.get(name, ())]
+            listed = [gateway for gateway in gateways if gateway.name in names.get(cluster_name, ())]
             by_gateway |= {address: passed for gateway in listed for address in gateway.addresses}
     if destinations is None:
         return {}
@@ -125,14 +125,18 @@ def _own_result(
 ) -> bool | None:
     if gateway_passed is False or not destination.checked:
         return bool(destination.value) if destinations.are_targets else gateway_passed
-    if local_results.is_connected and destination.sites >= QUORUM_SITES:
+    if local_results.is_store_reachable and destination.sites >= QUORUM_SITES:
         return destination.healthy
     result = destination.result_of(local_results.votes)
     return None if result is None else result.healthy
 
 
 def _with_own_results(
-    service: ServiceInputs, own_results: Mapping[str, OwnResults], in_use: set[str], *, allow_recovery: bool
+    service: ServiceInputs,
+    own_results: Mapping[str, OwnResults],
+    clusters_in_use: set[str],
+    *,
+    allow_recovery: bool,
 ) -> ServiceInputs:
     """Return the inputs with the node's results. A cluster that is not in use must pass to be chosen."""
     destinations = dict(service.destinations)
@@ -141,7 +145,7 @@ def _with_own_results(
             address: (address.healthy and result is not False) or (allow_recovery and result is True)
             for address, result in results.items()
         }
-        if name not in in_use and True not in results.values():
+        if name not in clusters_in_use and True not in results.values():
             healthy = dict.fromkeys(healthy, False)
         # A node without IPv6 fails every IPv6 address. That must not empty the answers of one family.
         families = {":" in address.value for address in healthy if healthy[address]}
@@ -178,9 +182,9 @@ def _is_client_route(route: Route) -> bool:
     return route.source.kind is SourceKind.CLIENTS
 
 
-def _is_acceptable(route: Route, passing: set[str]) -> bool:
+def _is_acceptable(route: Route, passing_clusters: set[str]) -> bool:
     return (
         route.outcome is None
         and all(target.because.reason is not Reason.LAST_RESORT for target in route.targets)
-        and any(target.cluster in passing for target in route.targets)
+        and any(target.cluster in passing_clusters for target in route.targets)
     )

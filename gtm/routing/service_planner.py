@@ -54,7 +54,7 @@ class ServicePlanResult:
     """One service's plan and its by-products."""
 
     plan: ServicePlan
-    settled: BudgetedShares | msgspec.UnsetType | None
+    settled_shares: BudgetedShares | msgspec.UnsetType | None
     """The shares to record, if any."""
     is_complete: bool
     """False for a partial plan."""
@@ -115,7 +115,9 @@ def plan_service(
     if service.rollout is not None and service.rollout.moves_subsets:
         plan = replace(plan, subset_split=split_subsets(service.rollout, plan.routes, service.reports))
     loads = _loads(service, fleet, plan.routes) if fleet.ceilings else {}
-    return ServicePlanResult(plan=plan, settled=budgeted.settled, is_complete=is_complete, loads=loads)
+    return ServicePlanResult(
+        plan=plan, settled_shares=budgeted.settled_shares, is_complete=is_complete, loads=loads
+    )
 
 
 def _moved_routes(
@@ -131,14 +133,14 @@ def _moved_routes(
     ranked = rank_candidates(service, candidates, fleet, costs_of(service, fleet), range(len(routes)))
     requests = [
         _route_request(service, context, fleet.origins[row], members, None)
-        for row, members in ranked.members.items()
+        for row, members in ranked.candidates_by_source_row.items()
     ]
     limits = {
-        name: load_limits_of(service, capacity, rate, name, 100).limit
+        name: load_limits_of(service, capacity, rate, name, 100).soft_limit_rps
         for name, rate in context.rates_per_endpoint.items()
         if capacity is not None
     }
-    return move_between_clusters(rollout, routes, requests, context.demand, limits)
+    return move_between_clusters(rollout, routes, requests, context.rps_by_source_row, limits)
 
 
 def _client_routes(routes: Sequence[Route]) -> tuple[Route, ...]:
@@ -149,18 +151,18 @@ def _client_routes(routes: Sequence[Route]) -> tuple[Route, ...]:
 def _routes_without_failed(
     service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs, previous: ServicePlan
 ) -> tuple[Route, ...] | None:
-    def waterfall_routes(rows: Sequence[int]) -> Mapping[int, Route]:
-        ranked = rank_candidates(service, candidates, fleet, costs_of(service, fleet), rows)
+    def waterfall_routes(source_rows: Sequence[int]) -> Mapping[int, Route]:
+        ranked = rank_candidates(service, candidates, fleet, costs_of(service, fleet), source_rows)
         context = _service_context(
             service, candidates, dataclasses.replace(fleet, demand={})
         )  # the waterfall ignores it
         return {
             row: route_source(_route_request(service, context, fleet.origins[row], members, None))
-            for row, members in ranked.members.items()
+            for row, members in ranked.candidates_by_source_row.items()
         }
 
     return remove_failed_clusters(
-        service, candidates, fleet.origins, fleet.failed_links, previous.routes, waterfall_routes
+        service, candidates, fleet.origins, fleet.unreachable_by_source, previous.routes, waterfall_routes
     )
 
 
@@ -208,7 +210,7 @@ class _PartitionedSources:
     """One problem for all sources with known demand, and the routes of the other sources by row."""
 
     context: "_ServiceContext"
-    routes: dict[int, Route]
+    routes_by_source_row: dict[int, Route]
     problem: FlowProblem | None
 
 
@@ -219,19 +221,19 @@ def _routes(
     constrained_flows: ConstrainedFlows | None,
 ) -> BudgetedRoutes:
     partition = _partition_sources(service, candidates, fleet)
-    routes = dict(partition.routes)
+    routes = dict(partition.routes_by_source_row)
     if partition.problem is not None:
         routes |= optimize_routes(partition.problem, constrained_flows)
     unrouted_rows = [row for row in range(len(fleet.origins)) if row not in routes]
     if unrouted_rows:
         ranked = rank_candidates(service, candidates, fleet, costs_of(service, fleet), unrouted_rows)
-        for row, members in ranked.members.items():
+        for row, members in ranked.candidates_by_source_row.items():
             request = _route_request(service, partition.context, fleet.origins[row], members, None)
             routes[row] = route_source(request)
     ordered = tuple([routes[row] for row in range(len(fleet.origins))])
     if service.spec.routing.change_budget is None and service.ledger.settled is msgspec.UNSET:
         return BudgetedRoutes(routes=ordered)
-    return within_budget(service, ordered, partition.context.demand)
+    return within_budget(service, ordered, partition.context.rps_by_source_row)
 
 
 def _partition_sources(
@@ -241,26 +243,30 @@ def _partition_sources(
     costs = costs_of(service, fleet)
     capacity = service.spec.capacity
     all_rows = range(len(fleet.origins))
-    if capacity is None or not context.demand:
+    if capacity is None or not context.rps_by_source_row:
         _, routes = _route_each_source(
             service, candidates, fleet, context, rank_candidates(service, candidates, fleet, costs, all_rows)
         )
-        return _PartitionedSources(context=context, routes=routes, problem=None)
+        return _PartitionedSources(context=context, routes_by_source_row=routes, problem=None)
     uniform_sources = (
         group_uniform_sources(
-            service, candidates, fleet, context.demand, costs, all_eligible=context.all_eligible
+            service, candidates, fleet, context.rps_by_source_row, costs, all_eligible=context.all_eligible
         )
         if context.has_no_exceptions
         else None
     )
-    rows = all_rows if uniform_sources is None else [row for row in all_rows if row not in context.demand]
+    rows = (
+        all_rows
+        if uniform_sources is None
+        else [row for row in all_rows if row not in context.rps_by_source_row]
+    )
     ranked = rank_candidates(service, candidates, fleet, costs, rows)
     demands, routes = _route_each_source(service, candidates, fleet, context, ranked)
     if uniform_sources is not None:
         problem = build_uniform_flow_problem(service, capacity, context.rates_per_endpoint, uniform_sources)
     else:
         problem = build_flow_problem(service, capacity, context.rates_per_endpoint, demands, costs)
-    return _PartitionedSources(context=context, routes=routes, problem=problem)
+    return _PartitionedSources(context=context, routes_by_source_row=routes, problem=problem)
 
 
 def _route_each_source(
@@ -274,15 +280,15 @@ def _route_each_source(
     demands: list[SourceDemand] = []
     solved: dict[tuple[int, ...], tuple[tuple[CandidateCluster, ...], Route]] = {}
     routes: dict[int, Route] = {}
-    for row, members in ranked.members.items():
+    for row, members in ranked.candidates_by_source_row.items():
         origin = fleet.origins[row]
         caller = origin.cluster
-        all_eligible = context.all_eligible and origin.cluster not in fleet.failed_links
-        if row in context.demand:
+        all_eligible = context.all_eligible and origin.cluster not in fleet.unreachable_by_source
+        if row in context.rps_by_source_row:
             request = _route_request(
                 service, context, origin, members, ranked.fallback_chains[row] if all_eligible else None
             )
-            demand = source_demand_of(request, row, context.demand[row])
+            demand = source_demand_of(request, row, context.rps_by_source_row[row])
             if demand is not None:
                 demands.append(demand)
                 continue
@@ -309,8 +315,8 @@ def _route_each_source(
 class _ServiceContext:
     """The values that all sources of one service share."""
 
-    weight_overrides: Mapping[str, Because]
-    demand: Mapping[int, float]
+    weight_override_reasons: Mapping[str, Because]
+    rps_by_source_row: Mapping[int, float]
     """Requests/s by row. Empty if demand or capacity is unknown."""
     rates_per_endpoint: Mapping[str, float]
     """Requests/s per endpoint, by cluster. Empty if demand or capacity is unknown."""
@@ -339,8 +345,10 @@ def _service_context(
         candidate for candidate in candidates.values() if candidate.access is not Access.LOCAL
     ]
     return _ServiceContext(
-        weight_overrides=overridden,
-        demand=demand_rows(fleet, offered, has_client_demand=knows_clients(offered)) if offered else {},
+        weight_override_reasons=overridden,
+        rps_by_source_row=demand_rows(fleet, offered, has_client_demand=knows_clients(offered))
+        if offered
+        else {},
         rates_per_endpoint=rates if offered else {},
         endpoints_needed=endpoints_needed(offered, rates),
         has_no_exceptions=has_no_exceptions,
@@ -349,7 +357,7 @@ def _service_context(
         slow_path_callers={
             name for name in service.cluster_names if not is_fully_in_or_out(candidates[name, Access.LOCAL])
         }
-        | fleet.failed_links.keys(),
+        | fleet.unreachable_by_source.keys(),
     )
 
 
@@ -362,10 +370,12 @@ def _route_request(
 ) -> RouteRequest:
     routing = service.spec.routing
     tiers: Mapping[str, int] = {}
-    if (assign_tiers := STRATEGIES[routing.strategy].tiers) is not None:
-        tiered = assign_tiers(routing, origin, members, service.cluster_views, context.weight_overrides)
+    if (assign_tiers := STRATEGIES[routing.strategy].assign_tiers) is not None:
+        tiered = assign_tiers(
+            routing, origin, members, service.cluster_views, context.weight_override_reasons
+        )
         fallback_chain = fallback_chain if tiered.members is members else None
-        routing, members, tiers = tiered.routing, tiered.members, tiered.tiers
+        routing, members, tiers = tiered.routing, tiered.members, tiered.tier_by_cluster
     return RouteRequest(
         source=origin.source,
         caller=origin.cluster,
@@ -374,7 +384,7 @@ def _route_request(
         panics=bool(service.ledger.declined)
         and routing.all_down != "noData"
         and is_in_panic(members, service.ledger.declined, context.endpoints_needed),
-        overridden=context.weight_overrides,
+        overridden=context.weight_override_reasons,
         tiers=tiers,
         is_calm=fallback_chain is not None,
         chain=fallback_chain,
@@ -383,7 +393,7 @@ def _route_request(
 
 
 def _weight_override_reasons(service: ServiceInputs) -> Mapping[str, Because]:
-    if not service.overrides:
+    if not service.overrides_by_id:
         return {}
     return {
         name: Because(
@@ -400,12 +410,14 @@ def _weight_override_reasons(service: ServiceInputs) -> Mapping[str, Because]:
     }
 
 
-def _service_cluster(service: ServiceInputs, name: str) -> ServiceCluster:
-    view = service.cluster_views[name]
-    report = service.reports.get(name)
-    destinations = service.destinations.get(name)
+def _service_cluster(service: ServiceInputs, cluster_name: str) -> ServiceCluster:
+    view = service.cluster_views[cluster_name]
+    report = service.reports.get(cluster_name)
+    destinations = service.destinations.get(cluster_name)
     cluster = _cached_service_cluster(
-        service.counts[name] if report is not None or destinations is None else _health_counts(destinations),
+        service.counts[cluster_name]
+        if report is not None or destinations is None
+        else _health_counts(destinations),
         usable_gateways(view, report, Side.INGRESS) if report is not None else (),
         usable_gateways(view, report, Side.PUBLIC) if report is not None else (),
     )
@@ -414,11 +426,11 @@ def _service_cluster(service: ServiceInputs, name: str) -> ServiceCluster:
     ):
         return cluster
     cluster = replace(cluster, weights=destinations.weights() or msgspec.UNSET)
-    if cnames := destinations.answers(cnames=True):
+    if cnames := destinations.answers(want_cnames=True):
         return replace(cluster, cnames=cnames)
     return replace(
         cluster,
-        addresses=destinations.answers(cnames=False),
+        addresses=destinations.answers(want_cnames=False),
         failed_addresses=destinations.failed_family() or msgspec.UNSET,
         failed_family_is_drained=destinations.failed_family_is_drained or msgspec.UNSET,
     )
@@ -452,13 +464,13 @@ def _health_counts(targets: ClusterDestinations) -> EndpointCounts:
 
 @lru_cache(maxsize=1 << 14)
 def _cached_service_cluster(
-    counts: EndpointCounts, ingress: tuple[str, ...], public: tuple[str, ...]
+    counts: EndpointCounts, ingress_gateways: tuple[str, ...], public_gateways: tuple[str, ...]
 ) -> ServiceCluster:
     """Return a cached value that services with the same counts and gateways share."""
     return ServiceCluster(
         total=counts.total,
         healthy=counts.healthy,
         degraded=counts.degraded,
-        ingress_gateways=ingress,
-        public_gateways=public,
+        ingress_gateways=ingress_gateways,
+        public_gateways=public_gateways,
     )

@@ -75,11 +75,11 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
             WitnessVote(
                 witness=name,
                 healthy=result.healthy,
-                counts=name in voters.voting,
+                counts=name in voters.voting_witnesses,
                 reason=_escape_controls(result.reason),
             )
             for name, vote in (votes if destination.checked or not destination.value else ())
-            if name in voters.sites and (result := destination.result_of(vote)) is not None
+            if name in voters.site_by_witness and (result := destination.result_of(vote)) is not None
         )
 
     return [

@@ -77,10 +77,10 @@ def _is_unstable(service: ServiceInputs, candidates: CandidateClusters) -> bool:
 
 def _scheduled_change_times(service: ServiceInputs, candidates: CandidateClusters) -> Iterator[float]:
     """Yield the times of scheduled changes, including past ones, which matter for one more `max` TTL."""
-    for override in service.overrides.values():
+    for override in service.overrides_by_id.values():
         if override.expires_at is not None:
             yield override.expires_at
-    if service.overrides:
+    if service.overrides_by_id:
         for name in service.cluster_names:
             overrides = service.active_overrides[name]
             yield from (drain_ramp(overrides, index).end for index in range(len(overrides.drains)))
@@ -96,7 +96,7 @@ def _scheduled_change_times(service: ServiceInputs, candidates: CandidateCluster
 
 def _step_times(service: ServiceInputs, candidates: CandidateClusters) -> Iterator[float]:
     """Yield the times at which a ramp or drain takes a step, or damping or a dwell time ends."""
-    if service.overrides:
+    if service.overrides_by_id:
         for name in service.cluster_names:
             overrides = service.active_overrides[name]
             if drain_percent(overrides, service.now) > 0:

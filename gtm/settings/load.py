@@ -180,13 +180,13 @@ def _read_file(path: Path) -> tuple[dict[str, Raw], Mapping[yaml_parser.Path, in
     if parse_errors:
         raise ConfigError([_describe_parse_error(path, parse_error) for parse_error in parse_errors])
     if len(documents) > 1:
-        raise ConfigError([f"{path}:{documents[1].line}: contains several documents (keep one)"])
+        raise ConfigError([f"{path}:{documents[1].first_line}: contains several documents (keep one)"])
     if not documents:
         return {}, {}
     value = documents[0].value
     if not isinstance(value, dict):
         raise ConfigError([f"{path}: is not a mapping (write `key: value` lines)"])
-    return value, documents[0].lines
+    return value, documents[0].line_by_path
 
 
 def _describe_parse_error(path: Path, error: yaml_parser.TextParseError) -> str:
@@ -194,10 +194,14 @@ def _describe_parse_error(path: Path, error: yaml_parser.TextParseError) -> str:
     return f"{location}: {error.reason} ({error.remedy})"
 
 
-def _is_setting(name: str, text: str) -> bool:
-    if name == "GTM_ETCD":  # a mapping sets the `etcd` section; other values are for `--break-glass`
+def _is_setting(variable_name: str, text: str) -> bool:
+    if variable_name == "GTM_ETCD":  # a mapping sets the `etcd` section; other values are for `--break-glass`
         return text.lstrip().startswith("{")
-    return name.startswith(VARIABLE_PREFIX) and name not in NOT_SETTINGS and not _SERVICE_LINK.match(name)
+    return (
+        variable_name.startswith(VARIABLE_PREFIX)
+        and variable_name not in NOT_SETTINGS
+        and not _SERVICE_LINK.match(variable_name)
+    )
 
 
 def _record_origins(
@@ -216,24 +220,27 @@ def _record_origins(
             _record_origins(child, (*path, str(index)), origin, origins)
 
 
-def _unknown_variable_error(model: type[BaseModel], keys: tuple[str, ...], name: str) -> str:
+def _unknown_variable_error(model: type[BaseModel], setting_path: tuple[str, ...], variable_name: str) -> str:
     """Return an error if the variable matches no setting, or else ''."""
-    for depth, key in enumerate(keys):
-        known = known_keys(model, keys[:depth])
+    for depth, key in enumerate(setting_path):
+        known = known_keys(model, setting_path[:depth])
         if depth and not known:
             return ""  # the model validates keys below a list or a free-form mapping
         if key not in known:
             known_variables = [
-                VARIABLE_PREFIX + "__".join((*keys[:depth], known_key)).upper() for known_key in known
+                VARIABLE_PREFIX + "__".join((*setting_path[:depth], known_key)).upper() for known_key in known
             ]
-            variable = VARIABLE_PREFIX + "__".join(keys[: depth + 1]).upper()
-            return f"environment {name}: is not a known setting ({suggest_name(variable, known_variables)})"
+            variable = VARIABLE_PREFIX + "__".join(setting_path[: depth + 1]).upper()
+            return (
+                f"environment {variable_name}: is not a known setting "
+                f"({suggest_name(variable, known_variables)})"
+            )
     return ""
 
 
 def _set_value(
     merged: dict[str, Raw],
-    keys: tuple[str, ...],
+    setting_path: tuple[str, ...],
     value: Raw,
     origin: tuple[SettingOrigin, str],
     origins: dict[tuple[str, ...], tuple[SettingOrigin, str]],
@@ -245,19 +252,19 @@ def _set_value(
             return f"{origin[0]} {origin[1]}: {parse_errors[0].reason} ({parse_errors[0].remedy})"
         value = documents[0].value if documents else None
     parent = merged
-    for depth, key in enumerate(keys[:-1]):
+    for depth, key in enumerate(setting_path[:-1]):
         if parent.get(key) is None:
             parent[key] = {}
-            origins[keys[: depth + 1]] = origin
+            origins[setting_path[: depth + 1]] = origin
         child = parent[key]
         if not isinstance(child, dict):
-            section = ".".join(keys[: depth + 1])
+            section = ".".join(setting_path[: depth + 1])
             return f"{origin[0]} {origin[1]}: {section} is not a section, so nothing can be set below it"
         parent = child
-    parent[keys[-1]] = value
-    for path in [path for path in origins if path[: len(keys)] == keys]:
+    parent[setting_path[-1]] = value
+    for path in [path for path in origins if path[: len(setting_path)] == setting_path]:
         del origins[path]
-    _record_origins(value, keys, origin, origins)
+    _record_origins(value, setting_path, origin, origins)
     return ""
 
 

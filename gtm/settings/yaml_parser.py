@@ -46,8 +46,8 @@ class TextDocument:
     """One YAML document: its value, its first line, and the line of each path. Lines start at 1."""
 
     value: Raw
-    line: int = 1
-    lines: Mapping[Path, int] = field(default_factory=dict)
+    first_line: int = 1
+    line_by_path: Mapping[Path, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -165,10 +165,10 @@ def _read_yaml(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
         rest, offset = "\n".join(lines[start:]), start
 
 
-def _syntax_error(error: yaml.YAMLError, offset: int) -> TextParseError:
+def _syntax_error(error: yaml.YAMLError, line_offset: int) -> TextParseError:
     mark = getattr(error, "problem_mark", None) or getattr(error, "context_mark", None)
     problem = getattr(error, "problem", None) or getattr(error, "reason", None) or "unreadable text"
-    line = offset + mark.line + 1 if mark is not None else None
+    line = line_offset + mark.line + 1 if mark is not None else None
     column = f" in column {mark.column + 1}" if mark is not None else ""
     return TextParseError(
         reason=f"the text is not YAML: {problem}{column}",
@@ -192,8 +192,8 @@ def _too_many(line: int | None) -> _ParseError:
 @dataclass(slots=True)
 class _Anchored:
     value: Raw
-    nodes: int
-    characters: int
+    node_count: int
+    character_count: int
 
 
 @dataclass(slots=True)
@@ -209,9 +209,9 @@ class _ExpandedSize:
 class _YamlBuilder:
     """Builds values from libyaml's events, checking the limits before each value is built."""
 
-    def __init__(self, text: str, offset: int, size: _ExpandedSize) -> None:
+    def __init__(self, text: str, line_offset: int, size: _ExpandedSize) -> None:
         self._events: Iterator[yaml.Event] = iter(yaml.parse(text, Loader=_LOADER))
-        self._offset = offset
+        self._offset = line_offset
         self._size = size
         self._anchors: dict[str, _Anchored] = {}
         self._lines: dict[Path, int] = {}
@@ -225,7 +225,7 @@ class _YamlBuilder:
             line = self._line(first)
             value = self._value(first, (), 0)
             if value is not None:
-                yield TextDocument(value=value, line=line, lines=self._lines)
+                yield TextDocument(value=value, first_line=line, line_by_path=self._lines)
 
     def _line(self, event: yaml.Event) -> int:
         return self._offset + (event.start_mark.line if event.start_mark is not None else 0) + 1
@@ -238,13 +238,13 @@ class _YamlBuilder:
 
     def _count_alias(self, anchored: _Anchored, event: yaml.Event) -> None:
         expanded = self._size
-        expanded.aliased_nodes += anchored.nodes
-        expanded.aliased_characters += anchored.characters
+        expanded.aliased_nodes += anchored.node_count
+        expanded.aliased_characters += anchored.character_count
         if expanded.aliased_nodes > MAX_ALIASED_NODES or expanded.aliased_characters > MAX_BYTES:
             size = f"{MAX_ALIASED_NODES} values or {MAX_BYTES} characters"
             reason = f"the text grows by more than {size} once its aliases are expanded"
             raise _ParseError(reason, "write fewer aliases, or split the file", self._line(event))
-        self._count(anchored.nodes, anchored.characters, event)
+        self._count(anchored.node_count, anchored.character_count, event)
 
     def _value(self, event: yaml.Event, path: Path | None, depth: int) -> Raw:
         """Build one value. Without a path, no line numbers are recorded for it."""

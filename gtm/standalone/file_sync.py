@@ -45,9 +45,9 @@ class _Applied(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FileChange:
-    """What one version of the file changes. `owned` lists all of its resources."""
+    """What one version of the file changes. `owned_keys` lists all of its resources."""
 
-    owned: tuple[DocumentKey, ...]
+    owned_keys: tuple[DocumentKey, ...]
     written: Sequence[Document]
     deleted: Sequence[DocumentKey]
     warnings: Sequence[str]
@@ -73,7 +73,7 @@ def plan_file_change(world: World, owned_keys: Sequence[DocumentKey], text: str)
     ]
     if len(documents) < len(loaded.documents):
         warnings.append("warning: Witness resources are skipped, because `gtm up` is its own only witness")
-    return FileChange(owned=tuple(sorted(keys)), written=written, deleted=deleted, warnings=warnings)
+    return FileChange(owned_keys=tuple(sorted(keys)), written=written, deleted=deleted, warnings=warnings)
 
 
 class FileSync:
@@ -139,7 +139,7 @@ class FileSync:
         change = await asyncio.to_thread(plan_file_change, world, self._applied.resources, text)
         if not await self.watcher.confirm(may_be_partial=self._may_be_partial(change, text)):
             return False
-        applied = _Applied(str(self._path), change.owned)
+        applied = _Applied(str(self._path), change.owned_keys)
         record = Put(OWNED_KEY, msgspec.json.encode(applied))
         if change.written or change.deleted:
             await transactions.write_documents(

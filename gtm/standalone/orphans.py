@@ -47,9 +47,9 @@ def _describe(workers: list[_Worker]) -> str:
     )
 
 
-def _read_worker(process: Path) -> _Worker | None:
+def _read_worker(proc_dir: Path) -> _Worker | None:
     """Return the process if it is a DNS worker of `gtm up`. Raises OSError."""
-    arguments = os.fsdecode((process / "cmdline").read_bytes()).split("\0")
+    arguments = os.fsdecode((proc_dir / "cmdline").read_bytes()).split("\0")
     if len(arguments) < 5 or arguments[1:4] != _WORKER_ARGUMENTS:
         return None
     from gtm.standalone.state_dir import DATABASE  # lazy: it imports the DNS publishers
@@ -57,10 +57,10 @@ def _read_worker(process: Path) -> _Worker | None:
     state_dir = Path(arguments[4]).parent
     if not (state_dir / DATABASE).exists():
         return None
-    variables = (process / "environ").read_bytes().split(b"\0")
+    variables = (proc_dir / "environ").read_bytes().split(b"\0")
     temporary_dir = next((line.partition(b"=")[2] for line in variables if line.startswith(b"TMPDIR=")), b"")
     addresses = [argument.removeprefix(_LISTEN) for argument in arguments if argument.startswith(_LISTEN)]
-    return _Worker(int(process.name), state_dir, addresses, _normalized(temporary_dir))
+    return _Worker(int(proc_dir.name), state_dir, addresses, _normalized(temporary_dir))
 
 
 def _is_supervised(state_dir: Path) -> bool:

@@ -109,7 +109,7 @@ class ParsedKey:
     """A parsed key: its kind and its variable segments, in key order."""
 
     kind: KeyKind
-    names: tuple[str, ...]
+    variable_segments: tuple[str, ...]
 
 
 # The pattern, kind and JSON type of each key. `_decode_record` decodes the kinds that have no type here.
@@ -261,7 +261,7 @@ def decode_at(parsed_key: ParsedKey, key: str, value: bytes) -> Record:
 def _decode_record(parsed_key: ParsedKey, value: bytes) -> Record:
     match parsed_key.kind:
         case KeyKind.DOCUMENT:
-            return KINDS[parsed_key.names[0]].model_validate_json(value)
+            return KINDS[parsed_key.variable_segments[0]].model_validate_json(value)
         case KeyKind.TRUST | KeyKind.OVERRIDES_REVISION:
             return value.decode("ascii" if parsed_key.kind is KeyKind.OVERRIDES_REVISION else "utf-8")
         case KeyKind.BUNDLE:
@@ -285,7 +285,7 @@ def _validate_record(parsed_key: ParsedKey, record: Record) -> str | None:
         document_key = record.key
         return (
             None
-            if document_key == parsed_key.names
+            if document_key == parsed_key.variable_segments
             else (f"metadata: names {document_key}, which does not match the key")
         )
     if isinstance(record, ServiceReport):
@@ -293,7 +293,7 @@ def _validate_record(parsed_key: ParsedKey, record: Record) -> str | None:
     if isinstance(record, EndpointShard):
         return _validate_endpoints(record)
     if isinstance(record, SignalReport):
-        return _validate_signals(record, parsed_key.names[1])
+        return _validate_signals(record, parsed_key.variable_segments[1])
     if isinstance(record, TargetVotes):
         return _validate_votes(record)
     if isinstance(record, LoadReport):

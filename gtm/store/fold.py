@@ -120,17 +120,17 @@ def _is_outdated(world: World, listing: Listing) -> bool:
     return listing.revision < world.position.revision
 
 
-def _too_many(removed: int, total: int) -> bool:
-    return removed > BULK_COUNT and removed > BULK_FRACTION * total
+def _too_many(removed_count: int, total: int) -> bool:
+    return removed_count > BULK_COUNT and removed_count > BULK_FRACTION * total
 
 
-def _bulk_deletions(builder: WorldBuilder, deleted: Iterable[str]) -> frozenset[str]:
+def _bulk_deletions(builder: WorldBuilder, deleted_store_keys: Iterable[str]) -> frozenset[str]:
     """Return the deleted resource keys to hold: all of them for a bulk deletion, otherwise none."""
     deleted_documents: dict[str, DocumentKey] = {}
-    for key in deleted:
+    for key in deleted_store_keys:
         parsed_key = codec.parse_store_key(key)
         if parsed_key and parsed_key.kind is KeyKind.DOCUMENT and builder.has(parsed_key):
-            deleted_documents[key] = DocumentKey(*parsed_key.names)
+            deleted_documents[key] = DocumentKey(*parsed_key.variable_segments)
     if not deleted_documents:
         return frozenset()
     deleted_keys = set(deleted_documents.values())
@@ -150,7 +150,9 @@ def _bulk_deletions(builder: WorldBuilder, deleted: Iterable[str]) -> frozenset[
 def _live_documents(builder: WorldBuilder) -> list[DocumentKey]:
     parsed_keys = [codec.parse_store_key(str(key)) for key in builder.finished_map("held")]
     pending_deletions = {
-        parsed_key.names for parsed_key in parsed_keys if parsed_key and parsed_key.kind is KeyKind.DOCUMENT
+        parsed_key.variable_segments
+        for parsed_key in parsed_keys
+        if parsed_key and parsed_key.kind is KeyKind.DOCUMENT
     }
     return [
         key
@@ -170,7 +172,9 @@ def _hosts(builder: WorldBuilder, document_keys: Iterable[DocumentKey]) -> set[s
     }
 
 
-def _removes_hosts(builder: WorldBuilder, live: list[DocumentKey], deleted_keys: set[DocumentKey]) -> bool:
-    remaining = _hosts(builder, (key for key in live if key not in deleted_keys))
+def _removes_hosts(
+    builder: WorldBuilder, live_keys: list[DocumentKey], deleted_keys: set[DocumentKey]
+) -> bool:
+    remaining = _hosts(builder, (key for key in live_keys if key not in deleted_keys))
     removed = _hosts(builder, deleted_keys) - remaining
     return _too_many(len(removed), len(removed) + len(remaining))

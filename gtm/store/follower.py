@@ -112,7 +112,7 @@ class Follower:
         if isinstance(item, Listing):
             is_regression_handled, self._await_listing = self._await_listing, False
             self._metrics.relists.inc()
-            await self._reconcile(item, regressed=item.regressed and not is_regression_handled)
+            await self._reconcile(item, history_regressed=item.regressed and not is_regression_handled)
             self._listed = True
             self._log_changes(before)
             return changed_keys(before, self._world), True
@@ -127,7 +127,7 @@ class Follower:
         if 0 < before.position.epoch < self._world.position.epoch:
             # Another process detected a regression that this connection did not show.
             self._world = before
-            await self._reconcile(await self._list(), regressed=False)
+            await self._reconcile(await self._list(), history_regressed=False)
             self._log_changes(before)
             return changed_keys(before, self._world), True
         self._log_changes(before)
@@ -136,12 +136,12 @@ class Follower:
             changed |= {*before.held, *self._world.held}
         return changed, bool(changed)
 
-    async def _reconcile(self, listing: Listing, *, regressed: bool) -> None:
+    async def _reconcile(self, listing: Listing, *, history_regressed: bool) -> None:
         """Write a new epoch if needed, retrying until that succeeds, and then fold the listing."""
         backoff = Backoff()
         cluster_id = listing.cluster_id
         revision = listing.revision
-        while (epoch := _next_epoch(self._world, listing, regressed=regressed)) is not None:
+        while (epoch := _next_epoch(self._world, listing, history_regressed=history_regressed)) is not None:
             entry = next((entry for entry in listing.entries if entry.key == keys.EPOCH), None)
             compare = Compare(keys.EPOCH, entry.mod_revision if entry else 0)
             try:
@@ -198,7 +198,7 @@ async def _fold(fold: Callable[[], World], items: Sequence[Change | Entry]) -> W
     return fold()
 
 
-def _next_epoch(world: World, listing: Listing, *, regressed: bool) -> Epoch | None:
+def _next_epoch(world: World, listing: Listing, *, history_regressed: bool) -> Epoch | None:
     """Return the epoch record that must be written before folding this listing, if any."""
     known_number = world.position.epoch
     listed = listed_epoch(listing)
@@ -211,7 +211,7 @@ def _next_epoch(world: World, listing: Listing, *, regressed: bool) -> Epoch | N
     if listed.number > known_number:
         return None
     lost_history = (
-        regressed
+        history_regressed
         or listed.number < known_number
         or world.epoch_cluster_id not in (0, listing.cluster_id)
         or listing.revision < world.position.revision

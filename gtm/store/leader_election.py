@@ -111,11 +111,11 @@ class Election:
         self._lease = await self._store.grant(self._lease_s)
         return await self._write(entry.mod_revision if entry else 0)
 
-    async def _write(self, revision: int) -> bool:
+    async def _write(self, expected_revision: int) -> bool:
         record = LeaderRecord(name=self._name, instance=self._instance, notes=self._notes)
         try:
             await self._store.commit(
-                [Compare(self._key, revision)], [Put(self._key, codec.encode(record), self._lease)]
+                [Compare(self._key, expected_revision)], [Put(self._key, codec.encode(record), self._lease)]
             )
         except StaleWrite:
             await self._revoke_lease()

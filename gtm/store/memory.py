@@ -173,15 +173,15 @@ class MemoryStore:
         if not self.reachable():
             raise StoreUnavailable("the in-memory store is interrupted or closed")
 
-    def _listing(self, prefix: str, skip: Sequence[str]) -> Listing:
-        entries = tuple(self._entries[key] for key in self._range(prefix, skip=skip))
+    def _listing(self, prefix: str, skip_prefixes: Sequence[str]) -> Listing:
+        entries = tuple(self._entries[key] for key in self._range(prefix, skip_prefixes=skip_prefixes))
         return Listing(entries, self._revision, self._cluster_id)
 
-    def _range(self, prefix: str, start: str = "", skip: Sequence[str] = ()) -> Sequence[str]:
+    def _range(self, prefix: str, start: str = "", skip_prefixes: Sequence[str] = ()) -> Sequence[str]:
         low = bisect_left(self._keys, max(prefix, start))
         high = bisect_left(self._keys, True, low, key=lambda key: not key.startswith(prefix))
         keys = self._keys[low:high]
-        skipped = tuple(skip)
+        skipped = tuple(skip_prefixes)
         return [key for key in keys if not key.startswith(skipped)] if skipped else keys
 
     def _next_batch(self, revision: int, prefix: str) -> Batch | None:

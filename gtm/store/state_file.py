@@ -111,7 +111,7 @@ def load_world(data: bytes) -> World:
 def _by_document(created: dict[str, int]) -> dict[DocumentKey, int]:
     parsed_keys = ((codec.parse_store_key(key), revision) for key, revision in created.items())
     return {
-        DocumentKey(*parsed_key.names): revision
+        DocumentKey(*parsed_key.variable_segments): revision
         for parsed_key, revision in parsed_keys
         if parsed_key is not None
     }

@@ -39,7 +39,7 @@ _Path = tuple[object] | tuple[object, object]
 
 def _path(parsed_key: ParsedKey) -> _Path:
     """Return the map keys of a record within its `World` field."""
-    names = parsed_key.names
+    names = parsed_key.variable_segments
     match parsed_key.kind:
         case KeyKind.DOCUMENT:
             return (DocumentKey(*names),)
@@ -150,7 +150,7 @@ class WorldBuilder:
 
     def _index_signals(self, parsed_key: ParsedKey, report: SignalReport) -> None:
         """Update `World.signals` for a shard that is about to be replaced by `report`."""
-        cluster, shard = parsed_key.names
+        cluster, shard = parsed_key.variable_segments
         shards = self.view("signal_reports").get(cluster)
         before = shards[shard].services if isinstance(shards, Map) and shard in shards else {}
         for service in before.keys() - report.services.keys():
@@ -159,27 +159,27 @@ class WorldBuilder:
             if before.get(service) != signal:
                 self._set("signals", (ServiceKey.parse(service), cluster), signal)
 
-    def _set(self, field: str, path: _Path, record: object) -> None:
-        existing = self.view(field).get(path[0])
+    def _set(self, world_field: str, path: _Path, record: object) -> None:
+        existing = self.view(world_field).get(path[0])
         if len(path) == 1:
             if existing != record:
-                self._edit(field)[path[0]] = record
+                self._edit(world_field)[path[0]] = record
             return
         inner: Map[object, object] = existing if isinstance(existing, Map) else Map()
         if inner.get(path[1]) != record:
-            self._edit(field)[path[0]] = inner.set(path[1], record)
+            self._edit(world_field)[path[0]] = inner.set(path[1], record)
 
-    def _drop(self, field: str, path: _Path) -> None:
+    def _drop(self, world_field: str, path: _Path) -> None:
         if len(path) == 1:
-            self._discard(field, path[0])
+            self._discard(world_field, path[0])
             return
-        inner = self.view(field).get(path[0])
+        inner = self.view(world_field).get(path[0])
         if isinstance(inner, Map) and path[1] in inner:
             rest = inner.delete(path[1])
             if rest:
-                self._edit(field)[path[0]] = rest
+                self._edit(world_field)[path[0]] = rest
             else:
-                self._discard(field, path[0])
+                self._discard(world_field, path[0])
 
     def has(self, parsed_key: ParsedKey) -> bool:
         path = _path(parsed_key)
@@ -188,24 +188,28 @@ class WorldBuilder:
             return path[1] in existing
         return existing is not None
 
-    def view(self, field: str) -> Map[object, object] | MapMutation[object, object]:
+    def view(self, world_field: str) -> Map[object, object] | MapMutation[object, object]:
         """Return a field's current value, for lookups."""
-        return self._mutations[field] if field in self._mutations else self.finished_map(field)
+        return (
+            self._mutations[world_field] if world_field in self._mutations else self.finished_map(world_field)
+        )
 
-    def finished_map(self, field: str) -> Map[object, object]:
+    def finished_map(self, world_field: str) -> Map[object, object]:
         """Return a field's current value, for iteration."""
-        if field in self._mutations:
-            self._finished_maps[field] = self._mutations.pop(field).finish()
+        if world_field in self._mutations:
+            self._finished_maps[world_field] = self._mutations.pop(world_field).finish()
         finished: Map[object, object] = (
-            self._finished_maps[field] if field in self._finished_maps else getattr(self._world, field)
+            self._finished_maps[world_field]
+            if world_field in self._finished_maps
+            else getattr(self._world, world_field)
         )
         return finished
 
-    def _edit(self, field: str) -> MapMutation[object, object]:
-        if field not in self._mutations:
-            self._mutations[field] = self.finished_map(field).mutate()
-        return self._mutations[field]
+    def _edit(self, world_field: str) -> MapMutation[object, object]:
+        if world_field not in self._mutations:
+            self._mutations[world_field] = self.finished_map(world_field).mutate()
+        return self._mutations[world_field]
 
-    def _discard(self, field: str, key: object) -> None:
-        if key in self.view(field):
-            del self._edit(field)[key]
+    def _discard(self, world_field: str, key: object) -> None:
+        if key in self.view(world_field):
+            del self._edit(world_field)[key]

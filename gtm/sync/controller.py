@@ -199,14 +199,16 @@ class SyncController:
         except GuardRefused as error:
             self._warn_once("deletion_refused", str(error), documents=[str(key) for key in keys])
 
-    async def _analyze(self, stored: Sequence[Tree]) -> None:
+    async def _analyze(self, stored_resources: Sequence[Tree]) -> None:
         """Refresh the findings if the resources changed. A dry run of any resource returns them all."""
-        own_resource = next((manifest for manifest in stored if source_of(manifest) == self._source), None)
-        if own_resource is not None and stored != self._analyzed:
+        own_resource = next(
+            (manifest for manifest in stored_resources if source_of(manifest) == self._source), None
+        )
+        if own_resource is not None and stored_resources != self._analyzed:
             response = await self._managers.post(
                 "documents", {"text": json.dumps(own_resource), "dry_run": True}
             )
-            self._findings, self._analyzed = findings_by_document(response["findings"]), stored
+            self._findings, self._analyzed = findings_by_document(response["findings"]), stored_resources
 
     async def _write_status(self, cache: ObjectCache, manifest: Tree, status: Tree) -> None:
         if status != manifest.get("status"):

@@ -37,9 +37,9 @@ class Listed:
     revision: str
 
 
-def collection_path(place: Place) -> str:
+def collection_path(group_version_plural: Place) -> str:
     """Return the API path of a kind's objects in all namespaces."""
-    return "/".join(("/apis", *place))
+    return "/".join(("/apis", *group_version_plural))
 
 
 class ClusterObjects:
@@ -77,7 +77,7 @@ class ClusterObjects:
         (group, version, plural), metadata = place, tree["metadata"]
         scope = f"namespaces/{metadata['namespace']}/" if metadata.get("namespace") else ""
         path = f"/apis/{group}/{version}/{scope}{plural}/{metadata['name']}/status"
-        with _translate_errors(ignore=NOT_FOUND):
+        with _translate_errors(ignored_status=NOT_FOUND):
             await self._api.patch(path, dict, {"status": status})
 
 
@@ -115,11 +115,11 @@ def _parse_path(path: str) -> tuple[Place, str, str]:
 
 
 @contextmanager
-def _translate_errors(ignore: int | None = None) -> Iterator[None]:
+def _translate_errors(ignored_status: int | None = None) -> Iterator[None]:
     try:
         yield
     except ApiRefused as error:
-        if error.code != ignore:
+        if error.code != ignored_status:
             rejection = ClusterRefused(f"the cluster's API: {error}")
             rejection.retry_after_s = error.retry_after_s
             raise rejection from error

@@ -23,7 +23,7 @@ class SyncedKind:
     group: str
     versions: tuple[str, ...]
     """The API versions, preferred first."""
-    selector: str = ""
+    label_selector: str = ""
     """A label selector. Empty selects all objects."""
 
     def group_version_plural(self, version: str) -> Place:
@@ -54,8 +54,8 @@ class ObjectCache:
             tuple(self._places),
             Tree,
             may_be_absent=True,
-            label_selector=kind.selector,
-            absent_poll_s=MISSING_KIND_POLL_S,
+            label_selector=kind.label_selector,
+            missing_crd_poll_s=MISSING_KIND_POLL_S,
         )
         self._informer = Informer(cluster.api, resource, self._update)
         self.responded = self._informer.responded

@@ -61,7 +61,10 @@ def key_of(manifest: Tree) -> DocumentKey:
 
 
 def compare(
-    objects: Collection[Tree], stored: Iterable[Tree], source_cluster: str, listed_kinds: Collection[str]
+    objects: Collection[Tree],
+    stored_resources: Iterable[Tree],
+    source_cluster: str,
+    listed_kinds: Collection[str],
 ) -> SyncDiff:
     """Return the changes that sync the fleet with the objects of cluster `source_cluster`, which has
     `listed_kinds`.
@@ -69,7 +72,7 @@ def compare(
     An invalid object leaves its resource unchanged. A resource from another source is reported as a conflict.
     A cluster without any objects deletes nothing, because it may be new or restored.
     """
-    stored_by_key = {key_of(manifest): manifest for manifest in stored}
+    stored_by_key = {key_of(manifest): manifest for manifest in stored_resources}
     write: dict[DocumentKey, Tree] = {}
     results: dict[DocumentKey, SyncResult] = {}
     oldest, duplicates = _by_name(objects)
@@ -122,7 +125,7 @@ def _duplicate_result(manifest: Tree, duplicate: Tree) -> SyncResult:
     return SyncResult(accepted=True, reason="Accepted", message=f"{message}. Give it another name")
 
 
-def _document(manifest: Tree, source: str) -> tuple[Tree | None, list[str]]:
+def _document(manifest: Tree, source_cluster: str) -> tuple[Tree | None, list[str]]:
     """Return the object in stored form, or its validation errors."""
     metadata = dict(manifest.get("metadata") or {})
     annotations = {
@@ -130,7 +133,7 @@ def _document(manifest: Tree, source: str) -> tuple[Tree | None, list[str]]:
         for name, value in (metadata.get("annotations") or {}).items()
         if name not in (ADOPT, _LAST_APPLIED)
     }
-    metadata["annotations"] = {**annotations, SOURCE: source}
+    metadata["annotations"] = {**annotations, SOURCE: source_cluster}
     documents, findings = load_documents(json.dumps({**manifest, "metadata": metadata}))
     errors = [
         f"{finding.path}: {finding.message}" for finding in findings if finding.severity is Severity.ERROR
@@ -140,18 +143,18 @@ def _document(manifest: Tree, source: str) -> tuple[Tree | None, list[str]]:
     return documents[0].model_dump(mode="json", by_alias=True), []
 
 
-def source_of(stored: Tree) -> str:
+def source_of(stored_resource: Tree) -> str:
     """Return the cluster from which a resource is synced, or '' if it was applied directly."""
-    return str(((stored.get("metadata") or {}).get("annotations") or {}).get(SOURCE, ""))
+    return str(((stored_resource.get("metadata") or {}).get("annotations") or {}).get(SOURCE, ""))
 
 
-def _may_adopt(manifest: Tree, desired: Tree, before: Tree) -> bool:
+def _may_adopt(manifest: Tree, desired: Tree, stored_resource: Tree) -> bool:
     """Return whether the object may take over a resource: it asks to, or matches an unowned one."""
     asks_to_adopt = ((manifest.get("metadata") or {}).get("annotations") or {}).get(ADOPT) == "true"
-    return asks_to_adopt or (not source_of(before) and desired["spec"] == before["spec"])
+    return asks_to_adopt or (not source_of(stored_resource) and desired["spec"] == stored_resource["spec"])
 
 
-def _conflict(key: DocumentKey, before: Tree) -> str:
-    source = source_of(before)
+def _conflict(key: DocumentKey, stored_resource: Tree) -> str:
+    source = source_of(stored_resource)
     origin = f"it is synced from cluster {source}" if source else "it was applied directly"
     return f"{key}: {origin}. Delete it there, or take it over with the annotation {ADOPT}: 'true'"

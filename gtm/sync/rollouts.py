@@ -39,11 +39,11 @@ def pending_trigger(manifest: Tree, run_view: Tree) -> str:
     )
 
 
-def competing(pending: Sequence[Tree]) -> set[str]:
+def competing(pending_manifests: Sequence[Tree]) -> set[str]:
     """Return the pending objects that share a service. None may start, because no order is defined."""
     services = {
         rollout_name(manifest): (key_of(manifest).namespace, manifest["spec"]["service"])
-        for manifest in pending
+        for manifest in pending_manifests
     }
     counts = Counter(services.values())
     return {name for name, service in services.items() if counts[service] > 1}

@@ -65,9 +65,9 @@ def findings_by_document(findings: Iterable[str]) -> dict[str, tuple[str, ...]]:
     return by_resource
 
 
-def cluster_state(rows: Iterable[Tree], name: str) -> Tree:
+def cluster_state(cluster_statuses: Iterable[Tree], name: str) -> Tree:
     """Return the status fields of a Cluster: its agent's liveness."""
-    return next(({"agent": row["liveness"] or ""} for row in rows if row["name"] == name), {})
+    return next(({"agent": row["liveness"] or ""} for row in cluster_statuses if row["name"] == name), {})
 
 
 def service_state(clusters: Mapping[str, Tree]) -> Tree:

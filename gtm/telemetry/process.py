@@ -12,12 +12,12 @@ from gtm import __version__
 _LAG_BUCKETS_S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0)
 
 
-def register_process_metrics(registry: CollectorRegistry, role: str, name: str) -> None:
+def register_process_metrics(registry: CollectorRegistry, role: str, instance_name: str) -> None:
     """Add process_*, python_info and gtm_build_info to `registry`; `role` is manager, dns or agent."""
     ProcessCollector(registry=registry)
     PlatformCollector(registry=registry)
     Info("gtm_build", "Version and role of this process.", registry=registry).info(
-        {"version": __version__, "role": role, "name": name}
+        {"version": __version__, "role": role, "name": instance_name}
     )
 
 

@@ -39,7 +39,9 @@ class HeartbeatLease:
     overwritten.
     """
 
-    def __init__(self, name: str, store: Store, lease_ttl_s: int, registry: CollectorRegistry) -> None:
+    def __init__(
+        self, witness_name: str, store: Store, lease_ttl_s: int, registry: CollectorRegistry
+    ) -> None:
         self.instance = uuid.uuid4().hex
         self.round = 0
         self.connected_round = 0
@@ -68,7 +70,7 @@ class HeartbeatLease:
         """The heartbeat that was stored when this process claimed the name."""
         self.claim_count = 0
         """How often the name was claimed. More than once means that etcd lost the heartbeat."""
-        self._key = keys.heartbeat(name)
+        self._key = keys.heartbeat(witness_name)
         self._store = store
         self._lease_ttl_s = lease_ttl_s
         self._lock = asyncio.Lock()
@@ -114,10 +116,10 @@ class HeartbeatLease:
 
         Raises TakenOver or StoreUnavailable.
         """
-        return await self.write((), beat=True)
+        return await self.write((), with_heartbeat=True)
 
-    async def write(self, operations: Sequence[Operation], *, beat: bool = False) -> Committed:
-        """Commit the operations in one transaction, together with the next heartbeat if `beat` is true.
+    async def write(self, operations: Sequence[Operation], *, with_heartbeat: bool = False) -> Committed:
+        """Commit the operations in one transaction, with the next heartbeat if `with_heartbeat` is true.
 
         Raises TakenOver, or StoreUnavailable if the outcome of the write is unknown.
         """
@@ -127,20 +129,20 @@ class HeartbeatLease:
                 if self._taken_over:
                     raise TakenOver(f"{self._key}: another instance has taken this name over")
                 try:
-                    return await self._attempt(operations, beat=beat)
+                    return await self._attempt(operations, with_heartbeat=with_heartbeat)
                 except StaleWrite:
                     self._revision = None
             raise StaleWrite(
                 f"{self._key}: changed {_MAX_ATTEMPTS} times in a row while it was being compared"
             )
 
-    async def _attempt(self, operations: Sequence[Operation], *, beat: bool) -> Committed:
+    async def _attempt(self, operations: Sequence[Operation], *, with_heartbeat: bool) -> Committed:
         revision = self._revision
         if revision is None:
             revision, is_own_heartbeat = await self._read_heartbeat()
-            beat = beat or not is_own_heartbeat
+            with_heartbeat = with_heartbeat or not is_own_heartbeat
         compares = (Compare(self._key, revision),)
-        if not beat:
+        if not with_heartbeat:
             return await self._store.commit(compares, operations)
         self._revision = None  # until the outcome is known
         await self._renew()

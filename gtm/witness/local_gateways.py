@@ -26,10 +26,10 @@ def clusters_without_quorum(world: World) -> set[str]:
         if cluster.spec.state != "active" or name not in world.profiles:
             continue
         counted = counted_witnesses(all_witnesses, name, cluster.site, cluster.spec.locality.region)
-        if tally(all_witnesses, counted, lambda _: False, is_stale=False, silence=None).has_quorum:
+        if tally(all_witnesses, counted, lambda _: False, is_cluster_stale=False, silence=None).has_quorum:
             continue
         public = gateways_with_listener(world.profiles[name].gateways, Side.PUBLIC)
-        voters = [witness for witness in counted if witness.name in all_witnesses.rounds]
+        voters = [witness for witness in counted if witness.name in all_witnesses.completed_round_by_voter]
         passing = [
             witness
             for witness in voters
@@ -46,10 +46,10 @@ def _reaches(world: World, witness: str, cluster: str, gateway: str) -> bool | N
 
 
 class LocalGatewayProbes:
-    """Probes public listeners for the DNS node `name`, starting from `saved_results`."""
+    """Probes public listeners for the DNS node `witness_name`, starting from `saved_results`."""
 
-    def __init__(self, name: str, settings: WitnessTiming, saved_results: GatewayResults) -> None:
-        self._name = name
+    def __init__(self, witness_name: str, settings: WitnessTiming, saved_results: GatewayResults) -> None:
+        self._name = witness_name
         self._thresholds = settings.thresholds
         self._prober = Prober(None, settings.probe_timeout_s)
         self._states = {
@@ -70,7 +70,7 @@ class LocalGatewayProbes:
                     ListenerTarget(
                         cluster=cluster,
                         gateway=gateway.name,
-                        side=Side.PUBLIC,
+                        listener=Side.PUBLIC,
                         address=address,
                         port=gateway.ports.public,
                         connect_only=gateway.is_foreign,
@@ -106,14 +106,14 @@ class LocalGatewayProbes:
         self._states = states
         self.results = results
 
-    def _has_route(self, world: World, key: tuple[str, str]) -> bool:
+    def _has_route(self, world: World, cluster_and_gateway: tuple[str, str]) -> bool:
         """Return whether an external load balancer is at this node's site or has responded to it before."""
         witnesses = world.witnesses()
         own_witness = witnesses.get(self._name)
-        cluster_witness = witnesses.get(key[0])
+        cluster_witness = witnesses.get(cluster_and_gateway[0])
         is_same_site = (
             own_witness is not None
             and cluster_witness is not None
             and own_witness.site == cluster_witness.site
         )
-        return is_same_site or _reaches(world, self._name, *key) is not None
+        return is_same_site or _reaches(world, self._name, *cluster_and_gateway) is not None

@@ -47,7 +47,7 @@ _MAX_WRITE_BYTES = 1024 * 1024
 
 
 class WitnessLoop:
-    """Runs the witness `name` at `site`. It calls `get_world` every round and reports `roles` in heartbeats.
+    """Runs one witness. It calls `get_world` every round and reports `roles` in heartbeats.
 
     `heartbeat_lease` is the claim on the name, through which agents also write their reports.
     `other_identities` lists this process's other SVIDs, whose errors are reported along with those of
@@ -57,8 +57,8 @@ class WitnessLoop:
 
     def __init__(
         self,
-        name: str,
-        site: str,
+        witness_name: str,
+        witness_site: str,
         store: Store,
         identity: IdentityFiles | None,
         get_world: Callable[[], World],
@@ -68,14 +68,14 @@ class WitnessLoop:
         other_identities: tuple[IdentityFiles, ...] = (),
         check_settings: CheckSettings | None = None,
     ) -> None:
-        self._name = name
-        self._site = site
+        self._name = witness_name
+        self._site = witness_site
         self._store = store
         self._world = get_world
         self._settings = settings
         self._identity = identity
         self._other_identities = other_identities
-        self.heartbeat_lease = HeartbeatLease(name, store, settings.lease_ttl_s, registry)
+        self.heartbeat_lease = HeartbeatLease(witness_name, store, settings.lease_ttl_s, registry)
         self.heartbeat_lease.roles = roles
         self._record_identity()
         self._prober = Prober(identity, settings.probe_timeout_s)
@@ -84,7 +84,7 @@ class WitnessLoop:
         self._cached_targets: tuple[tuple[object, ...], WitnessTargets] = (), WitnessTargets()
         self._stored: dict[str, bytes] | None = None
         self._wake = asyncio.Event()
-        self.checker = TargetChecker(name, get_world, check_settings or CheckSettings(), registry)
+        self.checker = TargetChecker(witness_name, get_world, check_settings or CheckSettings(), registry)
         self.checker.change_callbacks.append(self._wake.set)
         self._encoded: dict[ServiceKey, tuple[TargetVotes, str, bytes]] = {}
         self._inherited: frozenset[str] | None = None
@@ -201,7 +201,7 @@ class WitnessLoop:
             f"gateway {target.gateway} of {target.cluster}: {error}"
             for target, error in self._prober.local_errors.items()
             if isinstance(target, ListenerTarget)
-            and (target.gateway, target.side) not in results.get(target.cluster, ())
+            and (target.gateway, target.listener) not in results.get(target.cluster, ())
         )
         self._probe_error = min(errors, default="")
         # Keep existing votes while this witness is unregistered or has not yet seen its registration.
@@ -212,7 +212,7 @@ class WitnessLoop:
             listeners[listener.cluster].append(listener)
         for cluster in targets.clusters:
             before = self._tallies.get(cluster, ClusterProbeTally())
-            offered = {(listener.gateway, listener.side) for listener in listeners[cluster]}
+            offered = {(listener.gateway, listener.listener) for listener in listeners[cluster]}
             if not offered:
                 tallies[cluster] = before
                 continue
@@ -233,14 +233,14 @@ class WitnessLoop:
         new: ClusterProbeTally,
         outcomes: Mapping[ListenerTarget, WitnessProbeResult],
     ) -> None:
-        for (gateway, side), state in new.states.items():
-            before = old.states.get((gateway, side))
+        for (gateway, side), state in new.listener_states.items():
+            before = old.listener_states.get((gateway, side))
             if before is not None and before.up == state.up:
                 continue
             reasons = {
                 outcome.reason
                 for target, outcome in outcomes.items()
-                if (target.gateway, target.side) == (gateway, side) and not outcome.ok
+                if (target.gateway, target.listener) == (gateway, side) and not outcome.ok
             }
             _log.info(
                 "gateway_sight",
@@ -315,7 +315,7 @@ class WitnessLoop:
             self._restore_votes(self._stored)
         operations = _first_transaction(self._operations())
         self.heartbeat_lease.check_error = self.check_error
-        await self.heartbeat_lease.write(operations, beat=True)
+        await self.heartbeat_lease.write(operations, with_heartbeat=True)
         for operation in operations:
             if isinstance(operation, Put):
                 self._stored[operation.key] = operation.value
@@ -334,11 +334,11 @@ class WitnessLoop:
             self._inherited_until = time.monotonic() + self._settings.startup_grace_s
         return {entry.key: entry.value for entry in (*vantages.entries, *votes.entries)}
 
-    def _restore_votes(self, stored: Mapping[str, bytes]) -> None:
+    def _restore_votes(self, stored_by_etcd_key: Mapping[str, bytes]) -> None:
         """Restore the votes and the round number that were published before a restart."""
         previous = self.heartbeat_lease.previous
         newest = previous.round if previous else 0
-        for key, value in stored.items():
+        for key, value in stored_by_etcd_key.items():
             try:
                 vantage = decode(key, value)
             except RecordError:
@@ -368,7 +368,7 @@ def _by_cluster(
         outcome = outcomes.get(target)
         if outcome is None:
             continue
-        listener_key = (target.gateway, target.side)
+        listener_key = (target.gateway, target.listener)
         best = merged[target.cluster].get(listener_key)
         merged[target.cluster][listener_key] = (
             outcome if best is None else min(best, outcome, key=_result_sort_key)

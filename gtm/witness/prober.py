@@ -77,7 +77,7 @@ class Prober:
                 return ReadyConnection(target.address, target.port, PEER_SERVER_NAME, self._peer_context())
             if target.connect_only:
                 return PortProbe(target.address, target.port)
-            if target.side is Side.PUBLIC:
+            if target.listener is Side.PUBLIC:
                 return PublicProbe(target.address, target.port)
             context = self._gateway_context(target)
             return ReadyConnection(target.address, target.port, target.server_name, context)
@@ -97,8 +97,8 @@ class Prober:
 
     def _gateway_context(self, target: ListenerTarget) -> ssl.SSLContext:
         trust_domain = SpiffeId.parse(target.spiffe_id).trust_domain
-        if not target.bundle:
+        if not target.trust_bundle:
             raise WireError(f"no bundle of {trust_domain} is known")
         return gateway_probe_context(
-            self._required_identity(), parse_bundle(target.bundle, trust_domain), target.cluster
+            self._required_identity(), parse_bundle(target.trust_bundle, trust_domain), target.cluster
         )

@@ -35,8 +35,8 @@ def target_votes_prefix(witness: str) -> str:
 class WitnessView:
     """Caches the watched state in `world`. Wiping or restoring etcd never empties the cache."""
 
-    def __init__(self, name: str, store: Store, registry: CollectorRegistry) -> None:
-        self._name = name
+    def __init__(self, witness_name: str, store: Store, registry: CollectorRegistry) -> None:
+        self._name = witness_name
         self._store = store
         self._world = World()
         self._probed_clusters: tuple[str, ...] = ()

@@ -33,7 +33,7 @@ _Results = dict[str, AddressVote]
 
 
 class TargetChecker:
-    """Checks the targets that the state assigns to the witness `name`.
+    """Checks the targets that the state assigns to the witness `witness_name`.
 
     A new target starts from its vote in `saved_votes` or else in the state, so a restart forgets no failure.
     Each of the `change_callbacks` is called as soon as a change of a vote can change DNS answers.
@@ -41,7 +41,7 @@ class TargetChecker:
 
     def __init__(
         self,
-        name: str,
+        witness_name: str,
         get_world: Callable[[], World],
         settings: CheckSettings,
         registry: CollectorRegistry,
@@ -49,7 +49,7 @@ class TargetChecker:
     ) -> None:
         self.change_callbacks: list[Callable[[], None]] = []
         self.saved_votes: dict[ServiceKey, TargetVotes] = {}
-        self._name = name
+        self._name = witness_name
         self._world = get_world
         self._allowed_networks = settings.allowed_networks
         self._inputs: tuple[tuple[object, ...], object] | None = None
@@ -127,7 +127,7 @@ class TargetChecker:
 
     def _update(self, world: World, group: asyncio.TaskGroup) -> None:
         checks_by_key = {
-            (service, check.key): check
+            (service, check.target_key): check
             for service, checks in wanted_checks(world, self._name).items()
             for check in checks
         }
@@ -160,7 +160,7 @@ class TargetChecker:
         self._notify()
 
     def _last_known(self, world: World, service: ServiceKey, check: WantedCheck) -> _Results:
-        target = check.key
+        target = check.target_key
         if target in self._results.get(service, ()):
             return self._results[service][target]
         if is_address(check.host) and why_forbidden(check.host, self._allowed_networks):

@@ -19,18 +19,18 @@ from gtm.model.world import World
 class ListenerTarget:
     """One gateway listener at one address.
 
-    For an ingress listener, `spiffe_id` is the only accepted ID and `bundle` is its trust domain's bundle
-    (empty if unknown, which prevents verification). `connect_only` selects a TCP health check.
+    For an ingress listener, `spiffe_id` is the only accepted ID and `trust_bundle` is its trust domain's
+    bundle (empty if unknown, which prevents verification). `connect_only` selects a TCP health check.
     """
 
     cluster: str
     gateway: str
-    side: Side
+    listener: Side
     address: str
     port: int
     spiffe_id: str = ""
     server_name: str = ""
-    bundle: str = ""
+    trust_bundle: str = ""
     connect_only: bool = False
 
 
@@ -53,14 +53,16 @@ class WitnessTargets:
 
 
 def find_targets(
-    world: World, name: str, site: str, only_clusters: Iterable[str] | None = None
+    world: World, witness_name: str, witness_site: str, only_clusters: Iterable[str] | None = None
 ) -> WitnessTargets:
-    """Return the targets of witness `name` at `site`. `only_clusters` limits the clusters."""
+    """Return the targets of witness `witness_name` at `witness_site`. `only_clusters` limits the clusters."""
     limit = None if only_clusters is None else set(only_clusters)
     clusters = [
         resource
         for cluster, resource in world.clusters().items()
-        if resource.spec.state == "active" and resource.site != site and (limit is None or cluster in limit)
+        if resource.spec.state == "active"
+        and resource.site != witness_site
+        and (limit is None or cluster in limit)
     ]
     return WitnessTargets(
         listeners=tuple(
@@ -69,7 +71,7 @@ def find_targets(
         peers=tuple(
             PeerTarget(witness=peer.name, address=address, port=port)
             for peer in world.witnesses().values()
-            if peer.ready and peer.name != name and peer.site != site
+            if peer.ready and peer.name != witness_name and peer.site != witness_site
             for address, port in [_split_host_port(peer.ready)]
         ),
         clusters=tuple(resource.metadata.name for resource in clusters),
@@ -77,7 +79,7 @@ def find_targets(
 
 
 def gateway_listener_targets(
-    cluster: str, gateway: Gateway, trust_domain: str, bundle: str
+    cluster: str, gateway: Gateway, trust_domain: str, trust_bundle: str
 ) -> list[ListenerTarget]:
     """Return a target for each of a gateway's listeners at each of its addresses."""
     targets = []
@@ -87,12 +89,12 @@ def gateway_listener_targets(
                 ListenerTarget(
                     cluster=cluster,
                     gateway=gateway.name,
-                    side=Side.INGRESS,
+                    listener=Side.INGRESS,
                     address=address,
                     port=gateway.ports.ingress,
                     spiffe_id=str(gateway_id(trust_domain, cluster)),
                     server_name=gateway_server_name(cluster),
-                    bundle=bundle,
+                    trust_bundle=trust_bundle,
                 )
             )
         if gateway.ports.public:
@@ -100,7 +102,7 @@ def gateway_listener_targets(
                 ListenerTarget(
                     cluster=cluster,
                     gateway=gateway.name,
-                    side=Side.PUBLIC,
+                    listener=Side.PUBLIC,
                     address=address,
                     port=gateway.ports.public,
                     connect_only=gateway.is_foreign,

@@ -41,15 +41,15 @@ ClusterProbeResults = Mapping[tuple[str, Side], WitnessProbeResult]
 class ClusterProbeTally:
     """One witness's accumulated probe state for one cluster."""
 
-    states: Mapping[tuple[str, Side], ProbeState] = field(default_factory=dict)
-    changed_round: Mapping[str, int] = field(default_factory=dict)
-    recent_ms: tuple[float, ...] = ()
-    published_ms: float | None = None
+    listener_states: Mapping[tuple[str, Side], ProbeState] = field(default_factory=dict)
+    changed_round_by_gateway: Mapping[str, int] = field(default_factory=dict)
+    recent_rtts_ms: tuple[float, ...] = ()
+    published_rtt_ms: float | None = None
 
     @property
     def round_trip_ms(self) -> float | None:
         """The minimum recent round-trip time, or None before the first response."""
-        return min(self.recent_ms, default=None)
+        return min(self.recent_rtts_ms, default=None)
 
     @property
     def vantage(self) -> Vantage:
@@ -57,29 +57,29 @@ class ClusterProbeTally:
         return Vantage(
             gateways={
                 gateway: GatewayReachability(
-                    ingress=self.states.get((gateway, Side.INGRESS), UNKNOWN).up,
-                    public=self.states.get((gateway, Side.PUBLIC), UNKNOWN).up,
-                    changed_round=self.changed_round[gateway],
+                    ingress=self.listener_states.get((gateway, Side.INGRESS), UNKNOWN).up,
+                    public=self.listener_states.get((gateway, Side.PUBLIC), UNKNOWN).up,
+                    changed_round=self.changed_round_by_gateway[gateway],
                 )
-                for gateway in sorted(self.changed_round)
+                for gateway in sorted(self.changed_round_by_gateway)
             },
-            round_trip_ms=self.published_ms,
+            round_trip_ms=self.published_rtt_ms,
         )
 
 
 def restore_tally(vantage: Vantage) -> ClusterProbeTally:
     """Rebuild a tally from a published record, so that votes survive a restart."""
     return ClusterProbeTally(
-        states={
+        listener_states={
             (gateway, side): ProbeState(up=up)
             for gateway, reachability in vantage.gateways.items()
             for side, up in ((Side.INGRESS, reachability.ingress), (Side.PUBLIC, reachability.public))
             if up is not None
         },
-        changed_round={
+        changed_round_by_gateway={
             gateway: reachability.changed_round for gateway, reachability in vantage.gateways.items()
         },
-        published_ms=vantage.round_trip_ms,
+        published_rtt_ms=vantage.round_trip_ms,
     )
 
 
@@ -98,28 +98,29 @@ def apply_probe_round(
     results = {
         key: result
         for key, result in results.items()
-        if _should_count(result, tally.states.get(key, UNKNOWN))
+        if _should_count(result, tally.listener_states.get(key, UNKNOWN))
     }
     states = {
-        key: next_probe_state(tally.states.get(key, UNKNOWN), results[key].ok, thresholds)
+        key: next_probe_state(tally.listener_states.get(key, UNKNOWN), results[key].ok, thresholds)
         if key in results
-        else tally.states[key]
+        else tally.listener_states[key]
         for key in offered_listeners
-        if key in results or key in tally.states
+        if key in results or key in tally.listener_states
     }
     changed = {
         gateway: round_number
-        if gateway not in tally.changed_round or _health_changed(tally.states, states, gateway)
-        else tally.changed_round[gateway]
+        if gateway not in tally.changed_round_by_gateway
+        or _health_changed(tally.listener_states, states, gateway)
+        else tally.changed_round_by_gateway[gateway]
         for gateway in sorted({gateway for gateway, _ in states})
     }
-    recent = (*tally.recent_ms, *_round_trip(results))[-RTT_WINDOW_ROUNDS:]
+    recent = (*tally.recent_rtts_ms, *_round_trip(results))[-RTT_WINDOW_ROUNDS:]
     return replace(
         tally,
-        states=states,
-        changed_round=changed,
-        recent_ms=recent,
-        published_ms=_apply_rtt_tolerance(tally.published_ms, min(recent, default=None)),
+        listener_states=states,
+        changed_round_by_gateway=changed,
+        recent_rtts_ms=recent,
+        published_rtt_ms=_apply_rtt_tolerance(tally.published_rtt_ms, min(recent, default=None)),
     )
 
 
@@ -145,11 +146,11 @@ def _round_trip(results: ClusterProbeResults) -> tuple[float, ...]:
     return (min(times),) if times else ()
 
 
-def _apply_rtt_tolerance(published: float | None, measured: float | None) -> float | None:
-    if measured is None:
-        return published
-    if published is not None and abs(measured - published) <= max(
-        RTT_TOLERANCE_FRACTION * published, RTT_TOLERANCE_MS
+def _apply_rtt_tolerance(published_ms: float | None, measured_ms: float | None) -> float | None:
+    if measured_ms is None:
+        return published_ms
+    if published_ms is not None and abs(measured_ms - published_ms) <= max(
+        RTT_TOLERANCE_FRACTION * published_ms, RTT_TOLERANCE_MS
     ):
-        return published
-    return round(measured, 1)
+        return published_ms
+    return round(measured_ms, 1)

@@ -42,7 +42,7 @@ class _Hops:
     """How one cluster's endpoints are redirected. Without a limiter, local endpoints are unchanged."""
 
     limiter_listener: str
-    hashed: bool
+    uses_consistent_hash: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +108,9 @@ class InternalHops:
                 and bool(before.hops and before.hops.limiter_listener) == is_limited
             )
             self._clusters[name] = (
-                before if before and is_unchanged else _rewrite_cluster(resource, limited=is_limited)
+                before
+                if before and is_unchanged
+                else _rewrite_cluster(resource, has_concurrency_limiter=is_limited)
             )
         needed = {
             id(dependency): dependency
@@ -130,12 +132,12 @@ class InternalHops:
         return _Rewritten(resource, _rewrite_assignment(resource, hops) if hops else resource, hops)
 
 
-def _rewrite_cluster(resource: Resource, *, limited: bool) -> _Rewritten:
+def _rewrite_cluster(resource: Resource, *, has_concurrency_limiter: bool) -> _Rewritten:
     """Replace the transport sockets of an HTTP service's peers by the one for internal listeners."""
     cluster = cluster_pb2.Cluster.FromString(resource.body)
     is_local = names.is_local_cluster(cluster.name)
     is_http = HTTP_OPTIONS in cluster.typed_extension_protocol_options
-    if not (is_http and cluster.HasField("eds_cluster_config")) or (is_local and not limited):
+    if not (is_http and cluster.HasField("eds_cluster_config")) or (is_local and not has_concurrency_limiter):
         return _Rewritten(resource, resource)
     timeout_s = max(CONNECT_TIMEOUT_S, cluster.connect_timeout.ToMilliseconds() / 1000)
     dependencies = list(limiter_resources(cluster)) if is_local else []
@@ -147,8 +149,8 @@ def _rewrite_cluster(resource: Resource, *, limited: bool) -> _Rewritten:
             del matches[index]
     internal.allow_redirected(cluster)
     choose_pool(cluster, pool_variant(timeout_s))
-    limiter = names.limiter_listener(cluster.name) if limited else ""
-    hops = _Hops(limiter, hashed=cluster.lb_policy in _HASHING)
+    limiter = names.limiter_listener(cluster.name) if has_concurrency_limiter else ""
+    hops = _Hops(limiter, uses_consistent_hash=cluster.lb_policy in _HASHING)
     return _Rewritten(resource, make_resource(CLUSTER, cluster.name, cluster), hops, tuple(dependencies))
 
 
@@ -170,7 +172,7 @@ def _rewrite_group(body: bytes, hops: _Hops) -> bytes:
     for endpoint in group.lb_endpoints:
         owner = internal.owner_of(endpoint)
         if owner != names.LOCAL_ZONE:
-            internal.redirect(endpoint, PeerPool(owner).name, hashed=hops.hashed)
+            internal.redirect(endpoint, PeerPool(owner).name, uses_consistent_hash=hops.uses_consistent_hash)
         elif hops.limiter_listener:
-            internal.redirect(endpoint, hops.limiter_listener, hashed=hops.hashed)
+            internal.redirect(endpoint, hops.limiter_listener, uses_consistent_hash=hops.uses_consistent_hash)
     return as_field(endpoint_pb2.ClusterLoadAssignment.ENDPOINTS_FIELD_NUMBER, group)

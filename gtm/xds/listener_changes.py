@@ -68,7 +68,7 @@ def _gateway_listeners(catalog: Catalog, cluster: ClusterName) -> Mapping[str, R
     }
     snapshot = XdsSnapshot(position=Position(0, 0), resources={LISTENER: listeners})
     resolved = with_extension_configs(
-        snapshot, lambda plugin: build_fallback_config(plugin.name, allow=False)
+        snapshot, lambda plugin: build_fallback_config(plugin.name, allow_requests=False)
     )
     return resolved.of(LISTENER)
 

@@ -205,5 +205,5 @@ def updated_digest(digest: str, before: Mapping[str, Resource], changed: Mapping
     return _digest_text(total)
 
 
-def _digest_text(total: int) -> str:
-    return f"{total % _DIGEST_RANGE:0{_DIGEST_BYTES * 2}x}"
+def _digest_text(fingerprint_sum: int) -> str:
+    return f"{fingerprint_sum % _DIGEST_RANGE:0{_DIGEST_BYTES * 2}x}"

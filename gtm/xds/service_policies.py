@@ -97,65 +97,69 @@ def count_gateways(world: World) -> int:
 
 @dataclass(frozen=True, eq=False)
 class _Indexes(TrackedTables):
-    rules: Index[GlobalService, DestinationRule]
-    access: Index[GlobalService, AuthorizationPolicy]
-    tokens: Index[GlobalService, RequestAuthentication]
-    peers: Index[GlobalService, PeerAuthentication]
+    destination_rules: Index[GlobalService, DestinationRule]
+    authorization_policies: Index[GlobalService, AuthorizationPolicy]
+    request_authentications: Index[GlobalService, RequestAuthentication]
+    peer_authentications: Index[GlobalService, PeerAuthentication]
     telemetries: Index[GlobalService, Telemetry]
     mixer: MixerResources
 
 
 class _ServiceResources(NamedTuple):
-    rules: tuple[DestinationRule, ...]
-    access: tuple[AuthorizationPolicy, ...]
-    tokens: tuple[RequestAuthentication, ...]
-    peers: tuple[PeerAuthentication, ...]
+    destination_rules: tuple[DestinationRule, ...]
+    authorization_policies: tuple[AuthorizationPolicy, ...]
+    request_authentications: tuple[RequestAuthentication, ...]
+    peer_authentications: tuple[PeerAuthentication, ...]
     telemetries: tuple[Telemetry, ...]
     quotas: tuple[Limit, ...]
 
 
 class _FleetSettings(NamedTuple):
-    """Settings that apply to all services. `access` and `tokens` are the ingress gateway policies."""
+    """Settings that apply to all services.
 
-    localities: tuple[str, ...]
-    gateways: int
+    `gateway_authorization_policies` and `gateway_request_authentications` are the ingress gateway policies.
+    """
+
+    client_localities: tuple[str, ...]
+    gateway_count: int
     providers: Providers
     partners: Sequence[Federation]
-    access: Sequence[AuthorizationPolicy]
-    tokens: Sequence[RequestAuthentication]
-    identity: WorkloadTrust | None
+    gateway_authorization_policies: Sequence[AuthorizationPolicy]
+    gateway_request_authentications: Sequence[RequestAuthentication]
+    workload_trust: WorkloadTrust | None
 
 
 @dataclass(frozen=True, eq=False)
 class _TranslatedRoutes(TrackedTables):
-    """The translated routes by service; `ways` also by port. `guests` maps each host to whether it is a
-    stray.
+    """The translated routes by service; `tcp_routes` also by port.
+
+    `attached_hosts` maps each host to whether it is a stray.
     """
 
-    traffic: Mapping[ServiceKey, tuple[HostRules, ...]]
-    guests: Mapping[ServiceKey, Mapping[str, bool]]
-    ways: Mapping[tuple[ServiceKey, int], tuple[ConnectionRule, ...]]
-    longest_s: Mapping[ServiceKey, float]
+    http_routes: Mapping[ServiceKey, tuple[HostRules, ...]]
+    attached_hosts: Mapping[ServiceKey, Mapping[str, bool]]
+    tcp_routes: Mapping[tuple[ServiceKey, int], tuple[ConnectionRule, ...]]
+    longest_route_timeout_s: Mapping[ServiceKey, float]
 
 
 class _Claims(NamedTuple):
     """Each service's public hosts, the gateway ports that it lost to others, and the conflict messages."""
 
-    public: dict[ServiceKey, tuple[str, ...]]
-    taken: dict[ServiceKey, tuple[int, ...]]
-    conflicts: list[str]
+    public_hosts: dict[ServiceKey, tuple[str, ...]]
+    lost_ports: dict[ServiceKey, tuple[int, ...]]
+    conflict_messages: list[str]
 
 
 def translate_services(
-    world: World, localities: tuple[str, ...] = (), memo: Memo | None = None
+    world: World, client_localities: tuple[str, ...] = (), memo: Memo | None = None
 ) -> tuple[list[Service], list[str]]:
     """Return the IR of all services, sorted, and the host and port conflicts. `memo` caches across calls."""
     memo = memo or Memo()
     by_kind = DocumentsByKind(world, memo)
     documents = services_of(by_kind, memo)
     claims = memo.call("", _read_claims, _conflicting_services(documents, memo))
-    public = memo.map_items(_public_hosts, documents, claims.public)
-    indexes, shared = _read_documents(world, by_kind, localities, memo)
+    public = memo.map_items(_public_hosts, documents, claims.public_hosts)
+    indexes, shared = _read_documents(world, by_kind, client_localities, memo)
     resources = memo.map_items(_select_resources, documents, indexes)
     subsets, gateways, grants = (
         memo.map_items(_subsets, resources),
@@ -164,10 +168,10 @@ def translate_services(
     )
     host_index = index_service_hosts(documents, public, subsets, gateways, grants, memo)
     routed = _read_routes(by_kind, documents, host_index, memo)
-    services = memo.map_items(_build_service, documents, resources, routed, shared, public, claims.taken)
+    services = memo.map_items(_build_service, documents, resources, routed, shared, public, claims.lost_ports)
     services = memo.map_items(add_destination_settings, services, services)
-    services = add_session_persistence(services, routed.traffic, world.clusters(), memo)
-    return [services[key] for key in memo.call("", sorted, list(documents))], sorted(claims.conflicts)
+    services = add_session_persistence(services, routed.http_routes, world.clusters(), memo)
+    return [services[key] for key in memo.call("", sorted, list(documents))], sorted(claims.conflict_messages)
 
 
 def _conflicting_services(documents: Mapping[ServiceKey, GlobalService], memo: Memo) -> list[GlobalService]:
@@ -187,8 +191,10 @@ def _contested(claim_counts: Mapping[ServiceKey, int]) -> frozenset[ServiceKey] 
     return frozenset(claim_counts) if sum(claim_counts.values()) > 1 else None
 
 
-def _public_hosts(document: GlobalService, granted: Mapping[ServiceKey, tuple[str, ...]]) -> tuple[str, ...]:
-    return granted.get(document.service, document.spec.hosts)
+def _public_hosts(
+    document: GlobalService, granted_hosts: Mapping[ServiceKey, tuple[str, ...]]
+) -> tuple[str, ...]:
+    return granted_hosts.get(document.service, document.spec.hosts)
 
 
 def _read_claims(documents: Sequence[GlobalService]) -> _Claims:
@@ -201,25 +207,25 @@ def _read_claims(documents: Sequence[GlobalService]) -> _Claims:
         for host in requested:
             owner = owners.setdefault(host, document)
             if owner is not document:
-                claims.conflicts.append(
+                claims.conflict_messages.append(
                     f"GlobalService/{key}: hosts: {host} is ignored; it belongs to {owner.service}"
                 )
             elif host not in internal:
                 hosts.append(host)
-        claims.public[key], claims.taken[key] = (
+        claims.public_hosts[key], claims.lost_ports[key] = (
             requested if len(hosts) == len(requested) else tuple(hosts),
             (),
         )
         for _, port, first in conflicting_ports(document, listening) if listening else ():
-            claims.taken[key] += (port,)
-            claims.conflicts.append(
+            claims.lost_ports[key] += (port,)
+            claims.conflict_messages.append(
                 f"GlobalService/{key}: gateway port {port} is ignored; it belongs to {first}"
             )
     return claims
 
 
 def _read_documents(
-    world: World, by_kind: DocumentsByKind, localities: tuple[str, ...], memo: Memo
+    world: World, by_kind: DocumentsByKind, client_localities: tuple[str, ...], memo: Memo
 ) -> tuple[_Indexes, _FleetSettings]:
     access, ingress_access = _index_security_resources(AuthorizationPolicy, by_kind, memo)
     tokens, ingress_tokens = _index_security_resources(RequestAuthentication, by_kind, memo)
@@ -235,7 +241,9 @@ def _read_documents(
     identity = read_workload_trust(world.workload_identity(), world.clusters().values())
     return (
         _Indexes(rules, access, tokens, peers, telemetries, mixer),
-        _FleetSettings(localities, gateways, providers, partners, ingress_access, ingress_tokens, identity),
+        _FleetSettings(
+            client_localities, gateways, providers, partners, ingress_access, ingress_tokens, identity
+        ),
     )
 
 
@@ -243,8 +251,10 @@ def _index_security_resources(
     kind: type[Targeting], by_kind: DocumentsByKind, memo: Memo
 ) -> tuple[Index[GlobalService, Targeting], list[Targeting]]:
     documents, name = by_kind.by_key(kind), kind.__name__
-    index = memo.call(name, by_target, documents, memo.map_items(selector_index_keys, documents, name=name))
-    return index, sort_by_rank(memo.map_items(_if_for_ingress_gateway, documents, name=name))
+    index = memo.call(
+        name, by_target, documents, memo.map_items(selector_index_keys, documents, cache_name=name)
+    )
+    return index, sort_by_rank(memo.map_items(_if_for_ingress_gateway, documents, cache_name=name))
 
 
 def _if_for_ingress_gateway(document: Targeting) -> Targeting | None:
@@ -253,17 +263,20 @@ def _if_for_ingress_gateway(document: Targeting) -> Targeting | None:
 
 def _select_resources(document: GlobalService, indexes: _Indexes) -> _ServiceResources:
     return _ServiceResources(
-        rules=indexes.rules.of(document),
-        access=indexes.access.of(document),
-        tokens=indexes.tokens.of(document),
-        peers=indexes.peers.of(document),
+        destination_rules=indexes.destination_rules.of(document),
+        authorization_policies=indexes.authorization_policies.of(document),
+        request_authentications=indexes.request_authentications.of(document),
+        peer_authentications=indexes.peer_authentications.of(document),
         telemetries=indexes.telemetries.of(document),
         quotas=quota_limits(document, indexes.mixer),
     )
 
 
 def _subsets(resources: _ServiceResources) -> frozenset[str] | None:
-    return frozenset(subset.name for rule in resources.rules for subset in rule.spec.subsets or ()) or None
+    return (
+        frozenset(subset.name for rule in resources.destination_rules for subset in rule.spec.subsets or ())
+        or None
+    )
 
 
 def _build_service(
@@ -277,8 +290,8 @@ def _build_service(
     """Build a service's IR without the settings that depend on other services."""
     key = document.service
     resources = resources_by_service[key]
-    public, attached = public_hosts[key], routes.guests.get(key, {})
-    plaintext = plaintext_ports(document, resources.peers)
+    public, attached = public_hosts[key], routes.attached_hosts.get(key, {})
+    plaintext = plaintext_ports(document, resources.peer_authentications)
 
     def build_port(single_port: GlobalService) -> Port:
         spec = single_port.spec.ports[0]
@@ -291,8 +304,8 @@ def _build_service(
             else spec.dedicated_gateway_port,
             listeners_without_sni=listeners_without_sni(document, spec),
             tls_passthrough=bool(document.spec.passthrough),
-            http_routes=routes.traffic.get(key, ()),
-            tcp_routes=routes.ways.get((key, spec.port), ()),
+            http_routes=routes.http_routes.get(key, ()),
+            tcp_routes=routes.tcp_routes.get((key, spec.port), ()),
             timeouts=build_timeouts(document),
             backend=_build_backend(single_port, resources),
             security=_build_security(document, single_port, resources, fleet, spec.port in plaintext),
@@ -308,13 +321,13 @@ def _build_service(
         ),
         ports=tuple(map(build_port, document.by_port())),
         callers=Callers(
-            workload_trust=fleet.identity,
+            workload_trust=fleet.workload_trust,
             partner_ids=tuple(caller for partner in fleet.partners for caller in partner.callers_of(key)),
-            client_localities=fleet.localities if public else (),
+            client_localities=fleet.client_localities if public else (),
         ),
-        rate_limits=translate_rate_limits(document, fleet.gateways, resources.quotas),
+        rate_limits=translate_rate_limits(document, fleet.gateway_count, resources.quotas),
         telemetry=telemetry_of(resources.telemetries, fleet.providers, document),
-        longest_route_timeout_s=routes.longest_s.get(key),
+        longest_route_timeout_s=routes.longest_route_timeout_s.get(key),
         wildcard_target_ports=document.forwarded_ports if isinstance(document, ExternalHostService) else (),
     )
 
@@ -331,7 +344,7 @@ def _build_backend(single_port: GlobalService, resources: _ServiceResources) -> 
     return Backend(
         fail_open=spec.routing.all_down == "failOpen",
         use_http2=port.protocol in {"GRPC", "HTTP2"},
-        traffic_policy=merge_traffic_policies(single_port, resources.rules),
+        traffic_policy=merge_traffic_policies(single_port, resources.destination_rules),
         retry_budget=spec.retry_budget,
         adaptive_concurrency=spec.adaptive_concurrency,
         external_endpoints=single_port.sites[port.port]
@@ -351,14 +364,22 @@ def _build_security(
     port = single_port.spec.ports[0]
     requests = connections = ingress_gateway = _NO_SECURITY
     if port.is_http:
-        ingress_gateway = ingress_gateway_security(single_port, fleet.access, fleet.tokens)
+        ingress_gateway = ingress_gateway_security(
+            single_port, fleet.gateway_authorization_policies, fleet.gateway_request_authentications
+        )
     # Ingress gateway policies apply to every backend. Other policies do not apply to ServiceEntry hosts.
     if not isinstance(document, ExternalHostService):
         if port.is_http:
-            requests = security_of(single_port, resources.access, resources.tokens)
+            requests = security_of(
+                single_port, resources.authorization_policies, resources.request_authentications
+            )
         if not port.is_http or document.spec.passthrough:
-            connections = connection_security(single_port, resources.access)
-        if fleet.identity and fleet.identity.enforce and is_strict(document, port.port, resources.peers):
+            connections = connection_security(single_port, resources.authorization_policies)
+        if (
+            fleet.workload_trust
+            and fleet.workload_trust.enforce
+            and is_strict(document, port.port, resources.peer_authentications)
+        ):
             requests = replace(requests, strict_mtls=port.is_http)
             connections = replace(connections, strict_mtls=not port.is_http)
     return Security(
@@ -369,18 +390,18 @@ def _build_security(
     )
 
 
-def services_of(shelf: DocumentsByKind, memo: Memo) -> Mapping[ServiceKey, GlobalService]:
+def services_of(by_kind: DocumentsByKind, memo: Memo) -> Mapping[ServiceKey, GlobalService]:
     """Return services by age and name, then ServiceEntry hosts by age, without planner locality settings.
 
     Services without ports exist only in DNS, and are left out.
     """
-    declared, entries = shelf.by_age(GlobalService), shelf.of(ServiceEntry)
+    declared, entries = by_kind.by_age(GlobalService), by_kind.of(ServiceEntry)
     documents = memo.call("", _by_service, declared, memo.map_items(_key, declared))
     if not entries:
         return documents
     labels = memo.call("", first_labels, entries)
     services = sort_by_rank(memo.map_items(service_if_related, declared, labels))
-    rules = sort_by_rank(memo.map_items(rule_if_related, shelf.by_key(DestinationRule), labels))
+    rules = sort_by_rank(memo.map_items(rule_if_related, by_kind.by_key(DestinationRule), labels))
     return {**documents, **memo.call("", translate_service_entries, entries, services, rules)}
 
 
@@ -430,15 +451,15 @@ def _if_tcp_or_tls(document: VirtualService) -> VirtualService | None:
 
 
 def _read_traffic(
-    virtual: Mapping[Rank, VirtualService],
-    routed: Mapping[Rank, RouteDocument],
+    virtual_services: Mapping[Rank, VirtualService],
+    route_documents: Mapping[Rank, RouteDocument],
     host_index: HostIndex,
     memo: Memo,
 ) -> Mapping[ServiceKey, tuple[HostRules, ...]]:
-    owners = assign_host_owners(virtual, host_index, memo)
+    owners = assign_host_owners(virtual_services, host_index, memo)
     rules, first = (
-        host_rules(virtual, host_index, owners, memo),
-        route_rules(routed, host_index, owners, memo),
+        host_rules(virtual_services, host_index, owners, memo),
+        route_rules(route_documents, host_index, owners, memo),
     )
     if not (rules and first):
         return rules or first

@@ -256,20 +256,20 @@ def _resources_without_endpoints(
         "", listeners.build_public_listener, cluster, catalog.client_localities, public_security, telemetry
     )
     all_listeners = [
-        tcp_proxy.with_filter_chains(egress_listener, [port.egress for port in tcp_ports]),
-        tcp_proxy.with_filter_chains(public_listener, [port.public for port in tcp_ports]),
-        *(port.listener for port in tcp_ports if port.listener is not None),
+        tcp_proxy.with_filter_chains(egress_listener, [port.egress_chains for port in tcp_ports]),
+        tcp_proxy.with_filter_chains(public_listener, [port.public_chains for port in tcp_ports]),
+        *(port.dedicated_listener for port in tcp_ports if port.dedicated_listener is not None),
     ]
     route_configs = [
         memo.call("", virtual_hosts.build_egress_routes, hosts, cluster, partner_hosts),
         memo.call("", virtual_hosts.build_public_routes, hosts, cluster),
     ]
-    if catalog.trust_bundles.pem:
+    if catalog.trust_bundles.fleet_pem_by_domain:
         plaintext = any(parts.service.accepts_plaintext for parts in exported)
         ingress_listener = listeners.build_ingress_listener(
             cluster, catalog.gateway_ids, service_security, telemetry, catalog.partners, plaintext=plaintext
         )
-        ingress_chains = [port.ingress for parts in exported for port in parts.tcp_listeners]
+        ingress_chains = [port.ingress_chains for parts in exported for port in parts.tcp_listeners]
         all_listeners.append(
             tcp_proxy.with_filter_chains(
                 ingress_listener, [tcp_proxy.wildcard_ingress_chain(catalog.gateway_ids), *ingress_chains]
@@ -282,7 +282,7 @@ def _resources_without_endpoints(
         )
     secrets = catalog.secrets
     if catalog.identity is not None:
-        domain = catalog.trust_bundles.domains.get(cluster)
+        domain = catalog.trust_bundles.trust_domains.get(cluster)
         secrets = {
             **secrets,
             names.WORKLOAD_TRUST: workload_validator(catalog.identity, catalog.trust_bundles, cluster),
@@ -300,7 +300,7 @@ def _resources_without_endpoints(
         **sidecar_resources,
         SECRET: secrets,
         CLUSTER: {resource.name: resource for resource in envoy_clusters},
-        LISTENER: {resource.name: resource for resource in (*patched_listeners, *patches.listeners)},
+        LISTENER: {resource.name: resource for resource in (*patched_listeners, *patches.added_listeners)},
         ROUTE: {routes.name: plugins.enable_in_routes(patches.routing(routes)) for routes in route_configs},
     }
 
@@ -312,20 +312,20 @@ def _envoy_clusters(
     return [
         *jwt_authn_rbac.build_jwks_clusters(security),
         *access_logs_metrics.collector_clusters(catalog.telemetry),
-        *(parts.egress for parts in services),
-        *(parts.local for parts in exported),
-        *(subset.egress for parts in services for subset in parts.variants),
-        *(subset.local for parts in exported for subset in parts.variants),
+        *(parts.egress_cluster for parts in services),
+        *(parts.local_cluster for parts in exported),
+        *(subset.egress_cluster for parts in services for subset in parts.variants),
+        *(subset.local_cluster for parts in exported for subset in parts.variants),
         *(pinned_cluster for parts in services for pinned_cluster in parts.pinned_clusters),
-        *catalog.shared_patches.clusters,
+        *catalog.shared_patches.added_clusters,
         *federation.egress_clusters(
-            catalog.partners, cluster, catalog.trust_bundles.domains.get(cluster, "")
+            catalog.partners, cluster, catalog.trust_bundles.trust_domains.get(cluster, "")
         ),
     ]
 
 
 def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> dict[str, Named]:
-    domain = catalog.trust_bundles.domains.get(cluster)
+    domain = catalog.trust_bundles.trust_domains.get(cluster)
     if catalog.sidecars is None or domain is None:
         return {}
     exported = (key for key, parts in catalog.services.items() if cluster in parts.exporters)
@@ -335,6 +335,6 @@ def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> di
 
 def _findings(catalog: Catalog, cluster: ClusterName) -> tuple[str, ...]:
     findings = (*catalog.findings, *catalog.unserved_findings, *map(str, catalog.patch_problems))
-    if catalog.trust_bundles.pem or cluster in catalog.inputs.dns_only:
+    if catalog.trust_bundles.fleet_pem_by_domain or cluster in catalog.inputs.dns_only_clusters:
         return findings
     return (*findings, f"{cluster}: no ingress listener, because no trust bundle is available")

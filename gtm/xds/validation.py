@@ -66,7 +66,7 @@ def check_snapshot(snapshot: XdsSnapshot, last_valid: XdsSnapshot | None = None)
 
 
 Named = Mapping[str, Resource]
-Groups = Sequence["_Group"]
+Groups = Sequence["_LocalityGroup"]
 
 
 def _updated_endpoints(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> Named | None:
@@ -131,7 +131,7 @@ def _check_clusters(snapshot: XdsSnapshot, to_check: Named) -> Iterator[str]:
         traits = _read_traits(resource)
         if traits.uses_eds and name not in assigned and (complete or not is_local_cluster(name)):
             yield f"EnvoyCluster {name}: has no load assignment"
-        for match, secret in traits.secrets:
+        for match, secret in traits.socket_match_secrets:
             if secret not in secrets:
                 yield f"EnvoyCluster {name}: {match} refers to the missing secret {secret}"
 
@@ -167,8 +167,8 @@ _check_shared_assignment = lru_cache(maxsize=1 << 12)(_check_assignment)
 class _AssignmentPart(NamedTuple):
     """A parsed load assignment, or one part of it, with the errors in its policy and its localities."""
 
-    name: str
-    groups: tuple["_Group", ...]
+    envoy_cluster_name: str
+    locality_groups: tuple["_LocalityGroup", ...]
     errors: tuple[str, ...]
 
 
@@ -216,7 +216,7 @@ class _EndpointSet(NamedTuple):
 
     peers: frozenset[str]
     addresses: tuple[bytes, ...]
-    distinct: frozenset[bytes]
+    distinct_addresses: frozenset[bytes]
 
 
 @lru_cache(maxsize=1 << 14)
@@ -225,7 +225,7 @@ def _endpoint_set(peers: frozenset[str], addresses: tuple[bytes, ...]) -> _Endpo
     return _EndpointSet(peers, addresses, frozenset(addresses))
 
 
-class _Group(NamedTuple):
+class _LocalityGroup(NamedTuple):
     """A parsed LocalityLbEndpoints: its priority, locality, weight, endpoints and validation errors."""
 
     priority: int
@@ -236,7 +236,7 @@ class _Group(NamedTuple):
 
 
 @lru_cache(maxsize=1 << 14)
-def _read_group(body: bytes) -> _Group:
+def _read_group(body: bytes) -> _LocalityGroup:
     """Parse one locality. The result is cached, because all clusters' assignments share a few localities."""
     group = endpoint_components_pb2.LocalityLbEndpoints.FromString(body)
     endpoints = group.lb_endpoints[:]
@@ -244,7 +244,7 @@ def _read_group(body: bytes) -> _Group:
     owners = list(map(_peer, endpoints))
     peers = frozenset(peer for peer in owners if peer is not None)
     addresses = (endpoint.endpoint.address.SerializeToString(deterministic=True) for endpoint in endpoints)
-    return _Group(
+    return _LocalityGroup(
         priority=group.priority,
         locality=locality_key,
         weight=group.load_balancing_weight.value,
@@ -294,7 +294,9 @@ def _check_addresses(groups: Groups) -> Iterator[str]:
 
 
 def _check_locality(
-    locality: str, endpoints: Sequence[endpoint_components_pb2.LbEndpoint], owners: Sequence[str | None]
+    locality: str,
+    endpoints: Sequence[endpoint_components_pb2.LbEndpoint],
+    endpoint_peers: Sequence[str | None],
 ) -> Iterator[str]:
     weights = [
         endpoint.load_balancing_weight.value
@@ -307,7 +309,7 @@ def _check_locality(
         yield f"locality {locality}: weights of endpoints sum to {sum(weights)}, above {MAX_WEIGHTS}"
     draining = [
         endpoint.health_status == health_check_pb2.DRAINING
-        for endpoint, peer in zip(endpoints, owners, strict=True)
+        for endpoint, peer in zip(endpoints, endpoint_peers, strict=True)
         if peer != LOCAL_ZONE  # local endpoints are replaced one by one
     ]
     if any(draining) and not all(draining):
@@ -326,42 +328,42 @@ def _check_policy(policy: endpoint_pb2.ClusterLoadAssignment.Policy) -> Iterator
         yield "endpoint_stale_after is set, so endpoints could expire while they still exist"
 
 
-class _Traits(NamedTuple):
+class _ClusterSettings(NamedTuple):
     """The Envoy cluster settings that validation needs: whether it uses EDS, the secrets of each transport
     socket match, the peers that have a transport socket, locality weighting and outlier detection."""
 
     uses_eds: bool
-    secrets: tuple[tuple[str, str], ...]
-    peers: frozenset[str]
+    socket_match_secrets: tuple[tuple[str, str], ...]
+    peers_with_socket: frozenset[str]
     weighs_localities: bool
     has_outlier_detection: bool
     sets_ejection_limit: bool
 
 
 @lru_cache(maxsize=1 << 14)
-def _read_traits(resource: Resource) -> _Traits:
+def _read_traits(resource: Resource) -> _ClusterSettings:
     """Parse an Envoy cluster. A peer's transport socket is shared by its services and is parsed once."""
     *common, specific = resource.parts
     parts = [*map(_TRAITS.__getitem__, common), _traits_of(specific)]
     uses_eds, secrets, peers, weighs, ejects, sets_limit = zip(*parts, strict=True)
     all_secrets = tuple(chain.from_iterable(secrets))
     all_peers = frozenset[str]().union(*peers)
-    return _Traits(any(uses_eds), all_secrets, all_peers, any(weighs), any(ejects), any(sets_limit))
+    return _ClusterSettings(any(uses_eds), all_secrets, all_peers, any(weighs), any(ejects), any(sets_limit))
 
 
-def _traits_of(body: bytes) -> _Traits:
+def _traits_of(body: bytes) -> _ClusterSettings:
     cluster = cluster_pb2.Cluster.FromString(body)
     sockets = cluster.transport_socket_matches[:]
     matches = [match.match.fields for match in sockets]
     outlier = cluster.outlier_detection
-    return _Traits(
+    return _ClusterSettings(
         uses_eds=cluster.HasField("eds_cluster_config"),
-        secrets=tuple(
+        socket_match_secrets=tuple(
             (match.name, secret)
             for match in sockets
             for secret in _tls_secrets(match.transport_socket.typed_config)
         ),
-        peers=frozenset(
+        peers_with_socket=frozenset(
             intern(fields[PEER_LABEL].string_value) for fields in matches if PEER_LABEL in fields
         ),
         weighs_localities=cluster.common_lb_config.HasField("locality_weighted_lb_config"),
@@ -374,12 +376,12 @@ def _traits_of(body: bytes) -> _Traits:
 _TRAITS = SizeBoundedMemo(_traits_of)
 
 
-def _check_against_cluster(name: str, groups: Groups, traits: _Traits) -> Iterator[str]:
+def _check_against_cluster(name: str, groups: Groups, traits: _ClusterSettings) -> Iterator[str]:
     """Check a load assignment for anything that its Envoy cluster would reject or ignore."""
     peers = {group.endpoints.peers for group in groups}
-    if not all(map(traits.peers.issuperset, peers)):
+    if not all(map(traits.peers_with_socket.issuperset, peers)):
         local_owner = {LOCAL_ZONE} if is_local_cluster(name) else set()
-        for peer in sorted(frozenset[str]().union(*peers) - traits.peers - local_owner):
+        for peer in sorted(frozenset[str]().union(*peers) - traits.peers_with_socket - local_owner):
             # Every request to this peer would be rejected.
             yield f"load assignment {name}: no transport socket for peer {peer}"
     priorities = {group.priority for group in groups}

@@ -139,7 +139,7 @@ class Benchmark:
         if problems := [*unsteady_reasons(status), *(f"{name} is not healthy" for name in unhealthy)]:
             return problems
         for node in (*self._lab.topology.managers, *self._lab.topology.dns_nodes):
-            async with ApiClient([node.api], self._lab.paths.operator) as api:
+            async with ApiClient([node.api_address], self._lab.paths.operator) as api:
                 if not (await api.get("status"))["etcd_connected"]:
                     return [f"{node.name} is not connected to etcd"]
         return []
@@ -258,7 +258,7 @@ async def run(schedule: Sequence[str], services: int, trials: list[Trial]) -> No
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
     with tempfile.TemporaryDirectory(prefix="gtm-failover-") as folder:
         async with DefaultTimersLab(Path(folder) / "lab", log, services) as lab, AsyncExitStack() as stack:
-            survivor = ApiClient([lab.topology.managers[1].api], lab.paths.operator)
+            survivor = ApiClient([lab.topology.managers[1].api_address], lab.paths.operator)
             store = Speaker(lab).store
             stack.push_async_callback(store.close)
             benchmark = Benchmark(lab, await stack.enter_async_context(survivor), store)

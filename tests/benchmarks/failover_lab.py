@@ -187,7 +187,7 @@ async def load(lab: DefaultTimersLab) -> AsyncIterator[dict[str, Traffic]]:
     """Send open-loop requests and DNS queries from ap. On exit, wait for those in flight."""
     traffic = {name: Traffic() for name in lab.backends}
     gateway = lab.ap.gateways[0]
-    resolver = StubResolver(lab.ap.client_address, [lab.topology.dns_nodes[1].dns])
+    resolver = StubResolver(lab.ap.client_address, [lab.topology.dns_nodes[1].dns_address])
 
     async def call(name: str, sent: float) -> None:
         method, cluster = random.choice(("GET", "POST")), ""

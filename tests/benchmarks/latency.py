@@ -143,7 +143,7 @@ async def planned(lab: Lab, revision: int) -> bool:
         if lab.processes.pid(planner.name) is None:
             continue
         with suppress(ApiUnreachable):
-            async with ApiClient([planner.api], lab.paths.operator) as api:
+            async with ApiClient([planner.api_address], lab.paths.operator) as api:
                 status = await api.get("status")
             if Position.parse(status["position"]).revision >= revision:
                 continue
@@ -303,7 +303,7 @@ async def measure(lab: Lab, speaker: Speaker, services: int, rounds: int) -> Sam
     """All changes, one after the other."""
     samples, caller = Samples(), Caller(lab)
     nodes = [node for node in lab.topology.dns_nodes if lab.processes.pid(node.name) is not None]
-    resolvers = {node.name: Resolver(lab, node.dns) for node in nodes}
+    resolvers = {node.name: Resolver(lab, node.dns_address) for node in nodes}
     try:
         for _ in range(rounds):
             await speaker.forget(services)

@@ -79,7 +79,7 @@ class Agents:
     def are_balanced(self) -> bool:
         """Whether each agent is connected to its first-ranked manager."""
         return all(
-            client.status.target == self._addresses[rank_by_affinity(self._addresses, name)[0]]
+            client.status.manager_address == self._addresses[rank_by_affinity(self._addresses, name)[0]]
             for name, client in self._clients.items()
         )
 

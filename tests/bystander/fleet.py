@@ -248,8 +248,10 @@ class Fleet(Lab):
 
     async def wait_until_ready(self, name: str) -> None:
         """Wait for an agent, a manager or an etcd member that has just started."""
-        addresses = {manager.name: manager.health for manager in self.topology.managers}
-        addresses |= {f"agent-{cluster.name}": cluster.agent_api for cluster in self.topology.clusters}
+        addresses = {manager.name: manager.health_address for manager in self.topology.managers}
+        addresses |= {
+            f"agent-{cluster.name}": cluster.agent_api_address for cluster in self.topology.clusters
+        }
         if name in addresses:
             await wait_until(lambda: fetch(f"http://{addresses[name]}/readyz"), name)
         else:

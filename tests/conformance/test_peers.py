@@ -18,7 +18,7 @@ import pytest
 
 from gtm.dns.answer import answer
 from gtm.dns.answer_table.table import AnswerTable
-from gtm.dns.protocol.message import read_question
+from gtm.dns.protocol.message import question_from_wire
 from gtm.dns.responder.lookup import lookup
 from gtm.dns.table import compile_table
 from gtm.dns.zone import Zone, ZoneError, parse_zone
@@ -256,7 +256,7 @@ def test_knot_answers_the_same(tmp_path: Path) -> None:
     alone = {zone.key: compile_table([zone]) for zone in found.zones.values()}
 
     def table_for(query: bytes) -> AnswerTable:
-        question = read_question(query)
+        question = question_from_wire(query)
         first = lookup(whole, question.name, question.qtype, 0, 0).steps[0]
         return alone[first.detail.lower()]
 

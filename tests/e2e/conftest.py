@@ -57,7 +57,7 @@ async def lab() -> AsyncIterator[World]:
     before = shared_memory()
     async with Lab(folder, said.append) as running:
         await running.processes.stop("load")  # the cases send their own requests
-        managers = ",".join(node.api for node in running.topology.managers)
+        managers = ",".join(node.api_address for node in running.topology.managers)
         gtm = Command(folder, GTM_API=managers, GTM_IDENTITY=str(running.paths.operator))
         yield World(running, gtm)
         for ended in running.processes.unexpected_exits:

@@ -17,7 +17,7 @@ async def test_the_command_prints_what_a_running_gateway_started_with(lab: World
     printed = await lab.gtm(
         *("xds", "bootstrap", "--node", gateway.name, "--cluster", cluster.name),
         *("--trust-domain", cluster.trust_domain, "--region", cluster.name, "--zone", gateway.zone),
-        *("--agent", cluster.agent_xds, "--admin", f"{gateway.address}:{gateway.admin_port}"),
+        *("--agent", cluster.agent_xds_address, "--admin", f"{gateway.address}:{gateway.admin_port}"),
         *("--identity", str(folder.identity("agent-ap") / "gateway"), "--secrets", str(tmp_path)),
         *("--memory-limit", str(lab.lab.gateway_memory_bytes)),
     )

@@ -59,7 +59,9 @@ async def test_traffic_flows_without_any_control_plane(lab: World, tmp_path: Pat
     processes = ("manager", "dns", "agent", "etcd")
 
     async def are_silent() -> bool:
-        asked = [_is_silent(node.health) for node in (*lab.topology.managers, *lab.topology.dns_nodes)]
+        asked = [
+            _is_silent(node.health_address) for node in (*lab.topology.managers, *lab.topology.dns_nodes)
+        ]
         return all(await asyncio.gather(*asked))
 
     faults = [f"fault: {how}, process: {each}" for each in processes]
@@ -180,7 +182,7 @@ async def test_a_wrong_clock_moves_nothing_and_is_named(
     lab: World, tmp_path: Path, wrong: dict[str, str]
 ) -> None:
     async def are_named() -> bool:
-        async with lab.api(lab.topology.managers[1].api) as api:
+        async with lab.api(lab.topology.managers[1].api_address) as api:
             told = [
                 *(await api.get("status"))["alarms"],
                 *(r["what"] for r in (await api.get("doctor"))["risks"]),

@@ -15,7 +15,7 @@ pytestmark = [*MARKS, pytest.mark.faults, pytest.mark.timeout(600)]
 async def agents_of(manager):
     async with (
         aiohttp.ClientSession() as session,
-        session.get(f"http://{manager.health}/metrics") as response,
+        session.get(f"http://{manager.health_address}/metrics") as response,
     ):
         lines = (await response.text()).splitlines()
     return sum(float(line.split()[-1]) for line in lines if line.startswith("gtm_xds_server_streams{"))

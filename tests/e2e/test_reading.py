@@ -172,13 +172,13 @@ async def test_health_and_metrics_of_every_process(lab: World) -> None:
     async with aiohttp.ClientSession() as session:
         for node in nodes:
             for path, words in (("healthz", "ok"), ("readyz", "serving"), ("metrics", "gtm_planner_cycles")):
-                async with session.get(f"http://{node.health}/{path}") as response:
+                async with session.get(f"http://{node.health_address}/{path}") as response:
                     assert response.status == 200
                     assert words in await response.text()
-            async with session.get(f"http://{node.health}/api/v1/status") as response:
+            async with session.get(f"http://{node.health_address}/api/v1/status") as response:
                 assert response.status == 404  # the API itself asks for a certificate
         for cluster in lab.topology.clusters:
-            async with session.get(f"http://{cluster.agent_api}/metrics") as response:
+            async with session.get(f"http://{cluster.agent_api_address}/metrics") as response:
                 assert response.status == 200
                 assert "gtm_" in await response.text()
 

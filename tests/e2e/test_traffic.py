@@ -26,7 +26,7 @@ async def test_every_client_locality_gets_its_nearest_cluster(lab: World, locali
 
 
 async def test_the_query_verb(lab: World) -> None:
-    node = lab.topology.dns_nodes[0].dns
+    node = lab.topology.dns_nodes[0].dns_address
     as_client = ("--client", CLIENTS["us"], "--server", node)
     table, traced, tcp, missing = await asyncio.gather(
         lab.gtm("dns", "query", WEB, *as_client),
@@ -52,7 +52,7 @@ async def test_the_query_verb(lab: World) -> None:
 async def test_the_trace_for_people(lab: World) -> None:
     ran = await lab.gtm(
         *("dns", "query", WEB, "--client", f"{CLIENTS['ap']}/24", "--trace"),
-        *("--server", lab.topology.dns_nodes[1].dns),
+        *("--server", lab.topology.dns_nodes[1].dns_address),
     )
     assert ran.code == 0, ran.err
     assert "is in client locality ap" in ran.out

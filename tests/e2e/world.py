@@ -47,7 +47,9 @@ class World:
     @asynccontextmanager
     async def api(self, address: str = "") -> AsyncIterator[ApiClient]:
         """One manager's or DNS node's API, by default the first manager's, as the operator."""
-        async with ApiClient([address or self.topology.managers[0].api], self.lab.paths.operator) as client:
+        async with ApiClient(
+            [address or self.topology.managers[0].api_address], self.lab.paths.operator
+        ) as client:
             yield client
 
     @asynccontextmanager
@@ -65,7 +67,7 @@ class World:
 
     async def addresses(self, host: str, client: str, *, node: int = 0) -> list[str]:
         """What a DNS node answers a client of this locality, in order; [] for a name that isn't there."""
-        where, _, port = self.topology.dns_nodes[node].dns.rpartition(":")
+        where, _, port = self.topology.dns_nodes[node].dns_address.rpartition(":")
         query = dns.message.make_query(
             host, "A", use_edns=0, options=[dns.edns.ECSOption(CLIENTS[client], 24)]
         )
@@ -111,7 +113,7 @@ class World:
         """The status once every process has one plan, and nothing is under way."""
 
         async def same() -> dict[str, Any] | None:
-            found = [await self._status(node.api) for node in self._planners()]
+            found = [await self._status(node.api_address) for node in self._planners()]
             plans = {status["digests"]["plan"] for status in found}
             done = len(plans) == 1 and all(status["settled"] for status in found)
             return found[0] if done else None
@@ -144,7 +146,7 @@ class World:
 
     async def statuses(self) -> list[dict[str, Any]]:
         """Every manager's and DNS node's status."""
-        return [await self._status(node.api) for node in self._planners()]
+        return [await self._status(node.api_address) for node in self._planners()]
 
     async def _status(self, address: str) -> dict[str, Any]:
         async with self.api(address) as client:

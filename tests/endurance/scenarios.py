@@ -34,7 +34,7 @@ async def run(files: Sequence[Path], times: int) -> bool:
         async with Lab(
             Path(place) / "lab", lambda text: print(text, file=sys.stderr), with_capacity=True
         ) as lab:
-            api = ",".join(node.api for node in lab.topology.managers)
+            api = ",".join(node.api_address for node in lab.topology.managers)
             gtm = Command(Path(place), GTM_API=api, GTM_IDENTITY=str(lab.paths.operator))
             runs = [(path, await _rehearse(gtm, path, Path(place))) for path in files for _ in range(times)]
     found = [code == 0 for _, (code, _) in runs]

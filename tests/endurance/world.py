@@ -143,7 +143,7 @@ class World:
         folder.mkdir(exist_ok=True)
         domain = cluster_trust_domain(cluster)
         for file, text in render_file_secrets(
-            cluster=cluster, trust_domain=domain, identity=identity
+            cluster=cluster, trust_domain=domain, identity_directory=identity
         ).items():
             (folder / file).write_text(text)
         bootstrap = folder / "bootstrap.json"
@@ -155,8 +155,8 @@ class World:
                 locality=Locality(cluster),
                 agent_address=self.agents[cluster],
                 identity=identity,
-                admin=f"{place.address}:{place.admin}",
-                secrets=folder,
+                admin_address=f"{place.address}:{place.admin}",
+                secrets_directory=folder,
                 load_reports=REPORTS_LOAD,
             )
         )

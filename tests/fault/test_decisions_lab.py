@@ -44,7 +44,7 @@ async def lab():
     with tempfile.TemporaryDirectory() as directory:
         async with Lab(Path(directory, "lab"), lambda _text: None) as running:
             await running.processes.stop("load")
-            managers = ",".join(node.api for node in running.topology.managers)
+            managers = ",".join(node.api_address for node in running.topology.managers)
             command = Command(Path(directory), GTM_API=managers, GTM_IDENTITY=str(running.paths.operator))
             world = World(running, command)
             await world.reached()

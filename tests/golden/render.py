@@ -145,8 +145,10 @@ def localize(assignment, section):
         for name, endpoints in section["endpoints"].items()
     }
     placeholders = GatewayKeys(certificate_chain=b"certificate", private_key=b"key")
+    port_fields = {"egress": "egress_port", "ingress": "ingress_port", "public": "public_port"}
+    listen = {port_fields.get(key, key): value for key, value in section["listen"].items()}
     snapshot = build_gateway_snapshot(
-        add_local_endpoints(assignment, services), LocalGateway(**section["listen"]), placeholders
+        add_local_endpoints(assignment, services), LocalGateway(**listen), placeholders
     )
     snapshot = with_extension_configs(snapshot, lambda plugin: build_module_config(plugin, b"module"))
     return adapt_to_extensions(snapshot, set(section["extensions"]))

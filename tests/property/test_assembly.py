@@ -172,14 +172,14 @@ def _held(catalog: Catalog) -> list[object]:
     services = [
         (
             each.service,
-            each.egress,
-            each.local,
+            each.egress_cluster,
+            each.local_cluster,
             each.hosts,
             each.jwt_policies,
             each.public_jwt_policies,
             each.tcp_listeners,
             each.patches,
-            [one.egress for one in each.variants],
+            [one.egress_cluster for one in each.variants],
         )
         for each in catalog.services.values()
     ]

@@ -67,7 +67,7 @@ csv_files = st.builds(
 @example("1772366400,٣".encode(), "", "UTC")
 def test_a_csv_file_gives_samples_or_a_config_error(data, column, zone):
     with suppress(ConfigError):
-        for at_s, rate in read_samples(data, rate_title=column, default_timezone=ZoneInfo(zone)):
+        for at_s, rate in read_samples(data, rate_column_title=column, default_timezone=ZoneInfo(zone)):
             assert math.isfinite(at_s)
             assert 0 <= rate <= MAX_REQUEST_RATE
 

@@ -94,7 +94,7 @@ def test_what_is_taken_out_at_once_agrees_with_the_full_plan_in_the_end(
     second = first.evolve(**{part: getattr(other, part) for part in changed}, position=Position(1, 8))
     quick = replan(memory, second, removals_only=True)
     found = same(quick.memory, second)
-    assert found.changed_services >= quick.incomplete
+    assert found.changed_services >= quick.incomplete_services
     for key, service in found.plan.services.items():
         for route in quick.plan.services[key].routes:
             full = service.route(route.source)
@@ -102,7 +102,7 @@ def test_what_is_taken_out_at_once_agrees_with_the_full_plan_in_the_end(
             assert full is not None
             gone = {each.cluster for each in full.excluded}
             assert full.outcome is not None or gone.isdisjoint(each.cluster for each in route.targets)
-    assert replan(quick.memory, second, removals_only=True).incomplete >= quick.incomplete
+    assert replan(quick.memory, second, removals_only=True).incomplete_services >= quick.incomplete_services
 
 
 @MANY

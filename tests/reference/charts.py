@@ -56,7 +56,7 @@ def gateway_files() -> dict[str, str]:
         # The template replaces the two limits.
         "overload-manager.json": json.dumps(render_overload_manager(0), indent=2) + "\n",
         **render_file_secrets(
-            cluster=CLUSTER, trust_domain=TRUST_DOMAIN, identity=mounted, is_kubernetes_secret=True
+            cluster=CLUSTER, trust_domain=TRUST_DOMAIN, identity_directory=mounted, is_kubernetes_secret=True
         ),
     }
     return {f"deploy/helm/gtm-cluster-agent/files/{name}": text for name, text in files.items()}
@@ -71,9 +71,9 @@ def _bootstrap(identity: PurePath | SpireAgent) -> str:
         agent_address="@AGENT@:18001",
         identity=identity,
         is_kubernetes_secret=True,
-        admin="127.0.0.1:9901",
-        secrets=PurePath("/etc/envoy"),
-        metrics="@LISTEN@:15090",
+        admin_address="127.0.0.1:9901",
+        secrets_directory=PurePath("/etc/envoy"),
+        metrics_address="@LISTEN@:15090",
     )
 
 

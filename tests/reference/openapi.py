@@ -137,9 +137,11 @@ def _forms() -> tuple[Mapping[_RouteKey, _Schema], dict[str, _Schema]]:
     """Return each route's response schema, and the components that bodies and responses refer to."""
     others = [*_BODIES, Failure]
     kinds = {
-        (route.method, route.path): route.response if isinstance(route.response, tuple) else (route.response,)
+        (route.method, route.path): route.response_type
+        if isinstance(route.response_type, tuple)
+        else (route.response_type,)
         for route in ROUTES
-        if route.response is not None
+        if route.response_type is not None
     }
     found, schemas = msgspec.json.schema_components(
         [*others, *(each for several in kinds.values() for each in several)],
@@ -183,12 +185,12 @@ def _needs(role: Role, body: type[msgspec.Struct] | None) -> str:
 
 def _responses(route: ApiRoute, answers: Mapping[_RouteKey, _Schema]) -> dict[str, object]:
     content: _Schema = {"text/event-stream": {"schema": {"type": "string", "description": _EVENTS}}}
-    if route.response is not None:
+    if route.response_type is not None:
         content = {"application/json": {"schema": answers[route.method, route.path]}}
     done: dict[str, object] = {"description": "Success.", "content": content}
     found: dict[str, object] = {"200": done}
     if _is_tagged(route):
-        names = _HEADERS if "limit" in route.queries else ("ETag",)
+        names = _HEADERS if "limit" in route.query_parameters else ("ETag",)
         done["headers"] = {name: {"$ref": f"#/components/headers/{name}"} for name in names}
         found["304"] = {"description": "Not modified."}
     errors = {"4XX": "Refused", "5XX": "Failed"}
@@ -197,7 +199,7 @@ def _responses(route: ApiRoute, answers: Mapping[_RouteKey, _Schema]) -> dict[st
 
 def _is_tagged(route: ApiRoute) -> bool:
     """Return whether responses have an ETag. GET responses do, except for the event stream."""
-    return route.method == "GET" and route.response is not None
+    return route.method == "GET" and route.response_type is not None
 
 
 def _parameters(route: ApiRoute) -> Iterator[dict[str, object]]:
@@ -208,9 +210,9 @@ def _parameters(route: ApiRoute) -> Iterator[dict[str, object]]:
         yield _parameter(path, "If-Match", "header")
     if _is_tagged(route):
         yield _parameter(path, "If-None-Match", "header")
-    if route.response is None:
+    if route.response_type is None:
         yield _parameter(path, "Last-Event-ID", "header")
-    for name in route.queries if route.method == "GET" or route.supports_if_match else ():
+    for name in route.query_parameters if route.method == "GET" or route.supports_if_match else ():
         yield _parameter(path, name, "query")
 
 

@@ -136,7 +136,7 @@ class Fleet(ControlPlane):
 
     def read_incidents(self):
         """Return the incident list, as a manager computes it for `gtm status`."""
-        facts = ProcessFacts(previous=self._incidents)
+        facts = ProcessFacts(previous_incidents=self._incidents)
         self._incidents = compute_incidents(self.cycle.world, self.cycle.plan, facts)
         return self._incidents
 
@@ -202,7 +202,7 @@ class Fleet(ControlPlane):
                 name: AddressVote(False) for name, state in tally.vantage.gateways.items() if not state.public
             }
             for cluster, tally in node.tallies.items()
-            if any(state.up is False for state in tally.states.values())
+            if any(state.up is False for state in tally.listener_states.values())
         }
         if gateways and conditions.etcd_up:
             undecided = clusters_without_quorum(self.cycle.world)

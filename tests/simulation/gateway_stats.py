@@ -34,7 +34,7 @@ def load_report(rates, attempts=(), interval_s=INTERVAL_S):
     return GatewayLoad(
         interval_s=interval_s,
         requests_per_second={SERVICE: sum(rates.values())},
-        clients_per_second={(SERVICE, region): rate for region, rate in rates.items() if region},
+        public_rps_by_locality={(SERVICE, region): rate for region, rate in rates.items() if region},
         attempts=attempts,
         attempts_interval_s=interval_s,
     )
@@ -99,9 +99,9 @@ class GatewayStats:
                 *series,
                 errors=due[series, "errors"],
                 latency_bucket_counts=latency[series].tolist(),
-                failed=due[series, "failed"],
+                failed_or_4xx=due[series, "failed"],
                 late_errors=due[series, "late errors"],
-                answered_late=due[series, "late"],
+                late_successes=due[series, "late"],
                 waiting_bucket_counts=[due[series, wait_s] for wait_s in _WAITS_S],
                 counts_by_status={
                     code: due[series, name] for name, code in _STATUSES.items() if due[series, name]

@@ -149,8 +149,8 @@ def _limits(gateway: GatewaySettings) -> GatewayLimits | msgspec.UnsetType:
     )
 
 
-def _is_endpoint(text: str) -> bool:
-    address = ip_address(text)
+def _is_endpoint(address_text: str) -> bool:
+    address = ip_address(address_text)
     return not (
         address.is_loopback or address.is_link_local or address.is_multicast or address.is_unspecified
     )

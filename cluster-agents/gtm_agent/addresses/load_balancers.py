@@ -149,6 +149,6 @@ def _literal_address(balancer: Balancer) -> tuple[str, ...] | None:
     return None
 
 
-def _parse_balancer(name: str) -> Balancer:
-    host, _, port = name.rpartition(":")
+def _parse_balancer(host_port: str) -> Balancer:
+    host, _, port = host_port.rpartition(":")
     return Balancer(host.removeprefix("[").removesuffix("]"), int(port))

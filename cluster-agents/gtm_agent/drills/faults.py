@@ -57,9 +57,12 @@ class FaultInjector:
         self._backing_services = backing_services
         self._active_settings: dict[int, Mapping[str, float]] = {}
 
-    async def prepare(self, fault: FaultPart, callers: Sequence[str], *, is_resumed: bool) -> PreparedFault:
-        """Prepare a fault. Pods are deleted immediately, unless `is_resumed` is set. `callers` are the remote
-        end of a cut link. Raises OrderRejected.
+    async def prepare(
+        self, fault: FaultPart, caller_spiffe_ids: Sequence[str], *, is_resumed: bool
+    ) -> PreparedFault:
+        """Prepare a fault. Pods are deleted immediately, unless `is_resumed` is set.
+
+        `caller_spiffe_ids` are the remote end of a cut link. Raises OrderRejected.
         """
         match fault:
             case ProcessFault(fault="pause"):
@@ -82,9 +85,9 @@ class FaultInjector:
                 description = f"{fault.share:.0%} of requests get HTTP {fault.status}"
                 return self._prepare_at_gateways(description, abort_settings(fault.status, fault.share))
             case CutFault():
-                names = ", ".join(dict.fromkeys(caller.rpartition("/")[2] for caller in callers))
+                names = ", ".join(dict.fromkeys(caller.rpartition("/")[2] for caller in caller_spiffe_ids))
                 return self._prepare_at_gateways(
-                    f"requests from {names} get no response", partition_settings(callers)
+                    f"requests from {names} get no response", partition_settings(caller_spiffe_ids)
                 )
         raise OrderRejected(f"{fault.fault}: agents cannot inject this fault")
 
@@ -103,7 +106,7 @@ class FaultInjector:
         killed = await kill_pods(self._kubernetes, services, only_one=fault.count == "one")
         return f"ended {', '.join(killed)}"
 
-    def _prepare_at_gateways(self, what: str, settings: Mapping[str, float]) -> PreparedFault:
+    def _prepare_at_gateways(self, description: str, runtime_settings: Mapping[str, float]) -> PreparedFault:
         unsupported = sorted(
             node_id for gateway in self._gateways.values() for node_id in gateway.without_fault_injection
         )
@@ -112,7 +115,7 @@ class FaultInjector:
             raise OrderRejected(
                 f"{names}: cannot inject faults; regenerate the bootstrap with `gtm xds bootstrap`"
             )
-        key = id(settings)
+        key = id(runtime_settings)
 
         def apply(new_settings: Mapping[str, float] | None) -> None:
             self._active_settings.pop(key, None)
@@ -128,5 +131,7 @@ class FaultInjector:
 
         names = ", ".join(sorted(self._gateways))
         return PreparedFault(
-            description=f"{what} at {names}", begin=lambda: apply(settings), end=lambda: apply(None)
+            description=f"{description} at {names}",
+            begin=lambda: apply(runtime_settings),
+            end=lambda: apply(None),
         )

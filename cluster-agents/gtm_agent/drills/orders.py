@@ -35,11 +35,11 @@ _RESULT_RETENTION_S = 2 * ORDER_LIFETIME_S
 
 @dataclass(slots=True)
 class _ActiveFault:
-    """An active fault. `until` is event loop time, and `signed_s` is from the newest order seen."""
+    """An active fault. `expires_at_s` is event loop time, and `signed_at_s` is from the newest order seen."""
 
-    signed_s: float
-    until: float
-    end: Callable[[], None]
+    signed_at_s: float
+    expires_at_s: float
+    stop_fault: Callable[[], None]
 
 
 class DrillOrderExecutor:
@@ -103,7 +103,7 @@ class DrillOrderExecutor:
             self._stored_orders = {}
             self._is_kill_switch_set = False
             while self._active:
-                self._active.popitem()[1].end()
+                self._active.popitem()[1].stop_fault()
 
     async def _follow(self, prefix: str, on_change: Callable[[str, bytes | None], None]) -> None:
         seen_keys: set[str] = set()
@@ -122,14 +122,14 @@ class DrillOrderExecutor:
             if changes:
                 self._wake.set()
 
-    def _on_order(self, key: str, value: bytes | None) -> None:
-        if value is None:
-            self._stored_orders.pop(key, None)
+    def _on_order(self, etcd_key: str, signed_order: bytes | None) -> None:
+        if signed_order is None:
+            self._stored_orders.pop(etcd_key, None)
         else:
-            self._stored_orders[key] = value
+            self._stored_orders[etcd_key] = signed_order
 
-    def _on_kill_switch(self, key: str, value: bytes | None) -> None:
-        if key == keys.DRILLS_STOPPED:
+    def _on_kill_switch(self, etcd_key: str, value: bytes | None) -> None:
+        if etcd_key == keys.DRILLS_STOPPED:
             self._is_kill_switch_set = value is not None
 
     async def _reconcile(self) -> None:
@@ -138,7 +138,7 @@ class DrillOrderExecutor:
         self._wake.clear()
         orders = {} if self._is_kill_switch_set else self._current_orders()
         for name in list(self._active):
-            if name not in orders or self._active[name].until <= loop.time():
+            if name not in orders or self._active[name].expires_at_s <= loop.time():
                 await self._end(name)
         fault_starters = [
             begin for name, value in orders.items() if (begin := await self._process_order(name, value))
@@ -146,7 +146,7 @@ class DrillOrderExecutor:
         for begin in fault_starters:  # report all results first, because a fault may silence the agent
             begin()
         self._delete_expired_results(orders)
-        deadlines = [active.until for active in self._active.values()]
+        deadlines = [active.expires_at_s for active in self._active.values()]
         try:
             async with asyncio.timeout_at(min(deadlines, default=None)):
                 await self._wake.wait()
@@ -158,54 +158,54 @@ class DrillOrderExecutor:
         valid = [(name, value) for name, value in orders.items() if len(name) <= _MAX_NAME_LENGTH]
         return dict(valid[:_MAX_ORDERS])
 
-    async def _process_order(self, name: str, value: bytes) -> Callable[[], None] | None:
+    async def _process_order(self, order_id: str, signed_order: bytes) -> Callable[[], None] | None:
         """Process an order. Return the function that starts its fault, or None."""
-        result = self._results.get(name)
+        result = self._results.get(order_id)
         if result is not None and (result.ended or result.refused):
             return None
         now_s = time.time()
         loop = asyncio.get_running_loop()
         try:
-            order = read_order(value, self._identity.current().bundle, now_s)
-            if order.id != name:
-                raise OrderRejected(f"order {order.id} is stored under the wrong name, {name}")
+            order = read_order(signed_order, self._identity.current().bundle, now_s)
+            if order.id != order_id:
+                raise OrderRejected(f"order {order.id} is stored under the wrong name, {order_id}")
             # Both times are from the manager's clock. Ours may be off by an order's lifetime.
             until = loop.time() + min(ORDER_LIFETIME_S, order.until_s - order.signed_s)
-            active = self._active.get(name)
+            active = self._active.get(order_id)
             if active is None:
-                return await self._begin(order, until, again=result is not None)
-            if order.signed_s > active.signed_s:
-                active.signed_s, active.until = order.signed_s, until
+                return await self._begin(order, until, is_resumed=result is not None)
+            if order.signed_s > active.signed_at_s:
+                active.signed_at_s, active.expires_at_s = order.signed_s, until
         except OrderRejected as error:
-            if name not in self._active:  # an active fault expires by itself
+            if order_id not in self._active:  # an active fault expires by itself
                 self._rejected_orders.inc()
-                _log.warning("drill_order_refused", order=name, reason=str(error))
+                _log.warning("drill_order_refused", order=order_id, reason=str(error))
                 await self._write_result(
-                    name, FaultOrderResult(refused=str(error), until_s=now_s + _RESULT_RETENTION_S)
+                    order_id, FaultOrderResult(refused=str(error), until_s=now_s + _RESULT_RETENTION_S)
                 )
         return None
 
-    async def _begin(self, order: FaultOrder, deadline: float, *, again: bool) -> Callable[[], None]:
+    async def _begin(self, order: FaultOrder, deadline_s: float, *, is_resumed: bool) -> Callable[[], None]:
         fault = read_fault(order, self._cluster, self._allowed_faults)
-        prepared = await self._injector.prepare(fault, order.callers, is_resumed=again)
-        _log.warning("drill_fault_begins", order=order.id, what=prepared.description, again=again)
-        if not again:
+        prepared = await self._injector.prepare(fault, order.callers, is_resumed=is_resumed)
+        _log.warning("drill_fault_begins", order=order.id, what=prepared.description, again=is_resumed)
+        if not is_resumed:
             await self._write_result(
                 order.id,
                 FaultOrderResult(done=prepared.description, until_s=time.time() + _RESULT_RETENTION_S),
             )
-        self._active[order.id] = _ActiveFault(order.signed_s, deadline, prepared.end)
+        self._active[order.id] = _ActiveFault(order.signed_s, deadline_s, prepared.end)
         return prepared.begin
 
-    async def _end(self, name: str) -> None:
-        self._active.pop(name).end()
-        _log.warning("drill_fault_ends", order=name)
-        ended = replace(self._results[name], ended=True, until_s=time.time() + _RESULT_RETENTION_S)
-        await self._write_result(name, ended)
+    async def _end(self, order_id: str) -> None:
+        self._active.pop(order_id).stop_fault()
+        _log.warning("drill_fault_ends", order=order_id)
+        ended = replace(self._results[order_id], ended=True, until_s=time.time() + _RESULT_RETENTION_S)
+        await self._write_result(order_id, ended)
 
-    async def _write_result(self, name: str, result: FaultOrderResult) -> None:
+    async def _write_result(self, order_id: str, result: FaultOrderResult) -> None:
         """Write a result immediately if possible, because the fault may freeze reports."""
-        self._results[name] = result
+        self._results[order_id] = result
         put = self._queue_report()
         if self._heartbeat.is_paused:
             return
@@ -213,7 +213,7 @@ class DrillOrderExecutor:
             async with asyncio.timeout(_RESULT_WRITE_TIMEOUT_S):
                 await self._heartbeat.write([put])
         except (StoreUnavailable, StaleWrite, TimeoutError):
-            _log.info("drill_answer_waits", order=name)  # the publisher writes it when it can
+            _log.info("drill_answer_waits", order=order_id)  # the publisher writes it when it can
 
     def _queue_report(self) -> Put:
         record = DrillReport(allow=self._allowed_faults, answers=dict(sorted(self._results.items())))

@@ -166,32 +166,32 @@ class ConfigMerger:
             snapshots[gateway.name] = build_gateway_snapshot(self._localized, _local_gateway(gateway), keys)
         return snapshots
 
-    def _validate(self, targets: Mapping[str, XdsSnapshot]) -> list[str]:
+    def _validate(self, snapshots_by_gateway: Mapping[str, XdsSnapshot]) -> list[str]:
         """Return the snapshots' validation errors, skipping resources that were already sent."""
         already_sent = self._sent_snapshots if self._last_valid is not None else {}
         return [
             error
-            for name, target in targets.items()
+            for name, target in snapshots_by_gateway.items()
             for error in check_snapshot(target, already_sent.get(name))
         ]
 
-    def _report_errors(self, faults: list[str]) -> None:
+    def _report_errors(self, validation_errors: list[str]) -> None:
         """Log new validation errors once. Show errors and port conflicts in each gateway's status."""
-        if faults and faults != self._validation_errors:
+        if validation_errors and validation_errors != self._validation_errors:
             last_valid_position = str(self._last_valid.position) if self._last_valid is not None else ""
             _log.error(
                 "assignment_unsound",
-                faults=faults[:MAX_LOGGED_ERRORS],
-                count=len(faults),
+                faults=validation_errors[:MAX_LOGGED_ERRORS],
+                count=len(validation_errors),
                 kept=last_valid_position,
             )
-        self._validation_errors = faults
-        more = f" (and {len(faults) - 1} more)" if len(faults) > 1 else ""
+        self._validation_errors = validation_errors
+        more = f" (and {len(validation_errors) - 1} more)" if len(validation_errors) > 1 else ""
         module_errors = self._modules.errors[:MAX_LOGGED_ERRORS] if self._modules else []
         for gateway in self._gateways:
             reason = (
-                f"held back by the agent: {faults[0]}{more}"
-                if faults
+                f"held back by the agent: {validation_errors[0]}{more}"
+                if validation_errors
                 else self._describe_port_conflicts(gateway)
             )
             self._replicas[gateway.name].set_withheld_reason(
@@ -240,9 +240,9 @@ def _local_gateway(gateway: GatewaySettings) -> LocalGateway:
     return LocalGateway(
         name=gateway.name,
         address=gateway.bind or gateway.address or "",
-        egress=gateway.egress,
-        ingress=gateway.ingress,
-        public=gateway.public,
+        egress_port=gateway.egress,
+        ingress_port=gateway.ingress,
+        public_port=gateway.public,
         http3=gateway.http3,
         public_secret=gateway.public_secret or "",
         egress_trusted_hops=gateway.egress_trusted_hops,

@@ -40,14 +40,14 @@ class LastAcceptedStore:
                 except OSError as error:
                     _log.error("stand_in_not_saved", gateway=name, reason=str(error))
 
-    async def _update_file(self, name: str) -> None:
-        status = self._replicas[name].status
-        file = self._files[name]
+    async def _update_file(self, gateway_name: str) -> None:
+        status = self._replicas[gateway_name].status
+        file = self._files[gateway_name]
         if any(nack.documents for nack in status.nacks):
-            accepted = XdsSnapshot(resources=self._replicas[name].nack_state.acked_resources)
-            if accepted != self._saved.get(name):
-                self._saved[name] = accepted
+            accepted = XdsSnapshot(resources=self._replicas[gateway_name].nack_state.acked_resources)
+            if accepted != self._saved.get(gateway_name):
+                self._saved[gateway_name] = accepted
                 await asyncio.to_thread(file.save, accepted, "")
-        elif name in self._saved and self._replicas[name].is_synced:
-            del self._saved[name]
+        elif gateway_name in self._saved and self._replicas[gateway_name].is_synced:
+            del self._saved[gateway_name]
             file.remove()

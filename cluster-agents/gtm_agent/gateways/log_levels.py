@@ -38,19 +38,19 @@ _SILENT = EnvoyLogLevels(
 
 @dataclass(slots=True)
 class _Gateway:
-    """One gateway's override, and its open request. `expires` is event loop time."""
+    """One gateway's override, and its open request. `override_expires_at_s` is event loop time."""
 
     override: LogOverride | None = None
     override_revision: int = 0
-    expires: float = 0.0
-    request: int = 0
+    override_expires_at_s: float = 0.0
+    request_revision: int = 0
     """The etcd revision of the open request, or 0 if there is none."""
-    reported: dict[str, EnvoyLogLevels] = field(default_factory=dict)
+    levels_by_node_id: dict[str, EnvoyLogLevels] = field(default_factory=dict)
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
     def active(self) -> LogOverride | None:
-        return self.override if asyncio.get_running_loop().time() < self.expires else None
+        return self.override if asyncio.get_running_loop().time() < self.override_expires_at_s else None
 
 
 class LogLevelService:
@@ -94,38 +94,40 @@ class LogLevelService:
             if override := gateway.override:
                 # The duration limits the override even if this machine's clock is behind the manager's.
                 remaining_s = min(override.for_s, override.until_s - time.time())
-                gateway.expires = asyncio.get_running_loop().time() + remaining_s
-        if change.mod_revision > gateway.request:
-            gateway.request = change.mod_revision
-            gateway.reported = {}
+                gateway.override_expires_at_s = asyncio.get_running_loop().time() + remaining_s
+        if change.mod_revision > gateway.request_revision:
+            gateway.request_revision = change.mod_revision
+            gateway.levels_by_node_id = {}
             gateway.changed.set()
 
-    async def _respond(self, name: str, publish: _Publish) -> None:
-        gateway = self._gateways[name]
+    async def _respond(self, gateway_name: str, publish: _Publish) -> None:
+        gateway = self._gateways[gateway_name]
         while True:
             await gateway.changed.wait()
             gateway.changed.clear()
-            request = gateway.request
+            request = gateway.request_revision
             if not request:
                 continue
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_TIMEOUT_S):
-                    while gateway.request == request and _SILENT in self._levels(name).values():
+                    while (
+                        gateway.request_revision == request and _SILENT in self._levels(gateway_name).values()
+                    ):
                         await gateway.changed.wait()
                         gateway.changed.clear()
-            if gateway.request != request:
+            if gateway.request_revision != request:
                 gateway.changed.set()  # the response to the newer request serves both
                 continue
             until_s = override.until_s if (override := gateway.active) else None
-            report = GatewayLogLevels(revision=request, replicas=self._levels(name), until_s=until_s)
-            publish(keys.log_report(self._cluster, name), msgspec.json.encode(report))
-            gateway.request = 0
+            report = GatewayLogLevels(revision=request, replicas=self._levels(gateway_name), until_s=until_s)
+            publish(keys.log_report(self._cluster, gateway_name), msgspec.json.encode(report))
+            gateway.request_revision = 0
 
-    def _levels(self, name: str) -> dict[str, EnvoyLogLevels]:
-        reported = self._gateways[name].reported
+    def _levels(self, gateway_name: str) -> dict[str, EnvoyLogLevels]:
+        reported = self._gateways[gateway_name].levels_by_node_id
         return {
             node_id: reported.get(node_id, _SILENT if LOG_CONTROL in extensions else _OLD_BOOTSTRAP)
-            for node_id, extensions in sorted(self._replicas[name].extensions.items())
+            for node_id, extensions in sorted(self._replicas[gateway_name].extensions.items())
         }
 
     async def _poll(self, message: bytes, context: grpc.aio.ServicerContext) -> bytes:
@@ -135,11 +137,11 @@ class LogLevelService:
             gateway = self._gateways[gateway_of(self._identify(peer, NodeInfo(id=poll.node_id)))]
         except (ValueError, KeyError, PermissionError) as error:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
-        if poll.levels and poll.request == gateway.request != 0:
-            gateway.reported[poll.node_id] = EnvoyLogLevels(levels=poll.levels)
+        if poll.levels_by_logger and poll.request_id == gateway.request_revision != 0:
+            gateway.levels_by_node_id[poll.node_id] = EnvoyLogLevels(levels=poll.levels_by_logger)
             gateway.changed.set()
         override = gateway.active
-        return poll_reply(gateway.request, override.levels if override else {})
+        return poll_reply(gateway.request_revision, override.levels if override else {})
 
 
 def _read_override(change: Entry | Change) -> LogOverride | None:

@@ -140,7 +140,11 @@ class GatewayReplicas:
     def record_status(self, node_id: str, client: ClientStatus) -> None:
         """Process an Envoy's ACK, NACK, connection or disconnection."""
         # Envoy subscribes to one type after another on every new stream, and to runtime before listeners.
-        if client.connected and LISTENER in client.acknowledged and RUNTIME not in client.acknowledged:
+        if (
+            client.connected
+            and LISTENER in client.acked_versions_by_type
+            and RUNTIME not in client.acked_versions_by_type
+        ):
             self._without_runtime.add(node_id)
         else:
             self._without_runtime.discard(node_id)

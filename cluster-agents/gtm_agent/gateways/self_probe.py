@@ -55,7 +55,7 @@ class SelfProbe:
 
     def is_up(self, gateway: str, listener: Side) -> bool:
         """Return False only if the listener is known to be down."""
-        state = self._tally.states.get((gateway, listener))
+        state = self._tally.listener_states.get((gateway, listener))
         return state is None or state.up is not False
 
     async def run(self) -> None:
@@ -70,15 +70,15 @@ class SelfProbe:
         targets = self._targets()
         outcomes = await self._prober.probe(targets)
         results: dict[tuple[str, Side], WitnessProbeResult] = {
-            (target.gateway, target.side): outcome
+            (target.gateway, target.listener): outcome
             for target, outcome in outcomes.items()
             if isinstance(target, ListenerTarget)
         }
-        listeners = {(target.gateway, target.side) for target in targets}
+        listeners = {(target.gateway, target.listener) for target in targets}
         before = self._tally
         after = apply_probe_round(before, listeners, results, 0, THRESHOLDS)
-        self._tally = replace(after, changed_round={})
-        changed = [key for key, state in after.states.items() if _up(before, key) != state.up]
+        self._tally = replace(after, changed_round_by_gateway={})
+        changed = [key for key, state in after.listener_states.items() if _up(before, key) != state.up]
         for gateway, listener in changed:
             up = _up(after, (gateway, listener))
             self._up.labels(gateway, listener.value).set(bool(up))
@@ -101,6 +101,6 @@ class SelfProbe:
         ]
 
 
-def _up(tally: ClusterProbeTally, key: tuple[str, Side]) -> bool | None:
-    state = tally.states.get(key)
+def _up(tally: ClusterProbeTally, gateway_and_listener: tuple[str, Side]) -> bool | None:
+    state = tally.listener_states.get(gateway_and_listener)
     return state.up if state else None

@@ -118,7 +118,7 @@ class HealthObserver:
         self._has_results = True
         # Notify even if there are no services, because that is also a result.
         self._touched.update(self._services)
-        self._flush(always=True)
+        self._flush(notify_if_unchanged=True)
 
     def _on_services(self, services: Services) -> None:
         before = self._services
@@ -141,11 +141,11 @@ class HealthObserver:
         self._touched.add(service)
         self._probed.set()
 
-    def _flush(self, *, always: bool = False) -> None:
+    def _flush(self, *, notify_if_unchanged: bool = False) -> None:
         """Report the touched services that changed. After an error, the next call reports them."""
         self._unreported.update(key for key in self._touched if self._reevaluate(key))
         self._touched.clear()
-        if self._unreported or always:
+        if self._unreported or notify_if_unchanged:
             self._on_change(frozenset(self._unreported))
             self._unreported.clear()
 

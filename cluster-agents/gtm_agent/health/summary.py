@@ -114,18 +114,19 @@ def summarize(
     evaluated_endpoints: Sequence[EvaluatedEndpoint],
     served: Served,
     region: str = "",
-    subsets: Mapping[str, Mapping[str, str]] = MappingProxyType({}),
+    labels_by_subset: Mapping[str, Mapping[str, str]] = MappingProxyType({}),
     cluster: str = "",
 ) -> ServiceReport:
     """Build a service's report, with at most 20 failing endpoints. Endpoint order does not matter.
 
-    `region` is the default for endpoints. Each of the `subsets` is also counted, even if it is empty.
+    `region` is the default for endpoints. Each of the `labels_by_subset` is also counted, even if it is
+    empty.
     """
     if service.backing_services:
         localities = list(_least_healthy_backing_service(service, evaluated_endpoints, region))
     else:
         localities = _count_by_locality(evaluated_endpoints, region)
-    for name, labels in sorted(subsets.items()):
+    for name, labels in sorted(labels_by_subset.items()):
         members = [
             evaluated
             for evaluated in evaluated_endpoints

@@ -251,9 +251,9 @@ class LeaseElection:
         self._resource_version = created.metadata.resource_version
         return True
 
-    async def _write(self, identity: str) -> bool:
+    async def _write(self, holder_identity: str) -> bool:
         """Return False if the Lease was changed or deleted since the last read or write."""
-        patch = {"metadata": {"resourceVersion": self._resource_version}, "spec": self._spec(identity)}
+        patch = {"metadata": {"resourceVersion": self._resource_version}, "spec": self._spec(holder_identity)}
         try:
             patched = await self._api.patch(f"{self._leases_path}/{self._lease_key.name}", Lease, patch)
         except ApiRefused as error:
@@ -263,9 +263,9 @@ class LeaseElection:
         self._resource_version = patched.metadata.resource_version
         return True
 
-    def _spec(self, identity: str) -> dict[str, object]:
+    def _spec(self, holder_identity: str) -> dict[str, object]:
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
-        return {"holderIdentity": identity, "leaseDurationSeconds": LEASE_DURATION_S, "renewTime": now}
+        return {"holderIdentity": holder_identity, "leaseDurationSeconds": LEASE_DURATION_S, "renewTime": now}
 
     async def _label(self, value: str | None) -> None:
         """Set or remove the pod's label, and retry until that succeeds."""

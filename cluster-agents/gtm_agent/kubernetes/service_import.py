@@ -211,10 +211,10 @@ def with_transition_times(manifest: Tree, existing: ImportedObject | None, now: 
     return {**manifest, "status": {**status, "conditions": msgspec.to_builtins(conditions)}}
 
 
-def derived_name(name: str) -> str:
+def derived_name(import_name: str) -> str:
     """Return the name of an import's Service: gtm-NAME, truncated and hashed if it is too long."""
-    full_name = f"gtm-{name}"
-    digest = hashlib.sha256(name.encode()).hexdigest()[:8]
+    full_name = f"gtm-{import_name}"
+    digest = hashlib.sha256(import_name.encode()).hexdigest()[:8]
     return full_name if len(full_name) <= _MAX_NAME else f"{full_name[: _MAX_NAME - 9].rstrip('-')}-{digest}"
 
 

@@ -47,9 +47,9 @@ class _Response(msgspec.Struct, rename="camel"):
     warnings: list[str] | None = None
 
 
-def evaluate_query_response(status: int, body: bytes, bounds: Bounds) -> str | None:
+def evaluate_query_response(http_status: int, body: bytes, bounds: Bounds) -> str | None:
     """Return None if all values are within bounds, or else the reason. Raises ProbeInconclusive."""
-    samples = read_series(status, body)
+    samples = read_series(http_status, body)
     breaches = [
         (value, _format_labels(labels), breach)
         for value, labels in samples
@@ -62,19 +62,21 @@ def evaluate_query_response(status: int, body: bytes, bounds: Bounds) -> str | N
     return f"query: {value:g}{series_suffix} is {breach}"
 
 
-def read_series(status: int, body: bytes) -> list[tuple[float, dict[str, str]]]:
+def read_series(http_status: int, body: bytes) -> list[tuple[float, dict[str, str]]]:
     """Return each value with its labels. Raises ProbeInconclusive unless at least one is a number."""
     try:
         response = msgspec.json.decode(body, type=_Response)
-        if status != 200 or response.status != "success" or response.data is None:
-            raise ProbeInconclusive(f"Prometheus: HTTP {status}: {response.error[:_MAX_SHOWN] or 'no data'}")
+        if http_status != 200 or response.status != "success" or response.data is None:
+            raise ProbeInconclusive(
+                f"Prometheus: HTTP {http_status}: {response.error[:_MAX_SHOWN] or 'no data'}"
+            )
         for warning in response.warnings or ():
             if not warning.startswith(_INFO_PREFIX):
                 raise ProbeInconclusive(f"Prometheus: the result may be partial: {warning[:_MAX_SHOWN]!r}")
         samples = _samples(response.data)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-        reason = "access denied; check prometheus.token_file" if status in {401, 403} else "unreadable"
-        raise ProbeInconclusive(f"Prometheus: HTTP {status}, {reason}") from error
+        reason = "access denied; check prometheus.token_file" if http_status in {401, 403} else "unreadable"
+        raise ProbeInconclusive(f"Prometheus: HTTP {http_status}, {reason}") from error
     if all(math.isnan(value) for value, _ in samples):
         problem = "only NaN" if samples else "no series; `or vector(0)` gives one"
         raise NoData(f"Prometheus: the query has {problem}")

@@ -82,7 +82,7 @@ class ProbeScheduler:
             check_settings or CheckSettings(),
             self._on_health_changed,
             on_outcome=self._count,
-            first_within_s=INITIAL_SPREAD_S,
+            first_check_within_s=INITIAL_SPREAD_S,
             user_agent=USER_AGENT,
         )
         self._results = Counter(
@@ -257,7 +257,7 @@ def _health_check(spec: ProbeSpec) -> HealthCheck:
 async def check_query(prometheus: Prometheus, spec: ProbeSpec) -> str | None:
     """Run a probe's query once and compare the result with its bounds."""
     status, body = await prometheus.query(spec.target, spec.timeout_s)
-    return evaluate_query_response(status, body, spec.bounds)
+    return evaluate_query_response(status, body, spec.query_bounds)
 
 
 def open_check(

@@ -138,13 +138,13 @@ class ReportPublisher:
                         if change.value != self._wanted.get(change.key):
                             self._wake.set()
 
-    def _record_stored(self, key: str, value: bytes | None, revision: int) -> None:
+    def _record_stored(self, etcd_key: str, value: bytes | None, revision: int) -> None:
         if self._stored is None:
             return
         if value is None:
-            self._stored.pop(key, None)
+            self._stored.pop(etcd_key, None)
         else:
-            self._stored[key] = (value, revision)
+            self._stored[etcd_key] = (value, revision)
 
     def _operations(self) -> list[Put | Delete]:
         if self._stored is None or not self._is_open or self._is_frozen:

@@ -48,7 +48,7 @@ def rates_by_source(load: GatewayLoad, default_source: str) -> Rates:
     """Split a report into rates by client locality, and attribute the rest to the source `default_source`."""
     rates = {
         (service, str(Source(SourceKind.CLIENTS, locality))): rate
-        for (service, locality), rate in load.clients_per_second.items()
+        for (service, locality), rate in load.public_rps_by_locality.items()
     }
     public: dict[ServiceKey, float] = {}
     for (service, _), rate in rates.items():
@@ -189,9 +189,9 @@ class LoadTracker:
         for shard in shard_load_reports(self._reported).keys() - wanted.keys():
             publisher.drop(keys.load(self._cluster, shard))
 
-    def _read(self, stored: Mapping[str, bytes]) -> Rates:
+    def _read(self, stored_by_etcd_key: Mapping[str, bytes]) -> Rates:
         rates: dict[DemandKey, float] = {}
-        for key, value in stored.items():
+        for key, value in stored_by_etcd_key.items():
             if not key.startswith(keys.load(self._cluster, "")):
                 continue
             try:

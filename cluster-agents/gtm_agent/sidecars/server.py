@@ -50,11 +50,14 @@ class _Certificate:
 
 @dataclass(slots=True)
 class _View:
-    """The sidecars with one identity and the same options. `inputs` are those of their last snapshot."""
+    """The sidecars with one identity and the same options.
+
+    `last_snapshot_inputs` are those of their last snapshot.
+    """
 
     workload: Workload
     options: SidecarOptions
-    inputs: object = None
+    last_snapshot_inputs: object = None
 
 
 class SidecarXdsServer:
@@ -167,10 +170,10 @@ class SidecarXdsServer:
         for name, view in self._views.items():
             secret = self._certificates.get(view.workload, _Certificate()).secret
             inbound = inbound_resources(assignment, view.workload.namespace, view.options.service)
-            if secret is not None and view.inputs != (local, secret, inbound):
+            if secret is not None and view.last_snapshot_inputs != (local, secret, inbound):
                 snapshot = build_sidecar_snapshot(local, view.options, secret, inbound)
                 self._snapshots.publish(name, snapshot, wake_others=False)
-                view.inputs = (local, secret, inbound)
+                view.last_snapshot_inputs = (local, secret, inbound)
 
     async def _renew(self, workload: Workload, certificate: _Certificate) -> None:
         """Issue a new certificate. After a failure, the current one stays in effect."""

@@ -66,7 +66,7 @@ def _check_separate(issued: IssuedSvid, identity: Identity) -> None:
         raise ConfigError([f"sidecars.ca: could issue gtm's own identities in {domain}; {advice}"])
 
 
-def _issue_from_secret(ca_directory: Path, path: str, ttl_s: float) -> IssuedSvid:
+def _issue_from_secret(ca_directory: Path, spiffe_path: str, ttl_s: float) -> IssuedSvid:
     data_directory = resolve_data_directory(ca_directory, SECRET_NAMES)
     now = datetime.now(UTC)
     require_private(data_directory / SECRET_NAMES[1], 0o600)
@@ -84,7 +84,7 @@ def _issue_from_secret(ca_directory: Path, path: str, ttl_s: float) -> IssuedSvi
         raise ValueError(
             "tls.crt needs one URI SAN with its trust domain, such as spiffe://workloads.example"
         )
-    spiffe_id = SpiffeId(min(domains), path)
+    spiffe_id = SpiffeId(min(domains), spiffe_path)
     leaf = new_leaf(
         build_subject(""),
         alternative_names(spiffe_id, (), ()),

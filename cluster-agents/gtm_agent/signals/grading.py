@@ -47,7 +47,9 @@ def _grade(old: Signal | None, new: Signal | None) -> Grade:
         if is_failing(signal.errors, signal.attempts):
             return Grade.URGENT
         return Grade.NOTABLE if _is_busy(signal) else Grade.DRIFT
-    if _health_changed(old, new, errors=0.05, client_errors=0.2, latency=0.2):
+    if _health_changed(
+        old, new, min_error_fraction=0.05, min_client_error_fraction=0.2, min_latency_fraction=0.2
+    ):
         return Grade.URGENT
     # The first interval after a change also has attempts from before it, so its successor is wanted sooner.
     growth = 1.5 if old.window_s < _FIRST_INTERVAL_S else 2
@@ -57,7 +59,9 @@ def _grade(old: Signal | None, new: Signal | None) -> Grade:
         and new.window_s > old.window_s
     )
     if (
-        _health_changed(old, new, errors=0.005, client_errors=0.01, latency=0.01)
+        _health_changed(
+            old, new, min_error_fraction=0.005, min_client_error_fraction=0.01, min_latency_fraction=0.01
+        )
         or (grew and _is_busy(new))
         or _rate_changed(old, new, 3.0)
         or _failing_callers_changed(old, new)
@@ -105,18 +109,30 @@ def _is_busy(signal: Signal) -> bool:
     return signal.attempts >= _FEW_ATTEMPTS and signal.requests_per_second >= _LOW_RATE
 
 
-def _health_changed(old: Signal, new: Signal, *, errors: float, client_errors: float, latency: float) -> bool:
+def _health_changed(
+    old: Signal,
+    new: Signal,
+    *,
+    min_error_fraction: float,
+    min_client_error_fraction: float,
+    min_latency_fraction: float,
+) -> bool:
     """Return whether the given fraction of the attempts changed its outcome or its latency."""
     return (
-        ratio_change(old.errors, old.attempts, new.errors, new.attempts, errors) > _SIGNIFICANT_SCORE
-        or ratio_change(old.client_errors, old.attempts, new.client_errors, new.attempts, client_errors)
+        ratio_change(old.errors, old.attempts, new.errors, new.attempts, min_error_fraction)
         > _SIGNIFICANT_SCORE
-        or latency_change(old.latency, new.latency, latency) > _SIGNIFICANT_SCORE
+        or ratio_change(
+            old.client_errors, old.attempts, new.client_errors, new.attempts, min_client_error_fraction
+        )
+        > _SIGNIFICANT_SCORE
+        or latency_change(old.latency, new.latency, min_latency_fraction) > _SIGNIFICANT_SCORE
     )
 
 
-def _rate_changed(old: Signal, new: Signal, factor: float) -> bool:
-    return rate_change(old.attempts, old.window_s, new.attempts, new.window_s, factor) > _SIGNIFICANT_SCORE
+def _rate_changed(old: Signal, new: Signal, min_factor: float) -> bool:
+    return (
+        rate_change(old.attempts, old.window_s, new.attempts, new.window_s, min_factor) > _SIGNIFICANT_SCORE
+    )
 
 
 def _failing_callers_changed(old: Signal, new: Signal) -> bool:
@@ -128,12 +144,12 @@ def _failing_callers_changed(old: Signal, new: Signal) -> bool:
     )
 
 
-def _latency_drifted(old: Sequence[int], new: Sequence[int]) -> bool:
+def _latency_drifted(old_histogram: Sequence[int], new_histogram: Sequence[int]) -> bool:
     """Return whether the geometric mean moved by 30%, beyond the noise of a typical spread."""
-    old_total, new_total = sum(old), sum(new)
+    old_total, new_total = sum(old_histogram), sum(new_histogram)
     if not (old_total and new_total):
         return False
-    moved = abs(_bucket_sum(old) / old_total - _bucket_sum(new) / new_total)
+    moved = abs(_bucket_sum(old_histogram) / old_total - _bucket_sum(new_histogram) / new_total)
     return moved > 0.4 and moved**2 > _SIGNIFICANT_SCORE * (1 / old_total + 1 / new_total)
 
 

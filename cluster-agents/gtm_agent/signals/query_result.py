@@ -86,9 +86,9 @@ def _histogram(series: Series, unit_ms: float, window_s: float) -> tuple[int, ..
     return tuple(counts)
 
 
-def _count_below(points: Sequence[tuple[float, float]], bound: float) -> float:
+def _count_below(cumulative_buckets: Sequence[tuple[float, float]], bound: float) -> float:
     """Interpolate a cumulative count on a logarithmic scale."""
-    for (low, low_count), (high, high_count) in pairwise(points):
+    for (low, low_count), (high, high_count) in pairwise(cumulative_buckets):
         if bound <= high:
             return low_count + (high_count - low_count) * max(0.0, math.log(bound / low, high / low))
-    return points[-1][1]
+    return cumulative_buckets[-1][1]

@@ -41,25 +41,28 @@ def latency_change(histogram: Sequence[int], other_histogram: Sequence[int], min
     )
 
 
-def _slowdown(slow: Sequence[int], fast: Sequence[int], min_fraction: float) -> float:
-    slow_total, fast_total = sum(slow), sum(fast)
+def _slowdown(slow_histogram: Sequence[int], fast_histogram: Sequence[int], min_fraction: float) -> float:
+    slow_total, fast_total = sum(slow_histogram), sum(fast_histogram)
     slow_tail, fast_tail = slow_total, fast_total
     best = 0.0
-    for bucket, count in enumerate(slow):
+    for bucket, count in enumerate(slow_histogram):
         # Here `slow_tail` counts the buckets above `bucket`, and `fast_tail` includes it.
         slow_tail -= count
         if not slow_tail:
             break
         if slow_tail * fast_total > fast_tail * slow_total:
             best = max(best, ratio_change(slow_tail, slow_total, fast_tail, fast_total, min_fraction))
-        fast_tail -= fast[bucket] if bucket < len(fast) else 0
+        fast_tail -= fast_histogram[bucket] if bucket < len(fast_histogram) else 0
     return best
 
 
-def _split_score(first: int, second: int, share: float) -> float:
-    """Score how events are split between two samples, if the first should get `share` of them."""
-    total = first + second
-    observed_and_expected = ((first, total * share), (second, total * (1 - share)))
+def _split_score(first_count: int, second_count: int, expected_first_fraction: float) -> float:
+    """Score the split of events between two samples, if the first should get `expected_first_fraction`."""
+    total = first_count + second_count
+    observed_and_expected = (
+        (first_count, total * expected_first_fraction),
+        (second_count, total * (1 - expected_first_fraction)),
+    )
     return 2 * sum(
         count * math.log(count / expected) for count, expected in observed_and_expected if count > 0
     )

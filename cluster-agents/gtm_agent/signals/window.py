@@ -72,12 +72,12 @@ class Sample:
 
     def add_counts(self, report: AttemptCounts) -> None:
         """Add a gateway's counts. A waiting attempt leaves a bucket when it enters the next one."""
-        self.add(report.caller, report.errors, report.latency_bucket_counts, report.failed)
-        self.counts[_ANSWERED_LATE] += report.answered_late
+        self.add(report.caller_class, report.errors, report.latency_bucket_counts, report.failed_or_4xx)
+        self.counts[_ANSWERED_LATE] += report.late_successes
         self.counts[_LATE_ERRORS] += report.late_errors
         if any(report.waiting_bucket_counts):
             moves = [entered - left for entered, left in pairwise((*report.waiting_bucket_counts, 0))]
-            self.add(report.caller, 0, [0] * UNANSWERED_BUCKET + moves)
+            self.add(report.caller_class, 0, [0] * UNANSWERED_BUCKET + moves)
         for status, count in report.counts_by_status.items():
             self.statuses[status] = self.statuses.get(status, 0) + count
             if status < 500:
@@ -145,37 +145,37 @@ class SignalWindow:
         elif not self._may_end_later(split := self._end_of_recovery(split)):
             self._restart_after_change(split, has_improved=True)
 
-    def _restart_after_change(self, split: int, *, has_improved: bool) -> None:
+    def _restart_after_change(self, split_index: int, *, has_improved: bool) -> None:
         totals = self._totals
-        failures, _ = _failures_between(totals[split], totals[split + 1])
+        failures, _ = _failures_between(totals[split_index], totals[split_index + 1])
         self._after_recovery = has_improved
         self._starts_in_failure = has_improved and failures > 0
-        self._reference = totals[split]
-        del totals[:split]
+        self._reference = totals[split_index]
+        del totals[:split_index]
 
-    def _end_of_recovery(self, start: int) -> int:
-        """Return the split at which failures fell again after a recovery that began at `start`, or `start`.
+    def _end_of_recovery(self, start_index: int) -> int:
+        """Return the split where failures fell again after a recovery from `start_index`, or that index.
 
         The start is an estimate, and a few failures from before the true end would delay the return.
         """
         totals = self._totals
 
-        def fall(split: int) -> float:
-            old_failures, old_attempts = _failures_between(totals[start], totals[split])
-            new_failures, new_attempts = _failures_between(totals[split], totals[-1])
+        def fall(split_index: int) -> float:
+            old_failures, old_attempts = _failures_between(totals[start_index], totals[split_index])
+            new_failures, new_attempts = _failures_between(totals[split_index], totals[-1])
             if new_failures * old_attempts >= old_failures * new_attempts:
                 return 0.0
             return ratio_change(new_failures, new_attempts, old_failures, old_attempts, _ERROR_STEP)
 
-        split = max(range(start, len(totals) - 1), key=fall)
-        return split if fall(split) > _LIKELY_SCORE else start
+        split = max(range(start_index, len(totals) - 1), key=fall)
+        return split if fall(split) > _LIKELY_SCORE else start_index
 
-    def _may_end_later(self, split: int) -> bool:
-        """Return whether the few attempts after `split` still fail, so that it may be only a lucky stretch.
+    def _may_end_later(self, split_index: int) -> bool:
+        """Return whether the few attempts after `split_index` still fail, so it may be only a lucky stretch.
 
         A restart there would forget the failure, and its true end would take much longer to show.
         """
-        errors, attempts = _failures_between(self._totals[split + 1], self._totals[-1])
+        errors, attempts = _failures_between(self._totals[split_index + 1], self._totals[-1])
         return attempts < _PARTIAL_RECOVERY_ATTEMPTS and errors >= max(2, _FAILING_RATIO * attempts)
 
     def signal(self) -> Signal | None:
@@ -218,44 +218,50 @@ class SignalWindow:
         errors, attempts = _errors_between(start, latest)
         return errors >= max(_RECENT_ERRORS, error_ratio * attempts / 2)
 
-    def _score(self, split: int) -> float:
-        """Score the difference between the intervals before and after `split`."""
-        return max(self._health_score(split), self._rate_score(split), self._client_error_score(split))
+    def _score(self, split_index: int) -> float:
+        """Score the difference between the intervals before and after `split_index`."""
+        return max(
+            self._health_score(split_index),
+            self._rate_score(split_index),
+            self._client_error_score(split_index),
+        )
 
-    def _health_score(self, split: int) -> float:
-        return max(self._error_score(split), latency_change(*self._latencies(split), _LATENCY_STEP))
+    def _health_score(self, split_index: int) -> float:
+        return max(
+            self._error_score(split_index), latency_change(*self._latencies(split_index), _LATENCY_STEP)
+        )
 
-    def _error_score(self, split: int) -> float:
-        old = _failures_between(self._reference, self._totals[split])
-        new = _failures_between(self._totals[split], self._totals[-1])
+    def _error_score(self, split_index: int) -> float:
+        old = _failures_between(self._reference, self._totals[split_index])
+        new = _failures_between(self._totals[split_index], self._totals[-1])
         return ratio_change(*new, *old, _ERROR_STEP)
 
-    def _client_error_score(self, split: int) -> float:
-        old = _errors_between(self._totals[0], self._totals[split], _CLIENT_ERRORS)
-        new = _errors_between(self._totals[split], self._totals[-1], _CLIENT_ERRORS)
+    def _client_error_score(self, split_index: int) -> float:
+        old = _errors_between(self._totals[0], self._totals[split_index], _CLIENT_ERRORS)
+        new = _errors_between(self._totals[split_index], self._totals[-1], _CLIENT_ERRORS)
         return ratio_change(*new, *old, _CLIENT_ERROR_STEP)
 
-    def _rate_score(self, split: int) -> float:
-        if split >= len(self._totals) - 2:
+    def _rate_score(self, split_index: int) -> float:
+        if split_index >= len(self._totals) - 2:
             return 0.0  # A single interval of a bursty service says little about its rate.
-        first, middle, last = self._totals[0], self._totals[split], self._totals[-1]
+        first, middle, last = self._totals[0], self._totals[split_index], self._totals[-1]
         old = middle[_ATTEMPTS] - first[_ATTEMPTS], middle[_MS] - first[_MS]
         new = last[_ATTEMPTS] - middle[_ATTEMPTS], last[_MS] - middle[_MS]
         return rate_change(*new, *old, _RATE_FACTOR)
 
-    def _latencies(self, split: int) -> tuple[list[int], list[int]]:
-        """Return the histograms before and after `split`."""
-        middle = self._totals[split]
+    def _latencies(self, split_index: int) -> tuple[list[int], list[int]]:
+        """Return the histograms before and after `split_index`."""
+        middle = self._totals[split_index]
         return _latency_between(self._reference, middle), _latency_between(middle, self._totals[-1])
 
-    def _has_improved(self, split: int) -> bool:
-        """Return whether a failure or a slowdown clearly eased at `split`."""
-        old_errors, old_attempts = _failures_between(self._reference, self._totals[split])
-        new_errors, new_attempts = _failures_between(self._totals[split], self._totals[-1])
-        if self._error_score(split) > _CERTAIN_SCORE:
+    def _has_improved(self, split_index: int) -> bool:
+        """Return whether a failure or a slowdown clearly eased at `split_index`."""
+        old_errors, old_attempts = _failures_between(self._reference, self._totals[split_index])
+        new_errors, new_attempts = _failures_between(self._totals[split_index], self._totals[-1])
+        if self._error_score(split_index) > _CERTAIN_SCORE:
             has_fallen = new_errors * old_attempts < old_errors * new_attempts
             return has_fallen and is_failing(old_errors, old_attempts)
-        old, new = self._latencies(split)
+        old, new = self._latencies(split_index)
         # The 90th percentile alone is not enough: the first new interval can hold the last slow attempts.
         for quantile in (0.1, 0.5, 0.9):
             old_ms, new_ms = latency_quantile_ms(old, quantile), latency_quantile_ms(new, quantile)
@@ -264,41 +270,50 @@ class SignalWindow:
         return False
 
 
-def _failures_between(start: Sequence[int], end: Sequence[int]) -> tuple[int, int]:
+def _failures_between(start_totals: Sequence[int], end_totals: Sequence[int]) -> tuple[int, int]:
     """Return the attempts that failed at once or got no prompt response, and all attempts.
 
     A timeout is reported long after its attempt, so the error ratio of a short span can change by chance.
     These two counts come from the same reports.
     """
-    attempts, prompt_errors = end[_ATTEMPTS] - start[_ATTEMPTS], end[_ERRORS] - start[_ERRORS]
-    prompt_errors -= end[_LATE_ERRORS] - start[_LATE_ERRORS]
-    return min(attempts, max(0, prompt_errors) + _unanswered_between(start, end)), attempts
+    attempts, prompt_errors = (
+        end_totals[_ATTEMPTS] - start_totals[_ATTEMPTS],
+        end_totals[_ERRORS] - start_totals[_ERRORS],
+    )
+    prompt_errors -= end_totals[_LATE_ERRORS] - start_totals[_LATE_ERRORS]
+    return min(attempts, max(0, prompt_errors) + _unanswered_between(start_totals, end_totals)), attempts
 
 
-def _unanswered_between(start: Sequence[int], end: Sequence[int]) -> int:
+def _unanswered_between(start_totals: Sequence[int], end_totals: Sequence[int]) -> int:
     first = _LATENCY + UNANSWERED_BUCKET
-    return sum(end[first:_SIZE]) - sum(start[first:_SIZE])
+    return sum(end_totals[first:_SIZE]) - sum(start_totals[first:_SIZE])
 
 
-def _errors_between(start: Sequence[int], end: Sequence[int], column: int = _ERRORS) -> tuple[int, int]:
+def _errors_between(
+    start_totals: Sequence[int], end_totals: Sequence[int], column: int = _ERRORS
+) -> tuple[int, int]:
     """Return the errors and the attempts between two running totals.
 
     An error can arrive in a later report than its attempt, so errors are capped. A timeout comes long after
     its attempt, and counts only if the span has an unanswered attempt to match it.
     """
-    attempts, errors = end[_ATTEMPTS] - start[_ATTEMPTS], end[column] - start[column]
-    if column == _ERRORS and (late := end[_LATE_ERRORS] - start[_LATE_ERRORS]):
-        errors -= max(0, late - _unanswered_between(start, end))
+    attempts, errors = (
+        end_totals[_ATTEMPTS] - start_totals[_ATTEMPTS],
+        end_totals[column] - start_totals[column],
+    )
+    if column == _ERRORS and (late := end_totals[_LATE_ERRORS] - start_totals[_LATE_ERRORS]):
+        errors -= max(0, late - _unanswered_between(start_totals, end_totals))
     return min(attempts, errors), attempts
 
 
-def _latency_between(start: Sequence[int], end: Sequence[int]) -> list[int]:
+def _latency_between(start_totals: Sequence[int], end_totals: Sequence[int]) -> list[int]:
     """Return the histogram between two running totals.
 
-    Attempts from before `start` may still be waiting, and leave buckets that they never entered in this span.
-    No more attempts can be beyond a bound than beyond the previous one, so an old hang adds nothing.
+    Attempts from before `start_totals` may still be waiting, and leave buckets that they never entered in
+    this span. No more attempts can be beyond a bound than beyond the previous one, so an old hang adds
+    nothing.
     """
-    latency = list(map(sub, end[_LATENCY:_SIZE], start[_LATENCY:_SIZE]))
+    latency = list(map(sub, end_totals[_LATENCY:_SIZE], start_totals[_LATENCY:_SIZE]))
     if min(latency) < 0:
         beyond = accumulate((sum(latency[bucket:]) for bucket in range(len(latency) + 1)), min)
         return [entered - left for entered, left in pairwise(beyond)]

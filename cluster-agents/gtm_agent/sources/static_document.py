@@ -97,7 +97,7 @@ def probe_spec(settings: ProbeSettings | HealthCheck) -> ProbeSpec:
     return ProbeSpec(
         kind=ProbeKind(settings.kind),
         target=query.query if query else settings.http or settings.grpc or "",
-        bounds=Bounds(at_least=query.at_least, at_most=query.at_most) if query else Bounds(),
+        query_bounds=Bounds(at_least=query.at_least, at_most=query.at_most) if query else Bounds(),
         interval_s=settings.interval,
         timeout_s=settings.timeout,
         thresholds=Thresholds(rise=settings.rise, fall=settings.fall),

@@ -50,10 +50,14 @@ class WasmModules:
             for key, reason in sorted(self._errors.items())
         ]
 
-    def _effect(self, key: str) -> str:
-        if key in self._fetched:
+    def _effect(self, plugin_key: str) -> str:
+        if plugin_key in self._fetched:
             return "the previous version stays in effect"
-        return "requests skip the plugin" if self._wanted[key].fails_open else "its services respond with 503"
+        return (
+            "requests skip the plugin"
+            if self._wanted[plugin_key].fails_open
+            else "its services respond with 503"
+        )
 
     def set_assignment(self, assignment: XdsSnapshot) -> None:
         """Start fetching the assignment's modules, and forget all others."""
@@ -83,7 +87,9 @@ class WasmModules:
     def _config(self, plugin: PluginSettings) -> Resource:
         fetched = self._fetched.get(plugin.key)
         if fetched is None:
-            return build_fallback_config(plugin.name, allow=plugin.fails_open or plugin.key in self._deferred)
+            return build_fallback_config(
+                plugin.name, allow_requests=plugin.fails_open or plugin.key in self._deferred
+            )
         if plugin.key not in self._configs:
             self._configs[plugin.key] = build_module_config(fetched.settings, fetched.module)
         return self._configs[plugin.key]

@@ -99,17 +99,17 @@ class _Repository:
         except _JSON_ERRORS as error:
             raise FetchError(f"{self._image.registry} sent an invalid manifest: {error}") from None
 
-    async def get(self, kind: str, reference: str, max_bytes: int) -> bytes:
+    async def get(self, api_collection: str, reference: str, max_bytes: int) -> bytes:
         """Return a manifest or a blob. It is verified if `reference` is a digest."""
-        url = f"https://{self._image.registry}/v2/{self._image.repository}/{kind}/{reference}"
-        accept = _MANIFEST_TYPES if kind == "manifests" else "*/*"
+        url = f"https://{self._image.registry}/v2/{self._image.repository}/{api_collection}/{reference}"
+        accept = _MANIFEST_TYPES if api_collection == "manifests" else "*/*"
         try:
             content = await self._http.get(url, max_bytes, accept=accept, token=self._token)
         except Unauthorized as error:
             self._token = await self._request_token(error)
             content = await self._http.get(url, max_bytes, accept=accept, token=self._token)
         if reference.startswith("sha256:"):
-            content_name = "image" if kind == "manifests" else "image layer"
+            content_name = "image" if api_collection == "manifests" else "image layer"
             await asyncio.to_thread(verify_digest, content, reference.removeprefix("sha256:"), content_name)
         return content
 

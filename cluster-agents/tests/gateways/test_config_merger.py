@@ -115,7 +115,7 @@ async def test_an_incremental_merge_equals_a_full_merge(
     made = relay(parts, desk, tmp_path / "none")
     made.assignment = parts.assignment
     held: dict[ServiceKey, tuple[LocalEndpoint, ...]] = {}
-    local = LocalGateway(name="eu-1", address="127.0.0.1", egress=1, ingress=2, public=3)
+    local = LocalGateway(name="eu-1", address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3)
     keys = read_keys(parts.identity)
     for step in steps:
         made.set_services(step)
@@ -232,7 +232,7 @@ class Stage:
         self.target = self.target_of(parts.assignment)
 
     def target_of(self, assignment: XdsSnapshot) -> XdsSnapshot:
-        local = LocalGateway(name="eu-1", address="127.0.0.1", egress=1, ingress=2, public=3)
+        local = LocalGateway(name="eu-1", address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3)
         found = {key: (LocalEndpoint(address="10.0.0.1", port=80),) for key in SERVICES}
         return build_gateway_snapshot(add_local_endpoints(assignment, found), local, self._keys)
 
@@ -245,7 +245,9 @@ class Stage:
             for type_url in (CLUSTER, ENDPOINT, LISTENER, ROUTE)
         }
         versions = {type_url: self.published[-1].version(type_url) for type_url in held}
-        self.desk.record_status(ClientStatus(connected=True, acknowledged=held, synced_versions=versions))
+        self.desk.record_status(
+            ClientStatus(connected=True, acked_versions_by_type=held, synced_versions=versions)
+        )
 
 
 ALL = frozenset(SERVICES)
@@ -274,7 +276,7 @@ async def test_a_restart_inherits_until_the_gateway_is_heard(parts: Parts) -> No
     stage.desk.set_target(stage.target)
     # The gateway holds routes of the earlier run.
     old = {type_url: {"ingress": "old", "public": "old"} for type_url in (LISTENER, ROUTE)}
-    stage.desk.record_status(ClientStatus(connected=True, acknowledged=old))
+    stage.desk.record_status(ClientStatus(connected=True, acked_versions_by_type=old))
     assert stage.desk.serving == before
     stage.acknowledge()
     stage.acknowledge()

@@ -43,7 +43,7 @@ def target_with(pki: LabPki, *services: ServiceKey, drained: bool = False) -> Xd
         drained=("eu",) if drained else (),
     )
     local = {key: (LocalEndpoint(address="10.0.0.1", port=80),) for key in services}
-    bound = LocalGateway(name="eu-gw", address="0.0.0.0", egress=1, ingress=2, public=3)
+    bound = LocalGateway(name="eu-gw", address="0.0.0.0", egress_port=1, ingress_port=2, public_port=3)
     keys = GatewayKeys(certificate_chain=b"chain", private_key=b"key")
     return build_gateway_snapshot(
         add_local_endpoints(build_snapshot(fleet.world(), fleet.plan(), "eu"), local), bound, keys
@@ -69,7 +69,7 @@ class Stage:
             held = {url: {name: one.version for name, one in given.of(url).items()} for url in TYPES}
             versions = {url: given.version(url) for url in TYPES}
             self.gateway.record_status(
-                node_id, ClientStatus(connected=True, acknowledged=held, synced_versions=versions)
+                node_id, ClientStatus(connected=True, acked_versions_by_type=held, synced_versions=versions)
             )
 
 
@@ -163,7 +163,9 @@ async def test_an_envoy_that_is_still_subscribing_is_not_taken_for_one_without_f
     stage: Stage,
 ) -> None:
     def lacks_fault_injection(*subscribed: str) -> bool:
-        status = ClientStatus(connected=True, acknowledged={type_url: {} for type_url in subscribed})
+        status = ClientStatus(
+            connected=True, acked_versions_by_type={type_url: {} for type_url in subscribed}
+        )
         stage.gateway.record_status("eu-gw", status)
         return "eu-gw" in stage.gateway.without_fault_injection
 

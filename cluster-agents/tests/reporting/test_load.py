@@ -81,7 +81,7 @@ def test_client_demand_is_subtracted_from_the_clusters_own_demand() -> None:
     sample = GatewayLoad(
         interval_s=5.0,
         requests_per_second={WEB_KEY: 10.0, CART[0]: 2.0},
-        clients_per_second={(WEB_KEY, "near"): 6.0, (WEB_KEY, "rest"): 1.0, (CART[0], "rest"): 2.5},
+        public_rps_by_locality={(WEB_KEY, "near"): 6.0, (WEB_KEY, "rest"): 1.0, (CART[0], "rest"): 2.5},
     )
     assert rates_by_source(sample, EU) == {
         WEB: 3.0,

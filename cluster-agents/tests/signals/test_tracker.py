@@ -34,7 +34,7 @@ def extensions(*, load_reports):
         locality=Locality(),
         agent_address="127.0.0.1:1",
         identity=PurePath("/identity"),
-        admin="127.0.0.1:2",
+        admin_address="127.0.0.1:2",
         load_reports=load_reports,
     )
     return BUILT_IN | {each["name"] for each in json.loads(bootstrap)["node"]["extensions"]}

@@ -43,7 +43,7 @@ class OidcVerifier:
 
     def __init__(self, settings: OidcSettings) -> None:
         self._settings = settings
-        self._context = _context(settings)
+        self._context = _tls_context(settings)
         self._keys: dict[str, jwt.PyJWK] = {}
         self._fetched_at: float | None = None
         self._next_fetch_at = float("-inf")
@@ -169,17 +169,17 @@ def _signing_keys(jwks: Mapping[str, object]) -> dict[str, jwt.PyJWK]:
     return usable
 
 
-def _claim(claims: Mapping[str, object], path: str) -> object:
+def _claim(claims: Mapping[str, object], claim_path: str) -> object:
     """Look up a claim by its full name, or else as a dotted path such as `realm_access.roles`."""
-    if path in claims:
-        return claims[path]
+    if claim_path in claims:
+        return claims[claim_path]
     value: object = claims
-    for segment in path.split("."):
+    for segment in claim_path.split("."):
         value = value.get(segment) if isinstance(value, dict) else None
     return value
 
 
-def _context(settings: OidcSettings) -> ssl.SSLContext:
+def _tls_context(settings: OidcSettings) -> ssl.SSLContext:
     try:
         return ssl.create_default_context(cafile=settings.ca)
     except (OSError, ssl.SSLError) as error:

@@ -59,10 +59,10 @@ class AccessFileWatcher:
             return None
         return Caller(name=name, role=role, proof=Proof.BEARER)
 
-    def by_name(self, name: str) -> Role:
+    def by_name(self, person_name: str) -> Role:
         """Return the role of a person who authenticates with a certificate."""
         self._reload_if_changed()
-        return self._people.get(name, Role.VIEWER)
+        return self._people.get(person_name, Role.VIEWER)
 
     def _apply(self, content: AccessFile) -> None:
         self._people = content.people

@@ -70,20 +70,25 @@ class AnalyzeHandler:
         """Analyze the stored resources and optional manifests, including checks against cluster reports."""
         body = await read_body(request, Analyze)
         manager = self._manager
-        analysis = await asyncio.to_thread(analysis_of, manager.world, body.text, connected=manager.connected)
+        analysis = await asyncio.to_thread(
+            analysis_of, manager.world, body.text, etcd_connected=manager.connected
+        )
         return json_response(analysis)
 
 
-def analysis_of(world: World, text: str | None, *, connected: bool = True) -> Analysis:
-    """Analyze `world` with the manifests in `text` applied. Errors in `text` become findings too."""
-    loaded = LoadedManifest([], [], {}) if text is None else load_text(text)
+def analysis_of(world: World, manifest_text: str | None, *, etcd_connected: bool = True) -> Analysis:
+    """Analyze `world` with the manifests in `manifest_text` applied.
+
+    Errors in `manifest_text` become findings too.
+    """
+    loaded = LoadedManifest([], [], {}) if manifest_text is None else load_text(manifest_text)
     check_zone_sizes(
         document for document in loaded.documents if world.documents.get(document.key) != document
     )
     proposed = with_changes_applied(world, loaded.documents)
     documents = list(proposed.documents.values())
     findings = with_dead_ends_as_errors(findings_of(documents, world.created, load_findings=loaded.findings))
-    findings += reported_state.reported_findings(world, proposed, connected=connected)
+    findings += reported_state.reported_findings(world, proposed, etcd_connected=etcd_connected)
     findings += routes_to_fewer_clusters(proposed)
     return Analysis(
         documents=sum(not is_implied(document) for document in documents),

@@ -151,10 +151,10 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
     )
 
 
-def _shift_override(override: Override, by_s: float) -> Override:
+def _shift_override(override: Override, offset_s: float) -> Override:
     """Shift an override to another plan clock, so that it expires at the original time."""
-    expires_at = None if override.expires_at is None else override.expires_at + by_s
-    return replace(override, created_at=override.created_at + by_s, expires_at=expires_at)
+    expires_at = None if override.expires_at is None else override.expires_at + offset_s
+    return replace(override, created_at=override.created_at + offset_s, expires_at=expires_at)
 
 
 def _decode_backup(backup: Backup) -> tuple[list[Document], dict[str, Override], dict[str, str]]:
@@ -174,14 +174,14 @@ def _decode_backup(backup: Backup) -> tuple[list[Document], dict[str, Override],
             ):
                 raise RecordError(f"{key}: isn't part of a backup")
             if parsed_key.kind is codec.KeyKind.TRUST:
-                trust[parsed_key.names[0]] = msgspec.json.decode(value, type=str)
+                trust[parsed_key.variable_segments[0]] = msgspec.json.decode(value, type=str)
                 continue
             record = codec.decode(key, bytes(value))
         except (RecordError, msgspec.DecodeError) as error:
             errors.append(f"{error}; fix the record or remove it from the file")
             continue
         if isinstance(record, Override):
-            overrides[parsed_key.names[0]] = record
+            overrides[parsed_key.variable_segments[0]] = record
         elif isinstance(record, Document):
             documents.append(record)
     if errors:
@@ -280,13 +280,13 @@ class Restores:
 
 
 def _override_guards(
-    world: World, overrides: Sequence[Override], lock: Sequence[Compare]
+    world: World, overrides: Sequence[Override], lock_compares: Sequence[Compare]
 ) -> tuple[list[Compare], list[Put]]:
     """Return the extra compares and puts for a transaction that restores overrides."""
     compares, bump = transactions.overrides_guard(world)
     records = override_restore_records(world, overrides)
     puts = [Put(keys.cleared(name), codec.encode(record)) for name, record in records.items()]
-    return [*compares, *lock], [bump, *puts]
+    return [*compares, *lock_compares], [bump, *puts]
 
 
 def _interrupted(error: StoreUnavailable | StaleWrite, restored_count: int, total_count: int) -> GtmError:
@@ -305,12 +305,12 @@ _Change = Document | Put | DocumentKey
 
 
 def _transaction_batches(
-    written: Sequence[Document], absent: Sequence[Put], deleted: Sequence[DocumentKey]
+    written: Sequence[Document], missing_records: Sequence[Put], deleted: Sequence[DocumentKey]
 ) -> Iterator[tuple[list[Document], list[Put], list[DocumentKey]]]:
     """Split the changes into batches of one transaction each."""
     batch: list[_Change] = []
     batch_bytes = 0
-    for change in (*written, *absent, *deleted):
+    for change in (*written, *missing_records, *deleted):
         change_bytes = _size(change)
         if batch and (len(batch) == BATCH_CHANGES or batch_bytes + change_bytes > BATCH_BYTES):
             yield _split_by_type(batch)

@@ -323,11 +323,11 @@ def _validate_override(body: NewOverride, world: World) -> None:
         raise ConfigError(errors)
 
 
-def check_ramp(step: float, every_s: float) -> Iterator[str]:
-    if not 0 < step <= 1:
-        yield f"step: {step:g} is not in 0..1; 1 drains all at once"
-    if not 0 <= every_s < math.inf:
-        yield f"every_s: {every_s:g} is not a number of seconds"
+def check_ramp(step_fraction: float, step_interval_s: float) -> Iterator[str]:
+    if not 0 < step_fraction <= 1:
+        yield f"step: {step_fraction:g} is not in 0..1; 1 drains all at once"
+    if not 0 <= step_interval_s < math.inf:
+        yield f"every_s: {step_interval_s:g} is not a number of seconds"
 
 
 def require_reason(reason: str, required_by: str = "this") -> None:

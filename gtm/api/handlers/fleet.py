@@ -98,7 +98,9 @@ class FleetHandlers:
             "activity": current_activity(manager),
             "findings": manager.findings(),
             "witnesses": fleet.witness_views(world),
-            "gateways": fleet.gateway_views(world, manager.assignment_digests(), connected=manager.connected),
+            "gateways": fleet.gateway_views(
+                world, manager.assignment_digests(), etcd_connected=manager.connected
+            ),
             "overrides": fleet.override_views(world),
             "services": len(plan.services),
             "held": dict(sorted(world.held.items())),
@@ -149,7 +151,9 @@ class FleetHandlers:
     async def gateways(self, request: web.Request) -> web.Response:
         """List the gateways."""
         manager = self._manager
-        rows = fleet.gateway_views(manager.world, manager.assignment_digests(), connected=manager.connected)
+        rows = fleet.gateway_views(
+            manager.world, manager.assignment_digests(), etcd_connected=manager.connected
+        )
         return json_response(*page(request, rows, lambda row: f"{row['cluster']} {row['gateway']}"))
 
     async def flows(self, request: web.Request) -> web.Response:
@@ -210,8 +214,10 @@ class FleetHandlers:
             }
         connected = self._manager.connected
         if lost:
-            return await _forecast_each(request, world, lost, demand, body.within_s, connected=connected)
-        return json_response(await asyncio.to_thread(_forecast, world, body, demand, connected=connected))
+            return await _forecast_each(request, world, lost, demand, body.within_s, etcd_connected=connected)
+        return json_response(
+            await asyncio.to_thread(_forecast, world, body, demand, etcd_connected=connected)
+        )
 
     async def documents(self, request: web.Request) -> web.Response:
         """List the stored resources, optionally filtered by kind, namespace and name."""
@@ -231,7 +237,9 @@ async def documents_response(request: web.Request, world: World) -> web.Response
     filters = {field: request.query.get(field, "") for field in ("namespace", "name")}
     filters["kind"] = query_choice(request, "kind", KINDS)
     implied = query_choice(request, "implied", ("true", "false")) == "true"
-    documents = await asyncio.to_thread(partial(fleet.document_views, world, **filters, implied=implied))
+    documents = await asyncio.to_thread(
+        partial(fleet.document_views, world, **filters, include_implied=implied)
+    )
     return json_response(*page(request, documents, _document_name))
 
 
@@ -270,12 +278,12 @@ def _kind_of(text: str) -> SourceKind | None:
         raise ConfigError([f"from: {text[:100]} is neither clients nor cluster"]) from None
 
 
-def _demand_of(requested: Mapping[str, Mapping[str, float]], plan: RoutingPlan) -> scenarios.Wanted:
+def _demand_of(rates_by_service: Mapping[str, Mapping[str, float]], plan: RoutingPlan) -> scenarios.Wanted:
     """Validate the demand by service and source, and expand bare names. All errors are raised together."""
     errors: list[str] = []
     missing: list[str] = []
     demand: dict[str, dict[str, float]] = {}
-    for service, rates in requested.items():
+    for service, rates in rates_by_service.items():
         planned = plan.services.get(service)
         if planned is None:
             missing.append(f"demand: {service}: there is no such service; see `gtm services`")
@@ -317,17 +325,17 @@ def _validate_whatif(body: WhatIf, clusters: Sequence[str]) -> None:
         raise ConfigError([f"cut: {name} has no link to itself" for name in loops])
 
 
-def _forecast(world: World, body: WhatIf, demand: scenarios.Wanted, *, connected: bool) -> fleet.View:
+def _forecast(world: World, body: WhatIf, demand: scenarios.Wanted, *, etcd_connected: bool) -> fleet.View:
     after = scenarios.with_demand(world, demand) if demand else world
     if body.cut:
         after = scenarios.without_links(after, body.cut)
     for name in body.drain:
         after = scenarios.with_drain(after, name)
     planned = replan(None, world)
-    loss = after_loss(after, replan(planned.memory, after), body.without, is_connected=connected)
+    loss = after_loss(after, replan(planned.memory, after), body.without, is_connected=etcd_connected)
     outlook = forecast_from_baseline(forecast_baseline(world, planned.plan), loss.world, loss.plan)
     result: fleet.View = fleet.plain(
-        msgspec.structs.replace(outlook, undetected=loss.undetected or msgspec.UNSET)
+        msgspec.structs.replace(outlook, undetected=loss.undetected_warnings or msgspec.UNSET)
     )
     return result
 
@@ -335,37 +343,42 @@ def _forecast(world: World, body: WhatIf, demand: scenarios.Wanted, *, connected
 async def _forecast_each(
     request: web.Request,
     world: World,
-    lost: Sequence[Sequence[str]],
+    lost_cluster_sets: Sequence[Sequence[str]],
     demand: scenarios.Wanted,
-    within_s: float,
+    time_limit_s: float,
     *,
-    connected: bool,
+    etcd_connected: bool,
 ) -> web.StreamResponse:
-    """Stream the forecast of each loss in `lost`, one line of a single JSON object each, busiest first.
+    """Stream the forecast of each loss, one line of a single JSON object each, busiest first.
 
-    This takes minutes in a large fleet, so it stops when the client disconnects or after `within_s`.
+    This takes minutes in a large fleet, so it stops when the client disconnects or after `time_limit_s`.
     `X-Total-Count` gives the number of losses requested.
     """
-    deadline = time.monotonic() + within_s
+    deadline = time.monotonic() + time_limit_s
     if demand:
         world = await asyncio.to_thread(scenarios.with_demand, world, demand)
     planned = await asyncio.to_thread(replan, None, world)
     baseline = await asyncio.to_thread(forecast_baseline, world, planned.plan)
     loads = load_by_cluster(baseline)
-    lost = sorted(lost, key=lambda names: (len(names), -sum(loads.get(name, 0.0) for name in names)))
+    lost_cluster_sets = sorted(
+        lost_cluster_sets, key=lambda names: (len(names), -sum(loads.get(name, 0.0) for name in names))
+    )
 
-    def loss_of(names: Sequence[str]) -> bytes:
-        after = after_loss(world, planned, names, is_connected=connected)
+    def loss_of(lost_clusters: Sequence[str]) -> bytes:
+        after = after_loss(world, planned, lost_clusters, is_connected=etcd_connected)
         outlook = forecast_from_baseline(baseline, after.world, after.plan)
-        outlook = msgspec.structs.replace(outlook, undetected=after.undetected or msgspec.UNSET)
+        outlook = msgspec.structs.replace(outlook, undetected=after.undetected_warnings or msgspec.UNSET)
         loss = Loss(**{name: getattr(outlook, name) for name in Loss.__struct_fields__})
-        return msgspec.json.encode("+".join(names)) + b":" + msgspec.json.encode(loss)
+        return msgspec.json.encode("+".join(lost_clusters)) + b":" + msgspec.json.encode(loss)
 
-    headers = {"Content-Type": "application/json; charset=utf-8", "X-Total-Count": str(len(lost))}
+    headers = {
+        "Content-Type": "application/json; charset=utf-8",
+        "X-Total-Count": str(len(lost_cluster_sets)),
+    }
     response = web.StreamResponse(headers=headers)
     await response.prepare(request)
     with suppress(ConnectionError):  # the client stopped waiting
-        for number, names in enumerate(lost):
+        for number, names in enumerate(lost_cluster_sets):
             if number and time.monotonic() > deadline:
                 break
             line = await asyncio.to_thread(loss_of, names)

@@ -125,17 +125,20 @@ def _duration(request: web.Request, default: str) -> float:
 
 
 def _drain_advice(
-    forecaster: DemandForecaster, service_headrooms: list[Headroom], cluster: str, for_s: float
+    forecaster: DemandForecaster, service_headrooms: list[Headroom], cluster: str, drain_duration_s: float
 ) -> DrainAdvice:
     now_s = forecaster.clock()
     deadline = time.thread_time() + _DRAIN_ADVICE_S
-    steps = steps_between(now_s, now_s + for_s)
+    steps = steps_between(now_s, now_s + drain_duration_s)
     warnings = []
     for headroom in service_headrooms:
-        if headroom.limits is None or time.thread_time() > deadline:
+        if headroom.max_rps_by_cluster is None or time.thread_time() > deadline:
             continue
         if history := forecaster.history(headroom.service).get(TOTAL):
             warnings.append(drain_warning(headroom, predict(history, steps), cluster, now_s))
     return DrainAdvice(
-        now_s + for_s, len(warnings), len(service_headrooms) - len(warnings), [*filter(None, warnings)]
+        now_s + drain_duration_s,
+        len(warnings),
+        len(service_headrooms) - len(warnings),
+        [*filter(None, warnings)],
     )

@@ -89,28 +89,28 @@ class LogLevelHandlers:
     async def _write(
         self,
         cluster: str,
-        name: str,
-        value: bytes,
+        gateway_name: str,
+        encoded_record: bytes,
         actor: transactions.Actor,
         action: str,
         details: dict[str, object],
     ) -> web.Response:
         manager = self._manager
-        put = Put(keys.log_override(cluster, name), value)
-        audit_details = {"gateway": f"{cluster}/{name}", **details}
+        put = Put(keys.log_override(cluster, gateway_name), encoded_record)
+        audit_details = {"gateway": f"{cluster}/{gateway_name}", **details}
         committed = await transactions.commit(
             manager.store, manager.world, [], [put], actor, action, audit_details
         )
-        return json_response(await self._response(cluster, name, committed.revision))
+        return json_response(await self._response(cluster, gateway_name, committed.revision))
 
-    async def _query(self, cluster: str, name: str) -> GatewayLogLevels:
-        committed = await self._manager.store.commit([], [Put(keys.log_query(cluster, name), b"")])
-        return await self._response(cluster, name, committed.revision)
+    async def _query(self, cluster: str, gateway_name: str) -> GatewayLogLevels:
+        committed = await self._manager.store.commit([], [Put(keys.log_query(cluster, gateway_name), b"")])
+        return await self._response(cluster, gateway_name, committed.revision)
 
-    async def _response(self, cluster: str, name: str, revision: int) -> GatewayLogLevels:
+    async def _response(self, cluster: str, gateway_name: str, revision: int) -> GatewayLogLevels:
         """Wait for the agent's response. Raises UpstreamError unless some replica reported its levels."""
         deadline = time.monotonic() + _REPLY_TIMEOUT_S
-        while (report := await self._report(cluster, name)) is None or report.revision < revision:
+        while (report := await self._report(cluster, gateway_name)) is None or report.revision < revision:
             if time.monotonic() > deadline:
                 raise UpstreamError(
                     f"{cluster}: its agent did not respond; check that it runs, and upgrade it if it is "
@@ -121,11 +121,13 @@ class LogLevelHandlers:
             f"{node_id}: {replica.error}" for node_id, replica in report.replicas.items() if replica.error
         ]
         if len(errors) == len(report.replicas):
-            raise UpstreamError(errors[0] if errors else f"{name}: no Envoy is connected to the agent")
+            raise UpstreamError(
+                errors[0] if errors else f"{gateway_name}: no Envoy is connected to the agent"
+            )
         return report
 
-    async def _report(self, cluster: str, name: str) -> GatewayLogLevels | None:
-        entry = await read_entry(self._manager.store, keys.log_report(cluster, name))
+    async def _report(self, cluster: str, gateway_name: str) -> GatewayLogLevels | None:
+        entry = await read_entry(self._manager.store, keys.log_report(cluster, gateway_name))
         with contextlib.suppress(msgspec.MsgspecError):  # the agent overwrites an unreadable record
             return msgspec.json.decode(entry.value, type=GatewayLogLevels) if entry else None
         return None

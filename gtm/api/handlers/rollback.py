@@ -105,7 +105,7 @@ class AuditLog:
         return json_response(rows, 200, page_headers(request, total, str(oldest) if oldest > first else ""))
 
 
-def _row(entry: Entry, undoable_bulk: Collection[str]) -> dict[str, object]:
+def _row(entry: Entry, undoable_bulk_ids: Collection[str]) -> dict[str, object]:
     record = _decode_record(entry)
     return {
         "record": record.sequence,
@@ -117,7 +117,7 @@ def _row(entry: Entry, undoable_bulk: Collection[str]) -> dict[str, object]:
         "forced": record.forced,
         "documents": record.documents,
         "details": _details(entry),
-        "undoable": bool(record.before) or record.bulk in undoable_bulk,
+        "undoable": bool(record.before) or record.bulk in undoable_bulk_ids,
     }
 
 
@@ -188,26 +188,28 @@ class Rollbacks:
                 [f"record {record.sequence}: {error}; apply the earlier manifests instead"]
             ) from error
 
-    async def _entry(self, number: int) -> Entry:
+    async def _entry(self, audit_sequence: int) -> Entry:
         store = self._manager.store
-        if number > 0 and (entry := await read_entry(store, audit_log.key_of(number))):
+        if audit_sequence > 0 and (entry := await read_entry(store, audit_log.key_of(audit_sequence))):
             return entry
         first = await audit_store.first_sequence(store)
-        if 0 < number < first:
+        if 0 < audit_sequence < first:
             text = (
-                f"record {number}: was pruned from the audit log, so it can't be rolled back. The oldest "
+                f"record {audit_sequence}: was pruned from the audit log, "
+                "so it can't be rolled back. The oldest "
                 f"record is {first} (see `api.retention`). Apply the earlier manifests or restore a backup"
             )
             raise NotFound([text])
-        raise NotFound([f"record {number}: is not in the audit log; see `gtm rollback`"])
+        raise NotFound([f"record {audit_sequence}: is not in the audit log; see `gtm rollback`"])
 
 
-def _changed_since_errors(record: int, changed_since: Sequence[str]) -> list[str]:
-    if not changed_since:
+def _changed_since_errors(audit_sequence: int, changed_resources: Sequence[str]) -> list[str]:
+    if not changed_resources:
         return []
     return [
         (
-            f"changed again since record {record}: {', '.join(changed_since)}: roll back the later changes "
+            f"changed again since record {audit_sequence}: {', '.join(changed_resources)}: "
+            "roll back the later changes "
             "first, or they will be lost"
         )
     ]
@@ -233,14 +235,14 @@ def undo(world: World, entry: Entry) -> RollbackPlan:
     return rollback_plan
 
 
-def _undo_bulk(world: World, previous: Sequence[Previous], revisions: range) -> RollbackPlan:
+def _undo_bulk(world: World, previous: Sequence[Previous], change_revisions: range) -> RollbackPlan:
     rollback_plan = RollbackPlan()
     for previous_value in previous:
         _undo_key(
             world,
             previous_value.key,
             previous_value.value,
-            revisions,
+            change_revisions,
             rollback_plan,
             was_deleted=previous_value.deleted,
         )
@@ -249,24 +251,24 @@ def _undo_bulk(world: World, previous: Sequence[Previous], revisions: range) -> 
 
 def _undo_key(
     world: World,
-    key: str,
-    value: bytes | None,
-    revisions: Collection[int],
+    store_key: str,
+    previous_value: bytes | None,
+    change_revisions: Collection[int],
     rollback_plan: RollbackPlan,
     *,
     was_deleted: bool,
 ) -> None:
-    """The change wrote `revisions`. A resource with another revision was changed since."""
-    parsed_key = codec.parse_store_key(key)
+    """The change wrote `change_revisions`. A resource with another revision was changed since."""
+    parsed_key = codec.parse_store_key(store_key)
     if parsed_key is None or parsed_key.kind is not codec.KeyKind.DOCUMENT:
-        raise ValueError(f"{key}: is not a resource key")
-    document_key = DocumentKey(*parsed_key.names)
-    current_revision = world.revisions.get(key, 0)
-    expected_revisions = (0,) if was_deleted else revisions
+        raise ValueError(f"{store_key}: is not a resource key")
+    document_key = DocumentKey(*parsed_key.variable_segments)
+    current_revision = world.revisions.get(store_key, 0)
+    expected_revisions = (0,) if was_deleted else change_revisions
     if current_revision not in expected_revisions:
         rollback_plan.changed_since.append(str(document_key))
-    if value is not None:
-        document = codec.decode(key, value)
+    if previous_value is not None:
+        document = codec.decode(store_key, previous_value)
         assert isinstance(document, Document)  # every key below config/ is a resource
         if world.documents.get(document_key) != document or transactions.is_missing_from_store(
             world, document_key

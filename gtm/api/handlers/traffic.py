@@ -97,7 +97,7 @@ class TrafficReads:
             )
             if not is_unchanged and time.monotonic() >= self._rest_until:
                 started_s = time.thread_time()
-                self._traffic.update(time.time(), world, plan, connected=connected)
+                self._traffic.update(time.time(), world, plan, etcd_connected=connected)
                 self._checks.update(time.time(), world, plan)
                 self._last_inputs = (world, plan, connected)
                 if (cost_s := time.thread_time() - started_s) > COSTLY_S:

@@ -29,7 +29,7 @@ async def conditional_middleware(request: web.Request, handler: Handler) -> web.
     """Reject query parameters and preconditions that would be ignored. Tag and compress GET responses."""
     route = declared_route(request)
     if route:
-        _check_queries(request, route.queries)
+        _check_queries(request, route.query_parameters)
     if (
         request.method not in _READ_METHODS
         and "If-Match" in request.headers
@@ -97,10 +97,10 @@ def _etag_matches(tags: tuple[ETag, ...] | None, tag: str) -> bool:
     )
 
 
-def _check_queries(request: web.Request, known: tuple[str, ...]) -> None:
-    unknown = [name for name in dict.fromkeys(request.query) if name not in known]
+def _check_queries(request: web.Request, allowed_parameters: tuple[str, ...]) -> None:
+    unknown = [name for name in dict.fromkeys(request.query) if name not in allowed_parameters]
     if unknown:
-        hint = f"known: {', '.join(known)}" if known else "it has none"
+        hint = f"known: {', '.join(allowed_parameters)}" if allowed_parameters else "it has none"
         raise ConfigError(
             [
                 f"?{sanitize_input(name)}: {request.path} has no such query parameter ({hint})"

@@ -17,7 +17,7 @@ Row = TypeVar("Row")
 
 
 def page(
-    request: web.Request, rows: Sequence[Row], key: Callable[[Row], str]
+    request: web.Request, rows: Sequence[Row], cursor_of: Callable[[Row], str]
 ) -> tuple[Sequence[Row], int, dict[str, str]]:
     """Return the rows that `limit` and `after` select, with the status and headers.
 
@@ -27,7 +27,9 @@ def page(
     total = len(rows)
     after = request.query.get("after", "")
     if after:
-        start = next((position for position, row in enumerate(rows, start=1) if key(row) == after), None)
+        start = next(
+            (position for position, row in enumerate(rows, start=1) if cursor_of(row) == after), None
+        )
         if start is None:
             raise unknown_row(after)
         rows = rows[start:]
@@ -35,7 +37,7 @@ def page(
     return (
         page_rows,
         200,
-        page_headers(request, total, key(page_rows[-1]) if len(page_rows) < len(rows) else ""),
+        page_headers(request, total, cursor_of(page_rows[-1]) if len(page_rows) < len(rows) else ""),
     )
 
 
@@ -49,14 +51,14 @@ def page_limit(request: web.Request) -> int | None:
     return int(limit)
 
 
-def page_headers(request: web.Request, total: int, next_after: str) -> dict[str, str]:
-    """The headers of one page. `next_after` is the last row's key, or empty on the last page."""
+def page_headers(request: web.Request, total: int, next_cursor: str) -> dict[str, str]:
+    """The headers of one page. `next_cursor` is the last row's key, or empty on the last page."""
     headers = {"X-Total-Count": str(total)}
-    if next_after:
-        headers["Link"] = f'<{request.rel_url.update_query({"after": next_after})}>; rel="next"'
+    if next_cursor:
+        headers["Link"] = f'<{request.rel_url.update_query({"after": next_cursor})}>; rel="next"'
     return headers
 
 
-def unknown_row(after: str) -> NotFound:
-    """The error for an `after` that names no row."""
-    return NotFound([f"after: {after[:100]!r} matches no row; start again from the first page"])
+def unknown_row(cursor: str) -> NotFound:
+    """The error for an `cursor` that names no row."""
+    return NotFound([f"after: {cursor[:100]!r} matches no row; start again from the first page"])

@@ -27,20 +27,20 @@ class ApiRoute:
     """A function, or an unbound method of a handler class. Its docstring is the OpenAPI description."""
     role: Role
     """The minimum role. A handler enforces it by calling `actor_of`, which dry runs skip."""
-    response: object
+    response_type: object
     """The type of the JSON response, a tuple of alternative types, or None for an event stream."""
     body: type[msgspec.Struct] | None = None
     constraints: tuple[Mapping[str, object], ...] = ()
     """JSON Schemas for the checks that the handler makes on the body beyond its field types."""
     _: KW_ONLY
-    queries: tuple[str, ...] = ()
+    query_parameters: tuple[str, ...] = ()
     """The accepted query parameters. Others are rejected."""
     supports_if_match: bool = False
     """Whether this write honours `If-Match`. Other writes reject the header."""
     max_body_bytes: int = MAX_BODY_BYTES
     needs_state: bool = True
     """Whether to reject the request until the process has state. Aborts need only etcd, so they do not."""
-    catch_up_s: float = 20.0
+    catch_up_timeout_s: float = 20.0
     """How long a change waits for this process to load earlier changes. Less than the client's timeout."""
     action: str = "changing anything"
     """Names the operation in the error for a caller who lacks `role`."""

@@ -53,9 +53,9 @@ _SEED_WAIT_S = 2.0
 @dataclass(slots=True)
 class _Assessment:
     alerts: list[str] = field(default_factory=list)
-    after_loss: dict[tuple[str, str], float] = field(default_factory=dict)
+    requests_per_s_after_loss: dict[tuple[str, str], float] = field(default_factory=dict)
     overload_in_s: dict[tuple[str, str], float] = field(default_factory=dict)
-    growth: dict[str, float] = field(default_factory=dict)
+    growth_ratio_by_service: dict[str, float] = field(default_factory=dict)
 
 
 class DemandForecaster:
@@ -133,7 +133,7 @@ class DemandForecaster:
                 key=lambda headroom: -headroom.demand,
             )
             if is_current:  # otherwise the state repeats its last reports, which would flatten the history
-                self._record(service_headrooms, is_reported=bool(world.loads))
+                self._record(service_headrooms, is_demand_reported=bool(world.loads))
             self._assessment = self._assess(service_headrooms)
             return time.thread_time() - started_s
 
@@ -205,10 +205,13 @@ class DemandForecaster:
             "The highest expected demand of the next 30 minutes, divided by the current demand; at least 1",
             labels=["service"],
         )
-        for family, values in ((after_loss, assessment.after_loss), (overload, assessment.overload_in_s)):
+        for family, values in (
+            (after_loss, assessment.requests_per_s_after_loss),
+            (overload, assessment.overload_in_s),
+        ):
             for labels, value in values.items():
                 family.add_metric(labels, value)
-        for service, value in assessment.growth.items():
+        for service, value in assessment.growth_ratio_by_service.items():
             growth.add_metric([service], value)
         yield from (after_loss, overload, growth)
 
@@ -217,7 +220,7 @@ class DemandForecaster:
         reported = {service for service in plan.services if offered_load(demand, service)}
         return reported | self._predictions.keys() | self._current_step[1].keys()
 
-    def _record(self, service_headrooms: list[Headroom], *, is_reported: bool) -> None:
+    def _record(self, service_headrooms: list[Headroom], *, is_demand_reported: bool) -> None:
         """Add one sample to the current step. Agents omit zero rates, so a missing known series is 0."""
         step, earlier = self._current_step
         now = step_at(self.clock())
@@ -230,10 +233,10 @@ class DemandForecaster:
         means = dict(earlier)
         remaining_series = MAX_SOURCE_SERIES
         for headroom in service_headrooms:
-            if not headroom.demand and not (is_reported and headroom.service in known):
+            if not headroom.demand and not (is_demand_reported and headroom.service in known):
                 continue
             sources = {source for source, rate in headroom.demand_by_source.items() if rate}
-            sources |= known.get(headroom.service, set()) & headroom.routes.keys()
+            sources |= known.get(headroom.service, set()) & headroom.route_by_source.keys()
             sources = sources if len(sources) <= remaining_series else set()
             remaining_series -= len(sources)
             rates = {TOTAL: headroom.demand} | {
@@ -257,18 +260,20 @@ class DemandForecaster:
         assessment = _Assessment()
         now_s = self.clock()
         predictions = self._predictions
-        for headroom in sorted(service_headrooms, key=lambda headroom: headroom.limits is None):
+        for headroom in sorted(service_headrooms, key=lambda headroom: headroom.max_rps_by_cluster is None):
             step, total = predictions.get(headroom.service, (0, None))
-            if len(assessment.after_loss) < MAX_LOSS_GAUGES and headroom.demand:
-                assessment.after_loss |= {
+            if len(assessment.requests_per_s_after_loss) < MAX_LOSS_GAUGES and headroom.demand:
+                assessment.requests_per_s_after_loss |= {
                     (headroom.service, name): load for name, load in headroom.after_worst_loss().items()
                 }
-                assessment.growth[headroom.service] = 1.0
+                assessment.growth_ratio_by_service[headroom.service] = 1.0
             if total is None or not 0 <= step_at(now_s) - step <= _MAX_AGE:
                 continue
             if headroom.demand:
                 peak = total.expected[total.steps <= step_at(now_s + GROWTH_AHEAD_S)].max()
-                assessment.growth[headroom.service] = round(max(1.0, float(peak) / headroom.demand), 3)
+                assessment.growth_ratio_by_service[headroom.service] = round(
+                    max(1.0, float(peak) / headroom.demand), 3
+                )
             overloads = fleet_overloads(headroom, total, now_s)
             for overload in overloads:
                 if overload.expected_at is not None:

@@ -153,7 +153,7 @@ def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     voters = electorate(fleet.world)
     if len(active) < 2:
         return
-    non_voters = sorted(voters.registered.keys() - voters.rounds.keys())
+    non_voters = sorted(voters.witness_by_name.keys() - voters.completed_round_by_voter.keys())
     remedy = "run witnesses at two more sites, in two more regions"
     if non_voters:
         remedy = f"{', '.join(non_voters)} can't vote now: start them or fix their connectivity, or {remedy}"
@@ -164,9 +164,13 @@ def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     for name in [name for name in active if name not in undetected]:
         isolated = isolated_by(fleet.world, [active[name].site])
         rounds = {
-            witness: last_round for witness, last_round in voters.rounds.items() if witness not in isolated
+            witness: last_round
+            for witness, last_round in voters.completed_round_by_voter.items()
+            if witness not in isolated
         }
-        if isolated and not _has_failover_quorum(replace(voters, rounds=rounds), name, active[name]):
+        if isolated and not _has_failover_quorum(
+            replace(voters, completed_round_by_voter=rounds), name, active[name]
+        ):
             undetected.append(name)
             reason = f"{_first_names(sorted(isolated))} would reach no other site, and so could not vote"
             fix = "set spec.ready in each Witness" + _local_checks_note(fleet.world, name)
@@ -175,12 +179,14 @@ def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     if len(regions) < 2:
         return
     for region in regions:
-        region_witnesses = voters.regions.get(region, frozenset())
+        region_witnesses = voters.witnesses_by_region.get(region, frozenset())
         remaining_voters = replace(
             voters,
-            silent=voters.silent | region_witnesses,
-            rounds={
-                name: last_round for name, last_round in voters.rounds.items() if name not in region_witnesses
+            silent_witnesses=voters.silent_witnesses | region_witnesses,
+            completed_round_by_voter={
+                name: last_round
+                for name, last_round in voters.completed_round_by_voter.items()
+                if name not in region_witnesses
             },
         )
         region_clusters = [name for name, cluster in active.items() if cluster.spec.locality.region == region]
@@ -258,10 +264,10 @@ def health(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     yield from unhealthy_target_problems(plan)
 
 
-def _has_failover_quorum(voters: Electorate, name: str, cluster: Cluster) -> bool:
+def _has_failover_quorum(voters: Electorate, cluster_name: str, cluster: Cluster) -> bool:
     """Return whether the witnesses that can vote now would form a quorum if none reached the cluster."""
-    counted = counted_witnesses(voters, name, cluster.site, cluster.spec.locality.region)
-    return tally(voters, counted, lambda _witness: False, is_stale=False, silence=None).has_quorum
+    counted = counted_witnesses(voters, cluster_name, cluster.site, cluster.spec.locality.region)
+    return tally(voters, counted, lambda _witness: False, is_cluster_stale=False, silence=None).has_quorum
 
 
 def balancers(fleet: DoctorInput) -> Iterator[ProblemAndFix]:

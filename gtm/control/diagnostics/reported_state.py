@@ -63,11 +63,14 @@ class ReportedState:
     stored: World
     proposed: World
     services: Sequence[ReportedService]
-    connected: bool
+    etcd_connected: bool
 
 
-def reported_findings(stored: World, proposed: World, *, connected: bool) -> list[Finding]:
-    """Check the resources of `proposed` against the reports in `stored`. `connected`: etcd is reachable."""
+def reported_findings(stored: World, proposed: World, *, etcd_connected: bool) -> list[Finding]:
+    """Check the resources of `proposed` against the reports in `stored`.
+
+    `etcd_connected` says whether etcd is reachable.
+    """
     documents = proposed.global_services()
     ir_services, _ = translate_services(proposed)
     observed = {key for key, document in documents.items() if document.spec.mode == "observe"}
@@ -89,7 +92,7 @@ def reported_findings(stored: World, proposed: World, *, connected: bool) -> lis
         for ir_service in ir_services
         if ir_service.key in documents  # no cluster reports on external hosts
     ]
-    fleet = ReportedState(stored=stored, proposed=proposed, services=services, connected=connected)
+    fleet = ReportedState(stored=stored, proposed=proposed, services=services, etcd_connected=etcd_connected)
     return [replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(fleet)]
 
 
@@ -123,12 +126,14 @@ def _abbreviate_names(names: Sequence[str]) -> str:
     )
 
 
-def _missing_destination(document: str, path: str, message: str, hint: str, routes: Sequence[str]) -> Finding:
+def _missing_destination(
+    document: str, field_path: str, message: str, hint: str, routes: Sequence[str]
+) -> Finding:
     """Return a finding about a missing destination. It is an error if `routes` send traffic there."""
     return Finding(
         severity=Severity.ERROR if routes else Severity.WARNING,
         document=document,
-        path=path,
+        path=field_path,
         message=f"{message}; traffic is sent there by {_abbreviate_names(routes)}" if routes else message,
         hint=hint,
     )
@@ -163,24 +168,24 @@ def subsets_without_endpoints(fleet: ReportedState) -> Iterator[Finding]:
         applied_labels = {subset.name: subset.labels for subset in subsets}
         for subset in service.subsets:
             yield from _subset_findings(
-                service, subset, applied=applied_labels.get(subset.name) == subset.labels
+                service, subset, is_subset_applied=applied_labels.get(subset.name) == subset.labels
             )
 
 
 def _subset_findings(
-    service: ReportedService, subset: MergedSubsetPolicy, *, applied: bool
+    service: ReportedService, subset: MergedSubsetPolicy, *, is_subset_applied: bool
 ) -> Iterator[Finding]:
     localities_by_cluster = {
         cluster: [locality for locality in report.localities if locality.subset == subset.name]
         for cluster, report in sorted(service.reports.items())
     }
-    if applied and any(
+    if is_subset_applied and any(
         locality.healthy for localities in localities_by_cluster.values() for locality in localities
     ):
         return
     key = service.document.service
     document, path = _subset_path(service, subset.name)
-    if applied and (problem := missing_subset_or_port(subset.name, 0, service.reports)):
+    if is_subset_applied and (problem := missing_subset_or_port(subset.name, 0, service.reports)):
         labels = ", ".join(f"{name}={value}" for name, value in subset.labels)
         total = sum(
             locality.total for localities in localities_by_cluster.values() for locality in localities
@@ -198,7 +203,7 @@ def _subset_findings(
         return
     reason = "agents do not count endpoints with these labels yet"
     hint = "apply the subset before the routes to it, then analyze again"
-    if applied:
+    if is_subset_applied:
         uncounted = [cluster for cluster, localities in localities_by_cluster.items() if not localities]
         reason = f"it isn't counted in {_abbreviate_names(uncounted)}"
         hint = "try again in a moment; subsets of a service in observe mode are never counted"
@@ -336,10 +341,10 @@ def reports_old(fleet: ReportedState) -> Iterator[Finding]:
     """The reports are current. If an agent is silent or etcd is unreachable, the last known state is used."""
     exporters = {cluster for service in fleet.services for cluster in service.reports}
     silent = [name for name in sorted(exporters) if liveness(fleet.stored, name) is not Liveness.FRESH]
-    if silent or not fleet.connected:
+    if silent or not fleet.etcd_connected:
         reason = (
             f"the agent is silent in {_abbreviate_names(silent)}"
-            if fleet.connected
+            if fleet.etcd_connected
             else "this manager can't reach etcd"
         )
         message = f"{reason}: the analysis uses the last known state"

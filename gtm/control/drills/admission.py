@@ -35,7 +35,7 @@ def assess_drill(
     spec: DrillPlanSpec,
     allowed_faults: Allowed,
     *,
-    connected: bool,
+    etcd_connected: bool,
     is_lab: bool,
 ) -> DrillAssessment:
     """Forecast and check a drill. A `random` cluster becomes one that passes the checks, if any does.
@@ -43,7 +43,7 @@ def assess_drill(
     Raises ConfigError if there is no active cluster to pick.
     """
     staleness_errors = safety_checks.check_fresh(world, plan)
-    if not connected:
+    if not etcd_connected:
         staleness_errors.append("etcd is unreachable, so the state may be out of date")
     baseline = drill_baseline(world)
     assessment = None

@@ -130,7 +130,7 @@ class LocalControl:
             "settled": manager.settled(),
             "digests": manager.digests(),
             "gateways": fleet.gateway_views(
-                manager.world, manager.assignment_digests(), connected=manager.connected
+                manager.world, manager.assignment_digests(), etcd_connected=manager.connected
             ),
         }
         return msgspec.convert(value, type=ManagerStatus)

@@ -75,7 +75,7 @@ class DrillRepository:
             manager.plan,
             spec,
             allowed,
-            connected=manager.connected,
+            etcd_connected=manager.connected,
             is_lab=is_lab,
         )
 

@@ -37,9 +37,9 @@ def check_start(world: World, plan: RoutingPlan, service: ServiceKey, record: Ro
     ]
 
 
-def check_promotion(record: RolloutRecord, actor_name: str, *, full: bool) -> list[str]:
+def check_promotion(record: RolloutRecord, actor_name: str, *, skip_remaining_steps: bool) -> list[str]:
     """A promotion passes only as a second person's approval of a step that has passed its checks."""
-    if full:
+    if skip_remaining_steps:
         return ["--full skips the checks and approvals of all remaining steps"]
     if record.phase is not RolloutPhase.AWAITING_APPROVAL:
         return [f"{record.name} is not waiting for approval, so promoting it skips the checks of its step"]

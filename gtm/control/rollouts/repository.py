@@ -139,7 +139,7 @@ class RolloutRepository:
             return commands.promote(record, now, by, reason, skip_all_steps=full)
 
         def check(record: RolloutRecord) -> list[str]:
-            return admission.check_promotion(record, actor.name, full=full)
+            return admission.check_promotion(record, actor.name, skip_remaining_steps=full)
 
         return await self._change("promote", promote, actor, run_id, check=check)
 
@@ -186,7 +186,7 @@ class RolloutRepository:
         verb: str,
         actor: Actor,
         compares: Sequence[Compare],
-        overruled: Sequence[str],
+        overridden_checks: Sequence[str],
         extra_puts: Sequence[Put] = (),
     ) -> StoredRun:
         puts = [Put(keys.rollout(run.service), codec.encode(run.record)), *extra_puts]
@@ -194,7 +194,7 @@ class RolloutRepository:
             "rollout": self._name,
             "service": str(run.service),
             "run_id": run.record.run_id,
-            "overruled": list(overruled),
+            "overruled": list(overridden_checks),
         }
         store = self._manager.store
         world = self._manager.world
@@ -206,14 +206,17 @@ class RolloutRepository:
         drill = await require_no_drill(store, self._manager.world.clock)
         return [drill, *await transactions.require_unlocked(store, actor)]
 
-    async def _require_loaded(self, world: World, key: str) -> Compare:
-        """Return the compare that keeps `key` unchanged. Raises StaleWrite if `world` is behind on it."""
-        entry = await entry_at(self._manager.store, key)
+    async def _require_loaded(self, world: World, store_key: str) -> Compare:
+        """Return the compare that keeps `store_key` unchanged.
+
+        Raises StaleWrite if `world` is behind on it.
+        """
+        entry = await entry_at(self._manager.store, store_key)
         if entry and entry.mod_revision > world.position.revision:
-            raise StaleWrite(f"{key}: this manager has not loaded it yet")
-        if entry is None and world.revisions.get(key) and key not in world.held:
-            raise StaleWrite(f"{key}: this manager has not loaded its deletion yet")
-        return Compare(key, entry.mod_revision if entry else 0)
+            raise StaleWrite(f"{store_key}: this manager has not loaded it yet")
+        if entry is None and world.revisions.get(store_key) and store_key not in world.held:
+            raise StaleWrite(f"{store_key}: this manager has not loaded its deletion yet")
+        return Compare(store_key, entry.mod_revision if entry else 0)
 
     async def _stored_run(self) -> StoredRun | None:
         """Read the latest run. The last known good record replaces an unreadable one, so abort works."""

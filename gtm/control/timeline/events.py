@@ -112,18 +112,23 @@ class Draft:
             return self.now_s
         return self.now_s - max(0.0, self._plan_time - plan_time)
 
-    def event(self, source: str, kind: EventKind, at_s: float, clusters: Iterable[str] = ()) -> StoredEvent:
-        """Return the event that `source` identifies. If there is none, return a new one that is not saved."""
-        event_id = hashlib.sha256(source.encode()).hexdigest()[:16]
+    def event(
+        self, source_id: str, kind: EventKind, at_s: float, clusters: Iterable[str] = ()
+    ) -> StoredEvent:
+        """Return the event that `source_id` identifies.
+
+        If there is none, return a new one that is not saved.
+        """
+        event_id = hashlib.sha256(source_id.encode()).hexdigest()[:16]
         at_s = round(at_s, 3)
         return self.events.get(event_id) or StoredEvent(
             id=event_id, kind=kind, started_s=at_s, updated_s=at_s, summary="", clusters=tuple(clusters)
         )
 
-    def save(self, event: StoredEvent, at_s: float, texts: Iterable[str], summary: str = "") -> None:
+    def save(self, event: StoredEvent, at_s: float, step_texts: Iterable[str], summary: str = "") -> None:
         """Save an event with further steps. It skips repeated steps, so a replay is harmless."""
         recent = {step.text for step in event.steps if abs(step.at_s - at_s) < _SAME_STEP_S}
-        added = [TimelineStep(round(at_s, 3), text) for text in lines(texts) if text not in recent]
+        added = [TimelineStep(round(at_s, 3), text) for text in lines(step_texts) if text not in recent]
         steps = sorted([*event.steps, *added], key=lambda step: step.at_s)
         del steps[_FIRST_STEPS_KEPT : _FIRST_STEPS_KEPT - MAX_STEPS]
         event = replace(
@@ -150,8 +155,10 @@ def newest_first(events: Iterable[StoredEvent]) -> list[TimelineEvent]:
     return [event.public() for event in reversed(ordered)]
 
 
-def beyond_limits(events: Mapping[str, StoredEvent], sizes: Mapping[str, int], now_s: float) -> list[str]:
-    """Return the IDs to delete. `sizes` has the bytes of every record, including the unreadable ones.
+def beyond_limits(
+    events: Mapping[str, StoredEvent], bytes_by_event_id: Mapping[str, int], now_s: float
+) -> list[str]:
+    """Return the IDs to delete. `bytes_by_event_id` covers every record, including the unreadable ones.
 
     Unreadable records go first. Then the most frequent kind loses its oldest event, so that a pipeline that
     applies all day cannot push out the failovers.
@@ -159,9 +166,9 @@ def beyond_limits(events: Mapping[str, StoredEvent], sizes: Mapping[str, int], n
     oldest_first = sorted(events.values(), key=lambda event: event.updated_s)
     deleted = [event.id for event in oldest_first if event.updated_s < now_s - MAX_AGE_S]
     remaining = oldest_first[len(deleted) :]
-    unreadable = sorted(sizes.keys() - events.keys())
-    total_bytes = sum(sizes.values()) - sum(sizes[event_id] for event_id in deleted)
-    while len(sizes) - len(deleted) > MAX_EVENTS or total_bytes > MAX_BYTES:
+    unreadable = sorted(bytes_by_event_id.keys() - events.keys())
+    total_bytes = sum(bytes_by_event_id.values()) - sum(bytes_by_event_id[event_id] for event_id in deleted)
+    while len(bytes_by_event_id) - len(deleted) > MAX_EVENTS or total_bytes > MAX_BYTES:
         if unreadable:
             deleted.append(unreadable.pop())
         else:
@@ -169,5 +176,5 @@ def beyond_limits(events: Mapping[str, StoredEvent], sizes: Mapping[str, int], n
             oldest = next(event for event in remaining if event.kind is kind or count == 1)
             remaining.remove(oldest)
             deleted.append(oldest.id)
-        total_bytes -= sizes[deleted[-1]]
+        total_bytes -= bytes_by_event_id[deleted[-1]]
     return deleted

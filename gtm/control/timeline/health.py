@@ -26,11 +26,11 @@ _OVERRIDDEN = (Reason.DRAINED, Reason.FORCED_DOWN)
 
 
 class _Topic(NamedTuple):
-    """A kind of health change. `undoes` names the topic that it ends."""
+    """A kind of health change. `undoes_topic` names the topic that it ends."""
 
     kind: EventKind
-    sentence: str
-    undoes: str = ""
+    summary_template: str
+    undoes_topic: str = ""
 
 
 _TOPICS = {
@@ -47,7 +47,7 @@ _TOPICS = {
         EventKind.RETURN, "An address of {cluster} recovered for {services}", "address.failed"
     ),
 }
-_UNDONE_BY = {topic.undoes: name for name, topic in _TOPICS.items() if topic.undoes}
+_UNDONE_BY = {topic.undoes_topic: name for name, topic in _TOPICS.items() if topic.undoes_topic}
 _STAGE_TOPICS = {
     "lost": "cluster.failover",
     "waiting": "cluster.failover",
@@ -75,14 +75,14 @@ def record_changes(
     return changes
 
 
-def record_stages(draft: Draft, before: Mapping[str, str], world: World) -> dict[str, str]:
-    """Add a step for each stage that differs from `before`, and return the stages that are now recorded."""
-    recorded = dict(before)
+def record_stages(draft: Draft, previous_stage_by_cluster: Mapping[str, str], world: World) -> dict[str, str]:
+    """Add a step for each stage that differs from `previous_stage_by_cluster`. Return the new stages."""
+    recorded = dict(previous_stage_by_cluster)
     stages = _stages(world)
-    for key in sorted({*before, *stages}):
+    for key in sorted({*previous_stage_by_cluster, *stages}):
         stage, _, cluster = key.partition(" ")
         text, services = stages.get(key, ("", set()))
-        if draft.is_full or text == before.get(key, ""):
+        if draft.is_full or text == previous_stage_by_cluster.get(key, ""):
             continue
         topic = _STAGE_TOPICS.get(stage, "")
         event = _latest(draft, topic, cluster, services)
@@ -90,7 +90,7 @@ def record_stages(draft: Draft, before: Mapping[str, str], world: World) -> dict
         if not text:
             del recorded[key]
             is_ramp = stage == "ramp" and not _is_leaving(world, cluster, event.services if event else ())
-            if event and is_ramp and event.steps[-1].text == before[key]:
+            if event and is_ramp and event.steps[-1].text == previous_stage_by_cluster[key]:
                 draft.save(event, draft.now_s, [ramp_ended])
             continue
         recorded[key] = text
@@ -152,10 +152,10 @@ def _record(draft: Draft, message: Message, at_s: float) -> None:
     cluster = message.cluster
     event = _continued_event(draft, message, at_s) or _new_event(draft, message.type, cluster, at_s)
     event = event.including(message.services)
-    summary = topic.sentence.format(cluster=cluster, services=_describe(event.services))
+    summary = topic.summary_template.format(cluster=cluster, services=_describe(event.services))
     if event.relapses:
         summary += f", and failed again {'once' if event.relapses == 1 else f'{event.relapses} times'}"
-    step = topic.sentence.format(cluster=cluster, services=_describe(message.services))
+    step = topic.summary_template.format(cluster=cluster, services=_describe(message.services))
     at_s = max(at_s, event.updated_s) if event.relapses else at_s
     draft.save(event, at_s, [step, *message.details], summary)
 
@@ -163,7 +163,7 @@ def _record(draft: Draft, message: Message, at_s: float) -> None:
 def _continued_event(draft: Draft, message: Message, at_s: float) -> StoredEvent | None:
     """Return the event that a change belongs to. A relapse turns the return before it into steps."""
     earlier = _latest(draft, message.type, message.cluster, message.services)
-    opposite = _UNDONE_BY.get(message.type) or _TOPICS[message.type].undoes
+    opposite = _UNDONE_BY.get(message.type) or _TOPICS[message.type].undoes_topic
     undone = _latest(draft, opposite, message.cluster, message.services)
     if earlier and _covers(earlier, message.services):
         if undone is None or undone.started_s < earlier.started_s:

@@ -117,13 +117,18 @@ def record_overrides(draft: Draft, world: World, active_overrides: set[str]) -> 
 
 
 def record_rollouts(
-    draft: Draft, before: Mapping[str, tuple[str, int]], world: World
+    draft: Draft, recorded_progress: Mapping[str, tuple[str, int]], world: World
 ) -> dict[str, tuple[str, int]]:
-    """Add the rollout steps after `before`. Return each service's run and its last recorded step."""
-    recorded = {str(key): before[str(key)] for key in world.rollouts if str(key) in before}
+    """Add the rollout steps after `recorded_progress`.
+
+    Return each service's run and its last recorded step.
+    """
+    recorded = {
+        str(key): recorded_progress[str(key)] for key in world.rollouts if str(key) in recorded_progress
+    }
     for key, run in world.rollouts.items():
         service = str(key)
-        run_id, last_step = before.get(service, ("", 0))
+        run_id, last_step = recorded_progress.get(service, ("", 0))
         steps = [step for step in run.events if run_id != run.run_id or step.number > last_step]
         if draft.is_full or not steps:
             continue
@@ -188,10 +193,10 @@ def _record_override(draft: Draft, record: AuditRecord, override_id: str, overri
     draft.save(event, record.wall_time_s, steps)
 
 
-def _end_override(draft: Draft, override_id: str, at_s: float, text: str, outcome: str) -> None:
+def _end_override(draft: Draft, override_id: str, at_s: float, step_text: str, outcome: str) -> None:
     event, _, _ = _override_event(draft, override_id, at_s)
     subject = event.steps[0].text if event.steps else f"Override {override_id}"
-    draft.save(event, max(at_s, event.updated_s), [text], f"{subject} ({outcome})")
+    draft.save(event, max(at_s, event.updated_s), [step_text], f"{subject} ({outcome})")
 
 
 def _record_drill(draft: Draft, record: AuditRecord, drill: State) -> None:

@@ -66,9 +66,9 @@ class TimelineRecorder:
             self._idle = (world, audit_revision)
         return bool(operations)
 
-    async def _read_audit(self, after: int, world: World) -> list[_Audited]:
+    async def _read_audit(self, after_sequence: int, world: World) -> list[_Audited]:
         """Return the next audit records whose changes `world` includes."""
-        start = audit_log.key_of(after + 1)
+        start = audit_log.key_of(after_sequence + 1)
         listing = await self._store.list(audit_store.PREFIX, start=start, limit=_AUDIT_RECORDS_PER_WRITE)
         audited = []
         for entry in listing.entries:
@@ -124,7 +124,7 @@ def _operations(
     if head == stored.head and not draft.changed:
         return []
     values = {name: msgspec.json.encode(draft.events[name]) for name in draft.changed & draft.events.keys()}
-    sizes = {name: size for name, size in stored.sizes.items() if name not in draft.changed}
+    sizes = {name: size for name, size in stored.bytes_by_event_id.items() if name not in draft.changed}
     sizes |= {name: len(value) for name, value in values.items()}
     deleted = {
         *(draft.changed - values.keys()),

@@ -34,12 +34,15 @@ class Head(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The stored timeline. `sizes` has the bytes of each event by ID, including the unreadable ones."""
+    """The stored timeline.
+
+    `bytes_by_event_id` has the bytes of each event by ID, including the unreadable ones.
+    """
 
     head: Head | None
     head_revision: int
     events: Mapping[str, StoredEvent]
-    sizes: Mapping[str, int]
+    bytes_by_event_id: Mapping[str, int]
 
 
 class TimelineReader:

@@ -61,7 +61,7 @@ class CheckTable:
     def update(self, at_s: float, world: World, plan: RoutingPlan) -> None:
         """Take in a planning cycle."""
         before, self._inputs = self._inputs, {}
-        voting = frozenset(electorate(world).rounds)
+        voting = frozenset(electorate(world).completed_round_by_voter)
         voters = target_voters(world)
         fleet = None
         vantages: dict[str, dict[str, Vantage]] = {}
@@ -100,16 +100,21 @@ class CheckTable:
             key=lambda row: (order.index(row.state), row_key(row)),
         )
 
-    def _set(self, at_s: float, key: ServiceKey | str, service: str, statuses: list[TargetStatus]) -> None:
-        histories = {(row.cluster, row.target, row.address): row.history for row in self._rows.get(key, ())}
-        self._rows[key] = []
+    def _set(
+        self, at_s: float, service_or_cluster: ServiceKey | str, service: str, statuses: list[TargetStatus]
+    ) -> None:
+        histories = {
+            (row.cluster, row.target, row.address): row.history
+            for row in self._rows.get(service_or_cluster, ())
+        }
+        self._rows[service_or_cluster] = []
         for status in statuses:
             state = _state_of(status)
             history = histories.get((status.cluster, status.target, status.address), ())
             if not history or history[-1].state != state:
                 reason = next((f"{vote.reason} ({vote.witness})" for vote in _failures(status)), "")
                 history = (*history, CheckChange(at_s=at_s, state=state, reason=reason))[-MAX_CHANGES:]
-            self._rows[key].append(
+            self._rows[service_or_cluster].append(
                 AddressCheck(
                     service=service,
                     cluster=status.cluster,
@@ -139,7 +144,7 @@ def _state_of(status: TargetStatus) -> CheckState:
 
 
 def _gateway_statuses(
-    cluster: str, verdict: ClusterVerdict, vantages: Mapping[str, Vantage], voting: frozenset[str]
+    cluster: str, verdict: ClusterVerdict, vantages: Mapping[str, Vantage], voting_witnesses: frozenset[str]
 ) -> Iterator[TargetStatus]:
     for listener, in_rotation in (
         (Side.INGRESS, verdict.ingress_gateways),
@@ -150,7 +155,10 @@ def _gateway_statuses(
                 continue
             votes = tuple(
                 WitnessVote(
-                    witness=witness, healthy=up, counts=witness in voting, reason="" if up else "unreachable"
+                    witness=witness,
+                    healthy=up,
+                    counts=witness in voting_witnesses,
+                    reason="" if up else "unreachable",
                 )
                 for witness, vantage in vantages.items()
                 if (up := getattr(vantage.gateways.get(gateway.name), listener.value, None)) is not None

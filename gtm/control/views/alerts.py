@@ -90,7 +90,9 @@ class IncidentTracker:
                 or last_inputs[1] is not plan
                 or last_inputs[2] != facts
             ):
-                self._incidents = compute_incidents(world, plan, replace(facts, previous=self._incidents))
+                self._incidents = compute_incidents(
+                    world, plan, replace(facts, previous_incidents=self._incidents)
+                )
                 self._inputs = world, plan, facts
                 is_large = len(plan.services) * len(plan.clusters) > LARGE_FLEET
                 self._reuse_until = time.monotonic() + MAX_REUSE_S if is_large else 0.0
@@ -103,8 +105,8 @@ class IncidentTracker:
             name=manager.name,
             now_s=float(round(time.time())),
             state_age_s=round(manager.state_age_s()),
-            connected=manager.connected,
-            ready=manager.ready,
+            is_etcd_connected=manager.connected,
+            has_loaded_state=manager.ready,
             etcd_shortage=etcd_shortage(database or database_of(manager)),
             errors=manager.faults(),
             forecast_alerts=forecaster.alerts if forecaster else (),
@@ -133,7 +135,7 @@ def active_incidents(manager: Manager, database: Database | None = None) -> list
 def current_activity(manager: Manager) -> list[Activity]:
     """Return the rollouts, drains and drills that run as planned."""
     incidents = tracker_of(manager).latest
-    facts = ProcessFacts(now_s=time.time(), state_age_s=manager.state_age_s(), previous=incidents)
+    facts = ProcessFacts(now_s=time.time(), state_age_s=manager.state_age_s(), previous_incidents=incidents)
     return compute_activity(manager.world, facts)
 
 

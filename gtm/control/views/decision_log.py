@@ -47,7 +47,7 @@ def decisions_between(before: tuple[World, RoutingPlan], after: tuple[World, Rou
     """Return all differences: overrides first, then health, then traffic splits."""
     old_world, old = before
     new_world, new = after
-    decisions = list(_intent(old_world.overrides, new_world.overrides))
+    decisions = list(_override_decisions(old_world.overrides, new_world.overrides))
     for name in sorted(changed_keys(new.clusters, old.clusters)):
         decisions += _liveness(name, old.clusters.get(name), new.clusters.get(name))
     shares: list[Decision] = []
@@ -59,7 +59,7 @@ def decisions_between(before: tuple[World, RoutingPlan], after: tuple[World, Rou
     return decisions + shares
 
 
-def _intent(old: Mapping[str, Override], new: Mapping[str, Override]) -> Iterator[Decision]:
+def _override_decisions(old: Mapping[str, Override], new: Mapping[str, Override]) -> Iterator[Decision]:
     for override_id in sorted(set(old) ^ set(new)):
         override = new.get(override_id) or old[override_id]
         actions: dict[str, int | str] = {override.cluster: override.action.value}
@@ -72,12 +72,12 @@ def _intent(old: Mapping[str, Override], new: Mapping[str, Override]) -> Iterato
         )
 
 
-def _liveness(name: str, old: ClusterVerdict | None, new: ClusterVerdict | None) -> Iterator[Decision]:
+def _liveness(cluster: str, old: ClusterVerdict | None, new: ClusterVerdict | None) -> Iterator[Decision]:
     old_text, new_text = _liveness_text(old), _liveness_text(new)
     if old_text != new_text:
-        before: dict[str, int | str] = {name: old_text} if old_text else {}
+        before: dict[str, int | str] = {cluster: old_text} if old_text else {}
         yield Decision(
-            kind=Kind.HEALTH, subject=name, before=before, after={name: new_text} if new_text else {}
+            kind=Kind.HEALTH, subject=cluster, before=before, after={cluster: new_text} if new_text else {}
         )
 
 

@@ -67,7 +67,7 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[View]:
                 "name": name,
                 "region": view.region,
                 "trust_domain": declared[name].spec.trust_domain if name in declared else "",
-                "state": view.state,
+                "state": view.lifecycle_state,
                 "has_agent": not view.is_agentless,
                 "liveness": verdict.liveness.value if verdict else None,
                 "silent_since": verdict.silent_since if verdict else None,
@@ -289,15 +289,15 @@ def override_views(world: World) -> list[View]:
 
 
 def document_views(
-    world: World, *, kind: str = "", namespace: str = "", name: str = "", implied: bool = False
+    world: World, *, kind: str = "", namespace: str = "", name: str = "", include_implied: bool = False
 ) -> list[View]:
-    """Return the stored resources, sorted. An empty filter matches everything. `implied` adds the
+    """Return the stored resources, sorted. An empty filter matches everything. `include_implied` adds the
     GlobalServices that are derived from exports.
     """
     return [
         document.model_dump(mode="json", by_alias=True)
         for key, document in sorted(world.documents.items())
-        if (implied or not is_implied(document))
+        if (include_implied or not is_implied(document))
         and (not kind or key.kind == kind)
         and (not namespace or key.namespace == namespace)
         and (not name or key.name == name)
@@ -305,17 +305,18 @@ def document_views(
 
 
 def gateway_views(
-    world: World, assignment_digests: Mapping[str, str], *, connected: bool = True
+    world: World, assignment_digests: Mapping[str, str], *, etcd_connected: bool = True
 ) -> list[View]:
-    """Return one row per gateway: its applied and desired configuration and its NACKs. `connected`: etcd is
-    reachable.
+    """Return one row per gateway: its applied and desired configuration and its NACKs.
+
+    `etcd_connected` says whether etcd is reachable.
     """
     return [
         {
             "cluster": cluster,
             "gateway": node,
             **_gateway_state(
-                world, cluster, status, assignment_digests.get(cluster, ""), connected=connected
+                world, cluster, status, assignment_digests.get(cluster, ""), etcd_connected=etcd_connected
             ),
             "applied": status.applied_digest,
             "wanted": status.wanted_digest,
@@ -336,7 +337,7 @@ def gateway_views(
 
 
 def _gateway_state(
-    world: World, cluster: str, status: GatewayStatus, assignment_digest: str, *, connected: bool
+    world: World, cluster: str, status: GatewayStatus, assignment_digest: str, *, etcd_connected: bool
 ) -> View:
     """Return the sync state, its start time, and the reason if the agent's SYNCED cannot be trusted. That
     status stays in etcd after the agent is gone, and an agent without a manager may have an old assignment.
@@ -348,7 +349,7 @@ def _gateway_state(
         state = "NACK"
     elif status.applied_digest != status.wanted_digest:
         state = "PENDING"
-    elif not connected:
+    elif not etcd_connected:
         state, since_s, reason = "UNKNOWN", 0.0, "this manager can't reach etcd"
     elif liveness_of(world, cluster) is not Liveness.FRESH:
         state, since_s, reason = "UNKNOWN", 0.0, "its agent is silent"
@@ -362,8 +363,8 @@ def _gateway_state(
 
 
 def alarms(
-    world: World, plan: RoutingPlan, now_s: float, *, connected: bool, ready: bool = True
+    world: World, plan: RoutingPlan, now_s: float, *, etcd_connected: bool, ready: bool = True
 ) -> list[str]:
     """Return one line for each incident that the state shows. `now_s` is this process's Unix time."""
-    facts = ProcessFacts(now_s=now_s, connected=connected, ready=ready)
+    facts = ProcessFacts(now_s=now_s, is_etcd_connected=etcd_connected, has_loaded_state=ready)
     return [alert_text(incident) for incident in compute_incidents(world, plan, facts)]

@@ -43,14 +43,14 @@ class ExportsServices(Protocol):
 
 class _Rendered(NamedTuple):
     inputs: tuple[object, ...]
-    lines: Mapping[str, str]
+    text_by_metric: Mapping[str, str]
 
 
 class ServiceMetrics:
     """The cache of one process. It counts the services that it had to render."""
 
-    def __init__(self, max_pairs: int = MAX_PAIRS) -> None:
-        self._max_pairs = max_pairs
+    def __init__(self, max_service_cluster_pairs: int = MAX_PAIRS) -> None:
+        self._max_pairs = max_service_cluster_pairs
         self._lock = asyncio.Lock()
         self._demand: Demand = {}
         self._shared: object = None
@@ -86,7 +86,7 @@ class ServiceMetrics:
         self._demand, self._shared, self._services = demand, shared, services
         return "".join(
             f"# HELP {family.name} {family.documentation}\n# TYPE {family.name} gauge\n"
-            + "".join(rendered.lines.get(family.name, "") for rendered in services.values())
+            + "".join(rendered.text_by_metric.get(family.name, "") for rendered in services.values())
             for family in _FAMILIES
         ).encode()
 

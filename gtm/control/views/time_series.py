@@ -53,14 +53,14 @@ class SeriesStore:
         self._series_count = 0
         self.point_count = 0
 
-    def record(self, at_s: float, group: str, current: Mapping[str, Values]) -> None:
+    def record(self, at_s: float, group: str, values_by_series: Mapping[str, Values]) -> None:
         """Set the current values of a group. Its other series have no data from now on."""
         self._latest = at_s = max(at_s, self._latest)  # the wall clock can be set back
         if self._since == -math.inf:
             self._since = at_s
         group_series = self._groups.get(group, {})
-        for name in group_series.keys() | current.keys():
-            point = self._pack(at_s, current.get(name, ()))
+        for name in group_series.keys() | values_by_series.keys():
+            point = self._pack(at_s, values_by_series.get(name, ()))
             if (
                 name not in group_series
                 and point[8:] != self._no_data
@@ -101,10 +101,12 @@ class SeriesStore:
         return self._point.pack(at_s, *numbers, *[math.nan] * (len(self._metrics) - len(values)))
 
     def _resample(
-        self, data: bytearray, times: Sequence[float], step: float
+        self, packed_points: bytearray, times: Sequence[float], step_s: float
     ) -> dict[str, list[float | None]]:
         """Return each metric's value at each time, or for a peak metric its maximum since the time before."""
-        points = list(self._point.iter_unpack(data[self._offset_at(data, times[0] - step) :]))
+        points = list(
+            self._point.iter_unpack(packed_points[self._offset_at(packed_points, times[0] - step_s) :])
+        )
         values: dict[str, list[float | None]] = {metric: [] for metric in self._metrics}
         end = 0
         for at_s in times:
@@ -120,11 +122,13 @@ class SeriesStore:
                 values[metric].append(None if value is None else round(value, 4))
         return values
 
-    def _offset_at(self, data: bytearray, at_s: float) -> int:
+    def _offset_at(self, packed_points: bytearray, at_s: float) -> int:
         """Return the offset of the point that is in effect at a time, or 0 if none is."""
         size = self._point.size
         after = bisect_right(
-            range(0, len(data), size), at_s, key=lambda offset: self._point.unpack_from(data, offset)[0]
+            range(0, len(packed_points), size),
+            at_s,
+            key=lambda offset: self._point.unpack_from(packed_points, offset)[0],
         )
         return max(0, after - 1) * size
 

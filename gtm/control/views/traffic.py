@@ -151,12 +151,12 @@ class TrafficTable:
         self._history = SeriesStore(_METRICS, peak_metrics=("error_ratio", "p50_ms", "p99_ms"))
         self._responses = SeriesStore(("requests_per_s",), max_points=MAX_RESPONSE_POINTS)
 
-    def update(self, at_s: float, world: World, plan: RoutingPlan, *, connected: bool = True) -> None:
+    def update(self, at_s: float, world: World, plan: RoutingPlan, *, etcd_connected: bool = True) -> None:
         """Take in a planning cycle. Without etcd, the signals are not current and count as no data."""
         demand = demand_of(world, self._demand)
         fleet = (
             figures.SilentClusters.of(plan),
-            frozenset(world.heartbeats if connected else ()),
+            frozenset(world.heartbeats if etcd_connected else ()),
             frozenset(name for name, verdict in plan.clusters.items() if verdict.sides_out),
         )
         fleet_changed = fleet != (self._silent, self._reporting, self._unreachable)
@@ -237,14 +237,14 @@ class TrafficTable:
             ]
         return ServiceGraph(services=shown, matching=len(matching), callers=callers, backends=backends)
 
-    def _signals(self, name: str) -> dict[str, Signal]:
+    def _signals(self, service_name: str) -> dict[str, Signal]:
         if not self._reporting:
             return {}
-        return figures.current_signals(self._world, ServiceKey.parse(name), self._silent)
+        return figures.current_signals(self._world, ServiceKey.parse(service_name), self._silent)
 
-    def _summary(self, name: str) -> ServiceSummary:
-        plan = self._plans[name]
-        signals = self._signals(name)
+    def _summary(self, service_name: str) -> ServiceSummary:
+        plan = self._plans[service_name]
+        signals = self._signals(service_name)
         silent = self._silent
         healthy, total = figures.endpoint_counts(plan, silent)
         # A STALE cluster still gets traffic, so a silent agent does not make a service down.
@@ -263,7 +263,7 @@ class TrafficTable:
         }
         health: Health = next((state for state in causes if causes[state]), "healthy") if is_up else "down"
         return ServiceSummary(
-            service=name,
+            service=service_name,
             hosts=plan.hosts,
             health=health,
             affected=causes.get(health, []),
@@ -272,10 +272,12 @@ class TrafficTable:
             **_measure(signals.values()),
         )
 
-    def _clusters(self, name: str) -> list[ClusterTraffic]:
-        plan = self._plans[name]
-        signals = self._signals(name)
-        planned = figures.planned_shares(plan, offered_load(self._demand_in_effect, name), self._silent)
+    def _clusters(self, service_name: str) -> list[ClusterTraffic]:
+        plan = self._plans[service_name]
+        signals = self._signals(service_name)
+        planned = figures.planned_shares(
+            plan, offered_load(self._demand_in_effect, service_name), self._silent
+        )
         impaired = _impaired(plan, ImpairmentState.IMPAIRED, ImpairmentState.RECOVERING)
         total_rate = sum(signal.requests_per_second for signal in signals.values())
         rows = []
@@ -293,14 +295,14 @@ class TrafficTable:
             )
         return rows
 
-    def _subsets(self, name: str, service_rate: float | None) -> list[SubsetTraffic]:
+    def _subsets(self, service_name: str, service_rate: float | None) -> list[SubsetTraffic]:
         endpoints = defaultdict[str, list[LocalityHealth]](list)
-        for cluster, report in (self._world.services.get(ServiceKey.parse(name)) or {}).items():
+        for cluster, report in (self._world.services.get(ServiceKey.parse(service_name)) or {}).items():
             for counts in report.localities:
                 if counts.subset and not self._silent.includes(cluster):
                     endpoints[counts.subset].append(counts)
         signals = defaultdict[str, list[Signal]](list)
-        for service_signal in self._signals(name).values():
+        for service_signal in self._signals(service_name).values():
             for subset, signal in service_signal.subsets.items():
                 signals[subset].append(signal)
         rows = []
@@ -370,9 +372,13 @@ def _is_failing(signal: Signal) -> bool:
     return signal.errors >= FAILING_ERRORS and signal.error_ratio >= FAILING_RATIO
 
 
-def _urgency(row: ClusterTraffic, affected: Iterable[str]) -> tuple[bool, float, float]:
+def _urgency(row: ClusterTraffic, affected_clusters: Iterable[str]) -> tuple[bool, float, float]:
     errors = row.error_ratio or 0.0
-    return row.cluster not in affected, -errors if errors >= FAILING_RATIO else 0.0, -row.planned_share
+    return (
+        row.cluster not in affected_clusters,
+        -errors if errors >= FAILING_RATIO else 0.0,
+        -row.planned_share,
+    )
 
 
 def _values(row: ClusterTraffic) -> list[float | None]:

@@ -170,13 +170,13 @@ def sequence_of(key: str) -> int:
     return int(digits) if len(digits) == _DIGITS and digits.isascii() and digits.isdigit() else 0
 
 
-def link_of(value: bytes) -> Link:
+def link_of(encoded_record: bytes) -> Link:
     """The hashes of a stored record."""
     try:
-        previous = msgspec.json.decode(value, type=_Chained).previous
+        previous = msgspec.json.decode(encoded_record, type=_Chained).previous
     except (msgspec.DecodeError, UnicodeDecodeError):
         previous = None
-    return Link(previous, _digest(value))
+    return Link(previous, _digest(encoded_record))
 
 
 class _Chained(msgspec.Struct):

@@ -39,7 +39,7 @@ async def write_bulk(
     previous: Sequence[Previous],
     commit: Callable[[Staged, Check], Awaitable[object]],
     *,
-    confirm_as: tuple[str, str] | None,
+    deletion_actor_and_reason: tuple[str, str] | None,
     on_progress: Progress,
 ) -> int:
     """Stage, commit and finish a change. Returns a revision at which it is in effect.
@@ -53,7 +53,7 @@ async def write_bulk(
             store,
             writes,
             previous,
-            confirm_as=confirm_as,
+            confirm_as=deletion_actor_and_reason,
             on_progress=lambda fraction: on_progress(fraction / 2),
         ) as staged:
             await commit(staged, _ConflictCheck(store, expected))
@@ -79,9 +79,9 @@ class _ConflictCheck:
     for a commit that compares that head.
     """
 
-    def __init__(self, store: Store, expected: Mapping[str, int]) -> None:
+    def __init__(self, store: Store, expected_revisions: Mapping[str, int]) -> None:
         self._store = store
-        self._expected = expected
+        self._expected = expected_revisions
         self._passed_at: int | None = None
 
     async def __call__(self, head: audit_log.Head) -> None:
@@ -94,9 +94,9 @@ class _ConflictCheck:
                     raise StaleWrite(f"{key}: another change was written first; apply again")
         self._passed_at = head.sequence
 
-    async def _resources_changed_since(self, sequence: int) -> bool:
+    async def _resources_changed_since(self, audit_sequence: int) -> bool:
         """Skipping the listing after a drain keeps frequent drains from starving the bulk change."""
-        later = await self._store.list(keys.audit(""), start=audit_log.key_of(sequence + 1))
+        later = await self._store.list(keys.audit(""), start=audit_log.key_of(audit_sequence + 1))
         return any(b'"documents"' in entry.value for entry in later.entries)
 
 

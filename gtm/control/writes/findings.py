@@ -16,7 +16,7 @@ from gtm.xds.translator.patch_findings import patch_findings
 
 def findings_of(
     documents: Sequence[Document],
-    created: Mapping[DocumentKey, int],
+    create_revisions: Mapping[DocumentKey, int],
     *,
     load_findings: Sequence[Finding] = (),
     changed_documents: Sequence[Document] | None = None,
@@ -26,6 +26,6 @@ def findings_of(
     Parsing a zone is slow, so only the zones in `changed_documents` are checked, or all zones if
     `changed_documents` is None.
     """
-    findings = [*load_findings, *rules.analyze(documents, created)]
+    findings = [*load_findings, *rules.analyze(documents, create_revisions)]
     findings += document_findings(documents if changed_documents is None else changed_documents, findings)
-    return [*findings, *patch_findings(documents, created)]
+    return [*findings, *patch_findings(documents, create_revisions)]

@@ -228,7 +228,7 @@ async def write_documents(
 
     confirm_as = (actor.name, actor.reason) if confirm_deletion else None
     return await write_bulk(
-        store, writes, previous, commit_staged, confirm_as=confirm_as, on_progress=on_progress
+        store, writes, previous, commit_staged, deletion_actor_and_reason=confirm_as, on_progress=on_progress
     )
 
 
@@ -313,9 +313,9 @@ async def remove_overrides(store: Store, world: World, ids: Sequence[str], actor
     return unique_ids
 
 
-def removable(world: World, ids: Sequence[str]) -> list[str]:
-    """Return `ids` without duplicates. Raises ConfigError for an unknown id."""
-    unique_ids = list(dict.fromkeys(ids))
+def removable(world: World, override_ids: Sequence[str]) -> list[str]:
+    """Return `override_ids` without duplicates. Raises ConfigError for an unknown id."""
+    unique_ids = list(dict.fromkeys(override_ids))
     known = {*world.overrides, *(key.removeprefix(keys.override("")) for key in world.rejected)}
     missing = [override_id for override_id in unique_ids if override_id not in known]
     if missing:
@@ -325,19 +325,21 @@ def removable(world: World, ids: Sequence[str]) -> list[str]:
     return unique_ids
 
 
-def raise_unless_forced(refusals: Sequence[str], actor: Actor) -> None:
+def raise_unless_forced(failed_checks: Sequence[str], actor: Actor) -> None:
     """Raise GuardRefused if a safety check failed and the change is not forced."""
-    if refusals and not actor.forced:
-        raise GuardRefused("\n".join([*refusals, "Use --force with a reason to override the safety checks"]))
+    if failed_checks and not actor.forced:
+        raise GuardRefused(
+            "\n".join([*failed_checks, "Use --force with a reason to override the safety checks"])
+        )
 
 
-def removals(world: World, ids: Sequence[str]) -> list[Put | Delete]:
+def removals(world: World, override_ids: Sequence[str]) -> list[Put | Delete]:
     """Return the operations that delete these overrides and record the time of their removal."""
     records = [
         Put(keys.cleared(name), codec.encode(record))
-        for name, record in override_end_records(world, ids).items()
+        for name, record in override_end_records(world, override_ids).items()
     ]
-    return [*(Delete(keys.override(override_id)) for override_id in ids), *records]
+    return [*(Delete(keys.override(override_id)) for override_id in override_ids), *records]
 
 
 async def locked(store: Store) -> str:

@@ -11,7 +11,7 @@ from gtm.dns.answer_table.table import AnswerTable, ZoneTable
 from gtm.dns.dnssec.records import NSEC, NXNAME, RRSIG, nsec_rdata
 from gtm.dns.dnssec.signer import MissingPrivateKey, Signer, SigningBudgetExceeded
 from gtm.dns.protocol.edns import UDP_SIZE
-from gtm.dns.protocol.message import CLASS_IN, Rcode, Rrset, render_section
+from gtm.dns.protocol.message import CLASS_IN, Rcode, Rrset, section_to_wire
 from gtm.dns.responder.lookup import negative_soa
 
 _RR_HEADER = struct.Struct("!HHHIH")
@@ -83,7 +83,7 @@ class SignedDenials:
         soa = negative_soa(self._table, zone)
         original_ttl = self._table.soas[zone.origin.lower()].ttl
         signatures = self._signer.sign(soa, zone.origin, zone.signing, original_ttl=original_ttl)
-        section = self._sections[zone.origin, origin_offset] = render_section(
+        section = self._sections[zone.origin, origin_offset] = section_to_wire(
             zone.origin, origin_offset, (soa, signatures)
         )
         return section

@@ -10,7 +10,7 @@ from gtm.dns.cache.entry import AnswerDecision
 from gtm.dns.cache.fast_denial import SignedDenials
 from gtm.dns.dnssec.signer import Signer
 from gtm.dns.protocol.edns import UDP_SIZE
-from gtm.dns.protocol.message import Rcode, Type, render_section
+from gtm.dns.protocol.message import Rcode, Type, section_to_wire
 from gtm.dns.responder.lookup import negative_soa
 
 _QUERY_COUNTS = (b"\0\1\0\0\0\0\0\0", b"\0\1\0\0\0\0\0\1")
@@ -214,15 +214,15 @@ def _is_redirected(nodes: dict[bytes, Node], name: bytes, offset: int, origin_of
     return False
 
 
-def _is_nested_zone(key: bytes, table: AnswerTable) -> bool:
+def _is_nested_zone(origin: bytes, table: AnswerTable) -> bool:
     """Return whether a zone is below another zone in the table."""
-    while key[0]:
-        key = key[1 + key[0] :]
-        if key in table.zones:
+    while origin[0]:
+        origin = origin[1 + origin[0] :]
+        if origin in table.zones:
             return True
     return False
 
 
 def soa_section(table: AnswerTable, zone: ZoneTable, origin_offset: int, ttl_limit: int | None) -> bytes:
     """Render the authority section for a QNAME that has the zone's origin at offset 12 + `origin_offset`."""
-    return render_section(zone.origin, origin_offset, (negative_soa(table, zone, ttl_limit),))
+    return section_to_wire(zone.origin, origin_offset, (negative_soa(table, zone, ttl_limit),))

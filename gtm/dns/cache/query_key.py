@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from gtm.dns.answer import Secrets
 from gtm.dns.geo.ranges import ClientLocalities, IPAddress, unmapped
 from gtm.dns.protocol.cookies import check_cookie
-from gtm.dns.protocol.edns import UDP_SIZE, Edns, read_edns, write_opt
+from gtm.dns.protocol.edns import UDP_SIZE, Edns, opt_to_wire, read_edns
 from gtm.dns.protocol.message import MalformedMessageError, RawRecord, Type
 
 _OPT_PREFIX = b"\0\0\x29"
@@ -84,7 +84,7 @@ def _shape_from_edns(
         max_size = min(max_size, max(secrets.nocookie_size, 512))
     ecs_address = edns.subnet.client() if edns.subnet is not None and edns.subnet.source_prefixlen else None
     scope = localities.scope(ecs_address) if ecs_address is not None else 0
-    options_without_scope = write_opt(
+    options_without_scope = opt_to_wire(
         edns,
         nsid=secrets.nsid,
         keepalive_s=secrets.keepalive_s if transport == "tcp" else None,

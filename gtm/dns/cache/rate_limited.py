@@ -66,11 +66,11 @@ class RateLimitedResponder:
         """Return (kind, verdict, count) for the responses limited so far."""
         return tuple((*key, count) for key, count in self._limiter.counts.items())
 
-    def _prefix(self, host: str) -> bytes:
-        prefix = self._prefixes.get(host)
+    def _prefix(self, client_ip: str) -> bytes:
+        prefix = self._prefixes.get(client_ip)
         if prefix is None:
             if len(self._prefixes) >= _MAX_HOSTS:
                 self._prefixes.clear()
-            address = ip_address(host.partition("%")[0])
-            prefix = self._prefixes[host] = client_prefix(address, self._limits)
+            address = ip_address(client_ip.partition("%")[0])
+            prefix = self._prefixes[client_ip] = client_prefix(address, self._limits)
         return prefix

@@ -129,14 +129,14 @@ class ResponseCache:
         self._entry_count += 1
         pool.young[key] = entry
 
-    def _index_raw(self, pool: CachePool, raw: bytes, entry: CacheEntry) -> None:
+    def _index_raw(self, pool: CachePool, raw_query_key: bytes, entry: CacheEntry) -> None:
         """Also index the entry by these raw query bytes."""
         if self._raw_key_count >= CACHE_LIMIT:
             for locality_pool in (*self._udp_pools, *self._tcp_pools):
                 locality_pool.raw.clear()
             self._raw_key_count = 0
         self._raw_key_count += 1
-        pool.raw[raw] = entry
+        pool.raw[raw_query_key] = entry
 
     def _clear_shapes(self) -> None:
         self._udp_shapes: dict[tuple[str, bytes], QueryShape] = {}
@@ -151,14 +151,14 @@ class ResponseCache:
         """Return the locality index for a client address."""
         return self._locate_host(host)[0]
 
-    def _locate_host(self, host: str) -> tuple[int, IPAddress]:
-        """Return the locality index and parsed address for `host`, using a bounded cache."""
-        located = self._hosts.get(host)
+    def _locate_host(self, client_ip: str) -> tuple[int, IPAddress]:
+        """Return the locality index and parsed address for `client_ip`, using a bounded cache."""
+        located = self._hosts.get(client_ip)
         if located is None:
             if len(self._hosts) >= _MAX_HOSTS:
                 self._hosts.clear()
-            address = ip_address(host.partition("%")[0])
-            located = self._hosts[host] = (self.table.localities.locate(address), address)
+            address = ip_address(client_ip.partition("%")[0])
+            located = self._hosts[client_ip] = (self.table.localities.locate(address), address)
         return located
 
     def cache_of(self, host: str) -> dict[bytes, CacheEntry]:
@@ -198,24 +198,24 @@ class ResponseCache:
         return self._answer_with_options(query, qname_end, lower_name, shape, host, transport)
 
     def _answer_without_options(
-        self, query: bytes, qname_end: int, name: bytes, lower_name: bytes, host: str, transport: str
+        self, query: bytes, qname_end: int, name: bytes, lower_name: bytes, client_ip: str, transport: str
     ) -> bytes | None:
         """Answer a query without options. An uncached lowercase name probably does not exist."""
         if name == lower_name:
             negative = self._answer_negative(query, transport)
             if negative is not None:
                 return negative
-        pool = (self._udp_pools if transport == "udp" else self._tcp_pools)[self.locality(host)]
+        pool = (self._udp_pools if transport == "udp" else self._tcp_pools)[self.locality(client_ip)]
         key = query[2:12] + lower_name + query[qname_end:]
         entry = self._find(pool, key)
         if entry is None:
             negative = self._answer_negative(query, transport) if name != lower_name else None
             if negative is not None:
                 return negative
-            address = self._locate_host(host)[1]
-            entry = self._create_entry(b"\0\0" + key, qname_end, address, transport, self.locality(host))
+            address = self._locate_host(client_ip)[1]
+            entry = self._create_entry(b"\0\0" + key, qname_end, address, transport, self.locality(client_ip))
             if entry is None:
-                return self._answer_uncached(query, host, transport)
+                return self._answer_uncached(query, client_ip, transport)
             self._store(pool, key, entry)
         if name == lower_name:
             if transport == "udp":
@@ -224,7 +224,7 @@ class ResponseCache:
         wire = self.next_response(entry, query[:2])
         return None if wire is None else wire[:12] + name + wire[qname_end:]
 
-    def _query_shape(self, host: str, opt_wire: bytes, transport: str) -> QueryShape | None:
+    def _query_shape(self, client_ip: str, opt_wire: bytes, transport: str) -> QueryShape | None:
         """Parse the bytes after the question, using a bounded cache. Results with a cookie last a minute."""
         if self.now - self._shapes_since > _SHAPE_AGE_S:
             self._shapes_since = self.now
@@ -232,11 +232,11 @@ class ResponseCache:
                 for key in [key for key, shape in shapes.items() if shape.has_cookie]:
                     del shapes[key]
         shapes = self._udp_shapes if transport == "udp" else self._tcp_shapes
-        query_shape = shapes.get((host, opt_wire))
+        query_shape = shapes.get((client_ip, opt_wire))
         if query_shape is None:
             query_shape = parse_query_shape(
                 opt_wire,
-                self._locate_host(host)[1],
+                self._locate_host(client_ip)[1],
                 transport,
                 self._secrets,
                 self.table.localities,
@@ -245,23 +245,31 @@ class ResponseCache:
             if query_shape is not None:
                 if len(shapes) >= _MAX_SHAPES:
                     shapes.clear()
-                shapes[(host, opt_wire)] = query_shape
+                shapes[(client_ip, opt_wire)] = query_shape
         return query_shape
 
     def _answer_with_options(
-        self, query: bytes, qname_end: int, lower_name: bytes, shape: QueryShape, host: str, transport: str
+        self,
+        query: bytes,
+        qname_end: int,
+        lower_name: bytes,
+        shape: QueryShape,
+        client_ip: str,
+        transport: str,
     ) -> bytes | None:
         """Answer from the normalized query's entry, with this query's QNAME case and EDNS options."""
         ecs_address = shape.ecs_address
         if ecs_address is not None and self.table.zones_ignoring_ecs and is_valid_qname(query, qname_end):
             ecs_address = ecs_address if self.table.uses_ecs(lower_name) else None
-        locality = self.locality(host) if ecs_address is None else self.table.localities.locate(ecs_address)
+        locality = (
+            self.locality(client_ip) if ecs_address is None else self.table.localities.locate(ecs_address)
+        )
         pool = (self._udp_pools if transport == "udp" else self._tcp_pools)[locality]
         key = query[2:12] + lower_name + query[qname_end : qname_end + 4] + shape.normalized_opt
         entry = self._find(pool, key)
         if entry is None:
             if not is_valid_qname(query, qname_end):
-                return self._answer_uncached(query, host, transport)
+                return self._answer_uncached(query, client_ip, transport)
             normalized_query = query[: qname_end + 4] + shape.normalized_opt
             wire = self._answer_negative(
                 normalized_query, transport, len(shape.options_without_scope), shape.max_size
@@ -269,10 +277,10 @@ class ResponseCache:
             if wire is not None:
                 return wire[:-2] + shape.options_without_scope
             entry = self._create_entry(
-                b"\0\0" + key, qname_end, ecs_address or self._locate_host(host)[1], transport, locality
+                b"\0\0" + key, qname_end, ecs_address or self._locate_host(client_ip)[1], transport, locality
             )
             if entry is None:
-                return self._answer_uncached(query, host, transport)
+                return self._answer_uncached(query, client_ip, transport)
             self._store(pool, key, entry)
         index = entry.next_index()
         variant = entry.variants[index] or self.render_variant(entry, index)
@@ -293,7 +301,9 @@ class ResponseCache:
                 (int.from_bytes(options[:2], "big") + ede_size).to_bytes(2, "big") + options[2:] + ede_option
             )
         if len(body) - ede_size + len(options) > shape.max_size:
-            response = self._respond(query, self._locate_host(host)[1], transport, entry.cycle.draws[index])
+            response = self._respond(
+                query, self._locate_host(client_ip)[1], transport, entry.cycle.draws[index]
+            )
             return response.wire if response else None
         return query[:2] + body[:10] + query[12:qname_end] + body[qname_end - 2 : -2 - ede_size] + options
 
@@ -403,22 +413,22 @@ class ResponseCache:
         response = self._respond(entry.query, entry.client, entry.transport, entry.cycle.draws[index])
         return None if response is None else self._render(entry, index, response)
 
-    def _render(self, entry: CacheEntry, index: int, response: Response) -> Variant:
-        label = entry.cycle.labels[index]
+    def _render(self, entry: CacheEntry, variant_index: int, response: Response) -> Variant:
+        label = entry.cycle.labels[variant_index]
         decision = with_fallback_decision(entry.decision, label)
         variant = (response.wire[2:], self._counter(entry.qtype, entry.rcode, decision, label))
-        entry.variants[index] = variant
+        entry.variants[variant_index] = variant
         if self._front_cache is not None:
             labels = query_labels(entry.qtype, entry.rcode, decision, label)
             native_entry = to_native_entry(
-                entry, index, response, labels, has_signed_zone=self.table.has_signed_zone
+                entry, variant_index, response, labels, has_signed_zone=self.table.has_signed_zone
             )
             if native_entry is not None and not self._front_cache.add_entry(native_entry):
-                self._clear_caches(entry, index)
+                self._clear_caches(entry, variant_index)
                 self._front_cache.add_entry(native_entry)
         return variant
 
-    def _clear_caches(self, entry: CacheEntry, index: int) -> None:
+    def _clear_caches(self, entry: CacheEntry, variant_index: int) -> None:
         """Clear both caches. Otherwise entries in Python would never reach the front cache again."""
         assert self._front_cache is not None
         self._front_cache.clear()
@@ -427,12 +437,12 @@ class ResponseCache:
             pool.old = {}
         self._entry_count = self._raw_key_count = 0
         entry.variants[:] = [
-            variant if position == index else None for position, variant in enumerate(entry.variants)
+            variant if position == variant_index else None for position, variant in enumerate(entry.variants)
         ]
 
-    def _answer_uncached(self, query: bytes, host: str, transport: str) -> bytes | None:
+    def _answer_uncached(self, query: bytes, client_ip: str, transport: str) -> bytes | None:
         """Answer without caching, but advance the same counters as cached responses do."""
-        client = self._locate_host(host)[1]
+        client = self._locate_host(client_ip)[1]
         response = self._respond(query, client, transport, 0)
         if response is None:
             self.dropped += 1

@@ -47,22 +47,22 @@ def external_alias_targets(zones: Iterable[Zone]) -> frozenset[bytes]:
 
 class ChainEnd(NamedTuple):
     """The last name of an alias chain, and the chain's lowest TTL. `node` answers for the name and is stored
-    under `key`. It is None if the served zones have no data for the name.
+    under `node_name`. It is None if the served zones have no data for the name.
     """
 
     name: bytes
     ttl: int
-    key: bytes = b""
+    node_name: bytes = b""
     node: Node | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class AliasChains:
-    """Follows CNAME and ALIAS records through the served zones, up to a name in `steered_names`."""
+    """Follows CNAME and ALIAS records through the served zones, up to a name in `service_by_steered_name`."""
 
     tables: Mapping[bytes, ZoneTable]
     zones: Mapping[bytes, Zone]
-    steered_names: Mapping[bytes, str]
+    service_by_steered_name: Mapping[bytes, str]
 
     def follow(self, target: bytes) -> ChainEnd | None:
         """Return the end of the chain that starts at `target`, or None if it loops or is too long."""
@@ -74,7 +74,7 @@ class AliasChains:
                 return ChainEnd(target, ttl)
             node = self.tables[apex].nodes[key]
             alias = node.sets.get(Type.CNAME) or self.zones[apex].records.get(key, {}).get(Type.ALIAS)
-            if alias is None or key in self.steered_names:
+            if alias is None or key in self.service_by_steered_name:
                 return ChainEnd(target, ttl, key, node)
             target, ttl = alias.rdatas[0].lower(), min(ttl, alias.ttl)
         return None
@@ -100,25 +100,27 @@ class AliasChains:
 class AliasFlattener:
     """Flattens the ALIAS records of all zones.
 
-    `steered_names` maps claimed names to services, `locality_count` is the number of client localities, and
-    `external_addresses` holds the addresses of external targets.
+    `service_by_steered_name` maps claimed names to services, `locality_count` is the number of client
+    localities, and `external_addresses` holds the addresses of external targets.
 
-    `alias_services` maps each alias of a steered name to that name's service.
+    `service_by_alias` maps each alias of a steered name to that name's service.
     """
 
     tables: Mapping[bytes, ZoneTable]
     zones: Mapping[bytes, Zone]
-    steered_names: Mapping[bytes, str]
+    service_by_steered_name: Mapping[bytes, str]
     locality_count: int
     external_addresses: Mapping[bytes, Outside]
-    alias_services: dict[bytes, str] = field(default_factory=dict)
+    service_by_alias: dict[bytes, str] = field(default_factory=dict)
     findings: list[str] = field(default_factory=list)
 
     def flatten(self) -> tuple[str, ...]:
         """Give every alias its target's current addresses, and return the findings."""
         for apex, owner, target, ttl in list(self._alias_records()):
-            if owner in self.steered_names:
-                self._add_finding(owner, f"{self.steered_names[owner]} claims the name; the ALIAS is ignored")
+            if owner in self.service_by_steered_name:
+                self._add_finding(
+                    owner, f"{self.service_by_steered_name[owner]} claims the name; the ALIAS is ignored"
+                )
                 continue
             nodes = self.tables[apex].nodes
             node = nodes.get(owner, Node())
@@ -146,7 +148,7 @@ class AliasFlattener:
             return Node(node.sets, dict.fromkeys(map(int, _FAMILIES), self._unresolved_set()), _RETRY_S)
         key, target_node, ttl = resolution
         if target_node.steered:
-            self.alias_services[owner] = self.steered_names.get(key, "")
+            self.service_by_alias[owner] = self.service_by_steered_name.get(key, "")
             return Node(node.sets, target_node.steered, target_node.steered_ttl)
         copied = {
             int(rtype): Records(min(ttl, target_node.sets[rtype].ttl), target_node.sets[rtype].rdatas)
@@ -157,11 +159,11 @@ class AliasFlattener:
 
     def _resolve(self, target: bytes, ttl: int) -> tuple[bytes, Node, int] | Outside | str:
         """Follow the chain. Return its final node and lowest TTL, external addresses, or an error message."""
-        end = AliasChains(self.tables, self.zones, self.steered_names).follow(target)
+        end = AliasChains(self.tables, self.zones, self.service_by_steered_name).follow(target)
         if end is None:
             return "the chain forms a loop or is too long"
         if end.node is not None:
-            return end.key, end.node, min(ttl, end.ttl)
+            return end.node_name, end.node, min(ttl, end.ttl)
         if apex_of(self.tables, end.name) is not None:
             return f"{name_to_text(end.name)} doesn't exist, or is delegated"
         addresses = self.external_addresses.get(end.name)

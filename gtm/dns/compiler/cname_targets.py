@@ -22,19 +22,24 @@ _UNUSABLE = Outside(0, (), ())
 
 @dataclass(slots=True)
 class _Resolution:
-    """The addresses that a CNAME target resolves to. `external` holds the names that need a resolver."""
+    """The addresses that a CNAME target resolves to.
+
+    `external_names` holds the names that need a resolver.
+    """
 
     ttls: list[int] = field(default_factory=list)
-    addresses: dict[int, set[bytes]] = field(default_factory=lambda: {Type.A: set(), Type.AAAA: set()})
-    external: set[bytes] = field(default_factory=set)
+    addresses_by_rtype: dict[int, set[bytes]] = field(
+        default_factory=lambda: {Type.A: set(), Type.AAAA: set()}
+    )
+    external_names: set[bytes] = field(default_factory=set)
     has_loop: bool = False
 
     def add(self, rtype: int, ttl: int, rdatas: tuple[bytes, ...]) -> None:
         self.ttls.append(ttl)
-        self.addresses[rtype].update(rdatas)
+        self.addresses_by_rtype[rtype].update(rdatas)
 
     def flattened(self) -> Outside:
-        v4, v6 = (tuple(sorted(addresses)) for addresses in self.addresses.values())
+        v4, v6 = (tuple(sorted(addresses)) for addresses in self.addresses_by_rtype.values())
         return Outside(min(self.ttls), v4, v6) if (v4 or v6) and not self.has_loop else _UNUSABLE
 
 
@@ -54,40 +59,41 @@ class CnameTargets:
     unresolved_targets: dict[bytes, tuple[bytes, ...]] = field(default_factory=dict)
     findings: list[str] = field(default_factory=list)
 
-    def rewrite(self, key: bytes, service: str, *, flatten: bool = False) -> None:
+    def rewrite(self, owner_name: bytes, service: str, *, flatten: bool = False) -> None:
         """Rewrite one steered name. With `flatten`, it gets addresses even if it has no other data."""
         cnames = self.inputs.steered_sets[service].cnames
-        apex = apex_of(self.chains.tables, key)
+        apex = apex_of(self.chains.tables, owner_name)
         if not cnames or apex is None:
             return
         self.involved_services.add(service)
         nodes = self.chains.tables[apex].nodes
-        flatten = flatten or bool(nodes[key].sets)
+        flatten = flatten or bool(nodes[owner_name].sets)
         replaced: dict[bytes, Outside] = {}
         for cname in cnames:
             resolution = self._resolve(service, cname)
             if flatten or resolution.has_loop:
                 replaced[cname] = resolution.flattened()
-                self._report(key, service, cname, resolution)
+                self._report(owner_name, service, cname, resolution)
         sets, warnings = service_sets(service, self.inputs, replaced)
         self.findings += [
             warning for warning in warnings if warning not in self.inputs.steered_sets[service].warnings
         ]
         if self.chains.zones[apex].transfer is not None and _is_split(sets.get(Type.CNAME)):
             self.findings.append(
-                f"{service}: host {_text(key)}: a zone transfer cannot share a name between a CNAME and "
+                f"{service}: host {_text(owner_name)}: "
+                "a zone transfer cannot share a name between a CNAME and "
                 "other targets, so secondaries get only the targets with most of the weight"
             )
-        nodes[key] = Node(nodes[key].sets, encode_families(sets), sets[Type.A].ttl)
+        nodes[owner_name] = Node(nodes[owner_name].sets, encode_families(sets), sets[Type.A].ttl)
 
-    def _report(self, key: bytes, service: str, cname: bytes, resolution: _Resolution) -> None:
-        subject = f"{service}: host {_text(key)}: CNAME target {_text(cname)}"
+    def _report(self, owner_name: bytes, service: str, cname: bytes, resolution: _Resolution) -> None:
+        subject = f"{service}: host {_text(owner_name)}: CNAME target {_text(cname)}"
         if resolution.has_loop:
             self.findings.append(f"{subject} forms a loop, so it is not answered")
             return
-        self.external_names |= resolution.external
+        self.external_names |= resolution.external_names
         if resolution.flattened() is _UNUSABLE:
-            self.unresolved_targets[key] = (*self.unresolved_targets.get(key, ()), cname)
+            self.unresolved_targets[owner_name] = (*self.unresolved_targets.get(owner_name, ()), cname)
             self.findings.append(
                 f"{subject} must be flattened at this name, but no address is known for it, so it is not "
                 "answered. Only DNS nodes resolve external names, through dns.resolvers"
@@ -99,7 +105,11 @@ class CnameTargets:
         while pending:
             target = pending.pop()
             end = self.chains.follow(target)
-            claiming_service = self.chains.steered_names.get(end.key) if end is not None and end.key else None
+            claiming_service = (
+                self.chains.service_by_steered_name.get(end.node_name)
+                if end is not None and end.node_name
+                else None
+            )
             if end is None or claiming_service == service:
                 resolution.has_loop |= end is not None or target == cname
                 continue
@@ -118,10 +128,10 @@ class CnameTargets:
 
     def _add_static(self, resolution: _Resolution, name: bytes, node: Node | None) -> None:
         if node is not None:
-            for rtype in node.sets.keys() & resolution.addresses.keys():
+            for rtype in node.sets.keys() & resolution.addresses_by_rtype.keys():
                 resolution.add(rtype, node.sets[rtype].ttl, node.sets[rtype].rdatas)
             return
-        resolution.external.add(name)
+        resolution.external_names.add(name)
         if addresses := self.external_addresses.get(name):
             resolution.add(Type.A, addresses.ttl, addresses.v4)
             resolution.add(Type.AAAA, addresses.ttl, addresses.v6)

@@ -59,26 +59,26 @@ def _is_in_rotation(cluster: str, plan: RoutingPlan, service_plan: ServicePlan) 
     return not is_out_by_route or not all(is_out_by_route)
 
 
-def endpoint_records(key: bytes, service: ServiceDns) -> Iterator[tuple[bytes, int, Records]]:
-    """Yield the owner, type and data of each RRset of the headless service named `key`.
+def endpoint_records(owner_name: bytes, service: ServiceDns) -> Iterator[tuple[bytes, int, Records]]:
+    """Yield the owner, type and data of each RRset of the headless service named `owner_name`.
 
-    `key` has every address, and `<hostname>.<cluster>.<key>` has one endpoint's addresses. `_port._tcp.<key>`
-    has an SRV record for each endpoint. Names that would be too long are skipped.
+    `owner_name` has every address, and `<hostname>.<cluster>.<key>` has one endpoint's addresses.
+    `_port._tcp.<key>` has an SRV record for each endpoint. Names that would be too long are skipped.
     """
     addresses: dict[tuple[bytes, int], dict[bytes, None]] = defaultdict(dict)
     targets: dict[bytes, None] = {}
     for endpoint in service.endpoints:
         address = ip_address(endpoint.address)
         rtype = int(Type.A if address.version == 4 else Type.AAAA)
-        addresses[key, rtype][address.packed] = None
-        name = _label(endpoint.hostname) + _label(endpoint.cluster) + key
+        addresses[owner_name, rtype][address.packed] = None
+        name = _label(endpoint.hostname) + _label(endpoint.cluster) + owner_name
         if len(name) <= MAX_NAME:
             addresses[name, rtype][address.packed] = None
             targets[name] = None
     for (owner, rtype), packed in addresses.items():
         yield owner, rtype, Records(service.ttl, tuple(packed))
     for port_name, port in service.ports:
-        owner = _label(f"_{port_name}") + b"\x04_tcp" + key
+        owner = _label(f"_{port_name}") + b"\x04_tcp" + owner_name
         if targets and len(port_name) < 63 and len(owner) <= MAX_NAME:
             rdatas = tuple(_SRV_HEADER.pack(0, 0, port) + target for target in targets)
             yield owner, int(Type.SRV), Records(service.ttl, rdatas)

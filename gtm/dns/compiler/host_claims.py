@@ -35,16 +35,16 @@ _SRV_HEADER = struct.Struct("!HHH")
 class HostClaims:
     """The names assigned so far.
 
-    `steered_names` holds steered names, and `headless_names` the names of headless services. `findings`
-    explains each claim that failed.
+    `service_by_steered_name` holds steered names, and `service_by_headless_name` the names of headless
+    services. `findings` explains each claim that failed.
     """
 
     tables: Mapping[bytes, ZoneTable]
     zones: Mapping[bytes, Zone]
     inputs: TableInputs
     services: Mapping[str, ServiceDns]
-    steered_names: dict[bytes, str] = field(default_factory=dict)
-    headless_names: dict[bytes, str] = field(default_factory=dict)
+    service_by_steered_name: dict[bytes, str] = field(default_factory=dict)
+    service_by_headless_name: dict[bytes, str] = field(default_factory=dict)
     findings: list[str] = field(default_factory=list)
 
     def assign(self, plan: RoutingPlan) -> tuple[str, ...]:
@@ -92,59 +92,59 @@ class HostClaims:
         service: str,
         service_plan: ServicePlan,
         host: str,
-        key: bytes,
+        owner_name: bytes,
         *,
         is_cluster_reported: bool = False,
     ) -> None:
-        apex = apex_of(self.tables, key)
+        apex = apex_of(self.tables, owner_name)
         if apex is None:
             return
         zone = self.tables[apex]
-        error = self._claim_error(zone, self.zones[apex].namespaces, key, service)
+        error = self._claim_error(zone, self.zones[apex].namespaces, owner_name, service)
         if error is None and is_cluster_reported:
-            error = _reported_host_error(self.zones[apex], zone, key)
+            error = _reported_host_error(self.zones[apex], zone, owner_name)
         if error:
             self.findings.append(f"{service}: host {host}: {error}")
             return
-        self.steered_names[key] = service
-        zone_sets = _sets(zone, key)
+        self.service_by_steered_name[owner_name] = service
+        zone_sets = _sets(zone, owner_name)
         sets = {rtype: records for rtype, records in zone_sets.items() if rtype not in (Type.A, Type.AAAA)}
         if len(sets) < len(zone_sets):
             self.findings.append(f"{service}: host {host}: the zone's own A and AAAA records are ignored")
         families = self.inputs.steered_sets[service].encoded_sets
-        zone.nodes[key] = Node(sets=sets, steered=families, steered_ttl=service_plan.ttl_s)
-        if Type.DNAME not in sets and not key.startswith(WILDCARD):
-            self._add_ports(zone, key, self._service_dns(service))
+        zone.nodes[owner_name] = Node(sets=sets, steered=families, steered_ttl=service_plan.ttl_s)
+        if Type.DNAME not in sets and not owner_name.startswith(WILDCARD):
+            self._add_ports(zone, owner_name, self._service_dns(service))
 
     def _is_reported(self, service: str, host: str) -> bool:
         """Return whether the host comes only from clusters' ingress controllers and not from a resource."""
         resource = self._service_dns(service).resource
         return resource is not None and not resource.spec.hosts and host in self.inputs.plans[service].hosts
 
-    def _claim_headless(self, zone: Zone, service: str, host: str, key: bytes) -> None:
+    def _claim_headless(self, zone: Zone, service: str, host: str, owner_name: bytes) -> None:
         """Claim a headless service's name, and add the records of its endpoints."""
         table = self.tables[zone.key]
-        error = self._claim_error(table, zone.namespaces, key, service)
+        error = self._claim_error(table, zone.namespaces, owner_name, service)
         if error:
             self.findings.append(f"{service}: host {host}.{zone}: {error}")
             return
-        self.headless_names[key] = service
-        table.nodes.setdefault(key, Node())
-        for owner, rtype, records in endpoint_records(key, self._service_dns(service)):
+        self.service_by_headless_name[owner_name] = service
+        table.nodes.setdefault(owner_name, Node())
+        for owner, rtype, records in endpoint_records(owner_name, self._service_dns(service)):
             _add_if_free(table, owner, rtype, records)
 
     def _claim_error(
-        self, zone: ZoneTable, namespaces: tuple[str, ...], key: bytes, service: str
+        self, zone: ZoneTable, allowed_namespaces: tuple[str, ...], owner_name: bytes, service: str
     ) -> str | None:
-        owner = self.steered_names.get(key) or self.headless_names.get(key)
+        owner = self.service_by_steered_name.get(owner_name) or self.service_by_headless_name.get(owner_name)
         if owner:
             return f"already belongs to {owner}"
-        if namespaces and service.partition("/")[0] not in namespaces:
-            return f"zone {name_to_text(zone.origin)} is only for namespaces {', '.join(namespaces)}"
-        node = zone.nodes.get(key)
+        if allowed_namespaces and service.partition("/")[0] not in allowed_namespaces:
+            return f"zone {name_to_text(zone.origin)} is only for namespaces {', '.join(allowed_namespaces)}"
+        node = zone.nodes.get(owner_name)
         if node is not None and Type.CNAME in node.sets:
             return "the zone has a CNAME there; remove it"
-        ancestor, apex = key, zone.origin.lower()
+        ancestor, apex = owner_name, zone.origin.lower()
         while ancestor != apex:
             node = zone.nodes.get(ancestor)
             if node is not None and node.cut:
@@ -155,14 +155,14 @@ class HostClaims:
                 return f"is below the DNAME at {name_to_text(ancestor)}"
         return None
 
-    def _add_ports(self, zone: ZoneTable, key: bytes, service: ServiceDns) -> None:
+    def _add_ports(self, zone: ZoneTable, owner_name: bytes, service: ServiceDns) -> None:
         """Add `_port._tcp.host SRV 0 0 number host` (RFC 2782). The zone's own records take precedence."""
         for name, port in service.ports:
             label = b"_" + name.encode()
-            owner = bytes((len(label),)) + label + b"\x04_tcp" + key
+            owner = bytes((len(label),)) + label + b"\x04_tcp" + owner_name
             if len(owner) > MAX_NAME or len(label) > 63:
                 continue
-            rdata = _SRV_HEADER.pack(0, 0, port) + key
+            rdata = _SRV_HEADER.pack(0, 0, port) + owner_name
             _add_if_free(zone, owner, Type.SRV, Records(_PORT_TTL, (rdata,)))
 
     def _add_schema_versions(self) -> None:
@@ -173,17 +173,17 @@ class HostClaims:
                 _add_if_free(self.tables[key], owner, Type.TXT, Records(_SCHEMA_TTL, (_SCHEMA_VERSION,)))
 
 
-def _reported_host_error(zone: Zone, zone_table: ZoneTable, key: bytes) -> str | None:
+def _reported_host_error(zone: Zone, zone_table: ZoneTable, owner_name: bytes) -> str | None:
     """Return why a host that only clusters report cannot be claimed, or None if it can."""
     if not zone.cluster_hosts:
         return f"only clusters report it; list it in the GlobalService's hosts, or set clusterHosts of {zone}"
-    if not _ADDRESS_TYPES.isdisjoint(_sets(zone_table, key)):
+    if not _ADDRESS_TYPES.isdisjoint(_sets(zone_table, owner_name)):
         return "the zone has its own addresses there, which a cluster-reported host cannot replace"
     return None
 
 
-def _sets(zone: ZoneTable, key: bytes) -> Mapping[int, Records]:
-    return zone.nodes.get(key, Node()).sets
+def _sets(zone: ZoneTable, owner_name: bytes) -> Mapping[int, Records]:
+    return zone.nodes.get(owner_name, Node()).sets
 
 
 def _add_if_free(zone: ZoneTable, owner: bytes, rtype: int, records: Records) -> None:
@@ -195,10 +195,10 @@ def _add_if_free(zone: ZoneTable, owner: bytes, rtype: int, records: Records) ->
         zone.nodes[owner] = Node(sets, node.steered, node.steered_ttl)
 
 
-def apex_of(tables: Mapping[bytes, ZoneTable], key: bytes) -> bytes | None:
+def apex_of(tables: Mapping[bytes, ZoneTable], owner_name: bytes) -> bytes | None:
     """Return the origin of the most specific zone that contains a lowercase name, or None."""
-    while key not in tables:
-        if not key[0]:
+    while owner_name not in tables:
+        if not owner_name[0]:
             return None
-        key = parent_of(key)
-    return key
+        owner_name = parent_of(owner_name)
+    return owner_name

@@ -63,24 +63,24 @@ def _zone_key(
     return ZoneKey(zone=zone, algorithm=algorithm, public_key=key_bytes, is_ksk=is_ksk, times=times)
 
 
-def read_pair(stem: str, text: str) -> KeyPair:
-    """Parse the `.private` file named `stem`. Raises ConfigError, which never quotes the file."""
-    zone, algorithm, tag = _parse_stem(stem)
-    fields = dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
+def read_pair(file_stem: str, private_key_text: str) -> KeyPair:
+    """Parse the `.private` file named `file_stem`. Raises ConfigError, which never quotes the file."""
+    zone, algorithm, tag = _parse_stem(file_stem)
+    fields = dict(line.split(":", 1) for line in private_key_text.splitlines() if ":" in line)
     algorithm_field = fields.get("Algorithm", "").split()
     if algorithm_field[:1] != [str(algorithm)] or algorithm not in set(Algorithm):
-        raise ConfigError([f"{stem}.private: unsupported algorithm; use 13 or 15"])
+        raise ConfigError([f"{file_stem}.private: unsupported algorithm; use 13 or 15"])
     try:
         key_bytes = base64.b64decode(fields.get("PrivateKey", "").strip(), validate=True)
         private_key = _private_key_from_bytes(algorithm, key_bytes)
         times = _read_times(fields)
     except (binascii.Error, ValueError):
-        raise ConfigError([f"{stem}.private: invalid private key or timestamp"]) from None
+        raise ConfigError([f"{file_stem}.private: invalid private key or timestamp"]) from None
     for is_ksk in (True, False):  # the key tag covers the flags, so it reveals the SEP flag
         key = _zone_key(zone, algorithm, private_key, times, is_ksk=is_ksk)
         if key.tag == tag:
             return KeyPair(key, private_key)
-    raise ConfigError([f"{stem}.private: the key tag does not match the file name"])
+    raise ConfigError([f"{file_stem}.private: the key tag does not match the file name"])
 
 
 def _parse_stem(stem: str) -> tuple[bytes, int, int]:

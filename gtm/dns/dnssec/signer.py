@@ -87,16 +87,16 @@ class _Pool:
         self._young: dict[bytes, bytes] = {}
         self._old: dict[bytes, bytes] = {}
 
-    def get(self, key: bytes) -> bytes | None:
-        signature = self._young.get(key)
-        if signature is None and (signature := self._old.pop(key, None)) is not None:
-            self.put(key, signature)
+    def get(self, cache_key: bytes) -> bytes | None:
+        signature = self._young.get(cache_key)
+        if signature is None and (signature := self._old.pop(cache_key, None)) is not None:
+            self.put(cache_key, signature)
         return signature
 
-    def put(self, key: bytes, signature: bytes) -> None:
+    def put(self, cache_key: bytes, signature: bytes) -> None:
         if len(self._young) >= _MAX_CACHED // 2:
             self._old, self._young = self._young, {}
-        self._young[key] = signature
+        self._young[cache_key] = signature
 
 
 class SignatureCache:
@@ -180,17 +180,21 @@ class Signer:
         return Rrset(rrset.owner, RRSIG, rrset.ttl, rdatas)
 
     def _rrsig_rdata(
-        self, key: SigningKey, rrsig_header: bytes, rrset_wire: bytes, spend: Callable[[], None] | None
+        self,
+        key: SigningKey,
+        rrsig_header: bytes,
+        rrset_wire: bytes,
+        charge_budget: Callable[[], None] | None,
     ) -> bytes:
         cache_key = blake2b(rrsig_header + rrset_wire, digest_size=16, key=key.dnskey[-32:]).digest()
-        is_nonexistent = spend is not None
+        is_nonexistent = charge_budget is not None
         signature = self.cache.get(cache_key, is_nonexistent=is_nonexistent)
         if signature is None:
             sign = self.keys.get(key.dnskey)
             if sign is None:
                 raise MissingPrivateKey(key.tag)
-            if spend is not None:
-                spend()
+            if charge_budget is not None:
+                charge_budget()
             signature = sign(rrsig_header + rrset_wire)
             self.cache.put(cache_key, signature, is_nonexistent=is_nonexistent)
         return rrsig_header + signature

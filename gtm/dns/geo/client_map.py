@@ -34,17 +34,17 @@ class Geography:
 class Places:
     """Maps places to indices into the sorted locality names. The most specific match wins."""
 
-    continents: Mapping[str, int]
-    countries: Mapping[str, int]
-    subdivisions: Mapping[str, int]
+    locality_by_continent: Mapping[str, int]
+    locality_by_country: Mapping[str, int]
+    locality_by_subdivision: Mapping[str, int]
 
     def find(self, continent: str, country: str, subdivisions: Iterable[str]) -> int:
         """Return the index of the locality, or NOWHERE."""
         for subdivision in subdivisions:
-            if (locality := self.subdivisions.get(f"{country}-{subdivision}")) is not None:
+            if (locality := self.locality_by_subdivision.get(f"{country}-{subdivision}")) is not None:
                 return locality
-        locality = self.countries.get(country)
-        return self.continents.get(continent, NO_LOCALITY) if locality is None else locality
+        locality = self.locality_by_country.get(country)
+        return self.locality_by_continent.get(continent, NO_LOCALITY) if locality is None else locality
 
 
 def places_of(spec: ClientMapSpec) -> Places:
@@ -130,24 +130,24 @@ def _compile(spec: ClientMapSpec, geography: Geography | None) -> ClientLocaliti
     )
 
 
-def _flatten_prefixes(bits: int, networks: Sequence[tuple[int, int, int]]) -> list[tuple[int, int]]:
+def _flatten_prefixes(address_bits: int, networks: Sequence[tuple[int, int, int]]) -> list[tuple[int, int]]:
     """Flatten nested prefixes into (start, owner) points. The innermost prefix owns each address."""
     # One integer per prefix sorts several times faster than tuples, and the sort blocks all other threads.
     ordered = sorted(networks, key=lambda network: network[0] << 8 | network[1])
     points: list[tuple[int, int]] = [(0, NO_LOCALITY)]
     open_until: list[tuple[int, int]] = []
 
-    def close(limit: int) -> None:
-        while open_until and open_until[-1][0] <= limit:
+    def close(up_to_address: int) -> None:
+        while open_until and open_until[-1][0] <= up_to_address:
             end, _ = open_until.pop()
-            if end < 1 << bits:
+            if end < 1 << address_bits:
                 points.append((end, open_until[-1][1] if open_until else NO_LOCALITY))
 
     for start, length, owner in ordered:
         close(start)
         points.append((start, owner))
-        open_until.append((start + (1 << (bits - length)), owner))
-    close(1 << bits)
+        open_until.append((start + (1 << (address_bits - length)), owner))
+    close(1 << address_bits)
     return points
 
 
@@ -179,15 +179,15 @@ def _overlay_points(base: Intervals, overlay: Intervals, default_locality: int) 
             base_index += 1
 
 
-def merge_intervals(bits: int, points: Iterable[tuple[int, int]]) -> Intervals:
+def merge_intervals(address_bits: int, interval_starts: Iterable[tuple[int, int]]) -> Intervals:
     """Turn sorted points into intervals, merging neighbors with one owner. The later of equal starts wins."""
     starts: list[int] = []
     owners: list[int] = []
-    for start, owner in points:
+    for start, owner in interval_starts:
         if starts and starts[-1] == start:
             starts.pop()
             owners.pop()
         if not owners or owners[-1] != owner:
             starts.append(start)
             owners.append(owner)
-    return Intervals(bits, tuple(starts), tuple(owners))
+    return Intervals(address_bits, tuple(starts), tuple(owners))

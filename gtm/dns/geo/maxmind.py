@@ -87,9 +87,9 @@ def _missing_fields(path: Path, seen_places: Collection[Place], places: Places) 
         )
         return
     for kind, listed, present in (
-        ("continent", places.continents, any(place.continent for place in seen_places)),
-        ("country", places.countries, any(place.country for place in seen_places)),
-        ("subdivision", places.subdivisions, any(place.subdivisions for place in seen_places)),
+        ("continent", places.locality_by_continent, any(place.continent for place in seen_places)),
+        ("country", places.locality_by_country, any(place.country for place in seen_places)),
+        ("subdivision", places.locality_by_subdivision, any(place.subdivisions for place in seen_places)),
     ):
         if listed and not present:
             yield (
@@ -98,15 +98,19 @@ def _missing_fields(path: Path, seen_places: Collection[Place], places: Places) 
             )
 
 
-def _append(points: list[tuple[int, int]], network: IPv4Network | IPv6Network, owner: int) -> None:
+def _append(
+    interval_starts: list[tuple[int, int]], network: IPv4Network | IPv6Network, locality_index: int
+) -> None:
     """Append a network. Networks arrive in ascending order, and gaps between them map to NOWHERE."""
     start = int(network.network_address)
-    if points[-1][0] == start:
-        points.pop()
-    if not points or points[-1][1] != owner:
-        points.append((start, owner))
-    points.append((start + network.num_addresses, NO_LOCALITY))
+    if interval_starts[-1][0] == start:
+        interval_starts.pop()
+    if not interval_starts or interval_starts[-1][1] != locality_index:
+        interval_starts.append((start, locality_index))
+    interval_starts.append((start + network.num_addresses, NO_LOCALITY))
 
 
-def _within_address_space(points: list[tuple[int, int]], bits: int) -> Iterator[tuple[int, int]]:
-    return (point for point in points if point[0] < 1 << bits)
+def _within_address_space(
+    interval_starts: list[tuple[int, int]], address_bits: int
+) -> Iterator[tuple[int, int]]:
+    return (point for point in interval_starts if point[0] < 1 << address_bits)

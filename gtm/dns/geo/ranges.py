@@ -90,11 +90,11 @@ def pack_intervals(intervals: Intervals) -> bytes:
     return body + struct.pack(f"!{len(intervals.locality_indices)}H", *intervals.locality_indices)
 
 
-def unpack_intervals(bits: int, data: bytes) -> Intervals:
+def unpack_intervals(address_bits: int, data: bytes) -> Intervals:
     """Decode the output of `pack_intervals`."""
-    width = bits // 8
+    width = address_bits // 8
     count = len(data) // (width + 2)
-    if bits == 32:
+    if address_bits == 32:
         starts = struct.unpack_from(f"!{count}I", data)
     else:
         starts = tuple(
@@ -103,4 +103,4 @@ def unpack_intervals(bits: int, data: bytes) -> Intervals:
                 for offset in range(0, count * width, width)
             ]
         )
-    return Intervals(bits, starts, struct.unpack_from(f"!{count}H", data, count * width))
+    return Intervals(address_bits, starts, struct.unpack_from(f"!{count}H", data, count * width))

@@ -25,7 +25,7 @@ static uint8_t *put_octets(uint8_t *at, const void *octets, size_t size)
     return at + size;
 }
 
-/* Writes the OPT record as gtm.dns.protocol.edns.write_opt does: client subnet, cookie, NSID, extended error. */
+/* Writes the OPT record as gtm.dns.protocol.edns.opt_to_wire does: client subnet, cookie, NSID, EDE. */
 static void put_opt(const struct server *s, const struct query *q, const struct entry *entry, uint8_t scope,
                     uint8_t *at, size_t size)
 {

@@ -161,9 +161,9 @@ class CompiledLoop:
         if getattr(self, "_server", None):
             self._lib.gtm_free(self._server)
 
-    def bind(self, name: str) -> Callable[..., Any]:
+    def bind(self, function_name: str) -> Callable[..., Any]:
         """Return a C function with this server as its first argument. The caller must keep the loop alive."""
-        return partial(getattr(self._lib, name), self._server)
+        return partial(getattr(self._lib, function_name), self._server)
 
     @property
     def dropped(self) -> int:
@@ -193,12 +193,12 @@ class CompiledLoop:
         self.table_rejected = False
         return True
 
-    def _add_soa(self, table: AnswerTable, key: bytes, zone: ZoneTable) -> None:
+    def _add_soa(self, table: AnswerTable, origin: bytes, zone: ZoneTable) -> None:
         """Register the SOA for a zone's negative answers, and the compression pointers to relocate."""
         soa_wire = soa_section(table, zone, 0, None)
         pointers, ttl_offset = _soa_offsets(soa_wire)
         self._lib.gtm_soa(
-            self._server, key, len(key), soa_wire, len(soa_wire),
+            self._server, origin, len(origin), soa_wire, len(soa_wire),
             (ctypes.c_uint16 * len(pointers))(*pointers), len(pointers),
             ttl_offset, int.from_bytes(soa_wire[ttl_offset : ttl_offset + 4], "big"),
         )  # fmt: skip

@@ -55,7 +55,7 @@ int read_name(struct query *q, const uint8_t *wire, size_t size, uint64_t seed)
     return 1;
 }
 
-/* RFC 7871 section 7.1.2, as gtm.dns.protocol.edns.read_subnet. */
+/* RFC 7871 section 7.1.2, as gtm.dns.protocol.edns.subnet_from_wire. */
 static int read_subnet(struct query *q, const uint8_t *data, uint32_t size)
 {
     if (size < 4 || data[0] || (data[1] != 1 && data[1] != 2) || data[3])

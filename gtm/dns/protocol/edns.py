@@ -16,8 +16,8 @@ from gtm.dns.protocol.message import (
     MalformedMessageError,
     RawRecord,
     Type,
-    read_question,
-    read_records,
+    question_from_wire,
+    records_from_wire,
 )
 
 UDP_SIZE = 1232
@@ -168,7 +168,9 @@ def split_options(rdata: bytes) -> list[tuple[int, bytes]]:
 def has_option(query: bytes, option_code: int) -> bool:
     """Return whether the query has an option with this code. A malformed query has none."""
     try:
-        records, _ = read_records(query, read_question(query).end, sum(HEADER.unpack_from(query)[3:]))
+        records, _ = records_from_wire(
+            query, question_from_wire(query).end, sum(HEADER.unpack_from(query)[3:])
+        )
         opt_rdatas = [record.rdata for record in records if record.rtype == Type.OPT]
         return any(code == option_code for rdata in opt_rdatas for code, _ in split_options(rdata))
     except MalformedMessageError:
@@ -182,7 +184,7 @@ def _with_options(base: Edns, options: Sequence[tuple[int, bytes]], transport: s
     error: str | None = None
     for code, data in options:
         if code == ECS:
-            parsed = read_subnet(data)
+            parsed = subnet_from_wire(data)
             if isinstance(parsed, str):
                 error = parsed
             elif subnet is None:
@@ -213,7 +215,7 @@ def _with_options(base: Edns, options: Sequence[tuple[int, bytes]], transport: s
     )
 
 
-def read_subnet(data: bytes) -> ClientSubnet | str:
+def subnet_from_wire(data: bytes) -> ClientSubnet | str:
     """Parse a Client Subnet option, or return the reason for FORMERR (RFC 7871 section 7.1.2)."""
     if len(data) < 4:
         return "client subnet: shorter than 4 bytes"
@@ -233,7 +235,7 @@ def read_subnet(data: bytes) -> ClientSubnet | str:
     return ClientSubnet(family, source, address)
 
 
-def write_opt(
+def opt_to_wire(
     query_edns: Edns,
     *,
     extended_rcode: int = 0,

@@ -92,7 +92,7 @@ class Question:
     end: int
 
 
-def read_question(message: bytes) -> Question:
+def question_from_wire(message: bytes) -> Question:
     """Parse the question. Its name cannot be compressed, because no name precedes it."""
     end = 12
     size = len(message)
@@ -127,7 +127,7 @@ class RawRecord:
     rdata: bytes
 
 
-def read_records(message: bytes, offset: int, count: int) -> tuple[list[RawRecord], int]:
+def records_from_wire(message: bytes, offset: int, count: int) -> tuple[list[RawRecord], int]:
     """Parse `count` records at `offset`; return them and the next offset. Message size bounds the work."""
     records: list[RawRecord] = []
     for _ in range(count):
@@ -227,7 +227,7 @@ def name_end(rdata: bytes, offset: int) -> int:
     return offset + 1
 
 
-def render_section(origin: bytes, origin_offset: int, rrsets: Iterable[Rrset]) -> bytes:
+def section_to_wire(origin: bytes, origin_offset: int, rrsets: Iterable[Rrset]) -> bytes:
     """Render records to follow any question whose name has `origin` at offset 12 + `origin_offset`.
 
     The placeholder labels match no real name, so the compression pointers are valid for every such question.

@@ -74,11 +74,11 @@ def _split(text: str) -> tuple[list[bytes], bool]:
     return labels, ends_with_dot
 
 
-def _label(label: bytes, text: str) -> bytes:
+def _label(label: bytes, name_text: str) -> bytes:
     if not label:
-        raise InvalidNameError(f"{text}: has an empty label")
+        raise InvalidNameError(f"{name_text}: has an empty label")
     if len(label) > MAX_LABEL:
-        raise InvalidNameError(f"{text}: has a label longer than {MAX_LABEL} bytes")
+        raise InvalidNameError(f"{name_text}: has a label longer than {MAX_LABEL} bytes")
     return label
 
 

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 
-from gtm.dns.protocol.message import MalformedMessageError, Type, read_question, read_records
+from gtm.dns.protocol.message import MalformedMessageError, Type, question_from_wire, records_from_wire
 from gtm.dns.protocol.name import InvalidNameError, name_from_text, name_to_text
 from gtm.model.errors import ConfigError
 
@@ -109,7 +109,7 @@ class SignedQuery:
         )
 
 
-def read_tsig(query: bytes) -> SignedQuery | None:
+def tsig_from_wire(query: bytes) -> SignedQuery | None:
     """Parse the query's TSIG record, or return None if it has none.
 
     Raises MalformedMessageError if the record is malformed, repeated or not last (RFC 8945 section 5.2).
@@ -118,8 +118,8 @@ def read_tsig(query: bytes) -> SignedQuery | None:
     count = answers + authorities + additionals
     if questions != 1 or not count:
         return None
-    records, start = read_records(query, read_question(query).end, count - 1)
-    last, end = read_records(query, start, 1)
+    records, start = records_from_wire(query, question_from_wire(query).end, count - 1)
+    last, end = records_from_wire(query, start, 1)
     if any(record.rtype == Type.TSIG for record in records):
         raise MalformedMessageError("a TSIG record isn't the last one (RFC 8945 section 5.1)")
     if last[0].rtype != Type.TSIG:
@@ -219,15 +219,15 @@ def _length_prefixed(mac: bytes) -> bytes:
 
 
 def _variables(
-    key: bytes, algorithm: bytes, time_signed: int, fudge: int, error: int, other_data: bytes
+    key_name: bytes, algorithm: bytes, time_signed: int, fudge: int, error: int, other_data: bytes
 ) -> bytes:
-    head = key + _CLASS_ANY.to_bytes(2, "big") + bytes(4) + algorithm + time_signed.to_bytes(6, "big")
+    head = key_name + _CLASS_ANY.to_bytes(2, "big") + bytes(4) + algorithm + time_signed.to_bytes(6, "big")
     return head + struct.pack("!HHH", fudge, error, len(other_data)) + other_data
 
 
 def _append_tsig(
     message: bytes,
-    key: bytes,
+    key_name: bytes,
     algorithm: bytes,
     time_signed: int,
     fudge: int,
@@ -239,7 +239,7 @@ def _append_tsig(
     rdata = algorithm + time_signed.to_bytes(6, "big") + fudge.to_bytes(2, "big") + _length_prefixed(mac)
     rdata += message[:2] + struct.pack("!HH", error, len(other_data)) + other_data
     count = int.from_bytes(message[10:12], "big") + 1
-    record = key + _RR_HEADER.pack(Type.TSIG, _CLASS_ANY, 0, len(rdata)) + rdata
+    record = key_name + _RR_HEADER.pack(Type.TSIG, _CLASS_ANY, 0, len(rdata)) + rdata
     return message[:10] + count.to_bytes(2, "big") + message[12:] + record
 
 

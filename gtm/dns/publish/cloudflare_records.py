@@ -117,12 +117,14 @@ def with_valid_ttls(
     return replace(desired, rrsets=rrsets)
 
 
-def _is_proxied(name: bytes, registry: bytes, zone: Zone) -> bool:
+def _is_proxied(name: bytes, registry_record_name: bytes, zone: Zone) -> bool:
     """Return whether a name is proxied. While it has no addresses, the owner record's comment says so."""
     records = [record for rtype in _PROXIABLE for record in zone.get((name, rtype), ())]
     if records:
         return any(record.proxied for record in records)
-    return any(record.comment == _PROXIED_COMMENT for record in zone.get((registry, Type.TXT), ()))
+    return any(
+        record.comment == _PROXIED_COMMENT for record in zone.get((registry_record_name, Type.TXT), ())
+    )
 
 
 def _rdata(rtype: int, record: Record) -> bytes | None:

@@ -214,11 +214,11 @@ def choose_addresses(
     return tuple(sorted(list(picked)[:max_answers]))
 
 
-def _weighted_records(ttl: int, shares: Collection[PublishedShare], limit: int) -> WeightedRecords:
+def _weighted_records(ttl: int, shares: Collection[PublishedShare], max_answers: int) -> WeightedRecords:
     serving = {set_identifier(share.cluster): share for share in shares if share.weight and share.addresses}
     weights = percentages({cluster: share.weight for cluster, share in serving.items()})
     sets = (
-        WeightedSet(cluster, weights[cluster], choose_addresses((share,), 0, limit))
+        WeightedSet(cluster, weights[cluster], choose_addresses((share,), 0, max_answers))
         for cluster, share in serving.items()
     )
     return WeightedRecords.of(ttl, sets)

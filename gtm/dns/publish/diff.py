@@ -91,7 +91,7 @@ def compare(
     desired: Mapping[bytes, DesiredName],
     contents: Contents,
     *,
-    owner: str,
+    owner_id: str,
     registry_label: str,
     adopt: bool = False,
     force: bool = False,
@@ -101,13 +101,13 @@ def compare(
     owned_names = {
         name
         for name, registration in registered.items()
-        if registration.claim and registration.claim.owner == owner
+        if registration.claim and registration.claim.owner == owner_id
     }
     changes: list[NameChange] = []
     foreign: list[ForeignName] = []
     for name in sorted(desired.keys() | owned_names):
         difference = _diff_name(
-            name, desired.get(name), contents, registered.get(name), owner, registry_label, adopt=adopt
+            name, desired.get(name), contents, registered.get(name), owner_id, registry_label, adopt=adopt
         )
         if isinstance(difference, NameChange):
             changes.append(difference)
@@ -150,16 +150,16 @@ def _diff_name(
     desired: DesiredName | None,
     contents: Contents,
     registration: Registration | None,
-    owner: str,
-    label: str,
+    owner_id: str,
+    registry_label: str,
     *,
     adopt: bool,
 ) -> NameChange | ForeignName | None:
-    registry = registry_name(name, label)
+    registry = registry_name(name, registry_label)
     if registry is None:
         return ForeignName(name=name, reason="is too long for an owner record beside it; shorten the host")
     claim = registration.claim if registration else None
-    if registration is not None and (claim is None or claim.owner != owner):
+    if registration is not None and (claim is None or claim.owner != owner_id):
         ownership = f"belongs to owner {claim.owner}" if claim else "has an owner record that can't be read"
         return ForeignName(name=name, reason=f"{ownership}; it is left alone")
     present = contents.get(name, {})
@@ -185,7 +185,7 @@ def _diff_name(
         registry_name=registry,
         registry_rdatas=registered,
         claim=OwnerClaim(
-            owner=owner,
+            owner=owner_id,
             types=desired.types,
             version=claim.version + 1 if claim else 1,
             service=desired.service,
@@ -205,24 +205,24 @@ def _exclusive_types(desired: DesiredName) -> Iterator[int]:
 
 
 def _conflict_reason(
-    desired: DesiredName, present: Mapping[int, Records], owned_types: tuple[int, ...], *, adopt: bool
+    desired: DesiredName, existing_rrsets: Mapping[int, Records], owned_types: tuple[int, ...], *, adopt: bool
 ) -> str | None:
     """Return the reason why existing records prevent writing the name, or None."""
     if (
-        Type.CNAME in present
+        Type.CNAME in existing_rrsets
         and Type.CNAME not in owned_types
         and not (adopt and Type.CNAME in desired.types)
     ):
         return "is an alias (CNAME) that gtm does not own; remove it on the server"
     other_types = sorted(
-        present.keys() - _BESIDE_CNAME - {*owned_types} - ({Type.A, Type.AAAA} if adopt else set())
+        existing_rrsets.keys() - _BESIDE_CNAME - {*owned_types} - ({Type.A, Type.AAAA} if adopt else set())
     )
     if (
         Type.CNAME in desired.types and other_types
     ):  # the server would ignore the CNAME (RFC 2136 section 3.4.2.2)
         types = ", ".join(type_name(rtype) for rtype in other_types)
         return f"needs a CNAME, but has {types} records that gtm does not own, so it is left as it is"
-    unowned = [rtype for rtype in desired.types if rtype in present and rtype not in owned_types]
+    unowned = [rtype for rtype in desired.types if rtype in existing_rrsets and rtype not in owned_types]
     if unowned and not adopt:
         types = ", ".join(type_name(rtype) for rtype in unowned)
         return f"has {types} records without an owner; remove them there, or set adopt"

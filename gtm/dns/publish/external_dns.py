@@ -56,13 +56,13 @@ Body = Mapping[str, Any]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndpointObject:
-    """One host's DNSEndpoint object. `lines` has a one-line summary of each endpoint."""
+    """One host's DNSEndpoint object. `record_lines` has a one-line summary of each endpoint."""
 
     host: str
     name: str
     service: str
-    text: str
-    lines: tuple[str, ...]
+    manifest_text: str
+    record_lines: tuple[str, ...]
     body: Body = field(default_factory=dict)
     withdrawn_types: tuple[str, ...] = ()
     """Record types that were published before and that no cluster can serve."""
@@ -110,13 +110,13 @@ class _StoredEndpoint(msgspec.Struct, rename="camel"):
 
 
 def endpoint_objects(
-    name: str,
+    publication_name: str,
     spec: DnsPublicationSpec,
     settings: DnsEndpointPart,
     inputs: PublicationInputs,
     published: Mapping[str, Body] | None = None,
 ) -> tuple[dict[str, EndpointObject], tuple[str, ...]]:
-    """Return the objects of publication `name` by object name, and findings.
+    """Return the objects of publication `publication_name` by object name, and findings.
 
     `published` holds the existing objects. Their clusters stay listed, at weight 0 if they have no traffic.
     """
@@ -127,7 +127,7 @@ def endpoint_objects(
     for key, node in table.zones[origin].nodes.items():
         if node.steered:
             host = name_to_text(key).rstrip(".")
-            previous = (published or {}).get(object_name(name, host), {})
+            previous = (published or {}).get(object_name(publication_name, host), {})
             history = [*endpoints_of(previous), *_withdrawn_endpoints(previous)]
             history = [
                 endpoint for endpoint in history if (endpoint.weight is None) == (settings.weights == "none")
@@ -152,7 +152,9 @@ def endpoint_objects(
                 findings += tuple(
                     _kept_family(host, rtype) for rtype in {endpoint.rtype for endpoint in retained}
                 )
-            endpoint_object = _endpoint_object(name, host, spec, settings, service, endpoints, history)
+            endpoint_object = _endpoint_object(
+                publication_name, host, spec, settings, service, endpoints, history
+            )
             objects[endpoint_object.name] = endpoint_object
     return objects, findings
 
@@ -292,8 +294,9 @@ def _endpoint_object(
         host=host,
         name=name,
         service=service,
-        text=f"{header(spec.owner, publication)}\n{yaml.dump(body, Dumper=_DUMPER, sort_keys=False)}",
-        lines=tuple(map(str, endpoints)),
+        manifest_text=f"{header(spec.owner, publication)}\n"
+        f"{yaml.dump(body, Dumper=_DUMPER, sort_keys=False)}",
+        record_lines=tuple(map(str, endpoints)),
         body=body,
         withdrawn_types=tuple(sorted({endpoint.rtype for endpoint in withdrawn})),
     )
@@ -311,9 +314,9 @@ def object_name(publication: str, host: str) -> str:
     return f"{'.'.join(labels)}-{digest}"
 
 
-def header(owner: str, publication: str) -> str:
+def header(owner_id: str, publication: str) -> str:
     """Return the first line of a file, which identifies its owner."""
-    return f"# heritage=gtm,owner={owner},publication={publication}"
+    return f"# heritage=gtm,owner={owner_id},publication={publication}"
 
 
 def parse_object(text: str) -> Body:

@@ -56,9 +56,9 @@ class DirectoryPublication:
                 unchanged={
                     name
                     for name, endpoint_object in desired.items()
-                    if endpoint_object.text == texts.get(name)
+                    if endpoint_object.manifest_text == texts.get(name)
                 },
-                foreign={
+                foreign_reasons={
                     name: f"{name}.yaml: has another owner; it is left alone"
                     for name in foreign_names & desired.keys()
                 },
@@ -96,4 +96,6 @@ class DirectoryPublication:
             path.unlink(missing_ok=True)
             return
         with replacing(path, f".gtm-{os.urandom(4).hex()}") as temporary:
-            write_file(temporary, desired.text.encode(), 0o644, sync=False)  # other programs must read it
+            write_file(
+                temporary, desired.manifest_text.encode(), 0o644, sync=False
+            )  # other programs must read it

@@ -126,7 +126,7 @@ class HostedPublication:
         return compare(
             names,
             contents,
-            owner=spec.owner,
+            owner_id=spec.owner,
             registry_label=spec.registry_label,
             adopt=spec.adopt,
             force=force,

@@ -106,11 +106,11 @@ class KubernetesPublication:
         return {metadata_of(item)["name"]: item for item in items}
 
     def _compare(
-        self, inputs: PublicationInputs, present: Mapping[str, Body], dry_run: bool, force: bool
+        self, inputs: PublicationInputs, existing_objects: Mapping[str, Body], dry_run: bool, force: bool
     ) -> tuple[Proposal, dict[str, Body]]:
         """Return the changes, and for each the object to create, the merge patch or the object to delete."""
-        desired, findings = endpoint_objects(self._name, self._spec, self._settings, inputs, present)
-        owned = {name: body for name, body in present.items() if self._owns(body, name in desired)}
+        desired, findings = endpoint_objects(self._name, self._spec, self._settings, inputs, existing_objects)
+        owned = {name: body for name, body in existing_objects.items() if self._owns(body, name in desired)}
         bodies, unchanged = dict(owned), set()
         for name, endpoint_object in desired.items():
             bodies[name] = self._with_ownership(endpoint_object.body)
@@ -120,13 +120,13 @@ class KubernetesPublication:
                     unchanged.add(name)
         foreign = {
             name: f"DNSEndpoint {self._settings.namespace}/{name} has another owner and is not updated"
-            for name in (desired.keys() & present.keys()) - owned.keys()
+            for name in (desired.keys() & existing_objects.keys()) - owned.keys()
         }
         proposal = propose_changes(
             desired,
             owned,
             unchanged=unchanged,
-            foreign=foreign,
+            foreign_reasons=foreign,
             findings=findings,
             force=force,
             written=not dry_run,
@@ -168,13 +168,13 @@ class KubernetesPublication:
                     raise
                 rejected[line.name] = error
 
-    def _publish_error(self, error: ApiRefused, prefix: str = "") -> PublishFault:
+    def _publish_error(self, error: ApiRefused, message_prefix: str = "") -> PublishFault:
         fixes = {
             UNAUTHORIZED: "; renew the manager's Kubernetes credentials",
             _FORBIDDEN: "; the manager needs list, create, patch and delete on "
             f"dnsendpoints.externaldns.k8s.io in namespace {self._settings.namespace}",
         }
-        publish_error = PublishFault(f"{prefix}Kubernetes API: {error}{fixes.get(error.code, '')}")
+        publish_error = PublishFault(f"{message_prefix}Kubernetes API: {error}{fixes.get(error.code, '')}")
         publish_error.retry_after_s = error.retry_after_s
         return publish_error
 

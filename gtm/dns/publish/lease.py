@@ -52,8 +52,8 @@ class LeaseState:
     observations: dict[tuple[str, str, str], Observation] = field(default_factory=dict)
 
 
-def lease_name(zone: str, owner: str) -> bytes:
-    return name_from_text(f"{owner}._gtm-lease.{zone}.").lower()
+def lease_name(zone: str, owner_id: str) -> bytes:
+    return name_from_text(f"{owner_id}._gtm-lease.{zone}.").lower()
 
 
 def render_lease(lease: Lease) -> bytes:

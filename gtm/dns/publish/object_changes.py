@@ -15,12 +15,12 @@ def propose_changes(
     owned: Mapping[str, Body],
     *,
     unchanged: Collection[str],
-    foreign: Mapping[str, str],
+    foreign_reasons: Mapping[str, str],
     findings: Sequence[str],
     force: bool,
     written: bool,
 ) -> Proposal:
-    """Return the changes by object name. `foreign` has a message for each name that another owner uses.
+    """Return the changes by object name. `foreign_reasons` explains each name that another owner uses.
 
     A mass removal of records is held back unless `force` is set.
     """
@@ -29,10 +29,10 @@ def propose_changes(
             name=name,
             action=_action(is_owned=name in owned, is_desired=name in desired),
             before=tuple(map(str, endpoints_of(owned.get(name, {})))),
-            after=desired[name].lines if name in desired else (),
+            after=desired[name].record_lines if name in desired else (),
         )
         for name in sorted(desired.keys() | owned.keys())
-        if name not in foreign and name not in unchanged
+        if name not in foreign_reasons and name not in unchanged
     ]
     pending_deletions = {line.name: line for line in changes if line.before and not line.after}
     if force or not is_mass_deletion(len(pending_deletions), len(owned)):
@@ -40,7 +40,7 @@ def propose_changes(
     return Proposal(
         changes=tuple(line for line in changes if line.name not in pending_deletions),
         held=tuple(pending_deletions.values()),
-        foreign=tuple(message for _, message in sorted(foreign.items())),
+        foreign=tuple(message for _, message in sorted(foreign_reasons.items())),
         findings=(
             *findings,
             *_withdrawn_finding(

@@ -46,7 +46,7 @@ class ServerPublication:
             diff = compare(
                 desired.names,
                 contents,
-                owner=self._spec.owner,
+                owner_id=self._spec.owner,
                 registry_label=self._spec.registry_label,
                 adopt=self._spec.adopt,
                 force=force,

@@ -130,8 +130,8 @@ class Route53(Provider):
                 group.append(record_set)
         return groups
 
-    async def _list(self, start: Mapping[str, str]) -> _RecordPage:
-        parameters = {"HostedZoneId": await self._find_zone(), **start}
+    async def _list(self, page_start: Mapping[str, str]) -> _RecordPage:
+        parameters = {"HostedZoneId": await self._find_zone(), **page_start}
         return await self._request(partial(self._send, "list_resource_record_sets", parameters), _RecordPage)
 
     async def _find_zone(self) -> str:

@@ -53,40 +53,40 @@ def _key(name: str) -> int:
     return key
 
 
-def _value(key: int, name: str, text: str, has_value: bool) -> bytes:
-    if name[:3].lower() == "key":
-        return _opaque(key, name, unescape_to_bytes(text))
-    reader = _READERS.get(key)
-    if key in (NO_DEFAULT_ALPN, OHTTP):
+def _value(key_number: int, key_name: str, text: str, has_value: bool) -> bytes:
+    if key_name[:3].lower() == "key":
+        return _opaque(key_number, key_name, unescape_to_bytes(text))
+    reader = _READERS.get(key_number)
+    if key_number in (NO_DEFAULT_ALPN, OHTTP):
         if text:
-            raise RdataError(f"{name}: takes no value")
+            raise RdataError(f"{key_name}: takes no value")
         return b""
     if reader is None:
         return unescape_to_bytes(text)
     if not has_value or not text:
-        raise RdataError(f"{name}: has no value")
+        raise RdataError(f"{key_name}: has no value")
     try:
         return reader(text)
     except AddressValueError as error:
-        raise RdataError(f"{name}: {error}") from None
+        raise RdataError(f"{key_name}: {error}") from None
 
 
-def _opaque(key: int, name: str, data: bytes) -> bytes:
+def _opaque(key_number: int, key_name: str, data: bytes) -> bytes:
     """Validate the value of a keyNNNNN parameter, which is already in wire format (RFC 9460 section 2.1)."""
-    item_size = _ITEM_SIZES.get(key)
-    if key == ALPN:
+    item_size = _ITEM_SIZES.get(key_number)
+    if key_number == ALPN:
         rest = data
         while rest and 0 < rest[0] < len(rest):
             rest = rest[1 + rest[0] :]
         is_valid = bool(data) and not rest
-    elif key == PORT:
+    elif key_number == PORT:
         is_valid = len(data) == 2
     elif item_size is not None:
         is_valid = bool(data) and not len(data) % item_size
     else:
-        is_valid = not data or key not in (NO_DEFAULT_ALPN, OHTTP)
+        is_valid = not data or key_number not in (NO_DEFAULT_ALPN, OHTTP)
     if not is_valid:
-        raise RdataError(f"{name}: is not a valid value in wire format; use the parameter's name instead")
+        raise RdataError(f"{key_name}: is not a valid value in wire format; use the parameter's name instead")
     return data
 
 

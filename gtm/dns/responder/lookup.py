@@ -68,8 +68,8 @@ class SteeredSelection:
     """The steered set behind an answer, and the selected cluster.
 
     `affinity_prefixlen` is the length of the client prefix that shares this answer, or None without affinity.
-    `reasons` explains each cluster's share, by index. `cname_clusters` holds the indices of the clusters that
-    are answered with a CNAME.
+    `reasons` explains each cluster's share, by index. `cname_cluster_indices` holds the indices of the
+    clusters that are answered with a CNAME.
     """
 
     steered: SteeredSet
@@ -77,7 +77,7 @@ class SteeredSelection:
     cluster: str
     affinity_prefixlen: int | None = None
     reasons: Mapping[int, str] = field(default_factory=dict)
-    cname_clusters: frozenset[int] = frozenset()
+    cname_cluster_indices: frozenset[int] = frozenset()
 
 
 @dataclass(slots=True)
@@ -123,7 +123,7 @@ class LookupResult:
 class _LookupRequest(NamedTuple):
     table: AnswerTable
     qtype: int
-    locality: int
+    locality_index: int
     draw: int
     dnssec_ok: bool
     client: IPAddress | None
@@ -181,23 +181,23 @@ def zone_for(table: AnswerTable, key: bytes, qtype: int) -> ZoneTable | None:
 
 
 def _visit(
-    request: _LookupRequest, zone: ZoneTable, name: bytes, key: bytes, result: LookupResult
+    request: _LookupRequest, zone: ZoneTable, name: bytes, lower_name: bytes, result: LookupResult
 ) -> bytes | None:
     """Look up one name in its zone. Return the next name to follow, if any."""
     encloser = b""
-    for ancestor in reversed(ancestors(key, zone.origin.lower())):
+    for ancestor in reversed(ancestors(lower_name, zone.origin.lower())):
         node = zone.nodes.get(ancestor)
         if node is None:
             break
         encloser = ancestor
-        if node.cut and not (ancestor == key and request.qtype == Type.DS):
+        if node.cut and not (ancestor == lower_name and request.qtype == Type.DS):
             _add_referral(request, zone, ancestor, node, result)
             return None
-        if Type.DNAME in node.sets and ancestor != key:
+        if Type.DNAME in node.sets and ancestor != lower_name:
             return _apply_dname(request, name, ancestor, node, result)
-    if encloser == key:
+    if encloser == lower_name:
         result.name_exists = True
-        return _answer_node(request, zone.nodes[key], name, key, result)
+        return _answer_node(request, zone.nodes[lower_name], name, lower_name, result)
     wildcard = WILDCARD + encloser
     node = zone.nodes.get(wildcard)
     if node is None:
@@ -211,21 +211,21 @@ def _visit(
 
 
 def _add_referral(
-    request: _LookupRequest, zone: ZoneTable, cut: bytes, node: Node, result: LookupResult
+    request: _LookupRequest, zone: ZoneTable, zone_cut: bytes, node: Node, result: LookupResult
 ) -> None:
     """Add a referral. Glue for name servers at or below the zone cut must fit (RFC 9471).
 
     A referral may follow a CNAME (RFC 1034 section 4.3.2 step 3b). AA then stays set, because it applies to
     the first name (RFC 1035 section 4.1.1).
     """
-    result.steps.append(LookupStep(LookupStepKind.REFERRAL, cut))
+    result.steps.append(LookupStep(LookupStepKind.REFERRAL, zone_cut))
     result.authoritative = bool(result.answer)
     servers = node.sets[Type.NS]
-    result.authority.append(Rrset(cut, Type.NS, servers.ttl, servers.rdatas))
+    result.authority.append(Rrset(zone_cut, Type.NS, servers.ttl, servers.rdatas))
     if request.dnssec_ok and Type.DS in node.sets:
-        result.authority.append(Rrset(cut, Type.DS, node.sets[Type.DS].ttl, node.sets[Type.DS].rdatas))
+        result.authority.append(Rrset(zone_cut, Type.DS, node.sets[Type.DS].ttl, node.sets[Type.DS].rdatas))
     for rdata in servers.rdatas:
-        section = result.glue if is_within(rdata.lower(), cut) else result.additional
+        section = result.glue if is_within(rdata.lower(), zone_cut) else result.additional
         section.extend(_addresses(zone, rdata))
 
 
@@ -254,11 +254,11 @@ def _apply_dname(
 
 
 def _answer_node(
-    request: _LookupRequest, node: Node, name: bytes, key: bytes, result: LookupResult
+    request: _LookupRequest, node: Node, name: bytes, node_name: bytes, result: LookupResult
 ) -> bytes | None:
     if request.qtype in _DNSSEC_TYPES and result.zone is not None and result.zone.signing is not None:
         # These types exist beside a CNAME (RFC 4035 section 2.5). Signing adds them to the response.
-        result.rotation_key = (key, request.qtype, request.locality)
+        result.rotation_key = (node_name, request.qtype, request.locality_index)
         _no_data(request, name, result, node.steered_ttl)
         return None
     alias = node.sets.get(Type.CNAME)
@@ -270,20 +270,20 @@ def _answer_node(
     cnames = _cnames_in_use(request, node)
     if cnames is not None:
         result.rotation_key = (
-            key,
+            node_name,
             request.qtype if steered else Type.CNAME,
-            request.locality,
+            request.locality_index,
         )  # other types share one cycle
         _answer_with_cnames(request, cnames, steered, name, result)
         return None
     if request.qtype == Type.ANY and (node.sets or node.steered):
         _answer_any(name, _HINFO_TTL, result)
         return None
-    result.rotation_key = (key, request.qtype, request.locality)
+    result.rotation_key = (node_name, request.qtype, request.locality_index)
     if steered is not None:
         _answer_steered(request, steered, name, result)
     elif request.qtype in node.sets:
-        _answer_static(request, node, name, key, result)
+        _answer_static(request, node, name, node_name, result)
     else:
         _no_data(request, name, result, node.steered_ttl)
     return None
@@ -297,7 +297,7 @@ def _answer_any(name: bytes, ttl: int, result: LookupResult) -> None:
 def _cnames_in_use(request: _LookupRequest, node: Node) -> SteeredSet | None:
     """Return the node's CNAME set if a CNAME target has a share in the client's locality."""
     cnames = request.table.steered(node, Type.CNAME)
-    return cnames if cnames is not None and cnames.shares_of(request.locality) else None
+    return cnames if cnames is not None and cnames.shares_of(request.locality_index) else None
 
 
 def _answer_with_cnames(
@@ -311,13 +311,14 @@ def _answer_with_cnames(
 
     The CNAME is not followed, because its target may need another ECS scope (RFC 7871 section 7.2.1).
     """
-    steered, shares = with_cnames(cnames, family_set, request.locality)
+    steered, shares = with_cnames(cnames, family_set, request.locality_index)
     rdatas = _select_addresses(request, steered, shares, name, result)
     assert result.selection is not None
     result.selection = replace(
-        result.selection, cname_clusters=frozenset(index for index, _ in shares if cnames.addresses[index])
+        result.selection,
+        cname_cluster_indices=frozenset(index for index, _ in shares if cnames.addresses[index]),
     )
-    if steered.clusters.index(result.selection.cluster) in result.selection.cname_clusters:
+    if steered.clusters.index(result.selection.cluster) in result.selection.cname_cluster_indices:
         result.answer.append(Rrset(name, Type.CNAME, steered.ttl, rdatas[:1]))
     elif rdatas:
         result.answer.append(Rrset(name, request.qtype, steered.ttl, rdatas))
@@ -328,7 +329,7 @@ def _answer_with_cnames(
 
 
 def _answer_steered(request: _LookupRequest, steered: SteeredSet, name: bytes, result: LookupResult) -> None:
-    shares = steered.shares_of(request.locality)
+    shares = steered.shares_of(request.locality_index)
     if shares is None:
         result.caveat = _caveat(request, steered)
         if result.caveat is Caveat.UNRESOLVED and not result.answer:
@@ -343,7 +344,7 @@ def _answer_steered(request: _LookupRequest, steered: SteeredSet, name: bytes, r
 
 def _caveat(request: _LookupRequest, steered: SteeredSet) -> Caveat:
     """Return the caveat for the client's locality. A stale table applies to every client."""
-    caveat = steered.caveat_of(request.locality)
+    caveat = steered.caveat_of(request.locality_index)
     return Caveat.STALE if request.table.stale and caveat is not Caveat.UNRESOLVED else caveat
 
 
@@ -361,7 +362,7 @@ def _select_addresses(
             request.client.max_prefixlen // 8, "big"
         )
         cluster, rdatas = draw_with_affinity(steered, shares, client_network)
-    reasons = steered.reasons_of(request.locality)
+    reasons = steered.reasons_of(request.locality_index)
     result.selection = SteeredSelection(steered, shares, steered.clusters[cluster], prefix, reasons)
     result.caveat = _caveat(request, steered)
     result.steps.append(LookupStep(LookupStepKind.STEERED, name, result.selection.cluster.encode()))
@@ -369,7 +370,7 @@ def _select_addresses(
 
 
 def _answer_static(
-    request: _LookupRequest, node: Node, name: bytes, key: bytes, result: LookupResult
+    request: _LookupRequest, node: Node, name: bytes, node_name: bytes, result: LookupResult
 ) -> None:
     records = node.sets[request.qtype]
     zone = result.zone
@@ -378,7 +379,9 @@ def _answer_static(
     if request.qtype == Type.SOA:
         result.answer.append(request.table.soas[zone.origin.lower()])
         return
-    if request.qtype in (Type.SVCB, Type.HTTPS) and _answer_hinted(request, zone, records, name, key, result):
+    if request.qtype in (Type.SVCB, Type.HTTPS) and _answer_hinted(
+        request, zone, records, name, node_name, result
+    ):
         return
     result.record_count = len(records.rdatas)
     result.answer.append(Rrset(name, request.qtype, records.ttl, rotate(records.rdatas, request.draw)))
@@ -387,7 +390,12 @@ def _answer_static(
 
 
 def _answer_hinted(
-    request: _LookupRequest, zone: ZoneTable, records: Records, name: bytes, key: bytes, result: LookupResult
+    request: _LookupRequest,
+    zone: ZoneTable,
+    records: Records,
+    name: bytes,
+    node_name: bytes,
+    result: LookupResult,
 ) -> bool:
     """Answer SVCB and HTTPS records whose target is steered, with address hints from one draw. If there are
     no addresses, remove the hints, because stale hints would defeat failover.
@@ -396,7 +404,7 @@ def _answer_hinted(
     hints: dict[bytes, tuple[int, tuple[bytes, ...], tuple[bytes, ...]]] = {}
     for rdata in records.rdatas:
         target = rdata[2 : name_end(rdata, 2)].lower()
-        target = key if target == ROOT else target
+        target = node_name if target == ROOT else target
         node = zone.nodes.get(target)
         if rdata[:2] == b"\0\0" or node is None or not node.steered:
             hinted.append(rdata)
@@ -421,7 +429,7 @@ def _hints(
     cluster = ""
     for rtype in (Type.A, Type.AAAA):
         steered = request.table.steered(node, rtype)
-        shares = steered.shares_of(request.locality) if steered else None
+        shares = steered.shares_of(request.locality_index) if steered else None
         if steered is None or shares is None:
             continue
         if not cluster:

@@ -13,7 +13,7 @@ import msgspec
 
 from gtm.dns.dnssec.records import NXNAME_BITMAP
 from gtm.dns.geo.ranges import IPAddress, unmapped
-from gtm.dns.protocol.message import MalformedMessageError, read_question
+from gtm.dns.protocol.message import MalformedMessageError, question_from_wire
 
 _MAX_ACCOUNTS = 20000
 
@@ -109,31 +109,31 @@ class RateLimiter:
             self.counts[kind, action] = self.counts.get((kind, action), 0) + 1
         return action
 
-    def _spend(self, key: _Key, rate: int, now: float) -> RateLimitAction:
-        if not rate:
+    def _spend(self, key: _Key, rate_per_s: int, now: float) -> RateLimitAction:
+        if not rate_per_s:
             return RateLimitAction.SEND
-        account = self._account(key, rate, int(now))
+        account = self._account(key, rate_per_s, int(now))
         account.balance -= 1
         if account.balance >= 0:
             return RateLimitAction.SEND
-        account.balance = max(account.balance, -rate * self.limits.window_s)
+        account.balance = max(account.balance, -rate_per_s * self.limits.window_s)
         account.limited_count += 1
         slip = self.limits.slip
         return RateLimitAction.SLIP if slip and account.limited_count % slip == 0 else RateLimitAction.DROP
 
-    def _account(self, key: _Key, rate: int, second: int) -> _Account:
+    def _account(self, key: _Key, rate_per_s: int, now_s: int) -> _Account:
         """Return the account, credited for the time since its last use."""
         account = self._young.get(key)
         if account is None:
             account = self._old.pop(key, None)
             if account is None:
-                account = _Account(second, rate)
+                account = _Account(now_s, rate_per_s)
             if len(self._young) >= _MAX_ACCOUNTS:
                 self._old, self._young = self._young, {}
             self._young[key] = account
-        if second > account.updated_at:
-            account.balance = min(rate, account.balance + rate * (second - account.updated_at))
-            account.updated_at = second
+        if now_s > account.updated_at:
+            account.balance = min(rate_per_s, account.balance + rate_per_s * (now_s - account.updated_at))
+            account.updated_at = now_s
         return account
 
 
@@ -158,7 +158,7 @@ def classify_response(reply: bytes) -> ResponseClass:
     if rcode not in (0, 3, 6):
         return ResponseClass(ResponseKind.ERROR, b"")
     try:
-        question = read_question(reply)
+        question = question_from_wire(reply)
     except MalformedMessageError:
         return ResponseClass(ResponseKind.ERROR, b"")
     name = question.name.lower()
@@ -185,7 +185,7 @@ def _first_owner(reply: bytes, question_end: int, name: bytes) -> bytes:
 def slip_response(reply: bytes, query: bytes) -> bytes:
     """Build a slip response: the question, the TC flag, and an empty OPT record if the query had one."""
     try:
-        question_end = read_question(reply).end
+        question_end = question_from_wire(reply).end
     except MalformedMessageError:
         return reply
     opt = b""

@@ -98,11 +98,11 @@ class ServedTable:
         except ConfigError as error:
             self.secrets_error = str(error)
 
-    def answer_tcp(self, query: bytes, host: str) -> bytes | Iterator[bytes] | None:
+    def answer_tcp(self, query: bytes, client_ip: str) -> bytes | Iterator[bytes] | None:
         """Answer a TCP query. Only a zone transfer returns several messages."""
         response_cache = self.cache
         if query[2:3] < b"\x08" and self._journal.has_zones():
-            client = ip_address(host.partition("%")[0])
+            client = ip_address(client_ip.partition("%")[0])
             messages = transfer(
                 query,
                 client,
@@ -114,7 +114,7 @@ class ServedTable:
             if messages is not None:
                 response_cache.count_transfer(query)
                 return messages
-        return response_cache.answer(query, host, "tcp")
+        return response_cache.answer(query, client_ip, "tcp")
 
 
 def _create_signer_loader(options: DnssecOptions) -> SignerProvider | None:

@@ -82,17 +82,18 @@ class RemovedNames:
             for removal in saved[:MAX_NAMES]
         }
 
-    def compare(self, current_names: dict[bytes, bool], now: float) -> None:
+    def compare(self, is_steered_by_name: dict[bytes, bool], now: float) -> None:
         """Take the next result of `names_with_addresses`. Names in use, and then hosts, have priority."""
         newly_removed = sorted(
-            self._answered.keys() - current_names.keys(), key=lambda name: (not self._answered[name], name)
+            self._answered.keys() - is_steered_by_name.keys(),
+            key=lambda name: (not self._answered[name], name),
         )
         still_removed = {
-            name: removal for name, removal in self._removals.items() if name not in current_names
+            name: removal for name, removal in self._removals.items() if name not in is_steered_by_name
         }
         in_use = {name: removal for name, removal in still_removed.items() if removal.query_count}
         removals = in_use | {name: _Removal(now) for name in newly_removed[:MAX_NAMES]} | still_removed
-        self._answered, self._removals = current_names, dict(list(removals.items())[:MAX_NAMES])
+        self._answered, self._removals = is_steered_by_name, dict(list(removals.items())[:MAX_NAMES])
 
     def add_queries(self, counts: Iterable[tuple[bytes, int]], now: float) -> None:
         """Add the queries that a worker has counted since its last report."""

@@ -79,7 +79,7 @@ class Secondaries:
             self._serials = ZoneSerials(self._pool.table)
         min_serials, self._min_serials = self._min_serials, {}
         assign = partial(
-            self._serials.assign, table, time.time(), min_serials, is_outdated=self._is_outdated()
+            self._serials.assign, table, time.time(), min_serials, is_local_state_outdated=self._is_outdated()
         )
         return await asyncio.to_thread(assign)
 
@@ -140,12 +140,23 @@ class Secondaries:
             if version == self._versions.get(key):
                 watch.due_at = time.monotonic() + min(retry_s, _SYNCED_S if is_synced else _UNSYNCED_S)
 
-    def _evaluate(self, server: Server, key: bytes, watch: _Watch, poll: Poll, version: ZoneVersion) -> None:
-        min_serial = watch.state.observe(poll, version, time.monotonic(), is_outdated=self._is_outdated())
+    def _evaluate(
+        self, server: Server, zone_origin: bytes, watch: _Watch, poll: Poll, version: ZoneVersion
+    ) -> None:
+        min_serial = watch.state.observe(
+            poll, version, time.monotonic(), is_local_state_outdated=self._is_outdated()
+        )
         watch.sample_index += not poll.differing_name
         if min_serial is not None:
-            self._min_serials[key] = later_serial(min_serial, self._min_serials.get(key, min_serial))
-            _log.info("dns_serial_raised", zone=name_to_text(key), server=_address(server), serial=min_serial)
+            self._min_serials[zone_origin] = later_serial(
+                min_serial, self._min_serials.get(zone_origin, min_serial)
+            )
+            _log.info(
+                "dns_serial_raised",
+                zone=name_to_text(zone_origin),
+                server=_address(server),
+                serial=min_serial,
+            )
 
     def _report(self) -> None:
         alerts: dict[str, str] = {}
@@ -174,11 +185,11 @@ def _address(server: Server) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def _alert(server: Server, problems: Mapping[bytes, str]) -> str:
-    first_zone = min(problems)
-    other_zones = f" (and {len(problems) - 1} more zones)" if len(problems) > 1 else ""
+def _alert(server: Server, problem_by_zone: Mapping[bytes, str]) -> str:
+    first_zone = min(problem_by_zone)
+    other_zones = f" (and {len(problem_by_zone) - 1} more zones)" if len(problem_by_zone) > 1 else ""
     zone_name = name_to_text(first_zone).rstrip(".")
     return (
-        f"secondary {_address(server)} of {zone_name}{other_zones} {problems[first_zone]}. "
+        f"secondary {_address(server)} of {zone_name}{other_zones} {problem_by_zone[first_zone]}. "
         "Its clients may miss failovers. Check its log, its primaries and its access rules"
     )

@@ -25,22 +25,22 @@ async def poll_secondary(
     server: tuple[str, int],
     source_address: str | None,
     table: AnswerTable,
-    zone_key: bytes,
+    zone_origin: bytes,
     sample_index: int,
 ) -> Poll:
-    """Poll the zone `zone_key`.
+    """Poll the zone `zone_origin`.
 
     Each `sample_index` compares other names. Raises QueryFailed if there is no response.
     """
     try:
-        soas = await _query_values(server, source_address, zone_key, Type.SOA)
+        soas = await _query_values(server, source_address, zone_origin, Type.SOA)
         if not soas:
             raise _BadResponse("no SOA record")
         serial = int(soas.pop().split()[-5])
-        if is_after(serial_of(table.soas[zone_key]), serial):
+        if is_after(serial_of(table.soas[zone_origin]), serial):
             return Poll(serial)
-        for name in _sample_names(table, zone_key, sample_index):
-            for rtype, expected in _expected_rrsets(table, zone_key, name):
+        for name in _sample_names(table, zone_origin, sample_index):
+            for rtype, expected in _expected_rrsets(table, zone_origin, name):
                 if await _query_values(server, source_address, name, rtype) != expected:
                     return Poll(serial, differing_name=name_to_text(name))
     except _BadResponse as error:
@@ -50,15 +50,15 @@ async def poll_secondary(
     return Poll(serial)
 
 
-def _sample_names(table: AnswerTable, zone_key: bytes, sample_index: int) -> Sequence[bytes]:
-    names = [name for name, node in table.zones[zone_key].nodes.items() if node.steered]
+def _sample_names(table: AnswerTable, zone_origin: bytes, sample_index: int) -> Sequence[bytes]:
+    names = [name for name, node in table.zones[zone_origin].nodes.items() if node.steered]
     sample_count = len(names) // _NAMES_PER_POLL + 1
     return names[sample_index % sample_count :: sample_count]
 
 
-def _expected_rrsets(table: AnswerTable, zone_key: bytes, name: bytes) -> Iterator[tuple[Type, set[str]]]:
+def _expected_rrsets(table: AnswerTable, zone_origin: bytes, name: bytes) -> Iterator[tuple[Type, set[str]]]:
     """Yield each type to query at a steered name, with the values that a transfer contains."""
-    zone = table.zones[zone_key]
+    zone = table.zones[zone_origin]
     assert zone.transfer is not None
     rrsets = records_of(table, name, zone.nodes[name], zone.transfer.locality)
     rdatas = {rrset.rtype: rrset.rdatas for rrset in rrsets}

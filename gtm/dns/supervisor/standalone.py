@@ -36,17 +36,18 @@ _log = structlog.get_logger()
 
 
 def read_zones(
-    files: Mapping[str, Path], validity_s: int = 0, transfer: TransferPart | None = None
+    files: Mapping[str, Path], signature_validity_s: int = 0, transfer: TransferPart | None = None
 ) -> list[Zone]:
-    """Parse zone files, given by origin. A nonzero `validity_s` enables signing. Raises ZoneError with all
-    errors of all files.
+    """Parse zone files, given by origin. A nonzero `signature_validity_s` enables signing.
+
+    Raises ZoneError with all errors of all files.
     """
     zones: list[Zone] = []
     errors: list[str] = []
     for origin, path in files.items():
         try:
             zone = parse_zone(zone_file_text(path), origin, include=includes_from(path.parent))
-            zones.append(replace(zone, validity_s=validity_s, transfer=transfer))
+            zones.append(replace(zone, validity_s=signature_validity_s, transfer=transfer))
         except ZoneError as error:
             errors += [f"{path}: {message}" for message in error.faults]
         except OSError as error:

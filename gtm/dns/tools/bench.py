@@ -104,7 +104,7 @@ class _Client:
     sock: socket.socket
     sent_at_by_id: dict[int, float] = field(default_factory=dict)
     message_id: int = 0
-    received: bytearray = field(default_factory=bytearray)
+    receive_buffer: bytearray = field(default_factory=bytearray)
 
 
 class _Run:
@@ -169,10 +169,10 @@ class _Run:
             return self._plan.max_outstanding
         return max(0, int(elapsed_s * self._plan.max_rate_per_s) + 1 - self._sent)
 
-    def _fill(self, client: _Client, count: int) -> int:
+    def _fill(self, client: _Client, query_count: int) -> int:
         sent = 0
         over_tcp = self._plan.transport == "tcp"
-        for _ in range(max(0, count)):
+        for _ in range(max(0, query_count)):
             client.message_id = (client.message_id + 1) & 0xFFFF
             wire = client.message_id.to_bytes(2, "big") + next(self._queries)
             try:
@@ -199,7 +199,7 @@ class _Run:
                 if self._plan.transport == "udp":
                     self._record_response(client, data, now)
                 elif data:
-                    client.received += data
+                    client.receive_buffer += data
                     self._read_frames(client, now)
                 else:
                     raise ConnectionResetError("the server closed the connection")
@@ -207,7 +207,7 @@ class _Run:
             return
 
     def _read_frames(self, client: _Client, now: float) -> None:
-        received, offset = client.received, 0
+        received, offset = client.receive_buffer, 0
         while len(received) - offset >= 2:
             (length,) = struct.unpack_from("!H", received, offset)
             if len(received) - offset - 2 < length:
@@ -268,8 +268,8 @@ class _Run:
         return None
 
 
-def _bucket(seconds: float) -> int:
-    return round(math.log10(max(seconds, _MIN_LATENCY_S) / _MIN_LATENCY_S) * _BUCKETS_PER_DECADE)
+def _bucket(latency_s: float) -> int:
+    return round(math.log10(max(latency_s, _MIN_LATENCY_S) / _MIN_LATENCY_S) * _BUCKETS_PER_DECADE)
 
 
 def _query_cycle(plan: BenchPlan) -> Iterator[bytes]:

@@ -131,10 +131,10 @@ async def check_signed(server: Server, zone: str, parent: ParentView | None, rep
 
 
 def _keys_matching_ds(
-    origin: dns.name.Name, keys: dns.rrset.RRset, records: Iterable[bytes]
+    origin: dns.name.Name, keys: dns.rrset.RRset, ds_rdatas: Iterable[bytes]
 ) -> dns.rrset.RRset | None:
     """Return the keys that match one of the parent's DS records."""
-    parent_ds = set(records)
+    parent_ds = set(ds_rdatas)
     matching_keys: list[dns.rdata.Rdata] = []
     for key in keys:
         ds_records = [dns.dnssec.make_ds(origin, key, digest) for digest in ("SHA256", "SHA384")]

@@ -19,11 +19,11 @@ _NONEXISTENT_LABEL = "gtm-check-does-not-exist"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerView:
-    """One server's results for one zone. `soa` and `servers` are empty if it gave no answer."""
+    """One server's results for one zone. `soa` and `ns_targets` are empty if it gave no answer."""
 
     server: str
     soa: str
-    servers: tuple[str, ...]
+    ns_targets: tuple[str, ...]
     """The targets of the zone's NS records."""
     findings: tuple[ZoneFinding, ...]
 
@@ -47,9 +47,9 @@ class _Check:
         )
 
     async def send_query(
-        self, rtype: str, *, label: str = "", transport: str = "udp", with_ecs: bool = False
+        self, rtype: str, *, subdomain: str = "", transport: str = "udp", with_ecs: bool = False
     ) -> Reply | None:
-        name = f"{label}.{self.origin.removeprefix('.')}" if label else self.origin
+        name = f"{subdomain}.{self.origin.removeprefix('.')}" if subdomain else self.origin
         client = _SUBNET if with_ecs else None
         try:
             return await query(
@@ -78,7 +78,7 @@ class _Check:
 
     async def check_denials(self) -> None:
         """Check negative answers and the ECS scope of static data."""
-        missing = await self.send_query("A", label=_NONEXISTENT_LABEL)
+        missing = await self.send_query("A", subdomain=_NONEXISTENT_LABEL)
         if missing is not None and missing.rcode == "NXDOMAIN" and not missing.authority:
             self.report(
                 Level.WARNING, "a negative answer has no SOA, so it isn't cached (RFC 2308 section 3)"
@@ -117,7 +117,10 @@ async def check_server(
         except QueryFailed as error:
             check.report(Level.FAULT, str(error))
     return ServerView(
-        server=check.address, soa=soa[0] if soa else "", servers=name_servers, findings=tuple(check.findings)
+        server=check.address,
+        soa=soa[0] if soa else "",
+        ns_targets=name_servers,
+        findings=tuple(check.findings),
     )
 
 
@@ -130,7 +133,7 @@ def check_servers_agree(origin: str, views: Sequence[ServerView]) -> tuple[ZoneF
     views = [view for view in views if view.soa]
     for rtype, values in (
         ("SOA", {view.server: _without_serial(view.soa) for view in views}),
-        ("NS", {view.server: " ".join(view.servers) for view in views}),
+        ("NS", {view.server: " ".join(view.ns_targets) for view in views}),
     ):
         if len(set(values.values())) > 1:
             details = "; ".join(f"{server} has {value}" for server, value in values.items())

@@ -51,8 +51,8 @@ def check_table(table: AnswerTable) -> tuple[ZoneFinding, ...]:
     )
 
 
-def faults_as_findings(where: str, errors: Iterable[str]) -> tuple[ZoneFinding, ...]:
-    return tuple(ZoneFinding(level=Level.FAULT, where=where, message=error) for error in errors)
+def faults_as_findings(location: str, errors: Iterable[str]) -> tuple[ZoneFinding, ...]:
+    return tuple(ZoneFinding(level=Level.FAULT, where=location, message=error) for error in errors)
 
 
 def _advice(zone: Zone) -> Iterator[str]:

@@ -15,7 +15,7 @@ import dnslib
 
 from gtm.dns.exchange import exchange
 from gtm.dns.geo.ranges import IPAddress
-from gtm.dns.protocol.edns import ECS, EDE, NSID, UDP_SIZE, read_subnet
+from gtm.dns.protocol.edns import ECS, EDE, NSID, UDP_SIZE, subnet_from_wire
 from gtm.dns.protocol.message import CLASS_IN, HEADER, RD, Rcode, Type
 from gtm.dns.protocol.name import InvalidNameError, name_from_text
 from gtm.dns.rdata.parser import TYPE_NUMBERS, type_name
@@ -112,7 +112,7 @@ def parse_reply(wire: bytes, *, elapsed_s: float = 0.0, transport: str = "udp") 
         rcode |= (record.ttl >> 24) << 4
         for option in record.rdata:
             data = bytes(option.data)
-            if option.code == ECS and not isinstance(read_subnet(data[:3] + b"\0" + data[4:]), str):
+            if option.code == ECS and not isinstance(subnet_from_wire(data[:3] + b"\0" + data[4:]), str):
                 scope = data[3]
             elif option.code == NSID:
                 nsid = data.decode("ascii", "backslashreplace")

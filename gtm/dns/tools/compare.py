@@ -54,12 +54,20 @@ def planned_addresses(plan: RoutingPlan, service: str) -> dict[str, str]:
 
 
 def compare_host(
-    service: str, host: str, planned: Mapping[str, str], live: Collection[str]
+    service: str, host: str, planned_cluster_by_address: Mapping[str, str], live_addresses: Collection[str]
 ) -> HostComparison:
-    if not live:
-        agreement = Agreement.ABSENT if planned else Agreement.EMPTY
+    if not live_addresses:
+        agreement = Agreement.ABSENT if planned_cluster_by_address else Agreement.EMPTY
     else:
-        agreement = Agreement.SAME if set(live) <= planned.keys() else Agreement.DIFFERENT
+        agreement = (
+            Agreement.SAME
+            if set(live_addresses) <= planned_cluster_by_address.keys()
+            else Agreement.DIFFERENT
+        )
     return HostComparison(
-        service=service, host=host, agreement=agreement, live=tuple(sorted(live)), planned=dict(planned)
+        service=service,
+        host=host,
+        agreement=agreement,
+        live=tuple(sorted(live_addresses)),
+        planned=dict(planned_cluster_by_address),
     )

@@ -64,13 +64,13 @@ class ZoneText:
 
 
 class SnapshotRrset(NamedTuple):
-    """A snapshot of an RRset. For a steered name, `steered` has the service and weights."""
+    """A snapshot of an RRset. For a steered name, `routing_note` has the service and weights."""
 
     rrset: Rrset
-    steered: str = ""
+    routing_note: str = ""
 
 
-def snapshot_zone(table: AnswerTable, zone: ZoneTable, locality: int = 0) -> Iterator[SnapshotRrset]:
+def snapshot_zone(table: AnswerTable, zone: ZoneTable, locality_index: int = 0) -> Iterator[SnapshotRrset]:
     """Yield all RRsets, apex and SOA first. Steered names use the locality with this index."""
     apex = zone.origin.lower()
     for key in sorted(zone.nodes, key=lambda key: (key != apex, key[::-1])):
@@ -79,28 +79,28 @@ def snapshot_zone(table: AnswerTable, zone: ZoneTable, locality: int = 0) -> Ite
             records = node.sets[rtype]
             rdatas = table.soas[apex].rdatas if rtype == Type.SOA else records.rdatas
             yield SnapshotRrset(Rrset(key, rtype, records.ttl, rdatas))
-        for rtype, steered, shares in steered_families(table, node, locality):
+        for rtype, steered, shares in steered_families(table, node, locality_index):
             weights = ", ".join(f"{steered.clusters[cluster]} {weight}" for cluster, weight in shares)
             yield SnapshotRrset(steered_rrset(key, rtype, steered, shares), f"{steered.service}: {weights}")
 
 
 def zone_text(
-    table: AnswerTable, zone: ZoneTable, locality: int = 0, signer: Signer | None = None
+    table: AnswerTable, zone: ZoneTable, locality_index: int = 0, signer: Signer | None = None
 ) -> ZoneText:
     """Export the zone as the clients of the locality with this index see it.
 
     With `signer`, a signed zone also gets RRSIG and NSEC records, for servers that cannot sign.
     Raises MissingPrivateKey.
     """
-    snapshots = list(snapshot_zone(table, zone, locality))
-    owners = {snapshot.rrset.owner for snapshot in snapshots if snapshot.steered}
+    snapshots = list(snapshot_zone(table, zone, locality_index))
+    owners = {snapshot.rrset.owner for snapshot in snapshots if snapshot.routing_note}
     without_addresses = [key for key, node in zone.nodes.items() if node.steered and key not in owners]
     if signer is not None and zone.signing is not None:
         signed_zone = sign_whole_zone(zone, [snapshot.rrset for snapshot in snapshots], signer)
         snapshots += map(SnapshotRrset, islice(signed_zone, len(snapshots), None))
     return ZoneText(
         origin=name_to_text(zone.origin),
-        locality=table.localities.names[locality],
+        locality=table.localities.names[locality_index],
         records=tuple(record for snapshot in snapshots for record in _records(snapshot)),
         left_out=tuple(name_to_text(key) for key in without_addresses),
         unresolved=tuple(name_to_text(key) for key in sorted(table.unresolved_targets) if key in zone.nodes),
@@ -115,7 +115,7 @@ def _records(snapshot: SnapshotRrset) -> Iterator[TextRecord]:
             ttl_s=rrset.ttl,
             type=type_name(rrset.rtype),
             data=rdata_text(rrset.rtype, rdata),
-            steered=snapshot.steered,
+            steered=snapshot.routing_note,
         )
 
 

@@ -54,14 +54,15 @@ class TracedShare:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TraceInputs:
-    """The known inputs of a table. `ttls` is indexed by `namespace/name`. `place` is the client's entry in
-    the GeoIP database, if that is known.
+    """The known inputs of a table. `ttl_by_service` is indexed by `namespace/name`.
+
+    `geoip_location` is the client's entry in the GeoIP database, if that is known.
     """
 
     plan: RoutingPlan | None = None
     client_map: ClientMapSpec | None = None
-    ttls: Mapping[str, TtlPart] | None = None
-    place: Place | None = None
+    ttl_by_service: Mapping[str, TtlPart] | None = None
+    geoip_location: Place | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,7 +96,7 @@ def trace(
     locality = table.localities.locate(client)
     result = lookup(table, name, rtype, locality, 0, client=unmapped(client))
     rule = (
-        describe_client_rule(trace_inputs.client_map, client, trace_inputs.place)
+        describe_client_rule(trace_inputs.client_map, client, trace_inputs.geoip_location)
         if trace_inputs.client_map or not table.locate(client)
         else ""
     )
@@ -133,7 +134,7 @@ def _ttl_reason(result: LookupResult, service_plan: ServicePlan | None, inputs: 
             if result.answer
             else "the lowest of the SOA TTL, the SOA minimum and the name's TTL"
         )
-    ttls = (inputs.ttls or {}).get(result.selection.steered.service)
+    ttls = (inputs.ttl_by_service or {}).get(result.selection.steered.service)
     if service_plan is None or ttls is None:
         return "set by the current plan"
     if service_plan.ttl_s >= ttls.max:
@@ -192,7 +193,9 @@ def _shares(result: LookupResult, route: Route | None) -> tuple[TracedShare, ...
             cluster=steered.clusters[index],
             weight=weight,
             addresses=tuple(
-                name_to_text(rdata) if index in result.selection.cname_clusters else str(ip_address(rdata))
+                name_to_text(rdata)
+                if index in result.selection.cname_cluster_indices
+                else str(ip_address(rdata))
                 for rdata in steered.addresses[index]
             ),
             because=reasons.get(steered.clusters[index], ""),

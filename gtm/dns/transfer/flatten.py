@@ -15,19 +15,19 @@ from gtm.dns.protocol.message import Rrset, Type
 
 
 def steered_families(
-    table: AnswerTable, node: Node, locality: int
+    table: AnswerTable, node: Node, locality_index: int
 ) -> Iterator[tuple[int, SteeredSet, Shares]]:
     """Yield the type, steered set and shares of each address family available in a locality. If CNAME
     targets hold most of the weight, yield only the CNAME set.
     """
     cnames = table.steered(node, Type.CNAME)
-    shares = cnames.shares_of(locality) if cnames is not None else None
+    shares = cnames.shares_of(locality_index) if cnames is not None else None
     if cnames is not None and shares and _cname_of(cnames, shares):
         yield int(Type.CNAME), cnames, shares
         return
     for rtype in (int(Type.A), int(Type.AAAA)):
         steered = table.steered(node, rtype)
-        shares = steered.shares_of(locality) if steered is not None else None
+        shares = steered.shares_of(locality_index) if steered is not None else None
         if steered is not None and shares:
             yield rtype, steered, shares
 
@@ -47,19 +47,19 @@ def _cname_of(cnames: SteeredSet, shares: Shares) -> bytes | None:
     return main_cname([(weight, cnames.addresses[cluster]) for cluster, weight in shares])
 
 
-def records_of(table: AnswerTable, name: bytes, node: Node, locality: int) -> Iterator[Rrset]:
+def records_of(table: AnswerTable, name: bytes, node: Node, locality_index: int) -> Iterator[Rrset]:
     """Yield the flattened RRsets of one name, except the SOA."""
     for rtype, records in node.sets.items():
         if rtype not in (Type.SOA, Type.ALIAS):
             yield Rrset(name, rtype, records.ttl, records.rdatas)
-    for rtype, steered, shares in steered_families(table, node, locality):
+    for rtype, steered, shares in steered_families(table, node, locality_index):
         yield steered_rrset(name, rtype, steered, shares)
 
 
-def zone_records(table: AnswerTable, zone: ZoneTable, locality: int) -> Iterator[Rrset]:
+def zone_records(table: AnswerTable, zone: ZoneTable, locality_index: int) -> Iterator[Rrset]:
     """Yield all RRsets of a zone except the SOA, in node order."""
     for name, node in zone.nodes.items():
-        yield from records_of(table, name, node, locality)
+        yield from records_of(table, name, node, locality_index)
 
 
 def changed_names(current: ZoneTable, previous: ZoneTable) -> AbstractSet[bytes]:

@@ -34,25 +34,25 @@ class ZoneDelta:
 
 
 @dataclass(slots=True)
-class _State:
+class _JournalVersion:
     """One zone version: its SOA records by serial, and the difference to the next version.
 
-    `transfers` holds the client and serial of each transfer of this version.
+    `transferred_client_serials` holds the client and serial of each transfer of this version.
     """
 
-    soas: dict[int, Rrset] = field(default_factory=dict)
+    soa_by_serial: dict[int, Rrset] = field(default_factory=dict)
     delta_to_next: ZoneDelta | None = None
-    transfers: set[tuple[IPAddress, int]] = field(default_factory=set)
+    transferred_client_serials: set[tuple[IPAddress, int]] = field(default_factory=set)
 
     @property
     def latest_soa(self) -> Rrset:
         """The most recently served SOA of this version."""
-        return next(reversed(self.soas.values()))
+        return next(reversed(self.soa_by_serial.values()))
 
     def add_soa(self, soa: Rrset) -> None:
-        if len(self.soas) >= _MAX_SERIALS:
-            del self.soas[next(iter(self.soas))]
-        self.soas[serial_of(soa)] = soa
+        if len(self.soa_by_serial) >= _MAX_SERIALS:
+            del self.soa_by_serial[next(iter(self.soa_by_serial))]
+        self.soa_by_serial[serial_of(soa)] = soa
 
 
 class Journal:
@@ -60,7 +60,7 @@ class Journal:
 
     def __init__(self) -> None:
         self._table: AnswerTable | None = None
-        self._states: dict[bytes, deque[_State]] = {}
+        self._states: dict[bytes, deque[_JournalVersion]] = {}
 
     def has_zones(self) -> bool:
         """Return whether the journal tracks a zone."""
@@ -81,15 +81,15 @@ class Journal:
             delta = zone_delta(zone_key, table, previous)
             states = self._states.get(zone_key)
             is_known_serial = states is not None and any(
-                serial_of(table.soas[zone_key]) in state.soas for state in states
+                serial_of(table.soas[zone_key]) in state.soa_by_serial for state in states
             )
             if states is None or delta is None or (is_known_serial and delta.size):
                 # A serial with two contents is ambiguous, so the history starts again.
-                states = self._states[zone_key] = deque([_State()])
+                states = self._states[zone_key] = deque([_JournalVersion()])
                 changed_zones.add(zone_key)
             elif delta.size:
                 states[-1].delta_to_next = delta
-                states.append(_State())
+                states.append(_JournalVersion())
                 changed_zones.add(zone_key)
             states[-1].add_soa(table.soas[zone_key])
             while len(states) > _MAX_VERSIONS or _size(states) > _MAX_RECORDS:
@@ -99,19 +99,21 @@ class Journal:
     def record_transfer(self, zone_key: bytes, serial: int, client: IPAddress) -> None:
         """Record that this process sent a version to `client`."""
         for state in self._states.get(zone_key, ()):
-            if serial in state.soas and len(state.transfers) < _MAX_TRANSFERS:
-                state.transfers.add((client, serial))
+            if serial in state.soa_by_serial and len(state.transferred_client_serials) < _MAX_TRANSFERS:
+                state.transferred_client_serials.add((client, serial))
 
     def has_transferred(self, zone_key: bytes, serial: int, client: IPAddress) -> bool:
         """Return whether `client` got the version with this serial from this process."""
-        return any((client, serial) in state.transfers for state in self._states.get(zone_key, ()))
+        return any(
+            (client, serial) in state.transferred_client_serials for state in self._states.get(zone_key, ())
+        )
 
     def changes_since(self, zone_key: bytes, serial: int) -> tuple[Rrset, ...] | None:
         """Return the difference sequences since `serial` (RFC 1995 section 4), or None if it is unknown."""
         states = list(self._states.get(zone_key, ()))
         for index, state in enumerate(states):
-            if serial in state.soas:
-                return tuple(_difference_sequences(states[index:], state.soas[serial]))
+            if serial in state.soa_by_serial:
+                return tuple(_difference_sequences(states[index:], state.soa_by_serial[serial]))
         return None
 
 
@@ -119,7 +121,7 @@ def serial_of(soa: Rrset) -> int:
     return int.from_bytes(soa.rdatas[0][-20:-16], "big")
 
 
-def _difference_sequences(states: Sequence[_State], soa: Rrset) -> Iterator[Rrset]:
+def _difference_sequences(states: Sequence[_JournalVersion], soa: Rrset) -> Iterator[Rrset]:
     if len(states) == 1 and states[0].latest_soa != soa:
         yield from (soa, states[0].latest_soa)  # the same records under a later serial
     for state, following in pairwise(states):
@@ -128,7 +130,7 @@ def _difference_sequences(states: Sequence[_State], soa: Rrset) -> Iterator[Rrse
         soa = following.latest_soa
 
 
-def _size(states: deque[_State]) -> int:
+def _size(states: deque[_JournalVersion]) -> int:
     return sum(state.delta_to_next.size for state in states if state.delta_to_next is not None)
 
 

@@ -31,15 +31,15 @@ class SecondaryState:
     is_synced: bool = False
     _unsynced_at: float | None = None
     _awaited_serial: int = 0
-    _compared_changes: int | None = None
-    _conflicts: deque[float] = field(default_factory=lambda: deque(maxlen=_CONFLICTS))
+    _compared_change_count: int | None = None
+    _conflict_times: deque[float] = field(default_factory=lambda: deque(maxlen=_CONFLICTS))
 
     def observe(
-        self, poll: Poll, local_version: ZoneVersion, now: float, *, is_outdated: bool = False
+        self, poll: Poll, local_version: ZoneVersion, now: float, *, is_local_state_outdated: bool = False
     ) -> int | None:
         """Record a poll at monotonic time `now`, and return the serial that this node must reach, if any.
 
-        A node whose state is `is_outdated` never overrules another node.
+        A node whose state is `is_local_state_outdated` never overrules another node.
         """
         min_serial = None
         if poll.error:
@@ -48,7 +48,7 @@ class SecondaryState:
             problem = f"lags: it has serial {poll.serial}, and this node has {local_version.serial}"
             if poll.serial == self._awaited_serial or is_after(poll.serial, self._awaited_serial):
                 self._unsynced_at = None  # it follows a zone that keeps changing
-        elif is_outdated:
+        elif is_local_state_outdated:
             problem = _ahead(poll) if poll.differing_name else ""
         else:
             min_serial = self._resolve(poll, local_version, now)
@@ -59,7 +59,7 @@ class SecondaryState:
         elif self._unsynced_at is None:
             self._unsynced_at = now
             self._awaited_serial = local_version.serial if min_serial is None else min_serial
-        if len(self._conflicts) == _CONFLICTS and now - self._conflicts[0] < _CONFLICT_WINDOW_S:
+        if len(self._conflict_times) == _CONFLICTS and now - self._conflict_times[0] < _CONFLICT_WINDOW_S:
             self.problem = "keeps getting ahead with other records, so another primary disagrees"
         else:
             is_overdue = self._unsynced_at is not None and now - self._unsynced_at >= GRACE_S
@@ -69,12 +69,12 @@ class SecondaryState:
     def _resolve(self, poll: Poll, local_version: ZoneVersion, now: float) -> int | None:
         """Choose a serial for a secondary that is level with this node or ahead of it."""
         is_ahead = poll.serial != local_version.serial
-        has_local_changes = self._compared_changes != local_version.change_count
-        self._compared_changes = local_version.change_count
+        has_local_changes = self._compared_change_count != local_version.change_count
+        self._compared_change_count = local_version.change_count
         if is_ahead and has_local_changes:
             return next_serial(poll.serial)  # it may have ignored this node's last change
         if poll.differing_name:
-            self._conflicts.append(now)
+            self._conflict_times.append(now)
             return next_serial(poll.serial)
         # Secondaries let a zone expire if every primary that they reach has a lower serial.
         return poll.serial if is_ahead else None

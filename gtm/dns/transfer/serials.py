@@ -45,7 +45,7 @@ class ZoneVersion:
     """
 
     serial: int
-    hour: int | None
+    last_checked_hour: int | None
     change_count: int
 
 
@@ -60,31 +60,38 @@ class ZoneSerials:
         }
 
     def assign(
-        self, table: AnswerTable, now: float, min_serials: Mapping[bytes, int], *, is_outdated: bool = False
+        self,
+        table: AnswerTable,
+        now: float,
+        min_serials: Mapping[bytes, int],
+        *,
+        is_local_state_outdated: bool = False,
     ) -> AnswerTable:
         """Return `table` with a serial for each zone that allows transfers.
 
-        `min_serials` holds the serials that zones must reach. A node whose state is `is_outdated` stays an
-        hour behind the clock, so that secondaries prefer the other nodes.
+        `min_serials` holds the serials that zones must reach. A node whose state is `is_local_state_outdated`
+        stays an hour behind the clock, so that secondaries prefer the other nodes.
         """
         versions, zones = {}, {}
         for key, zone in table.zones.items():
             if zone.transfer is None:
                 continue
-            version = self._advance(key, table, now, is_outdated=is_outdated)
+            version = self._advance(key, table, now, is_local_state_outdated=is_local_state_outdated)
             serial = later_serial(version.serial, min_serials.get(key, version.serial))
-            versions[key] = ZoneVersion(serial, version.hour, version.change_count)
+            versions[key] = ZoneVersion(serial, version.last_checked_hour, version.change_count)
             zones[key] = self._reuse(key, zone, serial) or _with_serial(zone, serial)
         served = table.with_zones(zones, self._served) if zones else table
         self._source, self._served, self.versions = table, served, versions
         return served
 
-    def _advance(self, key: bytes, table: AnswerTable, now: float, *, is_outdated: bool) -> ZoneVersion:
-        zone, hour, previous = table.zones[key], hour_of(now), self.versions.get(key)
-        compiled_serial = serial_of(table.soas[key])
+    def _advance(
+        self, zone_key: bytes, table: AnswerTable, now: float, *, is_local_state_outdated: bool
+    ) -> ZoneVersion:
+        zone, hour, previous = table.zones[zone_key], hour_of(now), self.versions.get(zone_key)
+        compiled_serial = serial_of(table.soas[zone_key])
         if not zone.serial_derived:
             change_serial = hour_serial = compiled_serial  # the zone file's serial
-        elif is_outdated:
+        elif is_local_state_outdated:
             change_serial = hour_serial = hour - STEP_S
         else:
             change_serial, hour_serial = int(now), hour
@@ -93,31 +100,31 @@ class ZoneSerials:
             change_serial = later_serial(change_serial, next_serial(compiled_serial))
         if previous is None:
             return ZoneVersion(change_serial % _MODULUS, hour, 0)
-        if self._has_changed(key, table):
+        if self._has_changed(zone_key, table):
             return ZoneVersion(
                 later_serial(next_serial(previous.serial), change_serial), hour, previous.change_count + 1
             )
-        is_renewed = zone.signing is not None and hour != previous.hour
+        is_renewed = zone.signing is not None and hour != previous.last_checked_hour
         serial = next_serial(previous.serial) if is_renewed else previous.serial
         return ZoneVersion(later_serial(serial, hour_serial), hour, previous.change_count)
 
-    def _has_changed(self, key: bytes, table: AnswerTable) -> bool:
+    def _has_changed(self, zone_key: bytes, table: AnswerTable) -> bool:
         """Return whether a transfer would differ from the last one in more than its serial and signatures."""
         source = self._source
-        delta = zone_delta(key, table, source)
+        delta = zone_delta(zone_key, table, source)
         return (
             source is None
             or delta is None
             or delta.size > 0
-            or table.zones[key].signing != source.zones[key].signing
-            or _without_serial(table.soas[key]) != _without_serial(source.soas[key])
+            or table.zones[zone_key].signing != source.zones[zone_key].signing
+            or _without_serial(table.soas[zone_key]) != _without_serial(source.soas[zone_key])
         )
 
-    def _reuse(self, key: bytes, zone: ZoneTable, serial: int) -> ZoneTable | None:
+    def _reuse(self, zone_key: bytes, zone: ZoneTable, serial: int) -> ZoneTable | None:
         """Return the served zone if it is still correct, so that it is not encoded again."""
-        if self._source is None or self._served is None or self._source.zones.get(key) is not zone:
+        if self._source is None or self._served is None or self._source.zones.get(zone_key) is not zone:
             return None
-        return self._served.zones[key] if self.versions[key].serial == serial else None
+        return self._served.zones[zone_key] if self.versions[zone_key].serial == serial else None
 
 
 def _without_serial(soa: Rrset) -> tuple[int, bytes]:

@@ -14,7 +14,7 @@ from gtm.dns.answer_table.table import AnswerTable, ZoneTable
 from gtm.dns.dnssec.sign_zone import sign_whole_zone
 from gtm.dns.dnssec.signer import Signer
 from gtm.dns.geo.ranges import IPAddress
-from gtm.dns.protocol.edns import Edns, read_edns, write_opt
+from gtm.dns.protocol.edns import Edns, opt_to_wire, read_edns
 from gtm.dns.protocol.key_set import Signing
 from gtm.dns.protocol.message import (
     AA,
@@ -26,10 +26,10 @@ from gtm.dns.protocol.message import (
     Question,
     Rrset,
     Type,
-    read_question,
-    read_records,
+    question_from_wire,
+    records_from_wire,
 )
-from gtm.dns.protocol.tsig import TsigError, TsigSigner, read_tsig, verify_tsig
+from gtm.dns.protocol.tsig import TsigError, TsigSigner, tsig_from_wire, verify_tsig
 from gtm.dns.transfer.flatten import zone_records
 from gtm.dns.transfer.journal import Journal, serial_of
 
@@ -41,11 +41,11 @@ _TRANSFER_TYPES = (b"\0\xfb", b"\0\xfc")
 
 @dataclass(frozen=True, slots=True)
 class _Request:
-    """A valid transfer request. `serial` is the client's serial for IXFR, or None for AXFR."""
+    """A valid transfer request. `ixfr_serial` is the client's serial for IXFR, or None for AXFR."""
 
     question: Question
     edns: Edns | None
-    serial: int | None
+    ixfr_serial: int | None
 
 
 def transfer(
@@ -56,7 +56,7 @@ def transfer(
     if not qname_end or query[qname_end : qname_end + 2] not in _TRANSFER_TYPES or query[2] & 0xF8:
         return None
     try:
-        signed_query = read_tsig(query)
+        signed_query = tsig_from_wire(query)
         if (
             signed_query is not None
             and verify_tsig(signed_query, secrets.tsig_keys, now) is not TsigError.NOERROR
@@ -79,7 +79,9 @@ def transfer(
     if zone.signing is not None and not _can_sign(zone.signing, secrets.signer):
         return None
     ixfr_records = (
-        None if request.serial is None else _ixfr_records(table, journal, key, request.serial, client)
+        None
+        if request.ixfr_serial is None
+        else _ixfr_records(table, journal, key, request.ixfr_serial, client)
     )
     rrsets = (
         _axfr_records(table, zone, rules.locality, secrets.signer) if ixfr_records is None else ixfr_records
@@ -89,7 +91,7 @@ def transfer(
         if signed_query is not None
         else None
     )
-    opt = write_opt(request.edns, nsid=secrets.nsid) if request.edns is not None else b""
+    opt = opt_to_wire(request.edns, nsid=secrets.nsid) if request.edns is not None else b""
 
     def messages() -> Iterator[bytes]:
         yield from _messages(rrsets, request.question, query[:2], opt, signer, now)
@@ -101,9 +103,9 @@ def transfer(
 
 def _request_from_wire(message: bytes) -> _Request:
     """Parse a transfer request. Raises MalformedMessageError if it is malformed."""
-    question = read_question(message)
+    question = question_from_wire(message)
     counts = HEADER.unpack_from(message)
-    records, end = read_records(message, question.end, sum(counts[3:]))
+    records, end = records_from_wire(message, question.end, sum(counts[3:]))
     edns = read_edns(records, "tcp")
     serials = [
         record.rdata[-20:-16] for record in records if record.rtype == Type.SOA and len(record.rdata) > 21
@@ -126,11 +128,11 @@ def _can_sign(signing: Signing, signer: Signer | None) -> bool:
 
 
 def _axfr_records(
-    table: AnswerTable, zone: ZoneTable, locality: int, signer: Signer | None
+    table: AnswerTable, zone: ZoneTable, locality_index: int, signer: Signer | None
 ) -> Iterator[Rrset]:
     """Yield the whole zone between two SOA records, with RRSIG and NSEC records if it is signed."""
     soa = table.soas[zone.origin.lower()]
-    records = chain((soa,), zone_records(table, zone, locality))
+    records = chain((soa,), zone_records(table, zone, locality_index))
     if zone.signing is not None and signer is not None:
         yield from sign_whole_zone(zone, records, signer)
     else:
@@ -139,19 +141,23 @@ def _axfr_records(
 
 
 def _ixfr_records(
-    table: AnswerTable, journal: Journal, key: bytes, serial: int, client: IPAddress
+    table: AnswerTable, journal: Journal, zone_key: bytes, client_serial: int, client: IPAddress
 ) -> Sequence[Rrset] | None:
     """Return the IXFR records, or only the SOA if the client is current (RFC 1995 section 2, RFC 1982).
 
     Return None if the changes are unknown or larger than the zone, or if the zone is signed.
     """
-    soa = table.soas[key]
-    if (serial - serial_of(soa)) & 0xFFFFFFFF < 0x80000000:
+    soa = table.soas[zone_key]
+    if (client_serial - serial_of(soa)) & 0xFFFFFFFF < 0x80000000:
         return (soa,)
-    zone = table.zones[key]
-    if zone.transfer and zone.transfer.node_serials and not journal.has_transferred(key, serial, client):
+    zone = table.zones[zone_key]
+    if (
+        zone.transfer
+        and zone.transfer.node_serials
+        and not journal.has_transferred(zone_key, client_serial, client)
+    ):
         return None  # another node may have sent it other records under that serial
-    changes = journal.changes_since(key, serial)
+    changes = journal.changes_since(zone_key, client_serial)
     if changes is None or len(changes) > len(zone.nodes) + 8 or zone.signing is not None:
         return None
     return (soa, *changes, soa)

@@ -21,7 +21,7 @@ from h2.events import (
 )
 from h2.exceptions import ProtocolError
 
-from gtm.dns.protocol.message import HEADER, MalformedMessageError, read_question, read_records
+from gtm.dns.protocol.message import HEADER, MalformedMessageError, question_from_wire, records_from_wire
 from gtm.dns.transport.tcp import ConnectionLimiter
 
 PATH = "/dns-query"
@@ -172,8 +172,8 @@ def _freshness(response: bytes) -> int:
     """Return the HTTP freshness lifetime, which is the lowest record TTL (section 5.1)."""
     counts = HEADER.unpack_from(response)
     try:
-        start = read_question(response).end if counts[2] else 12
-        records, _ = read_records(response, start, counts[3] + counts[4])
+        start = question_from_wire(response).end if counts[2] else 12
+        records, _ = records_from_wire(response, start, counts[3] + counts[4])
     except MalformedMessageError:
         return 0
     return min([record.ttl for record in records], default=0)

@@ -65,7 +65,7 @@ class ConnectionLimiter:
 
     def acquire(self, host: str) -> bool:
         """Count a new connection. Return False if a limit is reached."""
-        client = _client_of(host)
+        client = _client_limit_key(host)
         if not self._remaining or self._counts.get(client, 0) >= self._max_per_client:
             return False
         self._remaining -= 1
@@ -73,7 +73,7 @@ class ConnectionLimiter:
         return True
 
     def release(self, host: str) -> None:
-        client = _client_of(host)
+        client = _client_limit_key(host)
         self._remaining += 1
         self._counts[client] -= 1
         if not self._counts[client]:
@@ -99,10 +99,12 @@ class _Connection:
         "used_at",
     )  # fmt: skip
 
-    def __init__(self, sock: socket.socket | SecureSocket, host: str, client: str, now: float) -> None:
+    def __init__(
+        self, sock: socket.socket | SecureSocket, host: str, client_limit_key: str, now: float
+    ) -> None:
         self.sock = sock
         self.host = host
-        self.client = client
+        self.client = client_limit_key
         self.used_at = now
         self.query_started_at: float | None = None
         self.received = bytearray()
@@ -385,9 +387,9 @@ class TcpConnections:
         connection.sock.close()
 
 
-def _client_of(host: str) -> str:
+def _client_limit_key(client_ip: str) -> str:
     """Return the key for per-client limits: an IPv4 address or an IPv6 /64."""
-    if ":" not in host:
-        return host
-    packed = socket.inet_pton(socket.AF_INET6, host.partition("%")[0])
+    if ":" not in client_ip:
+        return client_ip
+    packed = socket.inet_pton(socket.AF_INET6, client_ip.partition("%")[0])
     return packed[:8].hex()

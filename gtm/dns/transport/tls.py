@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from gtm.dns.protocol.edns import PADDING, has_option, option
-from gtm.dns.protocol.message import HEADER, Type, read_question, read_records
+from gtm.dns.protocol.message import HEADER, Type, question_from_wire, records_from_wire
 from gtm.files.changes import WatchedFiles
 from gtm.model.errors import ConfigError
 
@@ -108,9 +108,9 @@ def pad_response(query: bytes, response: bytes) -> bytes:
     counts = HEADER.unpack_from(response)
     if not counts[5] or not has_option(query, PADDING):
         return response  # no OPT means that the query's OPT was rejected
-    start = read_question(response).end if counts[2] else 12
-    _, start = read_records(response, start, sum(counts[3:]) - 1)
-    last, end = read_records(response, start, 1)
+    start = question_from_wire(response).end if counts[2] else 12
+    _, start = records_from_wire(response, start, sum(counts[3:]) - 1)
+    last, end = records_from_wire(response, start, 1)
     if last[0].rtype != Type.OPT or end != len(response):
         return response  # a TSIG-signed response must not change
     padding_size = -(len(response) + 4) % _PADDING_BLOCK_BYTES

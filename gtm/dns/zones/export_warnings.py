@@ -17,12 +17,12 @@ _NAME_OFFSET = {**TARGET_OFFSET, Type.CNAME: 0, Type.ALIAS: 0, Type.DNAME: 0}
 
 
 def export_warnings(
-    records: Sequence[ZoneRecord], ignored: Sequence[ZoneRecord], rrsets: Sets, apex: bytes
+    records: Sequence[ZoneRecord], out_of_zone_records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes
 ) -> Iterator[str]:
-    """Yield the warnings for a valid zone. `ignored` holds its out-of-zone records."""
+    """Yield the warnings for a valid zone. `out_of_zone_records` holds its out-of-zone records."""
     out_of_zone_text = f"is outside the zone {name_to_text(apex)} and is ignored"
     for warnings in (
-        (record_message(record, out_of_zone_text) for record in ignored),
+        (record_message(record, out_of_zone_text) for record in out_of_zone_records),
         _inherited_ttl(records, rrsets, apex),
         _repeated_origins(records, apex),
         _lost_routing_policies(records),

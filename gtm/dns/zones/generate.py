@@ -40,16 +40,18 @@ def expanded_size(arguments: Sequence[Token]) -> tuple[int, int]:
     return len(numbers), len(numbers) * longest
 
 
-def _numbers(text: str) -> range:
-    match = _RANGE.match(text)
+def _numbers(range_text: str) -> range:
+    match = _RANGE.match(range_text)
     if match is None:
-        raise GenerateError(f"{text}: is not a range; use START-STOP or START-STOP/STEP")
+        raise GenerateError(f"{range_text}: is not a range; use START-STOP or START-STOP/STEP")
     start, stop, step = int(match[1]), int(match[2]), int(match[3] or 1)
     if stop < start or step < 1:
-        raise GenerateError(f"{text}: the range is empty or its step is 0")
+        raise GenerateError(f"{range_text}: the range is empty or its step is 0")
     numbers = range(start, stop + 1, step)
     if len(numbers) > MAX_GENERATED_RECORDS:
-        raise GenerateError(f"{text}: generates {len(numbers)} records; the limit is {MAX_GENERATED_RECORDS}")
+        raise GenerateError(
+            f"{range_text}: generates {len(numbers)} records; the limit is {MAX_GENERATED_RECORDS}"
+        )
     return numbers
 
 

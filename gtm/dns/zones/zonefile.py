@@ -90,13 +90,13 @@ class _Context:
     origin: bytes
     include: Include | None
     file: str = ""
-    depth: int = 0
+    include_depth: int = 0
     default_ttl: int | None = None
-    stated_ttl: int | None = None
-    owner: bytes | None = None
+    last_explicit_ttl: int | None = None
+    previous_owner: bytes | None = None
     records: list[ZoneRecord] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
-    included: list[str] = field(default_factory=list)
+    included_files: list[str] = field(default_factory=list)
 
     def location(self, line: int) -> str:
         return f"{self.file} line {line}" if self.file else f"line {line}"
@@ -142,9 +142,9 @@ class _ReadAhead:
         self._texts.setdefault(name, []).append(text)
         return text
 
-    def take(self, name: str) -> str:
-        texts = self._texts.get(name)
-        return texts.pop() if texts else self._include(name)
+    def take(self, file_name: str) -> str:
+        texts = self._texts.get(file_name)
+        return texts.pop() if texts else self._include(file_name)
 
 
 def measure(text: str, include: Include | None = None) -> ZoneFileSize:
@@ -320,27 +320,33 @@ def _parse_entry(entry: _Entry, context: _Context, *, is_generated: bool = False
         return
     tokens = list(entry.tokens)
     if not entry.has_blank_owner:
-        context.owner = None  # after an invalid owner, don't inherit the previous one
-        context.owner = name_from_text(tokens.pop(0).text, context.origin).lower()
-    if context.owner is None:
+        context.previous_owner = None  # after an invalid owner, don't inherit the previous one
+        context.previous_owner = name_from_text(tokens.pop(0).text, context.origin).lower()
+    if context.previous_owner is None:
         raise _ZoneSyntaxError("the record has no owner")
     ttl, tokens = _ttl_and_class(tokens)
     if not tokens:
-        raise _ZoneSyntaxError(f"{name_to_text(context.owner)} has neither a type nor data")
+        raise _ZoneSyntaxError(f"{name_to_text(context.previous_owner)} has neither a type nor data")
     rtype = type_number(tokens[0].text)
     rdata = encode_rdata(rtype, _unquote(rtype, tokens[1:]) if is_generated else tokens[1:], context.origin)
-    inherits_ttl = ttl is None and context.default_ttl is None and context.stated_ttl is not None
+    inherits_ttl = ttl is None and context.default_ttl is None and context.last_explicit_ttl is not None
     if ttl is not None:
-        context.stated_ttl = ttl
+        context.last_explicit_ttl = ttl
     elif context.default_ttl is not None:
         ttl = context.default_ttl
     else:
-        ttl = context.stated_ttl  # RFC 1035 section 5.1: the last explicitly stated value
+        ttl = context.last_explicit_ttl  # RFC 1035 section 5.1: the last explicitly stated value
     if len(context.records) >= _MAX_RECORDS:
         raise ZoneTooLarge(f"the zone has more than {_MAX_RECORDS} records")
     context.records.append(
         ZoneRecord(
-            context.location(entry.line), context.owner, rtype, ttl, rdata, inherits_ttl, entry.comment
+            context.location(entry.line),
+            context.previous_owner,
+            rtype,
+            ttl,
+            rdata,
+            inherits_ttl,
+            entry.comment,
         )
     )
 
@@ -378,12 +384,15 @@ def _include(arguments: tuple[Token, ...], context: _Context) -> None:
     origin = name_from_text(arguments[1].text, context.origin) if len(arguments) > 1 else context.origin
     if context.include is None:
         raise _ZoneSyntaxError("$INCLUDE is only for zones that are read from a file")
-    if context.depth >= _MAX_INCLUDE_DEPTH:
+    if context.include_depth >= _MAX_INCLUDE_DEPTH:
         raise _ZoneSyntaxError(f"$INCLUDE {file}: includes are nested more than {_MAX_INCLUDE_DEPTH} deep")
-    if len(context.included) >= _MAX_INCLUDES:
+    if len(context.included_files) >= _MAX_INCLUDES:
         raise _ZoneSyntaxError(f"$INCLUDE {file}: the zone includes more than {_MAX_INCLUDES} files")
-    context.included.append(file)
-    _read(context.include(file), replace(context, origin=origin, file=file, depth=context.depth + 1))
+    context.included_files.append(file)
+    _read(
+        context.include(file),
+        replace(context, origin=origin, file=file, include_depth=context.include_depth + 1),
+    )
 
 
 def _ttl_and_class(tokens: list[Token]) -> tuple[int | None, list[Token]]:

@@ -91,35 +91,37 @@ def count(samples: Iterable[Sample]) -> Counts:
 def moved_after(
     samples: Sequence[Sample],
     fault_at: float,
-    clusters: Collection[str],
+    affected_clusters: Collection[str],
     fraction: float,
-    kinds: Collection[str] = SERVED_KINDS,
+    sample_kinds: Collection[str] = SERVED_KINDS,
 ) -> float | None:
     """Return the seconds from the fault until `fraction` of the clusters' traffic was served elsewhere.
 
     Return None if that never happened, the clusters had no traffic, or there are too few samples.
     """
     served = sorted(
-        (sample for sample in samples if sample.kind in kinds and sample.clusters),
+        (sample for sample in samples if sample.kind in sample_kinds and sample.clusters),
         key=lambda sample: sample.at,
     )
     before = [sample for sample in served if sample.at < fault_at]
     after = [sample for sample in served if sample.at >= fault_at]
-    usual_share = _share(before, clusters)
+    usual_share = _share(before, affected_clusters)
     if len(before) < MIN_SAMPLES or len(after) < MIN_SAMPLES or not usual_share:
         return None
-    still_on_clusters = sum(_is_on(sample, clusters) for sample in after)
+    still_on_clusters = sum(_is_on(sample, affected_clusters) for sample in after)
     for index, sample in enumerate(after):
         remaining = len(after) - index
         if remaining < MIN_SAMPLES:
             return None
         if still_on_clusters <= (1 - fraction) * usual_share * remaining:
             return round(sample.at - fault_at, 3)
-        still_on_clusters -= _is_on(sample, clusters)
+        still_on_clusters -= _is_on(sample, affected_clusters)
     return None
 
 
-def shifted_after(samples: Sequence[Sample], fault_at: float, clusters: Collection[str]) -> float | None:
+def shifted_after(
+    samples: Sequence[Sample], fault_at: float, affected_clusters: Collection[str]
+) -> float | None:
     """Return the seconds from the fault until 90 % of the requests and of the DNS answers had moved.
 
     Return None unless both did. Traffic without DNS queries is evaluated by its requests alone.
@@ -127,19 +129,21 @@ def shifted_after(samples: Sequence[Sample], fault_at: float, clusters: Collecti
     kind_groups = (
         [SERVED_KINDS, {"dns"}] if any(sample.kind == "dns" for sample in samples) else [SERVED_KINDS]
     )
-    times = [moved_after(samples, fault_at, clusters, 0.9, kinds) for kinds in kind_groups]
+    times = [moved_after(samples, fault_at, affected_clusters, 0.9, kinds) for kinds in kind_groups]
     return None if None in times else max(seconds or 0.0 for seconds in times)
 
 
-def dns_changed_after(samples: Iterable[Sample], fault_at: float, clusters: Collection[str]) -> float | None:
-    """Return the seconds from the fault to the first DNS answer after the last that included `clusters`.
+def dns_changed_after(
+    samples: Iterable[Sample], fault_at: float, affected_clusters: Collection[str]
+) -> float | None:
+    """Return the seconds from the fault to the first DNS answer after the last that included the clusters.
 
     Return None if no answer included them.
     """
     answers = sorted(
         (sample for sample in samples if sample.kind == "dns" and sample.ok), key=lambda sample: sample.at
     )
-    old_answer_times = [answer.at for answer in answers if _is_on(answer, clusters)]
+    old_answer_times = [answer.at for answer in answers if _is_on(answer, affected_clusters)]
     new_answer_times = [
         answer.at
         for answer in answers
@@ -168,13 +172,17 @@ def calls(samples: Iterable[Sample]) -> dict[str, int]:
     return dict(sorted(counts.items()))
 
 
-def forecast_error(samples: Iterable[Sample], forecast: Mapping[str, Mapping[str, int]]) -> float | None:
+def forecast_error(
+    samples: Iterable[Sample], forecast_shares: Mapping[str, Mapping[str, int]]
+) -> float | None:
     """Return the largest gap in points between a cluster's measured and forecast share of all calls.
 
     The 99 % sampling error is subtracted. Return None with fewer than 100 usable calls.
     """
     counted = [
-        sample for sample in samples if sample.kind == "call" and sample.clusters and sample.label in forecast
+        sample
+        for sample in samples
+        if sample.kind == "call" and sample.clusters and sample.label in forecast_shares
     ]
     if len(counted) < 5 * MIN_SAMPLES:
         return None
@@ -182,7 +190,7 @@ def forecast_error(samples: Iterable[Sample], forecast: Mapping[str, Mapping[str
     expected: dict[str, float] = dict.fromkeys(measured, 0.0)
     variance: dict[str, float] = dict.fromkeys(measured, 0.0)
     for label, call_count in Counter(sample.label for sample in counted).items():
-        for cluster, percent in forecast[label].items():
+        for cluster, percent in forecast_shares[label].items():
             fraction = percent / 100
             expected[cluster] = expected.get(cluster, 0.0) + fraction * call_count
             variance[cluster] = variance.get(cluster, 0.0) + fraction * (1 - fraction) * call_count
@@ -195,7 +203,7 @@ def forecast_error(samples: Iterable[Sample], forecast: Mapping[str, Mapping[str
 def by_second(
     samples: Iterable[Sample],
     started_at: float,
-    clusters: Collection[str],
+    affected_clusters: Collection[str],
     mark_times_s: Iterable[float] = (),
     services: Collection[str] = (),
 ) -> tuple[Second, ...]:
@@ -231,7 +239,7 @@ def by_second(
                 100
                 * _share(
                     [sample for sample in of_services(interval_requests, services) if sample.clusters],
-                    clusters,
+                    affected_clusters,
                 ),
                 1,
             ),

@@ -155,18 +155,18 @@ class CaKeyStore:
         return bundle_from_pem(pem, state.trust_domain, state.sequence, state.refresh_hint_s)
 
 
-def _write_signer(directory: Path, name: str, signer: CertificateKeyPair) -> None:
+def _write_signer(directory: Path, file_stem: str, signer: CertificateKeyPair) -> None:
     certificate = signer.certificate.public_bytes(Encoding.PEM)
     replace_files(
         [
-            (directory / f"{name}.key", signer.key_pem(), 0o600),
-            (directory / f"{name}.pem", certificate, 0o644),
+            (directory / f"{file_stem}.key", signer.key_pem(), 0o600),
+            (directory / f"{file_stem}.pem", certificate, 0o644),
         ]
     )
 
 
-def _read_signer(directory: Path, name: str) -> CertificateKeyPair:
-    certificate_path, key_path = directory / f"{name}.pem", directory / f"{name}.key"
+def _read_signer(directory: Path, file_stem: str) -> CertificateKeyPair:
+    certificate_path, key_path = directory / f"{file_stem}.pem", directory / f"{file_stem}.key"
     require_private(key_path, 0o600)
     try:
         certificate = load_pem_chain(certificate_path.read_bytes())[0]

@@ -38,8 +38,8 @@ class IdentityRequest:
 class _Kind:
     """The kind in the SPIFFE ID, the etcd user (a template with {name}) and the DNS names."""
 
-    id_kind: str
-    user: str = ""
+    spiffe_id_kind: str
+    etcd_user_template: str = ""
     dns_names: tuple[str, ...] = ()
 
 
@@ -90,7 +90,7 @@ def identity_request(
             raise ConfigError([f"{name!r}: a workload's name is NAMESPACE/SERVICE-ACCOUNT, such as shop/web"])
         spiffe_id = SpiffeId(trust_domain, f"/ns/{name.replace('/', '/sa/')}")
     elif _NAME.fullmatch(name):
-        spiffe_id = SpiffeId.of(trust_domain, defaults.id_kind, name)
+        spiffe_id = SpiffeId.of(trust_domain, defaults.spiffe_id_kind, name)
     else:
         raise ConfigError(
             [f"{name!r}: a name has up to 63 characters of a-z, 0-9 and '-', no '-' at the ends"]
@@ -98,7 +98,7 @@ def identity_request(
     return IdentityRequest(
         directory=directory,
         spiffe_id=spiffe_id,
-        common_name=defaults.user.format(name=name),
+        common_name=defaults.etcd_user_template.format(name=name),
         dns_names=tuple(dict.fromkeys((*defaults.dns_names, *dns_names))),
         ip_addresses=tuple(ip_addresses),
         ttl_s=ttl_s,

@@ -237,16 +237,19 @@ def _configure_verification(
     def of_this_domain(peer: SpiffeId) -> bool:
         return peer.trust_domain == bundle.trust_domain and (authorizer is None or authorizer(peer))
 
-    context.check = _make_peer_check(of_this_domain, optional=verify is not ssl.CERT_REQUIRED)
+    context.check = _make_peer_check(of_this_domain, is_certificate_optional=verify is not ssl.CERT_REQUIRED)
 
 
 def _make_peer_check(
-    authorizer: PeerAuthorizer, *, optional: bool = False
+    authorizer: PeerAuthorizer, *, is_certificate_optional: bool = False
 ) -> Callable[[ssl.SSLObject], None]:
-    """Return a handshake check that requires an authorized ID. `optional` also permits no certificate."""
+    """Return a handshake check that requires an authorized ID.
+
+    `is_certificate_optional` also permits no certificate.
+    """
 
     def check(connection: ssl.SSLObject) -> None:
-        if optional and connection.getpeercert(True) is None:
+        if is_certificate_optional and connection.getpeercert(True) is None:
             return
         try:
             check_peer(connection, authorizer)

@@ -61,14 +61,14 @@ def is_successful_web_call(request: Request, source: str) -> bool:
     return request.kind == "egress" and request.source == source and "web" in request.target and request.ok
 
 
-async def served_by(stage: Stage, addresses: set[str]) -> bool:
+async def served_by(stage: Stage, endpoint_addresses: set[str]) -> bool:
     now = time.monotonic()
     served = {
         request.endpoint
         for request in stage.observations.between(now - 0.5, now)
         if is_successful_web_call(request, "eu")
     }
-    return bool(served) and served <= addresses
+    return bool(served) and served <= endpoint_addresses
 
 
 async def answered_by(stage: Stage, gateway_address: str, since: float) -> bool:

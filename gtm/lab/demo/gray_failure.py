@@ -201,10 +201,12 @@ async def _gray_failure_action(stage: Stage, action: str) -> AsyncIterator[None]
 
 
 @asynccontextmanager
-async def _backend_fault(stage: Stage, cluster: str, fields: Mapping[str, object]) -> AsyncIterator[None]:
+async def _backend_fault(
+    stage: Stage, cluster: str, fault_fields: Mapping[str, object]
+) -> AsyncIterator[None]:
     """Apply a fault to the web service in one cluster, or in all, for the duration of the block."""
     faults = LabFaults(stage.lab.paths.faults)
-    fault = {"fault": "backend", "service": WEB, "cluster": cluster or None, **fields}
+    fault = {"fault": "backend", "service": WEB, "cluster": cluster or None, **fault_fields}
     try:
         await faults.inject(BackendFault.model_validate(fault))
         yield

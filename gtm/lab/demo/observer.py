@@ -37,7 +37,7 @@ class Seen:
     """An etcd change or a manager's event, observed at `at`. The key is the etcd key or manager name."""
 
     at: float
-    key: str
+    etcd_key_or_manager: str
     value: Any = None
 
 
@@ -46,10 +46,10 @@ class Observations:
     """Everything seen so far, in order of arrival."""
 
     requests: list[Request] = field(default_factory=list)
-    changes: list[Seen] = field(default_factory=list)
-    plans: list[Seen] = field(default_factory=list)
-    worst_lag_s: float = 0.0
-    worst_commit_s: float = 0.0
+    etcd_changes: list[Seen] = field(default_factory=list)
+    manager_events: list[Seen] = field(default_factory=list)
+    worst_event_loop_lag_s: float = 0.0
+    worst_etcd_commit_s: float = 0.0
 
     def between(self, start: float, end: float) -> list[Request]:
         """Requests that began in [start, end)."""
@@ -57,7 +57,7 @@ class Observations:
 
     def reset_meters(self) -> None:
         """Reset the worst lag and commit latency for a new step."""
-        self.worst_lag_s = self.worst_commit_s = 0.0
+        self.worst_event_loop_lag_s = self.worst_etcd_commit_s = 0.0
 
 
 def first_after(events: Iterable[Seen], since: float, matches: Callable[[Seen], bool]) -> float | None:
@@ -89,7 +89,7 @@ class Observer:
                 group.create_task(self._meter_store(store))
                 group.create_task(self._meter_loop())
                 for manager in self._topology.managers:
-                    group.create_task(self._follow_plans(manager.name, manager.api))
+                    group.create_task(self._follow_plans(manager.name, manager.api_address))
         finally:
             await store.close()
 
@@ -106,14 +106,16 @@ class Observer:
         async for event in store.follow():
             if isinstance(event, Batch):
                 now = time.monotonic()
-                self.observations.changes += [Seen(now, change.key, change.value) for change in event.changes]
+                self.observations.etcd_changes += [
+                    Seen(now, change.key, change.value) for change in event.changes
+                ]
 
-    async def _follow_plans(self, name: str, address: str) -> None:
+    async def _follow_plans(self, manager_name: str, address: str) -> None:
         while True:
             try:
                 async with ApiClient([address], self._paths.operator) as api:
                     async for event in api.events():
-                        self.observations.plans.append(Seen(time.monotonic(), name, event))
+                        self.observations.manager_events.append(Seen(time.monotonic(), manager_name, event))
             except GtmError:
                 pass  # the manager is down, which may be the point of the step
             await asyncio.sleep(_METER_EVERY_S)
@@ -123,8 +125,8 @@ class Observer:
             started = time.monotonic()
             with suppress(GtmError):
                 await store.commit([], [Put(METER_KEY, b"1")])
-            self.observations.worst_commit_s = max(
-                self.observations.worst_commit_s, time.monotonic() - started
+            self.observations.worst_etcd_commit_s = max(
+                self.observations.worst_etcd_commit_s, time.monotonic() - started
             )
             await asyncio.sleep(_METER_EVERY_S)
 
@@ -133,4 +135,4 @@ class Observer:
             started = time.monotonic()
             await asyncio.sleep(_LAG_EVERY_S)
             lag_s = time.monotonic() - started - _LAG_EVERY_S
-            self.observations.worst_lag_s = max(self.observations.worst_lag_s, lag_s)
+            self.observations.worst_event_loop_lag_s = max(self.observations.worst_event_loop_lag_s, lag_s)

@@ -64,8 +64,8 @@ async def play_to_result(stage: Stage, chapter: DemoStep, observer_task: asyncio
 
 def _describe_stall(stage: Stage, chapter: DemoStep) -> str:
     """Describe the machine's stall during the step, or return an empty string."""
-    lag_s = stage.observations.worst_lag_s
-    commit_s = stage.observations.worst_commit_s
+    lag_s = stage.observations.worst_event_loop_lag_s
+    commit_s = stage.observations.worst_etcd_commit_s
     if lag_s > STALL_S or (chapter.is_etcd_healthy and commit_s > STALL_S):
         return f"this machine stalled (event loop {lag_s:.1f} s, etcd commit {commit_s:.1f} s)"
     return ""

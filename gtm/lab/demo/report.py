@@ -30,11 +30,11 @@ class Timeline:
     clusters: Sequence[str]
     requests: Sequence[Request]
     step_starts: Sequence[float]
-    end: float
+    ended_at: float
 
     @property
     def duration_s(self) -> float:
-        return self.end - self.step_starts[0]
+        return self.ended_at - self.step_starts[0]
 
     def rates(self, max_intervals: int) -> dict[str, list[float]]:
         """Return the requests/s that each cluster served, and that failed, in intervals of 1 s or more."""
@@ -59,7 +59,7 @@ def table_rows(result: DemoResult) -> list[list[str]]:
     return rows
 
 
-def text_chart(timeline: Timeline, width: int, blocks: str = BLOCKS) -> list[str]:
+def text_chart(timeline: Timeline, width: int, bar_characters: str = BLOCKS) -> list[str]:
     """Draw a bar chart for each cluster on one scale, a row of failures, and the steps' numbers."""
     rates = timeline.rates(width - _LABEL_WIDTH)
     failures = rates.pop(FAILED)
@@ -67,10 +67,12 @@ def text_chart(timeline: Timeline, width: int, blocks: str = BLOCKS) -> list[str
     lines = [f"Requests/s served by each cluster over {timeline.duration_s:.0f} s"]
     for cluster, values in rates.items():
         labels = [f"{cluster:<6}{top:>4.0f}", *[""] * (_BAR_ROWS - 2), "0"]
-        for label, bars in zip(labels, _bars(values, top, _BAR_ROWS, blocks), strict=True):
+        for label, bars in zip(labels, _bars(values, top, _BAR_ROWS, bar_characters), strict=True):
             lines.append(f"{label:>10} |{bars}")
     max_failed = max(failures)
-    lines.append(f"{FAILED}{math.ceil(max_failed):>4} |{_bars(failures, max_failed or 1.0, 1, blocks)[0]}")
+    lines.append(
+        f"{FAILED}{math.ceil(max_failed):>4} |{_bars(failures, max_failed or 1.0, 1, bar_characters)[0]}"
+    )
     axis = ""
     for number, start in enumerate(timeline.step_starts, start=1):
         column = int(len(failures) * (start - timeline.step_starts[0]) / timeline.duration_s)
@@ -80,12 +82,12 @@ def text_chart(timeline: Timeline, width: int, blocks: str = BLOCKS) -> list[str
     return [line.rstrip() for line in lines]
 
 
-def _bars(values: Sequence[float], top: float, rows: int, blocks: str) -> list[str]:
+def _bars(values: Sequence[float], max_value: float, rows: int, bar_characters: str) -> list[str]:
     """Draw vertical bars, top row first. Every value above zero is visible."""
-    levels = len(blocks) - 1
-    heights = [math.ceil(value / top * rows * levels) for value in values]
+    levels = len(bar_characters) - 1
+    heights = [math.ceil(value / max_value * rows * levels) for value in values]
     return [
-        "".join(blocks[max(0, min(levels, height - row * levels))] for height in heights)
+        "".join(bar_characters[max(0, min(levels, height - row * levels))] for height in heights)
         for row in reversed(range(rows))
     ]
 

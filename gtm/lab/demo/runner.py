@@ -51,18 +51,18 @@ class Moves:
 
     `etcd_key_prefixes` are the etcd key prefixes that report it.
 
-    `removed_addresses` are the addresses that must leave DNS answers for `source`. `left_clusters` are the
-    clusters that its requests must leave, or None if only gateways change. With `had_partly_moved`, some
-    traffic had already left, so the time is that of the first new answer or request after the last old one.
-    With `may_lose_quorum`, DNS nodes may act on their own checks before the report. With `moves_gradually`,
-    only some of the traffic moves at first, so several samples can miss the change.
+    `removed_addresses` are the addresses that must leave DNS answers for `source_cluster`. `vacated_clusters`
+    are the clusters that its requests must leave, or None if only gateways change. With `had_partly_moved`,
+    some traffic had already left, so the time is that of the first new answer or request after the last old
+    one. With `may_lose_quorum`, DNS nodes may act on their own checks before the report. With
+    `moves_gradually`, only some of the traffic moves at first, so several samples can miss the change.
     """
 
     etcd_key_prefixes: tuple[str, ...]
     removed_addresses: Collection[str]
-    source: str = "eu"
-    left_clusters: Collection[str] | None = ("eu",)
-    is_report: Callable[[Seen], bool] = lambda _change: True
+    source_cluster: str = "eu"
+    vacated_clusters: Collection[str] | None = ("eu",)
+    reports_fault: Callable[[Seen], bool] = lambda _change: True
     had_partly_moved: bool = False
     may_lose_quorum: bool = False
     moves_gradually: bool = False
@@ -103,14 +103,16 @@ class Stage:
         """Exclude the requests sent during lab startup."""
         self._checked_count = len(self.observations.requests)
 
-    async def begin(self, name: str) -> MeasuredStep:
+    async def begin(self, step_name: str) -> MeasuredStep:
         """Start a step, say what it shows, and record the current plan digest."""
         self.observations.reset_meters()
         now = time.monotonic()
-        self.on_progress(name)
-        plan_digest = _digest(self.observations.plans[-1]) if self.observations.plans else ""
+        self.on_progress(step_name)
+        plan_digest = (
+            _digest(self.observations.manager_events[-1]) if self.observations.manager_events else ""
+        )
         self.current_step = MeasuredStep(
-            result=StepResult(name=name),
+            result=StepResult(name=step_name),
             started_at=now,
             fault_at=now,
             plan_digest_before=plan_digest,
@@ -162,13 +164,15 @@ class Stage:
         observations = self.observations
         result = step.result
         detected = first_after(
-            observations.changes,
+            observations.etcd_changes,
             step.fault_at,
-            lambda change: change.key.startswith(moves.etcd_key_prefixes) and moves.is_report(change),
+            lambda change: (
+                change.etcd_key_or_manager.startswith(moves.etcd_key_prefixes) and moves.reports_fault(change)
+            ),
         )
         new_plans = [
             plan.at
-            for plan in observations.plans
+            for plan in observations.manager_events
             if plan.at >= step.fault_at and _digest(plan) != step.plan_digest_before
         ]
         # A manager's plan can reach the observer before the report that caused it.
@@ -176,7 +180,7 @@ class Stage:
         from_source = [
             record
             for record in observations.requests
-            if record.at >= step.fault_at and record.source == moves.source
+            if record.at >= step.fault_at and record.source == moves.source_cluster
         ]
         web = [record for record in from_source if record.ok and "web." in record.target]
         # Each sample holds a time, and whether the DNS answer was new or the request was rerouted.
@@ -189,12 +193,12 @@ class Stage:
             if record.kind == "dns"
         ]
         served = [
-            (record.at, record.cluster not in (moves.left_clusters or ()))
+            (record.at, record.cluster not in (moves.vacated_clusters or ()))
             for record in web
             if record.kind == "egress"
         ]
         answered = _first_new_sample(moves, step.fault_at, answers)
-        moved = None if moves.left_clusters is None else _first_new_sample(moves, step.fault_at, served)
+        moved = None if moves.vacated_clusters is None else _first_new_sample(moves, step.fault_at, served)
         for name, at in (
             ("detect_ms", detected),
             ("decide_ms", decided),
@@ -205,7 +209,7 @@ class Stage:
         result.expect(result.detect_ms is not None, "detect_ms: the fault was never reported in etcd")
         result.expect(result.decide_ms is not None, "decide_ms: the plan never changed")
         limit_ms = FOLLOW_WITHIN_MS * self._slack_factor + (SAMPLING_MS if moves.moves_gradually else 0.0)
-        timed_fields = ("dns_ms", "xds_ms") if moves.left_clusters is not None else ("dns_ms",)
+        timed_fields = ("dns_ms", "xds_ms") if moves.vacated_clusters is not None else ("dns_ms",)
         for name in timed_fields:
             value = getattr(result, name)
             result.expect(value is not None, f"{name}: traffic never moved")
@@ -295,7 +299,7 @@ class Stage:
         statuses = []
         for node in (*self.lab.topology.managers, *self.lab.topology.dns_nodes):
             if self.lab.processes.pid(node.name) is not None:
-                async with ApiClient([node.api], self.lab.paths.operator) as api:
+                async with ApiClient([node.api_address], self.lab.paths.operator) as api:
                     statuses.append(await api.get("status"))
         return statuses
 
@@ -361,7 +365,7 @@ class Stage:
         failed = 0
         for node in topology.dns_nodes:
             for cluster in topology.clusters:
-                answers = await self._consecutive_answers(node.dns, cluster)
+                answers = await self._consecutive_answers(node.dns_address, cluster)
                 counts = Counter(cluster_by_address[addresses[0]] for addresses in answers if addresses)
                 query_count = query_count + len(answers)
                 failed = failed + len(answers) - counts.total()
@@ -385,13 +389,13 @@ class Stage:
             if (query.source, query.target, query.hops[-1:]) == (cluster.name, CHECKOUT_HOST, [server])
         ]
 
-    def freeze(self, name: str) -> None:
+    def freeze(self, process_name: str) -> None:
         """Pause a process with SIGSTOP."""
-        self.lab.processes.signal(name, signal.SIGSTOP)
+        self.lab.processes.signal(process_name, signal.SIGSTOP)
 
-    def thaw(self, name: str) -> None:
+    def thaw(self, process_name: str) -> None:
         """Resume a process with SIGCONT."""
-        self.lab.processes.signal(name, signal.SIGCONT)
+        self.lab.processes.signal(process_name, signal.SIGCONT)
 
 
 def weights_for(routes: list[Api], source: str) -> dict[str, int]:
@@ -405,11 +409,13 @@ def _digest(event: Seen) -> str:
     return str(event.value["digests"]["plan"])
 
 
-def _first_new_sample(moves: Moves, fault_at: float, samples: Sequence[tuple[float, bool]]) -> float | None:
+def _first_new_sample(
+    moves: Moves, fault_at: float, time_is_new_pairs: Sequence[tuple[float, bool]]
+) -> float | None:
     """Return the time of the first new sample; with `entirely`, the first after the last old one."""
     since = (
-        max((at for at, is_new in samples if not is_new), default=fault_at)
+        max((at for at, is_new in time_is_new_pairs if not is_new), default=fault_at)
         if moves.had_partly_moved
         else fault_at
     )
-    return min((at for at, is_new in samples if is_new and at >= since), default=None)
+    return min((at for at, is_new in time_is_new_pairs if is_new and at >= since), default=None)

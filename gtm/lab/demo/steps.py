@@ -179,7 +179,7 @@ async def _gateway_gone(stage: Stage, description: str, *, frozen: bool) -> Step
     await gateway_restored(stage)
     keys = ("clusters/eu/services/shop/web", "ledger/eu")
     return stage.finish(
-        step, Moves(etcd_key_prefixes=keys, removed_addresses={gateway.address}, left_clusters=None)
+        step, Moves(etcd_key_prefixes=keys, removed_addresses={gateway.address}, vacated_clusters=None)
     )
 
 
@@ -230,7 +230,9 @@ async def etcd_leader_killed(stage: Stage) -> StepResult:
     await stage.lab.start_etcd(leader)
     await stage.until("steady state", stage.steady)
     plan_digests = {
-        event.value["digests"]["plan"] for event in stage.observations.plans if event.at >= step.fault_at
+        event.value["digests"]["plan"]
+        for event in stage.observations.manager_events
+        if event.at >= step.fault_at
     }
     result = stage.finish(step)
     result.notes.append(f"{leader} was the leader")
@@ -332,8 +334,8 @@ async def cluster_killed(stage: Stage) -> StepResult:
         Moves(
             etcd_key_prefixes=("ledger/eu",),
             removed_addresses=gateway_addresses(stage, "eu"),
-            left_clusters=None,
-            is_report=withdraws_public_listener,
+            vacated_clusters=None,
+            reports_fault=withdraws_public_listener,
             may_lose_quorum=True,
         ),
         may_fail=lambda request: request.at < removed_at + _DNS_CACHE_S,
@@ -406,8 +408,8 @@ async def drained(stage: Stage) -> StepResult:
     moves = Moves(
         etcd_key_prefixes=("overrides/",),
         removed_addresses=gateway_addresses(stage, "us"),
-        source="us",
-        left_clusters=("us",),
+        source_cluster="us",
+        vacated_clusters=("us",),
         moves_gradually=True,
     )
     result = stage.finish(step, moves)

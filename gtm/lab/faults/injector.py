@@ -249,16 +249,18 @@ class FaultServer:
         await asyncio.gather(*map(self._wait_until_ready, names))
         return f"the clock of {', '.join(names)} is {fault.ahead:.0f} s ahead"
 
-    async def _wait_until_ready(self, name: str) -> None:
+    async def _wait_until_ready(self, process_name: str) -> None:
         """Wait up to `_READY_TIMEOUT_S` for an agent, manager or DNS node to become ready."""
         topology = self._host.topology
-        health_addresses = {node.name: node.health for node in (*topology.managers, *topology.dns_nodes)}
-        health_addresses |= {f"agent-{site.name}": site.agent_api for site in topology.clusters}
+        health_addresses = {
+            node.name: node.health_address for node in (*topology.managers, *topology.dns_nodes)
+        }
+        health_addresses |= {f"agent-{site.name}": site.agent_api_address for site in topology.clusters}
         deadline = time.monotonic() + _READY_TIMEOUT_S
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=1)) as session:
             while time.monotonic() < deadline:
                 with suppress(aiohttp.ClientError, TimeoutError):
-                    async with session.get(f"http://{health_addresses[name]}/readyz") as response:
+                    async with session.get(f"http://{health_addresses[process_name]}/readyz") as response:
                         if response.status == 200:
                             return
                 await asyncio.sleep(0.1)

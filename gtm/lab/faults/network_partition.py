@@ -42,13 +42,13 @@ def partition_unsupported_reason() -> str:
 
 
 class Links:
-    """Cuts the links of one lab. `token` is the lab's hexadecimal ID."""
+    """Cuts the links of one lab. `lab_id` is the lab's hexadecimal ID."""
 
-    def __init__(self, topology: Topology, token: str) -> None:
+    def __init__(self, topology: Topology, lab_id: str) -> None:
         self._sites = {site.name: site for site in topology.clusters}
-        self._token = token
+        self._token = lab_id
         self._cut_count = 0
-        first_group_id = _FIRST_GROUP_ID + (int(token[:6], 16) << 4)
+        first_group_id = _FIRST_GROUP_ID + (int(lab_id[:6], 16) << 4)
         self._groups = {name: first_group_id + number for number, name in enumerate(self._sites)}
         self.unsupported_reason = partition_unsupported_reason()
 
@@ -81,7 +81,7 @@ class Links:
             raise
         return heal
 
-    def _rules(self, table: str, site: ClusterSite, peers: Collection[str]) -> str:
+    def _rules(self, nft_table: str, site: ClusterSite, peers: Collection[str]) -> str:
         """Return the rules on one line. A set tracks flows, as a reply's address names no site."""
         nets = ", ".join(f"127.0.{self._sites[peer].subnet_octet}.0/24" for peer in peers)
         groups = ", ".join(str(self._groups[peer]) for peer in peers)
@@ -89,7 +89,7 @@ class Links:
         drop_flow = "update @asked { ip saddr . th sport . ip daddr . th dport } drop"
         flow_type = "type ipv4_addr . inet_service . ipv4_addr . inet_service"
         return (
-            f"table inet {table} {{ flags owner; "
+            f"table inet {nft_table} {{ flags owner; "
             f"set asked {{ {flow_type}; size 65535; flags dynamic,timeout; timeout 1m; }}; "
             "chain sent { type filter hook output priority 0; "
             f"meta l4proto != {{ tcp, udp }} accept; "
@@ -100,11 +100,11 @@ class Links:
         )
 
 
-async def _load_rules(process: asyncio.subprocess.Process, table: str, rules: str) -> None:
+async def _load_rules(process: asyncio.subprocess.Process, nft_table: str, rules: str) -> None:
     """Load the rules, then list the table to confirm it, because `nft` is silent on success."""
     assert process.stdin is not None
     assert process.stdout is not None
-    process.stdin.write(f"{rules}\nlist table inet {table}\n".encode())
+    process.stdin.write(f"{rules}\nlist table inet {nft_table}\n".encode())
     await process.stdin.drain()
     while line := (await process.stdout.readline()).decode(errors="replace"):
         if "Error" in line:

@@ -30,24 +30,24 @@ class BackendControl:
         # By name and PID, because a restarted backend has no faults.
         self._faults: defaultdict[tuple[str, int | None], list[BackendFault]] = defaultdict(list)
 
-    async def add(self, name: str, fault: BackendFault) -> None:
+    async def add(self, backend_name: str, fault: BackendFault) -> None:
         """Apply a fault. It hides earlier faults for the same requests until it is removed."""
-        faults = self._faults[name, self._processes.pid(name)]
+        faults = self._faults[backend_name, self._processes.pid(backend_name)]
         faults.append(fault)
-        await self._configure(name, faults)
+        await self._configure(backend_name, faults)
 
-    async def remove(self, name: str, fault: BackendFault) -> None:
+    async def remove(self, backend_name: str, fault: BackendFault) -> None:
         """Remove a fault, unless the backend has exited or restarted since it was added."""
-        faults = self._faults[name, self._processes.pid(name)]
+        faults = self._faults[backend_name, self._processes.pid(backend_name)]
         if fault in faults:
             faults.remove(fault)
-            await self._configure(name, faults)
+            await self._configure(backend_name, faults)
 
-    async def counters(self, name: str) -> Counters:
+    async def counters(self, backend_name: str) -> Counters:
         """The requests that a backend has seen since it started."""
-        return msgspec.json.decode(await self._request(name, "GET", "/counters"), type=Counters)
+        return msgspec.json.decode(await self._request(backend_name, "GET", "/counters"), type=Counters)
 
-    async def _configure(self, name: str, faults: list[BackendFault]) -> None:
+    async def _configure(self, backend_name: str, faults: list[BackendFault]) -> None:
         behaviors = [
             Behavior(
                 service_time_s=fault.service_time,
@@ -55,16 +55,16 @@ class BackendControl:
                 error_rate=fault.error_rate,
                 error_status=fault.status,
                 path=fault.path or "",
-                endpoint=self._topology.backend(name).versions[fault.subset] if fault.subset else "",
+                endpoint=self._topology.backend(backend_name).versions[fault.subset] if fault.subset else "",
                 # The internal and the public host name of a lab service both start with `name.namespace`.
                 host_prefix=".".join(reversed(fault.service.split("/"))),
             )
             for fault in faults
         ]
-        await self._request(name, "PUT", "/behaviors", msgspec.json.encode(behaviors))
+        await self._request(backend_name, "PUT", "/behaviors", msgspec.json.encode(behaviors))
 
-    async def _request(self, name: str, method: str, path: str, body: bytes | None = None) -> bytes:
-        connector = aiohttp.UnixConnector(str(self._paths.backend_control(name)))
+    async def _request(self, backend_name: str, method: str, path: str, body: bytes | None = None) -> bytes:
+        connector = aiohttp.UnixConnector(str(self._paths.backend_control(backend_name)))
         timeout = aiohttp.ClientTimeout(total=_CONTROL_TIMEOUT_S)
         try:
             async with (
@@ -73,7 +73,7 @@ class BackendControl:
             ):
                 return await response.read()
         except (aiohttp.ClientError, TimeoutError) as error:
-            raise LabError(f"backend {name} does not respond: {str(error) or 'timed out'}") from error
+            raise LabError(f"backend {backend_name} does not respond: {str(error) or 'timed out'}") from error
 
 
 class ExtraLoad:

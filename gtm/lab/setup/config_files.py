@@ -211,7 +211,7 @@ def _write_identities(paths: LabFolder, topology: Topology) -> None:
             ETCD,
             member.name,
             ips=[member.address],
-            dns=["localhost"],
+            dns_names=["localhost"],
         )
     for manager in topology.managers:
         _issue(
@@ -219,22 +219,29 @@ def _write_identities(paths: LabFolder, topology: Topology) -> None:
             paths.identity(manager.name),
             MANAGER,
             manager.name,
-            user="manager",
-            dns=["manager.gtm.internal"],
+            common_name="manager",
+            dns_names=["manager.gtm.internal"],
         )
     for node in topology.dns_nodes:
-        _issue(control_ca, paths.identity(node.name), DNS, node.name, user="dns", dns=["dns.gtm.internal"])
-    _issue(control_ca, paths.operator, OPERATOR, "lab", user="operator")
-    _issue(control_ca, paths.identity("root"), OPERATOR, "root", user="root")
+        _issue(
+            control_ca,
+            paths.identity(node.name),
+            DNS,
+            node.name,
+            common_name="dns",
+            dns_names=["dns.gtm.internal"],
+        )
+    _issue(control_ca, paths.operator, OPERATOR, "lab", common_name="operator")
+    _issue(control_ca, paths.identity("root"), OPERATOR, "root", common_name="root")
     public_bundle = b""
     for cluster in topology.clusters:
         agent_dir = paths.identity(f"agent-{cluster.name}")
-        _issue(control_ca, agent_dir / "control", AGENT, cluster.name, user=f"agent-{cluster.name}")
+        _issue(control_ca, agent_dir / "control", AGENT, cluster.name, common_name=f"agent-{cluster.name}")
         cluster_ca = Authority.create(paths.authority(cluster.trust_domain), cluster.trust_domain)
-        _issue(cluster_ca, agent_dir / "cluster", AGENT, cluster.name, dns=["agent.gtm.internal"])
+        _issue(cluster_ca, agent_dir / "cluster", AGENT, cluster.name, dns_names=["agent.gtm.internal"])
         _issue(cluster_ca, agent_dir / "gateway", GATEWAY, cluster.name)
         hosts = [manifests.WEB_HOST, manifests.CHECKOUT_HOST]
-        _issue(cluster_ca, agent_dir / "public", GATEWAY, f"{cluster.name}-public", dns=hosts)
+        _issue(cluster_ca, agent_dir / "public", GATEWAY, f"{cluster.name}-public", dns_names=hosts)
         public_bundle += cluster_ca.bundle().pem()
     (paths.root / "identities" / "public-anchors.pem").write_bytes(public_bundle)
 
@@ -245,12 +252,14 @@ def _issue(
     kind: str,
     name: str,
     *,
-    user: str = "",
-    dns: Sequence[str] = (),
+    common_name: str = "",
+    dns_names: Sequence[str] = (),
     ips: Sequence[str] = (),
 ) -> None:
     spiffe_id = SpiffeId(ca.trust_domain, f"/gtm/{kind}/{name}")
-    issued = ca.issue(spiffe_id, common_name=user, dns_names=dns, ip_addresses=ips, ttl_s=IDENTITY_TTL_S)
+    issued = ca.issue(
+        spiffe_id, common_name=common_name, dns_names=dns_names, ip_addresses=ips, ttl_s=IDENTITY_TTL_S
+    )
     write_identity(directory, issued)
 
 
@@ -272,16 +281,20 @@ def _manager_settings(paths: LabFolder, topology: Topology, node: ManagerSite) -
     settings: dict[str, Any] = {
         "name": node.name,
         "etcd": _etcd_settings(topology, identity),
-        "api": {"listen": node.api, "local_listen": node.dashboard_address, "access_file": str(paths.access)},
-        "health": {"listen": node.health},
+        "api": {
+            "listen": node.api_address,
+            "local_listen": node.dashboard_address,
+            "access_file": str(paths.access),
+        },
+        "health": {"listen": node.health_address},
         "state_dir": str(paths.state(node.name)),
         "identity": {"dir": str(identity)},
         "witness": _WITNESS,
     }
-    if node.xds:
-        settings["xds"] = {"listen": node.xds}
-    if node.dns:
-        settings["dns"] = {"listen": [node.dns], "workers": 1}
+    if node.xds_address:
+        settings["xds"] = {"listen": node.xds_address}
+    if node.dns_address:
+        settings["dns"] = {"listen": [node.dns_address], "workers": 1}
     return settings
 
 
@@ -291,9 +304,9 @@ def _agent_settings(paths: LabFolder, topology: Topology, cluster: ClusterSite) 
     return {
         "cluster": cluster.name,
         "etcd": _etcd_settings(topology, identity / "control"),
-        "managers": [manager.xds for manager in topology.managers],
-        "xds": {"listen": cluster.agent_xds},
-        "api": {"listen": cluster.agent_api},
+        "managers": [manager.xds_address for manager in topology.managers],
+        "xds": {"listen": cluster.agent_xds_address},
+        "api": {"listen": cluster.agent_api_address},
         "state_dir": str(paths.state(name)),
         "identity": {"dir": str(identity)},
         "sources": [{"static": {"path": str(paths.services(cluster.name))}}],
@@ -314,7 +327,9 @@ def _write_sidecars(paths: LabFolder, cluster: ClusterSite) -> dict[str, object]
     ]
     ca = str(paths.authority(sidecars.WORKLOAD_DOMAIN))
     return (
-        {"sidecars": {"listen": cluster.sidecar_xds, "ca": ca, "workloads": workloads}} if workloads else {}
+        {"sidecars": {"listen": cluster.sidecar_xds_address, "ca": ca, "workloads": workloads}}
+        if workloads
+        else {}
     )
 
 
@@ -369,7 +384,7 @@ def _load_config(paths: LabFolder, topology: Topology) -> LoadConfig:
             for cluster in topology.clusters
         ),
         clients=tuple(clients),
-        nameservers=tuple(node.dns for node in topology.dns_nodes),
+        nameservers=tuple(node.dns_address for node in topology.dns_nodes),
         dns_hosts=(manifests.WEB_HOST, manifests.CHECKOUT_HOST),
         dns_per_second=50.0,
         ca_file=str(paths.root / "identities" / "public-anchors.pem"),

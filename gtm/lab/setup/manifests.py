@@ -28,7 +28,9 @@ def render_documents(topology: Topology, *, with_capacity: bool = False) -> str:
     documents = [
         *(_cluster(cluster) for cluster in topology.clusters),
         *(
-            _document("Witness", node.name, {"site": node.site, "region": node.site, "ready": node.api})
+            _document(
+                "Witness", node.name, {"site": node.site, "region": node.site, "ready": node.api_address}
+            )
             for node in (*topology.managers, *topology.dns_nodes)
         ),
         _zone(topology),
@@ -94,7 +96,7 @@ def _cluster(cluster: ClusterSite) -> _Raw:
 def _zone(topology: Topology) -> _Raw:
     nameservers = [f"ns{number}.{DNS_ORIGIN}" for number in range(1, len(topology.dns_nodes) + 1)]
     glue = [
-        {"name": f"ns{number}", "type": "A", "ttl": "1h", "values": [node.dns.rpartition(":")[0]]}
+        {"name": f"ns{number}", "type": "A", "ttl": "1h", "values": [node.dns_address.rpartition(":")[0]]}
         for number, node in enumerate(topology.dns_nodes, start=1)
     ]
     spec = {

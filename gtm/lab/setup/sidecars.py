@@ -74,7 +74,7 @@ def write_sidecar(
     files["bootstrap.json"] = render_sidecar_bootstrap(
         node_id=sidecar.name,
         cluster=cluster.name,
-        agent_address=cluster.sidecar_xds,
+        agent_address=cluster.sidecar_xds_address,
         admin_address=f"{sidecar.address}:{sidecar.admin_port}",
         secrets_directory=directory,
         options=SidecarOptions(service=sidecar.workload, inbound=sidecar.address, outbound=sidecar.proxy),

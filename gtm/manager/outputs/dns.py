@@ -192,7 +192,7 @@ class AnswerOutput:
             follows_shared_plan = own_results == NO_FAILURES and not self._differences
             table = await self._offloader.run(
                 partial(self._compile, cycle, self._aliases.addresses, own_results),
-                is_like_previous=follows_shared_plan
+                may_run_inline=follows_shared_plan
                 and not is_outdated
                 and is_small_step(self._compiled_cycle, cycle),
             )

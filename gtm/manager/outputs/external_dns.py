@@ -458,7 +458,7 @@ class _Metrics:
             "gtm_publication_names", "Names in external DNS, by state", [*label, "state"], registry=registry
         )
 
-    def record(self, name: str, proposal: Proposal) -> None:
+    def record(self, publication_name: str, proposal: Proposal) -> None:
         counts = {
             "owned": proposal.owned + sum(line.action == "claim" for line in proposal.changes)
             - sum(line.action == "withdraw" for line in proposal.changes),
@@ -466,9 +466,9 @@ class _Metrics:
             "foreign": len(proposal.foreign),
         }  # fmt: skip
         for state, count in counts.items():
-            self.names.labels(name, state).set(count)
+            self.names.labels(publication_name, state).set(count)
 
-    def forget(self, name: str) -> None:
+    def forget(self, publication_name: str) -> None:
         for state in ("owned", "held", "foreign"):
             with suppress(KeyError):
-                self.names.remove(name, state)
+                self.names.remove(publication_name, state)

@@ -67,7 +67,7 @@ def narrow_plan(cycle: Cycle, own_results: OwnResults) -> tuple[RoutingPlan, tup
             votes=own_results.votes.get(name, TargetVotes()),
             failed_gateways=failed_gateways,
             passed_gateways=passed_gateways,
-            is_connected=own_results.connected,
+            is_store_reachable=own_results.connected,
         )
         narrowed = plan_with_local_results(cycle.memory.fleet, ServiceKey.parse(name), local_results)
         if narrowed is not None and (dropped := list(_differences(plan, name, narrowed, own_results))):
@@ -79,21 +79,21 @@ def narrow_plan(cycle: Cycle, own_results: OwnResults) -> tuple[RoutingPlan, tup
 
 
 def _differences(
-    plan: RoutingPlan, name: str, narrowed: ServicePlan, own_results: OwnResults
+    plan: RoutingPlan, service_name: str, narrowed: ServicePlan, own_results: OwnResults
 ) -> Iterator[LocalAnswer]:
     after = _answers(plan, narrowed)
-    for cluster, values in sorted(_answers(plan, plan.services[name]).items()):
+    for cluster, values in sorted(_answers(plan, plan.services[service_name]).items()):
         dropped = tuple(value for value in values if value not in after.get(cluster, ()))
         if not dropped:
             continue
         results = []
-        for target, address_votes in own_results.votes.get(name, TargetVotes()).targets.items():
+        for target, address_votes in own_results.votes.get(service_name, TargetVotes()).targets.items():
             for address, health in address_votes.items():
                 if address in dropped or target_name(target) in dropped:
                     results.append(health)
         results += own_results.gateways.get(cluster, {}).values()
         reason = next((health.reason for health in results if not health.healthy), "health check failed")
-        yield LocalAnswer(service=name, cluster=cluster, addresses=dropped, reason=reason)
+        yield LocalAnswer(service=service_name, cluster=cluster, addresses=dropped, reason=reason)
 
 
 def _answers(plan: RoutingPlan, service: ServicePlan) -> dict[str, tuple[str, ...]]:
@@ -120,10 +120,10 @@ class QuorumOutage:
     """Tracks a time without a quorum.
 
     Witnesses need time to write their votes after an outage, and a dead address must not return meanwhile.
-    The outage therefore counts for as long again as it lasted, up to `settle_s`.
+    The outage therefore counts for as long again as it lasted, up to `max_extension_s`.
     """
 
-    settle_s: float
+    max_extension_s: float
     since: float | None = None
     until: float = float("-inf")
 
@@ -134,7 +134,7 @@ class QuorumOutage:
             return now < self.until
         if self.since is None:
             self.since = now
-        self.until = max(self.until, now + min(now - self.since, self.settle_s))
+        self.until = max(self.until, now + min(now - self.since, self.max_extension_s))
         return True
 
 
@@ -143,27 +143,27 @@ class LocalAnswers:
 
     def __init__(
         self,
-        name: str,
+        node_name: str,
         witness: WitnessLoop,
         settings: WitnessTiming,
         registry: CollectorRegistry,
         *,
-        connected: Callable[[], bool],
+        is_etcd_connected: Callable[[], bool],
         state_dir: Path,
     ) -> None:
-        self._name = name
+        self._name = node_name
         self._witness = witness
         self._settings = settings
-        self._connected = connected
+        self._connected = is_etcd_connected
         self._path = state_dir / "local-checks.json"
         self.results = self._saved = _load(self._path)
         witness.checker.saved_votes = {
             ServiceKey.parse(key): vote for key, vote in self.results.votes.items()
         }
-        self._gateways = LocalGatewayProbes(name, settings, self.results.gateways)
+        self._gateways = LocalGatewayProbes(node_name, settings, self.results.gateways)
         self._store_outage = QuorumOutage(2 * settings.heartbeat_interval_s)
         self._outages = {
-            cluster: QuorumOutage(self._store_outage.settle_s) for cluster in self.results.gateways
+            cluster: QuorumOutage(self._store_outage.max_extension_s) for cluster in self.results.gateways
         }
         self._world: World | None = None
         self._quorum_inputs: object = None
@@ -216,7 +216,7 @@ class LocalAnswers:
             not health.healthy for gateway_votes in gateways.values() for health in gateway_votes.values()
         )
         # In a fleet with one site, this node's vote goes straight into the shared plan.
-        vote_decides = not offline and voters.is_single_site and self._name in voters.voting
+        vote_decides = not offline and voters.is_single_site and self._name in voters.voting_witnesses
         checker = self._witness.checker
         own_votes = {} if vote_decides else {**checker.saved_votes, **checker.votes()}
         votes = {
@@ -243,7 +243,7 @@ class LocalAnswers:
                 active &= set(world.profiles)
                 without_quorum = clusters_without_quorum(world) if self._reaches_store() else active
                 outages = {
-                    name: self._outages.get(name) or QuorumOutage(self._store_outage.settle_s)
+                    name: self._outages.get(name) or QuorumOutage(self._store_outage.max_extension_s)
                     for name in active
                 }
                 self._outages = {

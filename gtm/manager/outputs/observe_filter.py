@@ -17,13 +17,13 @@ from gtm.model.report import ServiceReport
 from gtm.model.world import World
 
 
-def observed_services(world: World, *, by_default: bool) -> frozenset[ServiceKey]:
-    """Return the services with `mode: observe` and, if `by_default` is set, those without a mode."""
+def observed_services(world: World, *, observe_by_default: bool) -> frozenset[ServiceKey]:
+    """Return the services with `mode: observe` and, if `observe_by_default` is set, those without a mode."""
     return frozenset(
         document.service
         for document in world.documents.values()
         if isinstance(document, GlobalService)
-        and (document.spec.mode == "observe" or (by_default and document.spec.mode is None))
+        and (document.spec.mode == "observe" or (observe_by_default and document.spec.mode is None))
     )
 
 
@@ -50,7 +50,7 @@ class ObserveFilter:
     def _without_observed(self, cycle: Cycle) -> Cycle:
         world = cycle.world
         if self._documents[0] is not world.documents:
-            hidden = observed_services(world, by_default=self._observe_by_default)
+            hidden = observed_services(world, observe_by_default=self._observe_by_default)
             if hidden != self._hidden:
                 self._hidden = hidden
                 self._services = (None, Map())

@@ -86,10 +86,10 @@ class ClientMapCache:
         return self._client_ranges
 
 
-def _spans(intervals: Intervals, names: tuple[str, ...]) -> list[LocalityRange]:
+def _spans(intervals: Intervals, locality_names: tuple[str, ...]) -> list[LocalityRange]:
     ends = [start - 1 for start in (*intervals.starts[1:], 1 << intervals.address_bits)]
     return [
-        (low, high, names[owner])
+        (low, high, locality_names[owner])
         for low, high, owner in zip(intervals.starts, ends, intervals.locality_indices, strict=True)
     ]
 
@@ -158,12 +158,12 @@ class AssignmentOutput:
         """Whether every assignment that this manager keeps is built from the latest cycle."""
         return not self._queue
 
-    def position(self, view: str) -> Position | None:
+    def position(self, snapshot_view: str) -> Position | None:
         """Return the store position up to which a view's snapshot is current, or None without a snapshot.
 
         Positions are per cluster, so an agent that moves here does not wait for other clusters' builds.
         """
-        cluster = view.removeprefix(assignment_view(""))
+        cluster = snapshot_view.removeprefix(assignment_view(""))
         if self._cycle is None or cluster in self._queue or cluster not in self._built_positions:
             return self._built_positions.get(cluster)
         return self._cycle.world.position
@@ -198,13 +198,13 @@ class AssignmentOutput:
             disconnected = (name for name in outdated if name not in connected)
             self._queue.add(disconnected, BuildKind.BACKGROUND, self._clock())
 
-    def _clusters_to_keep(self, cycle: Cycle, connected: Collection[str]) -> dict[str, None]:
+    def _clusters_to_keep(self, cycle: Cycle, connected_clusters: Collection[str]) -> dict[str, None]:
         now_s = self._clock()
         self._connected_at_s = {
             name: at_s
             for name, at_s in self._connected_at_s.items()
             if now_s < at_s + KEEP_AFTER_DISCONNECT_S
-        } | dict.fromkeys(connected, now_s)
+        } | dict.fromkeys(connected_clusters, now_s)
         shard = self._shard.clusters(cycle.world, self._declared) if self._shard else self._declared
         return {name: None for name in self._declared if name in shard or name in self._connected_at_s}
 
@@ -214,19 +214,23 @@ class AssignmentOutput:
         for by_cluster in (self.digests, self.faults, self.findings, self._built_positions, self._assemblies):
             by_cluster.pop(cluster, None)
 
-    def _on_watch(self, view: str) -> None:
+    def _on_watch(self, snapshot_view: str) -> None:
         """Build for an agent that has just connected, unless its assignment is up to date."""
-        cluster = view.removeprefix(assignment_view(""))
+        cluster = snapshot_view.removeprefix(assignment_view(""))
         if cluster in self._declared:
             self._connected_at_s[cluster] = self._clock()
             if cluster in self._queue or cluster not in self._maintained:
                 self._maintained[cluster] = None
                 self._enqueue([cluster])
 
-    def _enqueue(self, connected: Sequence[str]) -> None:
+    def _enqueue(self, connected_clusters: Sequence[str]) -> None:
         now_s = self._clock()
-        self._queue.add((name for name in connected if name in self._assemblies), BuildKind.UPDATE, now_s)
-        self._queue.add((name for name in connected if name not in self._assemblies), BuildKind.FIRST, now_s)
+        self._queue.add(
+            (name for name in connected_clusters if name in self._assemblies), BuildKind.UPDATE, now_s
+        )
+        self._queue.add(
+            (name for name in connected_clusters if name not in self._assemblies), BuildKind.FIRST, now_s
+        )
         self._wake.set()
 
     async def run(self) -> None:
@@ -246,7 +250,7 @@ class AssignmentOutput:
             were_rebuilds = all(name in self._assemblies for name in batch)
             built = await self._offloader.run(
                 partial(self._build_batch, cycle, change_count, batch),
-                is_like_previous=were_rebuilds and (not is_new or is_small_step(self._input_cycle, cycle)),
+                may_run_inline=were_rebuilds and (not is_new or is_small_step(self._input_cycle, cycle)),
             )
             self._queue.charge(kind, self._clock() - began_s, self._clock(), were_rebuilds=were_rebuilds)
             if is_new:

@@ -26,7 +26,7 @@ class PlacementService:
 
     def __init__(
         self,
-        name: str,
+        manager_name: str,
         snapshots: SnapshotCache,
         *,
         cluster_of: Callable[[tuple[str, ...]], str],
@@ -34,7 +34,7 @@ class PlacementService:
         is_healthy: Callable[[str], bool],
         position_to_serve: Callable[[str, Position | None], Position | None],
     ) -> None:
-        self._name = name
+        self._name = manager_name
         self._snapshots = snapshots
         self._cluster_of = cluster_of
         self._managers = live_managers

@@ -67,7 +67,7 @@ def next_cycle(previous: Cycle, world: World) -> Cycle:
         writes=result.writes,
         digest=previous.digest if is_same_plan else result.memory.digest(),
         memory=result.memory,
-        is_partial=bool(result.incomplete),
+        is_partial=bool(result.incomplete_services),
     )
 
 
@@ -160,6 +160,6 @@ def _routing_of(plan: ServicePlan) -> tuple[object, ...]:
 def _with_implied_services(world: World, implied: ImplicitServices, previous: World) -> World:
     if implied.documents is world.documents:
         return world
-    full_world = world.evolve(documents=implied.documents, created=implied.created)
+    full_world = world.evolve(documents=implied.documents, created=implied.create_revisions)
     previous.share_caches(full_world)
     return full_world

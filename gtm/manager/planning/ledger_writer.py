@@ -97,11 +97,11 @@ class LedgerWriter:
         return "recorded"
 
     async def _advance(self, advance: ClockAdvance) -> None:
-        compare = Compare(advance.key, advance.mod_revision)
+        compare = Compare(advance.store_key, advance.mod_revision)
         try:
             with contained("clock_not_advanced"), suppress(StaleWrite, StoreUnavailable):
                 # Either another planner advanced it, or plan time stops while the store is down.
-                await self._store.commit([compare], [Put(advance.key, codec.encode(advance.plan_time))])
+                await self._store.commit([compare], [Put(advance.store_key, codec.encode(advance.plan_time))])
         finally:
             self._in_flight.pop(keys.CLOCK, None)
 

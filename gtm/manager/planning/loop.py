@@ -58,7 +58,7 @@ MakeCycle = Callable[[Cycle, World], Cycle]
 class Planner:
     """Watches the store, plans, publishes and writes the ledger. Each process has one.
 
-    `name` is the process's witness name. `make_cycle` is the pure planning function.
+    `node_name` is the process's witness name. `make_cycle` is the pure planning function.
     """
 
     def __init__(
@@ -67,12 +67,12 @@ class Planner:
         follower: Follower,
         outputs: Sequence[PlanOutput],
         *,
-        name: str,
+        node_name: str,
         silence_after_s: float,
         registry: CollectorRegistry,
         make_cycle: MakeCycle = next_cycle,
     ) -> None:
-        self._name = name
+        self._name = node_name
         self._make_cycle = make_cycle
         self._follower = follower
         self._outputs = tuple(outputs)
@@ -216,7 +216,7 @@ class Planner:
         with contained("plan_failed", position=str(world.position), because=causes) as outcome:
             work = partial(self._make_cycle, before, world)
             self.cycle = await self._offloader.run(
-                work, is_like_previous=_is_small(before, world, changed_keys)
+                work, may_run_inline=_is_small(before, world, changed_keys)
             )
         self.error = outcome.error
         if outcome.error:
@@ -275,8 +275,8 @@ def _is_small(before: Cycle, world: World, changed_keys: frozenset[str]) -> bool
     )
 
 
-def _key_kind(key: str) -> KeyKind | None:
-    parsed_key = parse_store_key(key)
+def _key_kind(store_key: str) -> KeyKind | None:
+    parsed_key = parse_store_key(store_key)
     return parsed_key.kind if parsed_key is not None else None
 
 

@@ -18,19 +18,19 @@ _MAX_REMEMBERED_S = 4 * INLINE_LIMIT_S
 
 
 class Offloader(Generic[Result]):
-    """Runs one kind of job serially on the thread `name`, or inline if the job is known to be short."""
+    """Runs one kind of job serially on its own thread, or inline if the job is known to be short."""
 
-    def __init__(self, name: str) -> None:
-        self._thread = ThreadPoolExecutor(1, name)
+    def __init__(self, thread_name: str) -> None:
+        self._thread = ThreadPoolExecutor(1, thread_name)
         self._recent_duration_s = INLINE_LIMIT_S
 
-    async def run(self, work: Callable[[], Result], *, is_like_previous: bool) -> Result:
+    async def run(self, work: Callable[[], Result], *, may_run_inline: bool) -> Result:
         """Return the result of `work`.
 
-        Set `is_like_previous` if it cannot take much longer than the previous job. If that was short, it runs
+        Set `may_run_inline` if it cannot take much longer than the previous job. If that was short, it runs
         inline.
         """
-        if is_like_previous and self._recent_duration_s < INLINE_LIMIT_S:
+        if may_run_inline and self._recent_duration_s < INLINE_LIMIT_S:
             await asyncio.sleep(0)  # let other tasks run between two jobs
             return self._run_timed(work)
         self._recent_duration_s = max(

@@ -185,12 +185,12 @@ class AuditWatch:
                 return True
         return False
 
-    async def _delete_oldest(self, first_kept: str, unchanged: Compare) -> bool:
+    async def _delete_oldest(self, first_kept_key: str, precondition: Compare) -> bool:
         """Delete one batch and move the checkpoint in the same transaction. Return False if none was left."""
         store = self._store
         stored_checkpoint = await read_entry(store, keys.AUDIT_CHECKPOINT)
         oldest = await store.list(audit_store.PREFIX, limit=DELETES_PER_TRANSACTION, keys_only=True)
-        batch = [entry for entry in oldest.entries if entry.key < first_kept]
+        batch = [entry for entry in oldest.entries if entry.key < first_kept_key]
         if not batch:
             return False
         operations: list[Put | Delete] = [Delete(entry.key) for entry in batch]
@@ -205,7 +205,7 @@ class AuditWatch:
         await store.commit(
             [
                 Compare(keys.AUDIT_CHECKPOINT, stored_checkpoint.mod_revision if stored_checkpoint else 0),
-                unchanged,
+                precondition,
             ],
             operations,
         )

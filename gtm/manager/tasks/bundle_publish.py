@@ -57,10 +57,12 @@ def must_publish(own_bundle: Bundle, stored_text: str | None, last_published: st
     return not set(own_bundle.x509_authorities) <= set(stored_bundle.x509_authorities)
 
 
-async def _put(store: Store, follower: Follower, trust_domain: str, text: str) -> bool:
+async def _put(store: Store, follower: Follower, trust_domain: str, bundle_text: str) -> bool:
     key = keys.trust(trust_domain)
     try:
-        await store.commit([Compare(key, follower.world.revisions.get(key, 0))], [Put(key, text.encode())])
+        await store.commit(
+            [Compare(key, follower.world.revisions.get(key, 0))], [Put(key, bundle_text.encode())]
+        )
     except (StaleWrite, StoreUnavailable):
         return False  # another manager won, or etcd is down; the next check finds out
     except RecordError as error:

@@ -52,7 +52,7 @@ _log = structlog.get_logger()
 @dataclass(slots=True)
 class _PollState:
     document: Federation
-    due: float
+    next_poll_at: float
     """The event loop time of the next poll."""
     failures: int = 0
     error: str = ""
@@ -147,8 +147,8 @@ class BundleRefresh:
             group.create_task(self._remove(domain))
         now = _now()
         for poll_state in self._poll_states.values():
-            if poll_state.due <= now and not poll_state.lock.locked():
-                poll_state.due = now + POLL_INTERVAL_S
+            if poll_state.next_poll_at <= now and not poll_state.lock.locked():
+                poll_state.next_poll_at = now + POLL_INTERVAL_S
                 group.create_task(self._poll(poll_state))
 
     def _sync_poll_states(self) -> None:
@@ -177,7 +177,7 @@ class BundleRefresh:
                     poll_state.error = ""
                     poll_state.store_backoff.reset()
                 except StoreUnavailable:
-                    poll_state.due = _now() + poll_state.store_backoff.next_s()
+                    poll_state.next_poll_at = _now() + poll_state.store_backoff.next_s()
                     return  # the follower already reports the etcd outage
                 except FetchFailed as error:
                     poll_state.failures += 1
@@ -194,7 +194,7 @@ class BundleRefresh:
             stored = self._stored_bundle(federation.spec.trust_domain)
             interval = interval_s(stored.bundle, datetime.now(UTC)) if stored else 60.0
             jitter = secrets.randbelow(1000) / 1000
-            poll_state.due = _now() + wait_s(interval, poll_state.failures, jitter, retry_after_s)
+            poll_state.next_poll_at = _now() + wait_s(interval, poll_state.failures, jitter, retry_after_s)
             self._election.publish_notes(*self._own_alerts())
 
     async def _fetch(self, federation: Federation) -> None:

@@ -110,8 +110,8 @@ class DrillSchedule:
                 if not attempts_today:
                     await DrillRepository(self._manager).record_rejection(plan.spec, name, actor, str(error))
 
-    async def _attempts(self, name: str, day: dt.date) -> list[State]:
+    async def _attempts(self, plan_name: str, day: dt.date) -> list[State]:
         """The plan's drills on one day, including rejected ones. A drill's id starts with its UTC date."""
         entries = (await self._manager.store.list(keys.drill(f"{DRILL_PREFIX}{day:%Y%m%d}"))).entries
         states = (read(entry, State) for entry in entries if entry.key.endswith("/state"))
-        return [state for state in states if state is not None and state.plan == name]
+        return [state for state in states if state is not None and state.plan == plan_name]

@@ -41,24 +41,26 @@ class Planning(Protocol):
 class TracedChange:
     """One plan change. Times are Unix ns, or 0 if pending. The mappings are keyed by gateway."""
 
-    position: str
-    digest: str
+    store_position: str
+    plan_digest: str
     received_ns: int
     planned_ns: int
-    previous_digests: Mapping[str, str]
+    previous_digest_by_gateway: Mapping[str, str]
     published_ns: int = 0
-    acknowledged_ns: dict[str, int] = field(default_factory=dict)
+    acknowledged_ns_by_gateway: dict[str, int] = field(default_factory=dict)
 
     def record_acknowledgements(self, gateways: _Gateways, now_ns: int) -> None:
         """Record the gateways that have applied a new config and are up to date."""
         for name, (applied, wanted) in gateways.items():
-            if applied == wanted != self.previous_digests.get(name, ""):
-                self.acknowledged_ns.setdefault(name, now_ns)
+            if applied == wanted != self.previous_digest_by_gateway.get(name, ""):
+                self.acknowledged_ns_by_gateway.setdefault(name, now_ns)
 
     def is_over(self, gateways: _Gateways, now_ns: int) -> bool:
         """Return whether every gateway has acknowledged the change, or the wait has timed out."""
         has_timed_out = now_ns > self.planned_ns + ACKNOWLEDGED_WITHIN_S * 1e9
-        return has_timed_out or (self.published_ns > 0 and gateways.keys() <= self.acknowledged_ns.keys())
+        return has_timed_out or (
+            self.published_ns > 0 and gateways.keys() <= self.acknowledged_ns_by_gateway.keys()
+        )
 
 
 class ChangeTraces:
@@ -97,11 +99,13 @@ class ChangeTraces:
             if cycle.digest != self._previous_cycle.digest and self._previous_cycle.digest:
                 self._open_changes.append(
                     TracedChange(
-                        position=str(cycle.world.position),
-                        digest=cycle.digest,
+                        store_position=str(cycle.world.position),
+                        plan_digest=cycle.digest,
                         received_ns=min(received_ns or planned_ns, planned_ns),
                         planned_ns=planned_ns,
-                        previous_digests={name: applied for name, (applied, _) in self._gateways.items()},
+                        previous_digest_by_gateway={
+                            name: applied for name, (applied, _) in self._gateways.items()
+                        },
                     )
                 )
             for change in self._open_changes:
@@ -126,10 +130,10 @@ def spans_of(change: TracedChange) -> list[TraceSpan]:
         steps.append(("publish", change.planned_ns, change.published_ns, ""))
     steps += [
         ("acknowledge", change.planned_ns, at_ns, gateway)
-        for gateway, at_ns in sorted(change.acknowledged_ns.items())
+        for gateway, at_ns in sorted(change.acknowledged_ns_by_gateway.items())
     ]
-    attributes = {"gtm.position": change.position, "gtm.plan": change.digest}
-    trace_id = hashlib.blake2b(change.position.encode(), digest_size=16).hexdigest()
+    attributes = {"gtm.position": change.store_position, "gtm.plan": change.plan_digest}
+    trace_id = hashlib.blake2b(change.store_position.encode(), digest_size=16).hexdigest()
     root_span = TraceSpan(
         trace_id=trace_id,
         span_id=secrets.token_hex(8),
@@ -155,10 +159,10 @@ def spans_of(change: TracedChange) -> list[TraceSpan]:
     ]
 
 
-def make_traces(name: str, planner: Planning, is_served: Callable[[], bool]) -> ChangeTraces | None:
+def make_traces(instance_name: str, planner: Planning, is_served: Callable[[], bool]) -> ChangeTraces | None:
     """Return a tracer for the receiver in the OTEL_* environment variables, or None if there is none."""
     url = endpoint()
-    return ChangeTraces(planner, is_served, Exporter(url, name)) if url else None
+    return ChangeTraces(planner, is_served, Exporter(url, instance_name)) if url else None
 
 
 def _gateways(world: World) -> _Gateways:

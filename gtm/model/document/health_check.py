@@ -22,10 +22,10 @@ _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END
 _MANAGED_HEADERS = {"connection", "content-length", "keep-alive", "te", "transfer-encoding", "upgrade"}
 
 
-def _matching(pattern: str, expected: str) -> AfterValidator:
+def _matching(pattern: str, pattern_description: str) -> AfterValidator:
     def check(text: str) -> str:
         if not re.fullmatch(pattern, text):
-            raise ValueError(f"must be {expected}")
+            raise ValueError(f"must be {pattern_description}")
         return text
 
     return AfterValidator(check)

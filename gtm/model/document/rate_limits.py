@@ -21,7 +21,7 @@ Count = Annotated[int, Field(ge=1, le=1_000_000_000)]
 _STATUSES = frozenset({*range(400, 418), *range(421, 425), 426, 428, 429, 431, *range(500, 509), 510, 511})
 
 
-def _status(value: int) -> int:
+def _check_status_code(value: int) -> int:
     """Accept only registered error statuses, because Envoy rejects a configuration with any other."""
     if value not in _STATUSES:
         raise ValueError(f"{value} is not a registered error status (RFC 9110, 15.5 and 15.6)")
@@ -84,7 +84,7 @@ class RateLimitsPart(Part):
     )
     """Listeners that enforce the limits. `egress` (in-cluster callers) and `public` (external clients) count
     each request once, where it enters. `ingress` counts requests from other clusters."""
-    status: Annotated[int, AfterValidator(_status)] = 429
+    status: Annotated[int, AfterValidator(_check_status_code)] = 429
     """HTTP status of the response to a rate-limited request."""
     headers: dict[ChangedName, SentValue] = Field(default={}, max_length=10)
     """Headers of that response, such as `retry-after`."""

@@ -129,14 +129,14 @@ class _CelParser:
         self._depth -= 1
         return height
 
-    def _binary(self, level: int) -> int:
-        if level == len(_BINARY):
+    def _binary(self, precedence_level: int) -> int:
+        if precedence_level == len(_BINARY):
             return self._unary()
-        heights = [self._binary(level + 1)]
-        while self._accept(*_BINARY[level]):
-            heights.append(self._binary(level + 1))
+        heights = [self._binary(precedence_level + 1)]
+        while self._accept(*_BINARY[precedence_level]):
+            heights.append(self._binary(precedence_level + 1))
         steps = len(heights) - 1
-        return max(heights) + (min(steps, 1) if _BINARY[level][0] in {"||", "&&"} else steps)
+        return max(heights) + (min(steps, 1) if _BINARY[precedence_level][0] in {"||", "&&"} else steps)
 
     def _unary(self) -> int:
         sign = self._accept("!", "-")
@@ -198,18 +198,20 @@ class _CelParser:
         self._expect(")")
         return height
 
-    def _call(self, name: str, argument_counts: dict[str, int]) -> int:
-        if name not in argument_counts:
+    def _call(self, function_name: str, argument_counts: dict[str, int]) -> int:
+        if function_name not in argument_counts:
             raise ValueError(
-                f"calls {name}(), which gateways don't know; known: {', '.join(sorted(argument_counts))}"
+                f"calls {function_name}(), which gateways don't know; "
+                f"known: {', '.join(sorted(argument_counts))}"
             )
         first = self._position
         heights = self._values(")")
-        if len(heights) != argument_counts[name]:
+        if len(heights) != argument_counts[function_name]:
             raise ValueError(
-                f"calls {name}() with {len(heights)} arguments instead of {argument_counts[name]}"
+                f"calls {function_name}() with {len(heights)} arguments "
+                f"instead of {argument_counts[function_name]}"
             )
-        if name == "matches":
+        if function_name == "matches":
             *before, (kind, text) = (
                 token for token in self._tokens[first : self._position] if token[1] not in "()"
             )
@@ -227,9 +229,9 @@ class _CelParser:
         if error:
             raise ValueError(f"has an expression in matches() that {error}")
 
-    def _values(self, end: str) -> list[int]:
+    def _values(self, closing_token: str) -> list[int]:
         heights: list[int] = []
-        while not self._accept(end):
+        while not self._accept(closing_token):
             if heights:
                 self._expect(",")
             heights.append(self._expression())

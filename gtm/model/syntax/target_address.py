@@ -10,11 +10,11 @@ _NAME = re.compile(r"([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9])?\.)*[a-z0-9]([a-z0-9-]
 _MAX_NAME_LENGTH = 253
 
 
-def canonical_host_name(text: str, expected: str) -> str:
+def canonical_host_name(text: str, expected_description: str) -> str:
     name = text.lower().removesuffix(".")
     if len(name) > _MAX_NAME_LENGTH or not _NAME.fullmatch(name) or name.rpartition(".")[2].isdecimal():
         hint = "; write it without a scheme, port, path or brackets" if {*":/"} & {*text} else ""
-        raise ValueError(f"{text[:_MAX_NAME_LENGTH]!r} is not {expected}{hint}")
+        raise ValueError(f"{text[:_MAX_NAME_LENGTH]!r} is not {expected_description}{hint}")
     return name
 
 
@@ -30,7 +30,7 @@ def canonical_address(text: str) -> str:
     return str(address)
 
 
-def target_name(key: str) -> str:
+def target_name(target_key: str) -> str:
     """Return the address or CNAME in a target's key."""
-    endpoint = key.partition(" ")[0]
+    endpoint = target_key.partition(" ")[0]
     return endpoint if is_address(endpoint) else (endpoint.rpartition(":")[0] or endpoint).strip("[]")

@@ -95,7 +95,7 @@ def check_policy_bypasses(
 def _unmirrored_requests(
     document: VirtualService | RouteDocument,
     mirror_security: ServiceSecurity,
-    destinations: Sequence[ServiceSecurity],
+    destination_securities: Sequence[ServiceSecurity],
     trust: WorkloadTrust | None = None,
     *,
     has_public_hosts: bool,
@@ -103,11 +103,15 @@ def _unmirrored_requests(
     """Describe the requests that aren't mirrored to a service with `mirror_security`, or return ''."""
     if not all(
         for_egress(mirror_security, trust).admits_all_of(for_egress(destination, trust))
-        for destination in destinations
+        for destination in destination_securities
     ):
         return "requests"
     is_internal = isinstance(document, VirtualService) and document.spec.gateways == ("mesh",)
-    if has_public_hosts and not is_internal and not all(map(mirror_security.admits_all_of, destinations)):
+    if (
+        has_public_hosts
+        and not is_internal
+        and not all(map(mirror_security.admits_all_of, destination_securities))
+    ):
         return "clients' requests"
     return ""
 

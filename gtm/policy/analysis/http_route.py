@@ -37,7 +37,8 @@ def check_http_routes(
         owners_by_host = {
             host: owner
             for _, host, scope in route_attachments(document, host_index)
-            if (owner := owners.owner(host, internal=scope.internal, breadth=scope.breadth)) is not None
+            if (owner := owners.owner(host, internal=scope.internal, route_host_breadth=scope.host_breadth))
+            is not None
         }
         if lost_hosts := sorted(owners_by_host):
             message = (
@@ -90,7 +91,7 @@ def _check_shadowed_rules(
     hosts: dict[str, dict[int, RouteScope]] = {}
     for number, document in enumerate(documents):
         for _, host, scope in route_attachments(document, host_index):
-            if owners.owner(host, internal=scope.internal, breadth=scope.breadth) is None:
+            if owners.owner(host, internal=scope.internal, route_host_breadth=scope.host_breadth) is None:
                 hosts.setdefault(host, {})[number] = scope
     reachable: set[_MatchIndex] = set()
     shadowed: dict[_MatchIndex, str] = {}
@@ -99,7 +100,7 @@ def _check_shadowed_rules(
         for number, scope in group:
             for index, single_rule_route in enumerate(_rule_by_rule(documents[number])):
                 for match, rule in enumerate(translate_route(single_rule_route, scope, host_index)):
-                    rules.append((scope.breadth, rule, (number, index, match)))
+                    rules.append((scope.host_breadth, rule, (number, index, match)))
         seen = MatchIndex()
         for _, rule, position in sorted(rules, key=lambda entry: (entry[0], precedence(entry[1]))):
             earlier = seen.covers(rule.matches[0])
@@ -196,6 +197,6 @@ def _check_backend(
         yield Severity.WARNING, document, f"{path}.port", message, ""
 
 
-def _hint(name: str, host_index: HostIndex) -> str:
+def _hint(unknown_service: str, host_index: HostIndex) -> str:
     service_names = sorted({key.name for key in host_index.hosts})
-    return suggest_name(name, service_names) if service_names else "create the GlobalService"
+    return suggest_name(unknown_service, service_names) if service_names else "create the GlobalService"

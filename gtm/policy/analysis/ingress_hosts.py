@@ -30,13 +30,13 @@ def check_ingress_hosts(world: World) -> Iterator[str]:
 def _check_service(
     key: ServiceKey,
     declared_hosts: tuple[str, ...],
-    exposed: Mapping[ClusterName, ServiceReport],
+    exposed_reports: Mapping[ClusterName, ServiceReport],
     zones: Sequence[DnsZone],
     published_zones: Sequence[str],
 ) -> Iterator[str]:
-    reported_hosts = sorted({host for report in exposed.values() for host in report.hosts})
+    reported_hosts = sorted({host for report in exposed_reports.values() for host in report.hosts})
     for host in declared_hosts or reported_hosts:
-        missing = [name for name, report in exposed.items() if not _covers(report.hosts, host)]
+        missing = [name for name, report in exposed_reports.items() if not _covers(report.hosts, host)]
         if missing:
             yield (
                 f"{key}: {host}: clients are also sent to {', '.join(missing)}, whose Ingress or "
@@ -51,9 +51,9 @@ def _check_service(
             yield f"{key}: {host}: is in no DnsZone, so DNS doesn't answer it; zones: {origins}"
 
 
-def _covers(hosts: Sequence[str], host: str) -> bool:
-    """Return whether `hosts` include a host. As in Gateway API, `*` matches one or more labels."""
+def _covers(host_patterns: Sequence[str], host: str) -> bool:
+    """Return whether `host_patterns` include a host. As in Gateway API, `*` matches one or more labels."""
     return any(
         host == pattern or (pattern.startswith("*.") and host.endswith(pattern.removeprefix("*")))
-        for pattern in hosts
+        for pattern in host_patterns
     )

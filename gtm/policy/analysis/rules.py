@@ -67,13 +67,15 @@ from gtm.policy.translate.virtual_service_tcp import check_connection_routes, co
 from gtm.settings.validation_errors import suggest_name
 
 
-def analyze(documents: Sequence[Document], created: Mapping[DocumentKey, int] | None = None) -> list[Finding]:
+def analyze(
+    documents: Sequence[Document], create_revisions: Mapping[DocumentKey, int] | None = None
+) -> list[Finding]:
     """Run every rule on `documents` and return the findings, errors first.
 
-    `created` maps each stored resource to its create revision, and the oldest resource wins a conflict.
-    Resources without a revision come last, ordered by kind, namespace and name.
+    `create_revisions` maps each stored resource to its create revision, and the oldest resource wins a
+    conflict. Resources without a revision come last, ordered by kind, namespace and name.
     """
-    revisions = created or {}
+    revisions = create_revisions or {}
     ordered = sorted(documents, key=lambda document: (revisions.get(document.key, 1 << 62), document.key))
     fleet = build_document_set(ordered)
     return sort_by_severity(replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(fleet))

@@ -27,7 +27,9 @@ def scoping(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports the services that a cluster cannot call, and Sidecars and `exportTo` that have no effect."""
     egress = read_egress_hosts(fleet.sidecars)
     scopes = [cluster_scope(cluster, egress) for cluster in fleet.clusters.values()]
-    yield from _without_effect(fleet, knows_callers=any(scope.callers is not None for scope in scopes))
+    yield from _without_effect(
+        fleet, knows_callers=any(scope.caller_namespaces is not None for scope in scopes)
+    )
     if not (restricted := [scope for scope in scopes if scope.is_restricted]):
         return
     yield from _sidecars_without_egress(fleet, restricted)
@@ -36,7 +38,7 @@ def scoping(fleet: DocumentSet) -> Iterator[Finding]:
     namespaces = {declaration.namespace for declarations in declared.values() for declaration in declarations}
     for scope in restricted:
         cluster = fleet.clusters[scope.name]
-        if unknown := sorted((scope.imports or frozenset()) - namespaces):
+        if unknown := sorted((scope.imported_namespaces or frozenset()) - namespaces):
             message = f"no GlobalService or ServiceEntry is in {_format_examples(unknown)}"
             yield _finding(
                 Severity.WARNING, cluster, "spec.imports.namespaces", message, "check the spelling"
@@ -46,10 +48,12 @@ def scoping(fleet: DocumentSet) -> Iterator[Finding]:
             yield _finding(Severity.INFO, cluster, "spec.imports", message, "")
 
 
-def _hidden_services(scope: ClusterScope, declared: dict[str, list[Declaration]]) -> dict[str, list[str]]:
+def _hidden_services(
+    scope: ClusterScope, declarations_by_service: dict[str, list[Declaration]]
+) -> dict[str, list[str]]:
     """Group the hidden services by reason. All namespaces that are not imported count as one reason."""
     by_reason: dict[str, list[str]] = {}
-    for name, declarations in sorted(declared.items()):
+    for name, declarations in sorted(declarations_by_service.items()):
         if all(reasons := [scope.why_hidden(declaration) for declaration in declarations]):
             is_imported = scope.imports_namespace(declarations[0].namespace)
             reason = (
@@ -94,7 +98,7 @@ def _sidecars_without_egress(fleet: DocumentSet, scopes: Sequence[ClusterScope])
         default = defaults.get(namespace) or defaults.get(ROOT_NAMESPACE)
         if sidecar.spec.egress or not sidecar.spec.labels or default is None or not default.spec.egress:
             continue
-        if any(scope.callers is None or namespace in scope.callers for scope in scopes):
+        if any(scope.caller_namespaces is None or namespace in scope.caller_namespaces for scope in scopes):
             message = f"is missing, so the gateways receive every service despite {default.key}"
             yield _finding(Severity.WARNING, sidecar, "spec.egress", message, "list the workload's hosts")
 

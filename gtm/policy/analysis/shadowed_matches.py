@@ -26,36 +26,39 @@ Conditions = frozenset[tuple[str, FieldMatch]]
 class _Paths:
     """The paths seen under one set of conditions, each with the location of its first use."""
 
-    exact: dict[str, str] = field(default_factory=dict)
-    prefixes: dict[str, str] = field(default_factory=dict)
-    lengths: set[int] = field(default_factory=set)
-    others: dict[tuple[str, str], str] = field(default_factory=dict)
+    location_by_exact_path: dict[str, str] = field(default_factory=dict)
+    location_by_prefix: dict[str, str] = field(default_factory=dict)
+    prefix_lengths: set[int] = field(default_factory=set)
+    location_by_other_match: dict[tuple[str, str], str] = field(default_factory=dict)
 
     def add(self, path: TextMatch, location: str) -> None:
         kind, value = _under_approximate(path)
         if kind == "segments":
             value = value.rstrip("/")
-            self.others.setdefault((kind, value), location)
-            self.exact.setdefault(value, location)
+            self.location_by_other_match.setdefault((kind, value), location)
+            self.location_by_exact_path.setdefault(value, location)
             kind, value = "prefix", f"{value}/"
         if kind == "prefix":
-            self.prefixes.setdefault(value, location)
-            self.lengths.add(len(value))
+            self.location_by_prefix.setdefault(value, location)
+            self.prefix_lengths.add(len(value))
         else:
-            self.others.setdefault((kind, value), location)
+            self.location_by_other_match.setdefault((kind, value), location)
             if kind == "exact":
-                self.exact.setdefault(value, location)
+                self.location_by_exact_path.setdefault(value, location)
 
     def covers(self, path: TextMatch) -> str:
         """Return the location of a path that covers `path`, or '' if there is none."""
         key = (path.kind, path.value.rstrip("/") if path.kind == "segments" else path.value)
-        if key in self.others:
-            return self.others[key]
+        if key in self.location_by_other_match:
+            return self.location_by_other_match[key]
         kind, value = _over_approximate(path)
-        if kind == "exact" and value in self.exact:
-            return self.exact[value]
-        candidates = (value[:size] for size in sorted(self.lengths) if size <= len(value))
-        return next((self.prefixes[prefix] for prefix in candidates if prefix in self.prefixes), "")
+        if kind == "exact" and value in self.location_by_exact_path:
+            return self.location_by_exact_path[value]
+        candidates = (value[:size] for size in sorted(self.prefix_lengths) if size <= len(value))
+        return next(
+            (self.location_by_prefix[prefix] for prefix in candidates if prefix in self.location_by_prefix),
+            "",
+        )
 
 
 class MatchIndex:

@@ -31,7 +31,7 @@ def check_telemetry(
     providers = read_providers(provider_documents)
     metric_settings = [metrics for document in documents for metrics in document.spec.metrics]
     metric_providers = {ref.name for metrics in metric_settings for ref in metrics.providers}
-    uses_istio = providers.istio_metrics & {*metric_providers, *providers.default_metrics}
+    uses_istio = providers.istio_metrics_provider_names & {*metric_providers, *providers.default_metrics}
     labels = (*LABELS, *ISTIO_LABELS) if uses_istio else LABELS
     yield from _check_duplicate_providers(provider_documents)
     yield from _check_overridden(documents, services)
@@ -85,7 +85,10 @@ def _check_providers(document: Telemetry, providers: Providers) -> Iterator[Tele
     accepted = {
         "accessLogging": (providers.logs.keys(), "doesn't accept access logs"),
         "tracing": (providers.tracers.keys(), "doesn't accept spans"),
-        "metrics": (providers.metrics | providers.istio_metrics, "doesn't accept metrics"),
+        "metrics": (
+            providers.metrics_provider_names | providers.istio_metrics_provider_names,
+            "doesn't accept metrics",
+        ),
     }
     for field, index, refs in references:
         names, mismatch = accepted[field]
@@ -96,13 +99,13 @@ def _check_providers(document: Telemetry, providers: Providers) -> Iterator[Tele
                 yield document, path, _provider_message(ref, providers, mismatch), hint
 
 
-def _provider_message(ref: ProviderRefPart, providers: Providers, mismatch: str) -> str:
+def _provider_message(ref: ProviderRefPart, providers: Providers, mismatch_message: str) -> str:
     if ref.name in providers.names:
-        return f"{ref.name} {mismatch}, so nothing is sent to it"
+        return f"{ref.name} {mismatch_message}, so nothing is sent to it"
     return f"no TelemetryProviders defines provider {ref.name}, so nothing is sent to it"
 
 
-def _check_metrics(document: Telemetry, labels: Sequence[str]) -> Iterator[TelemetryFinding]:
+def _check_metrics(document: Telemetry, known_labels: Sequence[str]) -> Iterator[TelemetryFinding]:
     for index, metrics in enumerate(document.spec.metrics):
         for position, override in enumerate(metrics.overrides):
             path = f"spec.metrics[{index}].overrides[{position}]"
@@ -112,9 +115,9 @@ def _check_metrics(document: Telemetry, labels: Sequence[str]) -> Iterator[Telem
                 hint = f"known: {', '.join(METRICS)}"
                 yield document, f"{path}.match", f"gateways have no metric {name}", hint
             for label, change in override.tag_overrides.items():
-                if change.operation == "REMOVE" and label not in labels:
+                if change.operation == "REMOVE" and label not in known_labels:
                     message = f"no metric has a label {label}"
-                    yield document, f"{path}.tagOverrides.{label}", message, suggest_name(label, labels)
+                    yield document, f"{path}.tagOverrides.{label}", message, suggest_name(label, known_labels)
 
 
 def _check_tracing(documents: Sequence[Telemetry], providers: Providers) -> Iterator[TelemetryFinding]:

@@ -146,8 +146,8 @@ def _check_hosts(
 def _hint(host: str, host_index: HostIndex) -> str:
     if "*" in host:
         return ""
-    if host_index.by_name:
-        return suggest_name(host, sorted(host_index.by_name))
+    if host_index.service_by_host:
+        return suggest_name(host, sorted(host_index.service_by_host))
     return "create the GlobalService"
 
 

@@ -69,42 +69,42 @@ def _fill(
         _set(message, field, item, field_path, errors)
 
 
-def _unknown_field_hint(key: str, descriptor: Descriptor) -> str:
+def _unknown_field_hint(field_name: str, descriptor: Descriptor) -> str:
     names = [field.name for field in descriptor.fields]
-    if key == "config" and "typed_config" in names:
+    if field_name == "config" and "typed_config" in names:
         return "use typed_config with an @type"
-    return suggest_name(key, names)
+    return suggest_name(field_name, names)
 
 
 def _set(
-    message: Message, field: FieldDescriptor, item: JsonValue, path: Path, errors: list[FieldError]
+    message: Message, field: FieldDescriptor, json_value: JsonValue, path: Path, errors: list[FieldError]
 ) -> None:
     field_type = field.message_type
     if field_type is not None and field_type.GetOptions().map_entry:
-        _set_map(message, field, item, path, errors)
+        _set_map(message, field, json_value, path, errors)
     elif field_type is None or _is_well_known_type(field_type):
-        _set_from_json(message, field, item, path, errors)
+        _set_from_json(message, field, json_value, path, errors)
     elif field.is_repeated:
-        if not isinstance(item, Sequence) or isinstance(item, str):
+        if not isinstance(json_value, Sequence) or isinstance(json_value, str):
             errors.append(FieldError(path=path, reason="must be a list"))
             return
-        for index, element in enumerate(item):
+        for index, element in enumerate(json_value):
             _fill_child(getattr(message, field.name).add(), element, (*path, index), errors)
     else:
         child = getattr(message, field.name)
         child.SetInParent()
-        _fill_child(child, item, path, errors)
+        _fill_child(child, json_value, path, errors)
 
 
 def _set_map(
-    message: Message, field: FieldDescriptor, item: JsonValue, path: Path, errors: list[FieldError]
+    message: Message, field: FieldDescriptor, json_value: JsonValue, path: Path, errors: list[FieldError]
 ) -> None:
     field_type = field.message_type
     entry = field_type.fields_by_name["value"].message_type if field_type is not None else None
-    if entry is None or _is_well_known_type(entry) or not isinstance(item, Mapping):
-        _set_from_json(message, field, item, path, errors)
+    if entry is None or _is_well_known_type(entry) or not isinstance(json_value, Mapping):
+        _set_from_json(message, field, json_value, path, errors)
         return
-    for key, element in item.items():
+    for key, element in json_value.items():
         _fill_child(getattr(message, field.name)[key], element, (*path, key), errors)
 
 
@@ -114,10 +114,10 @@ def _is_well_known_type(descriptor: Descriptor) -> bool:
 
 
 def _set_from_json(
-    message: Message, field: FieldDescriptor, item: JsonValue, path: Path, errors: list[FieldError]
+    message: Message, field: FieldDescriptor, json_value: JsonValue, path: Path, errors: list[FieldError]
 ) -> None:
     try:
-        message.MergeFrom(json_format.ParseDict({field.name: item}, type(message)()))
+        message.MergeFrom(json_format.ParseDict({field.name: json_value}, type(message)()))
     except json_format.ParseError as error:
         text = str(error).partition("\n")[0].removeprefix(f"Failed to parse {field.name} field: ")
         text = text.partition(f" at {message.DESCRIPTOR.name}")[0].rstrip(".")
@@ -132,9 +132,9 @@ def _fill_child(child: Message, value: JsonValue, path: Path, errors: list[Field
 
 
 def _pack(
-    wrapper: Message, value: JsonValue | Mapping[str, JsonValue], path: Path, errors: list[FieldError]
+    any_message: Message, value: JsonValue | Mapping[str, JsonValue], path: Path, errors: list[FieldError]
 ) -> None:
-    """Parse a value as the type that its `@type` names, and pack it into `wrapper`."""
+    """Parse a value as the type that its `@type` names, and pack it into `any_message`."""
     if value == {}:
         return  # A route enables a filter with an empty but present value.
     url = value.get("@type") if isinstance(value, Mapping) else None
@@ -163,24 +163,24 @@ def _pack(
             errors.append(FieldError(path=path, reason=f"can't be read: {error}"))
     else:
         _fill(inner, body, path, errors)
-    repack(wrapper, inner)
+    repack(any_message, inner)
 
 
-def repack(wrapper: Message, inner: Message) -> None:
-    """Pack `inner` into the wrapper `wrapper` deterministically, so that equal messages give equal bytes."""
+def repack(any_message: Message, inner: Message) -> None:
+    """Pack `inner` into `any_message` deterministically, so that equal messages give equal bytes."""
     packed = {
         "type_url": _TYPE_URL_PREFIX + inner.DESCRIPTOR.full_name,
         "value": inner.SerializeToString(deterministic=True),
     }
-    wrapper.Clear()
+    any_message.Clear()
     for name, item in packed.items():
-        setattr(wrapper, name, item)
+        setattr(any_message, name, item)
 
 
-def unpack(wrapper: Message) -> Message | None:
-    """Return the message packed in `wrapper`, or None if it is empty or its type is unknown."""
-    message_class = message_type(type_name_from_url(str(getattr(wrapper, "type_url", ""))))
-    return message_class.FromString(getattr(wrapper, "value", b"")) if message_class is not None else None
+def unpack(any_message: Message) -> Message | None:
+    """Return the message packed in `any_message`, or None if it is empty or its type is unknown."""
+    message_class = message_type(type_name_from_url(str(getattr(any_message, "type_url", ""))))
+    return message_class.FromString(getattr(any_message, "value", b"")) if message_class is not None else None
 
 
 def child_messages(

@@ -122,24 +122,24 @@ def _check_value(rules: validate_pb2.FieldRules, value: object) -> Iterator[str]
                     yield f"{number:g} {phrase} {bound:g}"
 
 
-def _check_string(limits: object, value: str | bytes) -> Iterator[str]:
-    min_length = max(getattr(limits, "min_len", 0), getattr(limits, "min_bytes", 0))
-    max_length = getattr(limits, "max_len", 0) or getattr(limits, "max_bytes", 0)
-    if getattr(limits, "ignore_empty", False) and not value:
+def _check_string(string_rules: object, value: str | bytes) -> Iterator[str]:
+    min_length = max(getattr(string_rules, "min_len", 0), getattr(string_rules, "min_bytes", 0))
+    max_length = getattr(string_rules, "max_len", 0) or getattr(string_rules, "max_bytes", 0)
+    if getattr(string_rules, "ignore_empty", False) and not value:
         return
     if len(value) < min_length:
         yield "is missing" if not value else f"is shorter than {min_length}"
     elif max_length and len(value) > max_length:
         yield f"is longer than {max_length}"
-    known_regex = getattr(limits, "well_known_regex", 0)
+    known_regex = getattr(string_rules, "well_known_regex", 0)
     text = value if isinstance(value, str) else ""
     if text and known_regex == validate_pb2.KnownRegex.HTTP_HEADER_NAME and not _HEADER_NAME.fullmatch(text):
         yield f"{text!r} is not a valid header name"
     elif text and known_regex and _CONTROL.search(text):
         yield "has control characters"
-    prefix = getattr(limits, "prefix", "")
+    prefix = getattr(string_rules, "prefix", "")
     if isinstance(value, str) and prefix and not value.startswith(prefix):
         yield f"{value!r} doesn't begin with {prefix}"
-    allowed = getattr(limits, "in", ())
+    allowed = getattr(string_rules, "in", ())
     if allowed and value not in allowed:
         yield f"{value!r} isn't one of {', '.join(map(str, allowed))}"

@@ -27,7 +27,7 @@ class _MapState(NamedTuple):
 
     items: Table
     results: Table
-    lookups: Mapping[Hashable, frozenset[Hashable]]
+    lookups_by_item: Mapping[Hashable, frozenset[Hashable]]
 
 
 class Memo:
@@ -53,10 +53,10 @@ class Memo:
         return cast("tuple[Memo, Result]", cached[1])[1]
 
     def call(
-        self, name: Hashable, function: Callable[[*Arguments], Result], *arguments: *Arguments
+        self, cache_name: Hashable, function: Callable[[*Arguments], Result], *arguments: *Arguments
     ) -> Result:
-        """Return a function's result, cached under `name`. Never mutate the arguments or the result."""
-        key = function, name
+        """Return a function's result, cached under `cache_name`. Never mutate the arguments or the result."""
+        key = function, cache_name
         cached = self._calls.get(key) or self._previous_calls.get(key)
         if cached is None or not _same(cached[0], arguments):
             result = function(*arguments)
@@ -70,7 +70,7 @@ class Memo:
         function: Callable[[Item, *Arguments], Result | None],
         items: Mapping[Key, Item],
         *arguments: *Arguments,
-        name: Hashable = "",
+        cache_name: Hashable = "",
     ) -> Mapping[Key, Result]:
         """Map a function over `items`, dropping None results. The order of the results is undefined.
 
@@ -80,7 +80,7 @@ class Memo:
         flat_arguments = tuple(flatten_arguments(arguments))
         table = cast("Table", items)
         previous_arguments, previous_state = self._previous_calls.get(
-            (function, name), (flat_arguments, _MapState({}, {}, {}))
+            (function, cache_name), (flat_arguments, _MapState({}, {}, {}))
         )
         before = cast("_MapState", previous_state)
         stale = self._changed(before.items, table) | self._invalidated_items(
@@ -90,7 +90,7 @@ class Memo:
         if stale:
             state, changed = _recompute(state, stale, function, arguments)
             self._record_changes(before.results, state.results, changed)
-        self._calls[function, name] = flat_arguments, state
+        self._calls[function, cache_name] = flat_arguments, state
         return cast("Mapping[Key, Result]", state.results)
 
     def map_grouped(
@@ -129,7 +129,9 @@ class Memo:
                 elif not _same(old, new):
                     return set(before.items)
         if invalidated:
-            return {key for key, lookups in before.lookups.items() if not invalidated.isdisjoint(lookups)}
+            return {
+                key for key, lookups in before.lookups_by_item.items() if not invalidated.isdisjoint(lookups)
+            }
         return invalidated
 
     def _changed(self, old: Table, new: Table) -> set[Hashable]:
@@ -146,22 +148,22 @@ class Memo:
             self._record_changes(old, new, changed)
         return self._changes[id(old), id(new)][2]
 
-    def _record_changes(self, old: Table, new: Table, changed: set[Hashable]) -> None:
-        self._changes[id(old), id(new)] = old, new, changed
+    def _record_changes(self, old: Table, new: Table, changed_keys: set[Hashable]) -> None:
+        self._changes[id(old), id(new)] = old, new, changed_keys
 
 
 def _recompute(
-    before: _MapState, stale: set[Hashable], function: Callable[..., object], arguments: Sequence[object]
+    before: _MapState, stale_keys: set[Hashable], function: Callable[..., object], arguments: Sequence[object]
 ) -> tuple[_MapState, set[Hashable]]:
     """Recompute the stale items. Return the new state and the items whose results changed."""
     item_lookups: list[Hashable] = []
     table_numbers = count()
-    lookups = _copy(before.lookups)
+    lookups = _copy(before.lookups_by_item)
     new_results: dict[Hashable, object] = {}
     proxies = [track_lookups(argument, item_lookups, table_numbers) for argument in arguments]
     items = before.items
     # A full pass keeps the item order, so that its result can't depend on the process's hash seed.
-    ordered_keys = items if stale == items.keys() else stale
+    ordered_keys = items if stale_keys == items.keys() else stale_keys
     for key in ordered_keys:
         lookups.pop(key, None)
         new_results[key] = function(items[key], *proxies) if key in items else None
@@ -172,14 +174,14 @@ def _recompute(
     return _MapState(before.items, results, lookups), changed
 
 
-def _updated(table: Table, values: Table) -> tuple[Table, set[Hashable]]:
-    """Return the table with `values` applied (None deletes) and the changed keys. Reuse equal objects."""
+def _updated(table: Table, updates: Table) -> tuple[Table, set[Hashable]]:
+    """Return the table with `updates` applied (None deletes) and the changed keys. Reuse equal objects."""
     if not table:
-        initial = {key: value for key, value in values.items() if value is not None}
+        initial = {key: value for key, value in updates.items() if value is not None}
         return initial or table, set(initial)
     changed = set()
     updated = _copy(table)
-    for key, value in values.items():
+    for key, value in updates.items():
         old = table.get(key)
         if old is value or (old is not None and _same(old, value)):
             continue

@@ -13,7 +13,7 @@ Table = Mapping[Hashable, object]
 class _TableDependency(NamedTuple):
     """A dependency on a whole table: on all of its entries, or on whether it is empty."""
 
-    table: int
+    table_number: int
     aspect: str
 
 
@@ -42,11 +42,11 @@ def track_lookups(argument: object, lookups: list[Hashable], table_numbers: Iter
 
 
 def invalidated_lookups(
-    table_number: int, old: Table, new: Table, changed: set[Hashable]
+    table_number: int, old: Table, new: Table, changed_keys: set[Hashable]
 ) -> Iterator[Hashable]:
-    """Yield the lookups in table `table_number` whose result may differ because of the `changed` keys."""
-    yield from changed
-    if changed:
+    """Yield the lookups in table `table_number` whose result may differ because of `changed_keys`."""
+    yield from changed_keys
+    if changed_keys:
         yield _TableDependency(table_number, "all")
     if bool(old) != bool(new):
         yield _TableDependency(table_number, "any")

@@ -40,19 +40,19 @@ class DocumentsByKind:
         return cast("Mapping[Rank, Kind]", self._ranked(kind, documents, [0] * len(documents)))
 
     def _ranked(
-        self, name: Hashable, documents: Mapping[DocumentKey, Document], ages: list[int]
+        self, cache_name: Hashable, documents: Mapping[DocumentKey, Document], create_revisions: list[int]
     ) -> dict[Rank, Document]:
         # Cache the ranks separately, because identical rank objects compare much faster.
-        ranks = self._memo.call(name, _ranks, ages, list(documents))
-        return self._memo.call(name, _by_rank, ranks, list(documents.values()))
+        ranks = self._memo.call(cache_name, _ranks, create_revisions, list(documents))
+        return self._memo.call(cache_name, _by_rank, ranks, list(documents.values()))
 
 
-def _ages(keys: list[DocumentKey], created: Mapping[DocumentKey, int]) -> list[int]:
-    return list(map(created.get, keys, repeat(_UNSTORED_REVISION)))
+def _ages(keys: list[DocumentKey], create_revisions: Mapping[DocumentKey, int]) -> list[int]:
+    return list(map(create_revisions.get, keys, repeat(_UNSTORED_REVISION)))
 
 
-def _ranks(ages: list[int], keys: list[DocumentKey]) -> list[Rank]:
-    return list(zip(ages, keys, strict=True))
+def _ranks(create_revisions: list[int], keys: list[DocumentKey]) -> list[Rank]:
+    return list(zip(create_revisions, keys, strict=True))
 
 
 def _by_rank(ranks: list[Rank], documents: list[Document]) -> dict[Rank, Document]:

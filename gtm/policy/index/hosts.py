@@ -68,7 +68,7 @@ class HostIndex(TrackedTables):
     hosts: Mapping[ServiceKey, frozenset[str]]
     ports: Mapping[ServiceKey, tuple[int, ...]]
     subsets: Mapping[ServiceKey, frozenset[str]] = field(default_factory=dict)
-    by_name: Mapping[str, ServiceKey] = field(default_factory=dict)
+    service_by_host: Mapping[str, ServiceKey] = field(default_factory=dict)
     internal_hosts: Mapping[ServiceKey, frozenset[str]] = field(default_factory=dict)
     """The `hosts` that internal callers use. They are aliases: naming one selects them all."""
     gateway_listeners: Mapping[str, tuple[AcceptedHost, ...]] = field(default_factory=dict)
@@ -79,7 +79,7 @@ class HostIndex(TrackedTables):
     grants: frozenset[Grant] = frozenset()
     non_http_ports: Mapping[ServiceKey, frozenset[int]] = field(default_factory=dict)
     """The ports of each service that aren't HTTP."""
-    by_gateway_port: Mapping[int, Sequence[tuple[int, ServiceKey]]] = field(default_factory=dict)
+    services_by_gateway_port: Mapping[int, Sequence[tuple[int, ServiceKey]]] = field(default_factory=dict)
     """The services that request each gateway port, as (position among all services, key)."""
 
     def match_owned_hosts(self, host: str, namespace: str) -> dict[ServiceKey, frozenset[str]]:
@@ -214,7 +214,7 @@ class HostIndex(TrackedTables):
         if "." not in host:
             key = ServiceKey(namespace, host)
             return key if key in self.hosts else None
-        return self.by_name.get(host)
+        return self.service_by_host.get(host)
 
 
 def kubernetes_names(key: ServiceKey) -> tuple[str, str, str]:
@@ -225,40 +225,43 @@ def kubernetes_names(key: ServiceKey) -> tuple[str, str, str]:
 
 def build_host_index(
     services: Iterable[GlobalService],
-    hosts: Mapping[ServiceKey, Iterable[str]],
+    public_hosts: Mapping[ServiceKey, Iterable[str]],
     subsets: Mapping[ServiceKey, frozenset[str]] | None = None,
     gateways: Iterable[Gateway] = (),
     routes: Sequence[RouteResource] = (),
     grants: Iterable[ReferenceGrant] = (),
 ) -> HostIndex:
-    """Build the index. `hosts` are the public hosts that each service owns; `routes` are oldest first."""
+    """Build the index.
+
+    `public_hosts` are the public hosts that each service owns; `routes` are oldest first.
+    """
     documents = {document.service: document for document in services}
     memo = Memo()
-    host_index = index_service_hosts(documents, hosts, subsets or {}, gateways, grants, memo)
+    host_index = index_service_hosts(documents, public_hosts, subsets or {}, gateways, grants, memo)
     return add_unowned_hosts(host_index, [key_by_rank(routes)], memo)
 
 
 def index_service_hosts(
     services: Mapping[ServiceKey, GlobalService],
-    hosts: Mapping[ServiceKey, Iterable[str]],
+    public_hosts: Mapping[ServiceKey, Iterable[str]],
     subsets: Mapping[ServiceKey, frozenset[str]],
     gateways: Iterable[Gateway],
     grants: Iterable[ReferenceGrant],
     memo: Memo,
 ) -> HostIndex:
     """Build the index without the hosts that no service owns."""
-    names = memo.map_items(_authorities, services, hosts)
+    names = memo.map_items(_authorities, services, public_hosts)
     keys = list(services)
     by_name = {f"{gateway.metadata.namespace}/{gateway.metadata.name}": gateway for gateway in gateways}
     return HostIndex(
         hosts=names,
         ports=memo.map_items(_ports, services),
         subsets=subsets,
-        by_name=memo.map_items(_name_owner, memo.map_grouped(_names, services, names)),
+        service_by_host=memo.map_items(_name_owner, memo.map_grouped(_names, services, names)),
         internal_hosts=memo.map_items(_internal_hosts, services),
         grants=frozenset(grant for document in grants for grant in document.grants),
         non_http_ports=memo.map_items(_non_http_ports, services),
-        by_gateway_port=memo.call(
+        services_by_gateway_port=memo.call(
             "", _services_by_gateway_port, keys, memo.map_items(_gateway_ports, services)
         ),
         gateway_listeners={
@@ -272,8 +275,8 @@ def index_service_hosts(
     )
 
 
-def _authorities(service: GlobalService, hosts: Mapping[ServiceKey, Iterable[str]]) -> frozenset[str]:
-    return frozenset({*service.inner_hosts, *hosts.get(service.service, ())})
+def _authorities(service: GlobalService, public_hosts: Mapping[ServiceKey, Iterable[str]]) -> frozenset[str]:
+    return frozenset({*service.inner_hosts, *public_hosts.get(service.service, ())})
 
 
 def _internal_hosts(service: GlobalService) -> frozenset[str]:
@@ -296,15 +299,19 @@ def _gateway_listeners(gateway: Gateway) -> tuple[AcceptedHost, ...]:
     return tuple(gateway.accepted_hosts)
 
 
-def _names(service: GlobalService, names: Mapping[ServiceKey, frozenset[str]]) -> dict[str, bool]:
+def _names(service: GlobalService, authorities: Mapping[ServiceKey, frozenset[str]]) -> dict[str, bool]:
     """Map every name of a service to whether that name is one of its authorities."""
     key = service.service
-    return dict.fromkeys(kubernetes_names(key), False) | dict.fromkeys(names[key], True)
+    return dict.fromkeys(kubernetes_names(key), False) | dict.fromkeys(authorities[key], True)
 
 
-def _name_owner(claimants: Mapping[ServiceKey, bool]) -> ServiceKey:
+def _name_owner(is_authority_by_service: Mapping[ServiceKey, bool]) -> ServiceKey:
     """Return the service that owns a name. An authority beats another service's Kubernetes DNS name."""
-    return max(sorted(claimants), key=claimants.__getitem__) if len(claimants) > 1 else next(iter(claimants))
+    return (
+        max(sorted(is_authority_by_service), key=is_authority_by_service.__getitem__)
+        if len(is_authority_by_service) > 1
+        else next(iter(is_authority_by_service))
+    )
 
 
 def _services_by_gateway_port(
@@ -326,7 +333,9 @@ def add_unowned_hosts(
     unowned: dict[str, ServiceKey] = {}
     without_backend: set[str] = set()
     for number, routes in enumerate(routes_by_kind):
-        for backend, hosts in sort_by_rank(memo.map_items(_unowned_hosts, routes, host_index, name=number)):
+        for backend, hosts in sort_by_rank(
+            memo.map_items(_unowned_hosts, routes, host_index, cache_name=number)
+        ):
             for host in hosts:
                 if backend is None:
                     without_backend.add(host)
@@ -384,7 +393,7 @@ def _unclaimed(document: RouteResource, host_index: HostIndex) -> Iterator[str]:
 
 def _is_claimed(host: str, host_index: HostIndex) -> bool:
     """Return whether a service owns a public host. A ServiceEntry owns its host for internal callers only."""
-    key = host_index.by_name.get(host)
+    key = host_index.service_by_host.get(host)
     return key is not None and key.name != host
 
 
@@ -398,11 +407,11 @@ def hosts_of(document: RouteResource) -> tuple[str, ...]:
 class _ListenerSelector(NamedTuple):
     """Selects listeners of a Gateway. An empty section or port 0 matches all of them."""
 
-    section: str = ""
+    section_name: str = ""
     port: int = 0
 
     def fits(self, listener: AcceptedHost) -> bool:
-        return self.section in {"", listener.listener_name} and self.port in {0, listener.port}
+        return self.section_name in {"", listener.listener_name} and self.port in {0, listener.port}
 
 
 def _allows_kind(listener: AcceptedHost, document: RouteResource) -> bool:

@@ -95,20 +95,27 @@ def matches_host(patterns: Iterable[str], hosts: Collection[str]) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class ClusterScope:
-    """What the callers in one cluster can see. `imports` and `callers` are None for all namespaces."""
+    """What the callers in one cluster can see.
+
+    `imported_namespaces` and `caller_namespaces` are None for all namespaces.
+    """
 
     name: str
-    imports: frozenset[str] | None
-    callers: frozenset[str] | None
-    egress: Mapping[str, EgressHosts]
+    imported_namespaces: frozenset[str] | None
+    caller_namespaces: frozenset[str] | None
+    egress_by_namespace: Mapping[str, EgressHosts]
 
     @property
     def is_restricted(self) -> bool:
         """Whether the Cluster or a fleet-wide Sidecar can hide a service that is exported to a namespace."""
-        return (self.imports, self.callers, self.egress[_ANY_OTHER]) != (None, None, _ALL_HOSTS)
+        return (self.imported_namespaces, self.caller_namespaces, self.egress_by_namespace[_ANY_OTHER]) != (
+            None,
+            None,
+            _ALL_HOSTS,
+        )
 
     def imports_namespace(self, namespace: str) -> bool:
-        return self.imports is None or namespace in self.imports
+        return self.imported_namespaces is None or namespace in self.imported_namespaces
 
     def why_hidden(self, declaration: Declaration, *, is_exporter: bool = False) -> str:
         """Return why no caller in the cluster can call a service, or '' if one can."""
@@ -128,22 +135,28 @@ class ClusterScope:
     def _is_exported_here(self, exported_to: frozenset[str] | None) -> bool:
         if exported_to is None:
             return True
-        return bool(exported_to if self.callers is None else exported_to & self.callers)
+        return bool(exported_to if self.caller_namespaces is None else exported_to & self.caller_namespaces)
 
     def _callers_of(self, declaration: Declaration) -> Iterator[str]:
-        if self.callers is not None:
+        if self.caller_namespaces is not None:
             yield from (
-                self.callers if declaration.exported_to is None else self.callers & declaration.exported_to
+                self.caller_namespaces
+                if declaration.exported_to is None
+                else self.caller_namespaces & declaration.exported_to
             )
         elif declaration.exported_to is not None:
             yield from declaration.exported_to
         else:
             yield declaration.namespace
-            yield from self.egress
+            yield from self.egress_by_namespace
 
-    def _is_listed(self, caller: str, declaration: Declaration) -> bool:
-        hosts = self.egress.get(caller, self.egress[_ANY_OTHER])
-        namespaces = ("*", declaration.namespace, *(["."] if caller == declaration.namespace else []))
+    def _is_listed(self, caller_namespace: str, declaration: Declaration) -> bool:
+        hosts = self.egress_by_namespace.get(caller_namespace, self.egress_by_namespace[_ANY_OTHER])
+        namespaces = (
+            "*",
+            declaration.namespace,
+            *(["."] if caller_namespace == declaration.namespace else []),
+        )
         return any(
             matches_host(hosts[namespace], declaration.hosts)
             for namespace in namespaces
@@ -151,12 +164,12 @@ class ClusterScope:
         )
 
 
-def cluster_scope(cluster: Cluster, egress: Mapping[str, EgressHosts]) -> ClusterScope:
-    """Return a cluster's scope. `egress` is the result of `read_egress_hosts`."""
+def cluster_scope(cluster: Cluster, egress_by_namespace: Mapping[str, EgressHosts]) -> ClusterScope:
+    """Return a cluster's scope. `egress_by_namespace` is the result of `read_egress_hosts`."""
     settings = cluster.spec.imports
     lists = (settings.namespaces, settings.caller_namespaces) if settings is not None else (None, None)
     imports, callers = (None if names is None else frozenset(names) for names in lists)
-    return ClusterScope(cluster.metadata.name, imports, callers, egress)
+    return ClusterScope(cluster.metadata.name, imports, callers, egress_by_namespace)
 
 
 def why_always_applied(rule: VirtualService | DestinationRule) -> str:

@@ -25,13 +25,13 @@ _KEY = re.compile(r"[\w./*-]+")
 _OLD_MEMQUOTA = re.compile(r"(?<![^.])memQuota(?![^.])")
 
 
-def without_server_fields(value: dict[str, Raw]) -> dict[str, Raw]:
+def without_server_fields(manifest: dict[str, Raw]) -> dict[str, Raw]:
     """Remove the status and the API server's bookkeeping, so that exported resources apply unchanged."""
-    metadata = value.get("metadata")
+    metadata = manifest.get("metadata")
     if not isinstance(metadata, dict):
-        return value
+        return manifest
     user_metadata = {key: item for key, item in metadata.items() if key not in _SERVER_FIELDS}
-    return {**{key: item for key, item in value.items() if key != "status"}, "metadata": user_metadata}
+    return {**{key: item for key, item in manifest.items() if key != "status"}, "metadata": user_metadata}
 
 
 def without_nulls(value: Raw, unknown_keys: Collection[object]) -> Raw:
@@ -51,18 +51,18 @@ def without_nulls(value: Raw, unknown_keys: Collection[object]) -> Raw:
     }
 
 
-def with_current_spelling(value: dict[str, Raw]) -> dict[str, Raw]:
+def with_current_spelling(manifest: dict[str, Raw]) -> dict[str, Raw]:
     """Replace `memQuota` with `memquota` in a Mixer resource's kind, adapter and handler references."""
-    if value.get("apiVersion") != MIXER_VERSION:
-        return value
-    return {key: _respell(key, item) for key, item in value.items()}
+    if manifest.get("apiVersion") != MIXER_VERSION:
+        return manifest
+    return {key: _respell(key, item) for key, item in manifest.items()}
 
 
-def _respell(key: str, value: Raw) -> Raw:
+def _respell(field_name: str, value: Raw) -> Raw:
     if isinstance(value, list):
-        return [_respell(key, item) for item in value]
+        return [_respell(field_name, item) for item in value]
     if isinstance(value, dict):
         return {name: _respell(name, item) for name, item in value.items()}
-    if isinstance(value, str) and key in {"kind", "adapter", "compiledAdapter", "handler"}:
+    if isinstance(value, str) and field_name in {"kind", "adapter", "compiledAdapter", "handler"}:
         return _OLD_MEMQUOTA.sub("memquota", value)
     return value

@@ -157,12 +157,12 @@ REJECTED_FIELDS: Mapping[str, Mapping[Path, str]] = {
 
 
 def strip_unsupported_fields(
-    value: dict[str, Raw], kind: str
+    manifest: dict[str, Raw], kind: str
 ) -> tuple[dict[str, Raw], list[FieldError], list[FieldError]]:
     """Return the resource without its unsupported fields, the warnings, and the errors."""
     warnings: list[FieldError] = []
     errors: list[FieldError] = []
-    supported = _strip_fields(value, (), (), kind, warnings, errors)
+    supported = _strip_fields(manifest, (), (), kind, warnings, errors)
     assert isinstance(supported, dict)
     return supported, warnings, errors
 

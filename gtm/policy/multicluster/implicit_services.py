@@ -36,7 +36,7 @@ class _ExportedService:
     """An exported service, and the reports that it was derived from."""
 
     reports: Reports = field(compare=False)
-    since: int
+    creation_order: int
     clusters: tuple[ClusterName, ...]
     headless: bool
     ports: tuple[ServicePort, ...]
@@ -55,47 +55,51 @@ class ImplicitServices:
     """The explicit and implicit resources together, with the inputs that they were built from."""
 
     stored_documents: Map[DocumentKey, Document] = field(default_factory=Map)
-    stored_created: Map[DocumentKey, int] = field(default_factory=Map)
-    services: Map[ServiceKey, Reports] = field(default_factory=Map)
+    stored_create_revisions: Map[DocumentKey, int] = field(default_factory=Map)
+    reports_by_service: Map[ServiceKey, Reports] = field(default_factory=Map)
     exported: Mapping[ServiceKey, _ExportedService] = field(default_factory=dict)
     implicit: Mapping[DocumentKey, _ImplicitService] = field(default_factory=dict)
     documents: Map[DocumentKey, Document] = field(default_factory=Map)
-    created: Map[DocumentKey, int] = field(default_factory=Map)
+    create_revisions: Map[DocumentKey, int] = field(default_factory=Map)
 
 
 def add_implicit_services(world: World, previous: ImplicitServices) -> ImplicitServices:
     """Add implicit services to the resources of `world`. Unchanged objects are reused from `previous`."""
     has_same_documents = (
-        previous.stored_documents is world.documents and previous.stored_created is world.created
+        previous.stored_documents is world.documents and previous.stored_create_revisions is world.created
     )
-    if has_same_documents and previous.services is world.services:
+    if has_same_documents and previous.reports_by_service is world.services:
         return previous
     exported = dict(previous.exported) if has_same_documents else {}
-    changed = changed_keys(world.services, previous.services) if has_same_documents else world.services.keys()
+    changed = (
+        changed_keys(world.services, previous.reports_by_service)
+        if has_same_documents
+        else world.services.keys()
+    )
     for key in changed:
         exported.pop(key, None)
     exported.update(_exported(world, changed, previous.exported))
     if has_same_documents and exported == previous.exported:
         implicit = previous.implicit
         documents = previous.documents
-        created = previous.created
+        created = previous.create_revisions
     else:
         implicit = dict(_documents(world, exported, previous.implicit))
         implied = {key: service.document for key, service in implicit.items()}
         documents = world.documents.update(implied) if implicit else world.documents
         ages = {
-            key: _IMPLICIT_AGE_OFFSET + exported[ServiceKey(key.namespace, key.name)].since
+            key: _IMPLICIT_AGE_OFFSET + exported[ServiceKey(key.namespace, key.name)].creation_order
             for key in implicit
         }
         created = world.created.update(ages) if implicit else world.created
     return ImplicitServices(
         stored_documents=world.documents,
-        stored_created=world.created,
-        services=world.services,
+        stored_create_revisions=world.created,
+        reports_by_service=world.services,
         exported=exported,
         implicit=implicit,
         documents=documents,
-        created=created,
+        create_revisions=created,
     )
 
 
@@ -138,26 +142,26 @@ def _read(reports: Reports, exports: Mapping[ClusterName, Export]) -> _ExportedS
     )
 
 
-def _read_exposed(reports: Reports, exposed: Mapping[ClusterName, ServiceReport]) -> _ExportedService:
+def _read_exposed(reports: Reports, exposed_reports: Mapping[ClusterName, ServiceReport]) -> _ExportedService:
     """Read a service that is only behind an ingress. Its age is that of its oldest Ingress or route."""
     since = {
         name: report.exposure.since
-        for name, report in exposed.items()
+        for name, report in exposed_reports.items()
         if isinstance(report.exposure, Exposure)
     }
     ports: dict[int, ServicePort] = {}
-    for cluster in sorted(exposed, key=lambda name: (since[name], name)):
-        for port in exposed[cluster].ports:
+    for cluster in sorted(exposed_reports, key=lambda name: (since[name], name)):
+        for port in exposed_reports[cluster].ports:
             if all(port.name != added.name for added in ports.values()):
                 ports.setdefault(port.port, port)
     return _ExportedService(
-        reports, _age(min(since.values())), tuple(sorted(exposed)), False, tuple(ports.values())
+        reports, _age(min(since.values())), tuple(sorted(exposed_reports)), False, tuple(ports.values())
     )
 
 
-def _age(since: str) -> int:
+def _age(timestamp: str) -> int:
     """Convert a Kubernetes timestamp to an integer with the same sort order."""
-    return int(re.sub(r"\D", "", since)[:14] or 0)
+    return int(re.sub(r"\D", "", timestamp)[:14] or 0)
 
 
 def _documents(
@@ -172,7 +176,7 @@ def _documents(
         if isinstance(document, GlobalService)
         for port in document.spec.ports
     }
-    for key, service in sorted(exported.items(), key=lambda item: (item[1].since, item[0])):
+    for key, service in sorted(exported.items(), key=lambda item: (item[1].creation_order, item[0])):
         ports = tuple(
             (port, _allocate_port(f"{key}:{port.port}", used_ports) if port.protocol == "TCP" else None)
             for port in service.ports
@@ -204,8 +208,8 @@ def _document(
     )
 
 
-def _allocate_port(text: str, used_ports: set[int]) -> int:
-    start = crc32(text.encode())
+def _allocate_port(hash_key: str, used_ports: set[int]) -> int:
+    start = crc32(hash_key.encode())
     port = next(
         number
         for step in range(PORT_COUNT + 1)

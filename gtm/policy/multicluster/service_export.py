@@ -51,10 +51,10 @@ def merge_exports(exports: Mapping[ClusterName, Export]) -> MergedExport:
     )
 
 
-def _merge_ports(ordered: Exports) -> tuple[tuple[ExportedPort, ...], tuple[Conflict, ...]]:
+def _merge_ports(exports_by_age: Exports) -> tuple[tuple[ExportedPort, ...], tuple[Conflict, ...]]:
     merged: list[tuple[ClusterName, ExportedPort]] = []
     clashes: list[str] = []
-    for cluster, export in ordered:
+    for cluster, export in exports_by_age:
         for port in export.ports:
             existing = next((entry for entry in merged if entry[1].name == port.name), None) or next(
                 (
@@ -74,7 +74,11 @@ def _merge_ports(ordered: Exports) -> tuple[tuple[ExportedPort, ...], tuple[Conf
     clashes += [
         f"{_format_port(port)} is in {owner}, not in {', '.join(lacking)}"
         for owner, port in merged
-        if (lacking := [cluster for cluster, export in ordered if not _has_equivalent_port(export, port)])
+        if (
+            lacking := [
+                cluster for cluster, export in exports_by_age if not _has_equivalent_port(export, port)
+            ]
+        )
     ]
     conflicts = (Conflict("PortConflict", f"ports: {'; '.join(clashes)}"),) if clashes else ()
     return tuple(port for _, port in merged), conflicts
@@ -94,8 +98,8 @@ def _format_port(port: ExportedPort) -> str:
     return f"{port.name or 'unnamed'} {port.port}/{port.transport}{app_protocol}"
 
 
-def _property_conflicts(ordered: Exports) -> Iterator[Conflict]:
-    oldest_cluster, oldest_export = ordered[0]
+def _property_conflicts(exports_by_age: Exports) -> Iterator[Conflict]:
+    oldest_cluster, oldest_export = exports_by_age[0]
 
     def timeout(export: Export) -> int:
         """Return the affinity timeout. Missing affinity is a different conflict, so it counts as equal."""
@@ -130,7 +134,9 @@ def _property_conflicts(ordered: Exports) -> Iterator[Conflict]:
         ("AnnotationsConflict", "exportedAnnotations", lambda export: export.annotations),
     )
     for reason, name, value_of in properties:
-        differing = [cluster for cluster, export in ordered if value_of(export) != value_of(oldest_export)]
+        differing = [
+            cluster for cluster, export in exports_by_age if value_of(export) != value_of(oldest_export)
+        ]
         if differing:
             value = value_of(oldest_export)
             shown = "the value" if isinstance(value, dict) else value

@@ -220,12 +220,14 @@ _peer_address: Reader = partial(Check, RequestAttribute.PEER_ADDRESS, "exact")
 _client_address: Reader = partial(Check, RequestAttribute.CLIENT_ADDRESS, "exact")
 
 
-def _include_exclude(values: Sequence[str], excluded: Sequence[str], read: Reader) -> Iterator[Condition]:
+def _include_exclude(
+    values: Sequence[str], excluded: Sequence[str], to_condition: Reader
+) -> Iterator[Condition]:
     """Yield conditions that match one of `values` and none of `excluded`. An empty list adds no condition."""
     if values:
-        yield any_of_conditions(read(value) for value in values)
+        yield any_of_conditions(to_condition(value) for value in values)
     if excluded:
-        yield negate_condition(any_of_conditions(read(value) for value in excluded))
+        yield negate_condition(any_of_conditions(to_condition(value) for value in excluded))
 
 
 def _source_condition(source: SourcePart, namespace: str) -> Condition:
@@ -264,8 +266,8 @@ def _when(when: WhenPart, namespace: str, port: int) -> Condition:
     )
 
 
-def _reader(key: str, namespace: str, port: int) -> Reader:
-    subscripts = tuple(re.findall(r"\[([^][]+)\]", key))
+def _reader(condition_key: str, namespace: str, port: int) -> Reader:
+    subscripts = tuple(re.findall(r"\[([^][]+)\]", condition_key))
     readers: dict[str, Reader] = {
         "source.ip": _peer_address,
         "remote.ip": _client_address,
@@ -280,7 +282,7 @@ def _reader(key: str, namespace: str, port: int) -> Reader:
         "request.headers": lambda text: match_header(subscripts[0].lower(), text),
         "request.auth.claims": lambda text: match_string(RequestAttribute.CLAIM, text, subscripts),
     }
-    return readers[key.partition("[")[0]]
+    return readers[condition_key.partition("[")[0]]
 
 
 def check_security_policies(
@@ -339,7 +341,7 @@ def _check_gateway_scope(document: Policy, namespaces: set[str]) -> Iterator[Sec
 
 
 def _check_workload_identities(
-    policy: AuthorizationPolicy, partners: Collection[str]
+    policy: AuthorizationPolicy, federated_domains: Collection[str]
 ) -> Iterator[SecurityFinding]:
     """Report rules on workload identities. Callers are gateways on ingress and anonymous elsewhere."""
     effect, negated_effect = {
@@ -350,7 +352,7 @@ def _check_workload_identities(
     for index, rule in enumerate(policy.spec.rules):
         for path, key, values, is_positive in _callers(rule):
             workloads = [value for value in values if _is_workload(key, value)]
-            if local := [value for value in workloads if _domain_of(key, value) not in partners]:
+            if local := [value for value in workloads if _domain_of(key, value) not in federated_domains]:
                 message = (
                     "east-west callers have their gateway's identity, which has no namespace, "
                     f"and clients have none: {local[0]} {effect if is_positive else negated_effect} except "
@@ -379,10 +381,10 @@ def _check_trust_domains(
                 )
 
 
-def _domain_of(key: str, value: str) -> str:
+def _domain_of(condition_key: str, value: str) -> str:
     """Return the trust domain that a value names, or '' if it names none or has a wildcard."""
     domain = value.partition("/")[0]
-    return domain if key in {"source.principal", "source.trustDomain"} and "*" not in domain else ""
+    return domain if condition_key in {"source.principal", "source.trustDomain"} and "*" not in domain else ""
 
 
 def _callers(rule: AccessRulePart) -> Iterator[tuple[str, str, Sequence[str], bool]]:
@@ -402,10 +404,10 @@ def _callers(rule: AccessRulePart) -> Iterator[tuple[str, str, Sequence[str], bo
         yield f"when[{number}].notValues", when.key, when.not_values, False
 
 
-def _is_workload(key: str, value: str) -> bool:
-    if key == "source.principal":
+def _is_workload(condition_key: str, value: str) -> bool:
+    if condition_key == "source.principal":
         return "/ns/" in value or "/sa/" in value
-    return key in {"source.namespace", "source.serviceAccount"}
+    return condition_key in {"source.namespace", "source.serviceAccount"}
 
 
 def _check_unmatchable_rules(

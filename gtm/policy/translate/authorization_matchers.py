@@ -18,15 +18,15 @@ def match_method(text: str) -> Condition:
     return Check(RequestAttribute.HEADER, "regex", f"(?i:{_glob(text, '.*')})", (":method",))
 
 
-def match_string(attribute: RequestAttribute, text: str, key: tuple[str, ...]) -> Check:
+def match_string(attribute: RequestAttribute, text: str, attribute_key: tuple[str, ...]) -> Check:
     """Translate an Istio string match: exact, `abc*`, `*abc`, or `*` for any value."""
     if text == "*":
-        return Check(attribute, "present", "", key)
+        return Check(attribute, "present", "", attribute_key)
     if text.endswith("*"):
-        return Check(attribute, "prefix", text[:-1], key)
+        return Check(attribute, "prefix", text[:-1], attribute_key)
     if text.startswith("*"):
-        return Check(attribute, "suffix", text[1:], key)
-    return Check(attribute, "exact", text, key)
+        return Check(attribute, "suffix", text[1:], attribute_key)
+    return Check(attribute, "exact", text, attribute_key)
 
 
 def _glob(text: str, wildcard: str) -> str:

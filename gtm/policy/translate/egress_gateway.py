@@ -43,8 +43,8 @@ def remove_egress_hop(document: VirtualService, egress_gateways: set[str]) -> Vi
     namespace = document.metadata.namespace or ""
     spec = document.spec
 
-    def is_egress(name: str) -> bool:
-        return (name if "/" in name else f"{namespace}/{name}") in egress_gateways
+    def is_egress(gateway_name: str) -> bool:
+        return (gateway_name if "/" in gateway_name else f"{namespace}/{gateway_name}") in egress_gateways
 
     gateway_lists = [match.gateways for route in spec.http for match in route.match]
     gateway_lists += [

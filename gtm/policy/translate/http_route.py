@@ -63,20 +63,22 @@ _RETRY_BEFORE_SENT = ("connect-failure", "refused-stream", "reset-before-request
 class RouteScope(NamedTuple):
     """The traffic that a route applies to: internal callers on `ports` (empty means all), and public clients.
 
-    `breadth` is the specificity of the host name that matched.
+    `host_breadth` is the specificity of the host name that matched.
     """
 
     internal: bool = False
     public: bool = False
     ports: frozenset[int] = frozenset()
-    breadth: tuple[bool, int] = (False, 0)
+    host_breadth: tuple[bool, int] = (False, 0)
 
     def joined(self, other: "RouteScope") -> "RouteScope":
         """Return the union of both."""
         has_all_ports = any(scope.internal and not scope.ports for scope in (self, other))
         ports = frozenset[int]() if has_all_ports else self.ports | other.ports
         public = self.public or other.public
-        return RouteScope(self.internal or other.internal, public, ports, min(self.breadth, other.breadth))
+        return RouteScope(
+            self.internal or other.internal, public, ports, min(self.host_breadth, other.host_breadth)
+        )
 
 
 _Attachment = tuple[RouteDocument, dict[str, RouteScope]]
@@ -103,7 +105,7 @@ def _attachments(
     if not document.spec.rules:
         return attachments
     for key, host, scope in route_attachments(document, host_index):
-        if not owners.owner(host, internal=scope.internal, breadth=scope.breadth):
+        if not owners.owner(host, internal=scope.internal, route_host_breadth=scope.host_breadth):
             _, hosts = attachments.setdefault(key, (document, {}))
             hosts[host] = hosts[host].joined(scope) if host in hosts else scope
     return attachments
@@ -120,7 +122,7 @@ def _service_rules(attachments: Mapping[Rank, _Attachment], host_index: HostInde
     host_rules = []
     for group, hosts in groups.items():
         rules = [
-            (scope.breadth, rule)
+            (scope.host_breadth, rule)
             for rank, scope in group
             for rule in translate_route(attachments[rank][0], scope, host_index)
         ]
@@ -153,7 +155,7 @@ def route_attachments(
         for key, hosts in host_index.match_hosts(document, name).items():
             for host in sorted(hosts):
                 if any(listener.admits(host) for listener in listeners):
-                    yield key, host, RouteScope(public=True, breadth=host_breadth(name))
+                    yield key, host, RouteScope(public=True, host_breadth=host_breadth(name))
 
 
 def translate_route(document: RouteDocument, scope: RouteScope, host_index: HostIndex) -> Iterator[Rule]:
@@ -238,8 +240,8 @@ def _grpc_path(match: MethodMatchPart) -> TextMatch:
     return TextMatch("regex", f"/{_ANY_NAME}/{re.escape(match.method or '')}")
 
 
-def _rule(document: RouteDocument, index: int, path: str, match: Match, host_index: HostIndex) -> Rule:
-    rule = document.spec.rules[index]
+def _rule(document: RouteDocument, rule_index: int, path: str, match: Match, host_index: HostIndex) -> Rule:
+    rule = document.spec.rules[rule_index]
     filters = {route_filter.type: route_filter for route_filter in rule.filters}
     redirect = filters.get("RequestRedirect")
     rewrite = filters.get("URLRewrite")
@@ -264,7 +266,7 @@ def _rule(document: RouteDocument, index: int, path: str, match: Match, host_ind
         )
     http_rule = rule if isinstance(rule, HttpRouteRulePart) else HttpRouteRulePart()
     return Rule(
-        name=f"{document.metadata.name}/{rule.name or index}",
+        name=f"{document.metadata.name}/{rule.name or rule_index}",
         matches=(translated_redirect.narrowed(match) if translated_redirect is not None else match,),
         destinations=destinations,
         redirect=translated_redirect,
@@ -281,15 +283,15 @@ def _rule(document: RouteDocument, index: int, path: str, match: Match, host_ind
         mirrors=tuple(_mirrors(rule.filters, document, host_index)),
         cors=_cors(cors.cors) if cors and cors.cors else None,
         missing_destination_status=no_backend_status,
-        session=_session(document, index),
+        session=_session(document, rule_index),
     )
 
 
-def _session(document: RouteDocument, index: int) -> Session | None:
-    rule = document.spec.rules[index]
+def _session(document: RouteDocument, rule_index: int) -> Session | None:
+    rule = document.spec.rules[rule_index]
     if (session := rule.session_persistence) is None:
         return None
-    digest = hashlib.sha256(f"{document.key}/{rule.name or index}".encode()).hexdigest()[:10]
+    digest = hashlib.sha256(f"{document.key}/{rule.name or rule_index}".encode()).hexdigest()[:10]
     return Session(
         name=session.name or f"gtm-session-{digest}",
         is_cookie=session.type == "Cookie",

@@ -107,12 +107,12 @@ def _bound_names(binding: QuotaSpecBinding) -> list[IndexKeys]:
 
 def _by_name(
     documents: Iterable[_Named],
-    names: Callable[[_Named], list[str]] = lambda document: [document.metadata.name],
+    get_names: Callable[[_Named], list[str]] = lambda document: [document.metadata.name],
 ) -> Index[Iterable[str], _Named]:
     """Index resources by the part of the name before the first dot. Callers check the kind and namespace."""
     return Index(
         documents,
-        required_keys=lambda document: [[name.partition(".")[0]] for name in names(document)],
+        required_keys=lambda document: [[name.partition(".")[0]] for name in get_names(document)],
         subject_keys=lambda texts: [text.partition(".")[0] for text in texts],
         matches=lambda *_: True,
     )
@@ -123,7 +123,7 @@ class _ResolvedValue:
     """A Mixer expression as a gateway evaluates it: a header name (or ADDRESS) and a fallback literal."""
 
     header: str | None
-    text: str | None
+    fallback_literal: str | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -131,12 +131,12 @@ class _Charge:
     """A quota that a service's requests are charged to, and the conditions for the charge."""
 
     name: str
-    account: str
+    bucket_group_prefix: str
     quota: QuotaPart
     dimensions: dict[str, _ResolvedValue]
     cost: int
-    when: tuple[FieldMatch, ...]
-    unless: tuple[tuple[FieldMatch, ...], ...] = field(default=())
+    matches: tuple[FieldMatch, ...]
+    exemptions: tuple[tuple[FieldMatch, ...], ...] = field(default=())
 
 
 def read_mixer(documents: Iterable[DocumentBase]) -> MixerResources:
@@ -231,7 +231,7 @@ def dimensions(instance: MixerInstance | MixerQuota) -> dict[str, str]:
 
 
 def _charges(
-    name: str, rule: QuotaRulePart, charge: ChargePart, service: GlobalService, mixer: MixerResources
+    name_prefix: str, rule: QuotaRulePart, charge: ChargePart, service: GlobalService, mixer: MixerResources
 ) -> Iterator[_Charge]:
     clauses = tuple(
         _check(
@@ -262,15 +262,17 @@ def _charges(
             )
             if quota is not None:
                 yield _Charge(
-                    name=f"{name}-{instance.metadata.name}-{mixer_rule.metadata.name}",
-                    account=f"{mixer_rule.key} {handler.key} {instance.key}",
+                    name=f"{name_prefix}-{instance.metadata.name}-{mixer_rule.metadata.name}",
+                    bucket_group_prefix=f"{mixer_rule.key} {handler.key} {instance.key}",
                     quota=quota,
                     dimensions={
                         key: _resolve_value(parse_value(text), service)
                         for key, text in dimensions(instance).items()
                     },
                     cost=charge.charge,
-                    when=tuple(check for check in (*clauses, *conditions) if isinstance(check, FieldMatch)),
+                    matches=tuple(
+                        check for check in (*clauses, *conditions) if isinstance(check, FieldMatch)
+                    ),
                 )
 
 
@@ -292,8 +294,8 @@ def _limits(charge: _Charge) -> Iterator[Limit]:
             window_s=window,
             burst=quota.max_amount,
             cost=charge.cost,
-            bucket_group=f"{charge.account} {number}",
-            matches=(*charge.when, *matches),
+            bucket_group=f"{charge.bucket_group_prefix} {number}",
+            matches=(*charge.matches, *matches),
             exemptions=tuple(unless),
             bucket_keys=client_keys,
         )
@@ -319,25 +321,35 @@ def _evaluate(comparison: AttributeComparison, service: GlobalService) -> FieldM
     )
 
 
-def _check(resolved: _ResolvedValue, text: TextMatch, *, should_match: bool) -> FieldMatch | bool:
+def _check(resolved: _ResolvedValue, text_match: TextMatch, *, should_match: bool) -> FieldMatch | bool:
     """Return a header match, or a constant if the result doesn't depend on the request."""
     if resolved.header is None:
-        return (resolved.text is not None and _fits(resolved.text, text)) is should_match
+        return (
+            resolved.fallback_literal is not None and _fits(resolved.fallback_literal, text_match)
+        ) is should_match
     if resolved.header == ADDRESS:
         return not should_match  # The address is in no header, so it cannot be compared.
-    if text.kind == "exact" and resolved.text is not None and text.value == resolved.text:
+    if (
+        text_match.kind == "exact"
+        and resolved.fallback_literal is not None
+        and text_match.value == resolved.fallback_literal
+    ):
         # The fallback literal matches when the header is missing.
         return FieldMatch(resolved.header, TextMatch("present"), invert=should_match)
-    match = path_header_match(text) if resolved.header == ":path" else FieldMatch(resolved.header, text)
+    match = (
+        path_header_match(text_match)
+        if resolved.header == ":path"
+        else FieldMatch(resolved.header, text_match)
+    )
     return FieldMatch(match.name, match.text, invert=not should_match)
 
 
-def _fits(value: str, text: TextMatch) -> bool:
-    if text.kind == "prefix":
-        return value.startswith(text.value)
-    if text.kind == "regex":
-        return re.fullmatch(text.value, value) is not None
-    return text.kind == "present" or value == text.value
+def _fits(value: str, text_match: TextMatch) -> bool:
+    if text_match.kind == "prefix":
+        return value.startswith(text_match.value)
+    if text_match.kind == "regex":
+        return re.fullmatch(text_match.value, value) is not None
+    return text_match.kind == "present" or value == text_match.value
 
 
 def _attribute(text: str) -> Attribute:

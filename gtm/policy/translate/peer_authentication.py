@@ -25,7 +25,7 @@ class EffectiveMtls:
 
     mode: Mode
     document: PeerAuthentication
-    path: str
+    field_path: str
 
     @property
     def allows_plaintext(self) -> bool:
@@ -182,7 +182,7 @@ def _check_plaintext(
         target = f"{service.service} on port {port.port}"
         if not port.is_http:
             message = f"{target} stays STRICT, because only HTTP identifies its service in plaintext"
-            yield document, mtls.path, message, ""
+            yield document, mtls.field_path, message, ""
             continue
         message = f"anyone who can reach an ingress listener can call {target} without a certificate"
         if mtls.mode == "DISABLE":
@@ -190,7 +190,7 @@ def _check_plaintext(
         hint = "restrict callers by ipBlocks or JWT in an AuthorizationPolicy"
         if has_authorization:
             hint = "if it is meant only for traffic within a cluster, apply it only to Istio"
-        yield document, mtls.path, message, hint
+        yield document, mtls.field_path, message, hint
 
 
 def check_strict_mtls_conflicts(

@@ -78,14 +78,16 @@ def first_labels(entries: Iterable[ServiceEntry]) -> dict[str, bool]:
     return {host.partition(".")[0]: True for entry in entries for host in entry.spec.hosts}
 
 
-def service_if_related(service: GlobalService, labels: Mapping[str, bool]) -> GlobalService | None:
+def service_if_related(service: GlobalService, first_host_labels: Mapping[str, bool]) -> GlobalService | None:
     """Return the service if one of its hosts starts with a label from `first_labels`, else None."""
-    return service if any(host.partition(".")[0] in labels for host in _owners([service])) else None
+    return (
+        service if any(host.partition(".")[0] in first_host_labels for host in _owners([service])) else None
+    )
 
 
-def rule_if_related(rule: DestinationRule, labels: Mapping[str, bool]) -> DestinationRule | None:
-    """Return the rule if it could match a host that starts with one of `labels`, else None."""
-    return rule if "*" in rule.spec.host or rule.spec.host.partition(".")[0] in labels else None
+def rule_if_related(rule: DestinationRule, first_host_labels: Mapping[str, bool]) -> DestinationRule | None:
+    """Return the rule if it could match a host that starts with one of `first_host_labels`, else None."""
+    return rule if "*" in rule.spec.host or rule.spec.host.partition(".")[0] in first_host_labels else None
 
 
 def _tls_origination_ports(rule: DestinationRule) -> frozenset[int]:

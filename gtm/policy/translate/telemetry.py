@@ -69,12 +69,12 @@ _DEFAULT_SAMPLING_PERCENT = 1.0
 class Providers:
     logs: Mapping[str, Log]
     tracers: Mapping[str, Tracer]
-    metrics: frozenset[str]
+    metrics_provider_names: frozenset[str]
     names: frozenset[str]
     default_logs: tuple[str, ...] = ("stdout-json",)
     default_tracing: tuple[str, ...] = ()
     default_metrics: tuple[str, ...] = (_PROMETHEUS,)
-    istio_metrics: frozenset[str] = frozenset()
+    istio_metrics_provider_names: frozenset[str] = frozenset()
     """The built-in provider of Istio's standard metrics, unless a resource defines one of that name."""
 
 
@@ -93,14 +93,14 @@ def read_providers(documents: Iterable[TelemetryProviders]) -> Providers:
     return Providers(
         logs={**BUILT_IN, **{name: log for name, provider in providers.items() if (log := _log(provider))}},
         tracers={name: tracer for name, provider in providers.items() if (tracer := _tracer(provider))},
-        metrics=frozenset(
+        metrics_provider_names=frozenset(
             {_PROMETHEUS, *(name for name, provider in providers.items() if provider.prometheus)}
         ),
         names=frozenset({*BUILT_IN, _PROMETHEUS, _ISTIO, *providers}),
         default_logs=first_default("access_logging", ("stdout-json",)),
         default_tracing=first_default("tracing", ()),
         default_metrics=first_default("metrics", (_PROMETHEUS,)),
-        istio_metrics=frozenset({_ISTIO} - providers.keys()),
+        istio_metrics_provider_names=frozenset({_ISTIO} - providers.keys()),
     )
 
 
@@ -213,14 +213,14 @@ def _settings_for(
         configured.add(log)
         if is_enabled:
             active.add(log)
-    metrics = _metrics(documents, providers, listener_mode, providers.metrics)
+    metrics = _metrics(documents, providers, listener_mode, providers.metrics_provider_names)
     if metrics is not None:
         configured.add(Metrics(metrics=metrics))
         if metrics:
             active.add(Metrics(metrics=metrics))
     configured.discard(Metrics(metrics=()))
     for reporter, mode in _REPORTERS[listener_mode].items():
-        enabled = _metrics(documents, providers, mode, providers.istio_metrics) or ()
+        enabled = _metrics(documents, providers, mode, providers.istio_metrics_provider_names) or ()
         if standard := tuple(metric for metric in enabled if metric.name in _ISTIO_METRICS):
             record = IstioMetrics(reporter=reporter, metrics=standard)
             configured.add(record)

@@ -105,17 +105,20 @@ def _by_service(
 
 
 def _groups(
-    hosts: frozenset[str], listeners: tuple[bool, bool], rules: Sequence[Rule], merged_rules: Sequence[Rule]
+    hosts: frozenset[str],
+    internal_and_public: tuple[bool, bool],
+    rules: Sequence[Rule],
+    merged_rules: Sequence[Rule],
 ) -> tuple[HostRules, ...]:
     """Group the owner's `rules` for these hosts, adding `merged_rules` for public clients."""
     if not merged_rules:
-        restricted = rules if all(listeners) else _restrict_to_listeners(listeners, rules)
+        restricted = rules if all(internal_and_public) else _restrict_to_listeners(internal_and_public, rules)
         return (HostRules(hosts=hosts, rules=tuple(restricted)),)
     combined = [piece for rule in (*rules, *merged_rules) for piece in _split_catch_all(rule)]
     # As in Istio, catch-all rules come last, whichever VirtualService defines them.
     combined.sort(key=lambda rule: any(map(is_catch_all, rule.matches)))
     public = HostRules(hosts=hosts, rules=tuple(_restrict_to_listeners((False, True), combined)))
-    if listeners[0]:
+    if internal_and_public[0]:
         return public, HostRules(hosts=hosts, rules=tuple(_restrict_to_listeners((True, False), rules)))
     return (public,)
 
@@ -132,8 +135,8 @@ def is_catch_all(match: Match) -> bool:
     return has_no_conditions and match.path in {None, TextMatch("prefix", "/")}
 
 
-def _restrict_to_listeners(listeners: tuple[bool, bool], rules: Iterable[Rule]) -> Iterator[Rule]:
-    internal, public = listeners
+def _restrict_to_listeners(internal_and_public: tuple[bool, bool], rules: Iterable[Rule]) -> Iterator[Rule]:
+    internal, public = internal_and_public
     for rule in rules:
         matches = [
             replace(match, egress=match.egress and internal, public=match.public and public)
@@ -144,11 +147,11 @@ def _restrict_to_listeners(listeners: tuple[bool, bool], rules: Iterable[Rule]) 
 
 
 def longest_timeouts(
-    traffic: Mapping[ServiceKey, Sequence[HostRules]], memo: Memo | None = None
+    rules_by_service: Mapping[ServiceKey, Sequence[HostRules]], memo: Memo | None = None
 ) -> Mapping[ServiceKey, float]:
     """Return the longest route timeout for each destination service. 0 means no timeout."""
     memo = memo or Memo()
-    return memo.map_items(_longest, memo.map_grouped(_timeouts, traffic))
+    return memo.map_items(_longest, memo.map_grouped(_timeouts, rules_by_service))
 
 
 def _timeouts(groups: Sequence[HostRules]) -> dict[ServiceKey, list[float]]:
@@ -160,8 +163,8 @@ def _timeouts(groups: Sequence[HostRules]) -> dict[ServiceKey, list[float]]:
     return timeouts
 
 
-def _longest(by_service: Mapping[ServiceKey, list[float]]) -> float:
-    timeouts = [timeout_s for values in by_service.values() for timeout_s in values]
+def _longest(timeouts_s_by_service: Mapping[ServiceKey, list[float]]) -> float:
+    timeouts = [timeout_s for values in timeouts_s_by_service.values() for timeout_s in values]
     return max(timeouts) if all(timeouts) else 0.0
 
 

@@ -105,12 +105,12 @@ def _delegate_key(document: VirtualService, route: HttpRoutePart) -> tuple[str, 
 
 def _routes(
     root: VirtualService,
-    index: int,
+    route_index: int,
     route: HttpRoutePart,
     delegates: Mapping[tuple[str, str], VirtualService],
 ) -> Iterator[tuple[HttpRoutePart, RouteOrigin]]:
     if route.delegate is None:
-        yield route, (root, index)
+        yield route, (root, route_index)
         return
     delegate = delegates.get(_delegate_key(root, route))
     if delegate is None:

@@ -16,40 +16,41 @@ from gtm.policy.index.hosts import MESH, HostIndex, host_breadth
 
 
 class HostOwner(NamedTuple):
-    """The owner of an authority, and the specificity (`breadth`) of the host that matched.
+    """The owner of an authority, and the specificity (`host_breadth`) of the host that matched.
 
-    `merged` are newer VirtualServices for the same host and Gateway. As in Istio, their routes are merged.
+    `merged_documents` are newer VirtualServices for the same host and Gateway. As in Istio, their routes are
+    merged.
     """
 
     document: VirtualService
-    breadth: tuple[bool, int]
-    merged: tuple[VirtualService, ...] = ()
+    host_breadth: tuple[bool, int]
+    merged_documents: tuple[VirtualService, ...] = ()
 
 
 class _HostClaim(NamedTuple):
     """A VirtualService's claim on an authority, through its most specific matching host.
 
-    It can be for internal callers, for public clients of `proxies`, or name no gateway.
+    It can be for internal callers, for public clients of `gateway_selectors`, or name no gateway.
     """
 
     document: VirtualService
-    breadth: tuple[bool, int]
+    host_breadth: tuple[bool, int]
     internal: bool
     public: bool
     has_no_gateway: bool
-    proxies: frozenset[str]
+    gateway_selectors: frozenset[str]
 
 
 @dataclass(frozen=True)
 class HostOwners(TrackedTables):
     """The claims on each authority, which determine its owners for internal callers and public clients."""
 
-    claims: Mapping[str, Mapping[Rank, _HostClaim]] = field(default_factory=dict)
+    claims_by_authority: Mapping[str, Mapping[Rank, _HostClaim]] = field(default_factory=dict)
 
-    def _owners_by_listener(self, name: str) -> tuple[VirtualService | None, VirtualService | None]:
+    def _owners_by_listener(self, authority: str) -> tuple[VirtualService | None, VirtualService | None]:
         """Return the owner for internal callers and the owner for public clients."""
         internal = public = default = None
-        for claim in reversed(self._sorted_claims(name)):
+        for claim in reversed(self._sorted_claims(authority)):
             if claim.internal:
                 internal = claim.document
             if claim.public:
@@ -58,76 +59,84 @@ class HostOwners(TrackedTables):
                 default = claim.document
         return internal, public or default
 
-    def _gateway_owner(self, name: str) -> HostOwner | None:
+    def _gateway_owner(self, authority: str) -> HostOwner | None:
         """Return the owner for public clients among the VirtualServices that name a gateway."""
-        public_claims = [claim for claim in self._sorted_claims(name) if claim.public]
+        public_claims = [claim for claim in self._sorted_claims(authority) if claim.public]
         if not public_claims:
             return None
         first, *later = public_claims
         merged = (
             claim.document
             for claim in later
-            if claim.breadth == first.breadth and claim.proxies & first.proxies
+            if claim.host_breadth == first.host_breadth and claim.gateway_selectors & first.gateway_selectors
         )
-        return HostOwner(first.document, first.breadth, tuple(merged))
+        return HostOwner(first.document, first.host_breadth, tuple(merged))
 
-    def _merged_with_owner(self, name: str) -> tuple[VirtualService, ...]:
-        return owner.merged if (owner := self._gateway_owner(name)) else ()
+    def _merged_with_owner(self, authority: str) -> tuple[VirtualService, ...]:
+        return owner.merged_documents if (owner := self._gateway_owner(authority)) else ()
 
-    def _sorted_claims(self, name: str) -> list[_HostClaim]:
-        claims = self.claims.get(name, {})
+    def _sorted_claims(self, authority: str) -> list[_HostClaim]:
+        claims = self.claims_by_authority.get(authority, {})
         if len(claims) > 1:
-            return sorted(sort_by_rank(claims), key=lambda claim: claim.breadth)
+            return sorted(sort_by_rank(claims), key=lambda claim: claim.host_breadth)
         return [*claims.values()]
 
-    def owner(self, name: str, *, internal: bool, breadth: tuple[bool, int]) -> VirtualService | None:
+    def owner(
+        self, authority: str, *, internal: bool, route_host_breadth: tuple[bool, int]
+    ) -> VirtualService | None:
         """Return the VirtualService that overrides Gateway API routes for an authority, if any.
 
-        For public clients, a Gateway API route wins if its host, of the given `breadth`, is more specific.
+        For public clients, a Gateway API route wins if its host, of the given `route_host_breadth`, is more
+        specific.
         """
         if internal:
-            return self._owners_by_listener(name)[0]
-        owner = self._gateway_owner(name)
-        return owner.document if owner is not None and owner.breadth <= breadth else None
+            return self._owners_by_listener(authority)[0]
+        owner = self._gateway_owner(authority)
+        return owner.document if owner is not None and owner.host_breadth <= route_host_breadth else None
 
     @property
     def merge_groups(self) -> dict[tuple[DocumentKey, ...], HostOwner]:
         """Return each distinct group of VirtualServices that share an authority."""
-        shared = [owner for owner in map(self._gateway_owner, sorted(self.claims)) if owner and owner.merged]
+        shared = [
+            owner
+            for owner in map(self._gateway_owner, sorted(self.claims_by_authority))
+            if owner and owner.merged_documents
+        ]
         return {
-            tuple(document.key for document in (owner.document, *owner.merged)): owner for owner in shared
+            tuple(document.key for document in (owner.document, *owner.merged_documents)): owner
+            for owner in shared
         }
 
     def group_by_merged(
-        self, names: Iterable[str]
+        self, authorities: Iterable[str]
     ) -> Iterator[tuple[tuple[VirtualService, ...], frozenset[str]]]:
-        """Group `names` by the newer VirtualServices that are merged with the owner for public clients."""
+        """Group `authorities` by the newer VirtualServices merged with the owner for public clients."""
         groups: dict[tuple[DocumentKey, ...], tuple[tuple[VirtualService, ...], set[str]]] = {}
-        for name in sorted(names):
+        for name in sorted(authorities):
             merged = self._merged_with_owner(name)
             groups.setdefault(tuple(document.key for document in merged), (merged, set()))[1].add(name)
         yield from ((merged, frozenset(hosts)) for merged, hosts in groups.values())
 
     def owned_hosts(
-        self, document: VirtualService, names: Iterable[str]
+        self, document: VirtualService, authorities: Iterable[str]
     ) -> dict[tuple[bool, bool], frozenset[str]]:
-        """Return the `names` that a VirtualService owns, keyed by (owned internally, owned publicly)."""
+        """Return the authorities that a VirtualService owns, keyed by (owned internally, owned publicly)."""
         groups: dict[tuple[bool, bool], set[str]] = {}
-        for name in sorted(names):
+        for name in sorted(authorities):
             internal_owner, public_owner = self._owners_by_listener(name)
             listeners = internal_owner is document, public_owner is document
             if any(listeners):
                 groups.setdefault(listeners, set()).add(name)
         return {listeners: frozenset(hosts) for listeners, hosts in groups.items()}
 
-    def conflicting_owner(self, document: VirtualService, name: str) -> VirtualService | None:
+    def conflicting_owner(self, document: VirtualService, authority: str) -> VirtualService | None:
         """Return the other owner, if any, of an authority for traffic that `document` clearly targets."""
         internal, public, _ = _traffic_scope(document)
-        internal_owner, public_owner = self._owners_by_listener(name)
+        internal_owner, public_owner = self._owners_by_listener(authority)
         if internal and internal_owner is not None and internal_owner.key != document.key:
             return internal_owner
         owner = public_owner if public else None
-        merged = self._merged_with_owner(name)
+        merged = self._merged_with_owner(authority)
         is_included = owner is None or document.key in {owner.key, *(member.key for member in merged)}
         return None if is_included else owner
 
@@ -177,7 +186,7 @@ def _host_claims(document: VirtualService, host_index: HostIndex) -> dict[str, _
             internal,
             public=False,
             has_no_gateway=has_no_gateway,
-            proxies=proxies,
+            gateway_selectors=proxies,
         )
         for names in host_index.match_hosts(document, host).values():
             for name in names:

@@ -37,9 +37,11 @@ def endpoint_rates(service: ServiceInputs, capacity: CapacityPart | None) -> Map
     }
 
 
-def endpoints_needed(demand: Mapping[str, float], rates_per_endpoint: Mapping[str, float]) -> float | None:
+def endpoints_needed(
+    rps_by_source: Mapping[str, float], rates_per_endpoint: Mapping[str, float]
+) -> float | None:
     """Return how many endpoints the demand needs, or None if demand or capacity is unknown."""
-    if not demand or not rates_per_endpoint:
+    if not rps_by_source or not rates_per_endpoint:
         return None
-    needed = sum(demand.values()) * len(rates_per_endpoint) / sum(rates_per_endpoint.values())
+    needed = sum(rps_by_source.values()) * len(rates_per_endpoint) / sum(rates_per_endpoint.values())
     return needed if math.isfinite(needed) else None

@@ -27,11 +27,11 @@ Matrix = npt.NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CostMatrix:
-    """The costs, indexed by `rows[str(source)]` and `columns[cluster]`."""
+    """The costs, indexed by `row_by_source[str(source)]` and `column_by_cluster[cluster]`."""
 
-    rows: Mapping[str, int]
+    row_by_source: Mapping[str, int]
     client_rows: tuple[int, ...]
-    columns: Mapping[str, int]
+    column_by_cluster: Mapping[str, int]
     matrix: Matrix
     crosses_region: Matrix
     """1 where the source and the cluster are in different regions, otherwise 0."""
@@ -58,13 +58,15 @@ def build_cost_matrix(
         old_origins = {origin.source: origin for origin in previous[0]}
         old = previous[1]
         reused_rows = {
-            index: old.rows[str(origin.source)]
+            index: old.row_by_source[str(origin.source)]
             for index, origin in enumerate(origins)
             if old_origins.get(origin.source) is origin
         }
-        reused_columns = (columns.keys() & old.columns.keys()).difference(moved_clusters)
+        reused_columns = (columns.keys() & old.column_by_cluster.keys()).difference(moved_clusters)
         new_cells = np.ix_(list(reused_rows), [columns[name] for name in reused_columns])
-        old_cells = np.ix_(list(reused_rows.values()), [old.columns[name] for name in reused_columns])
+        old_cells = np.ix_(
+            list(reused_rows.values()), [old.column_by_cluster[name] for name in reused_columns]
+        )
         # Drop the tie-break by name, which depends on the column's position.
         matrix[new_cells], crosses_region[new_cells] = (
             old.matrix[old_cells] // NAME_TIE_BREAKS * NAME_TIE_BREAKS,
@@ -83,11 +85,15 @@ def build_cost_matrix(
     matrix += np.minimum(np.arange(len(columns)), NAME_TIE_BREAKS - 1)
     if previous is not None and not new_columns:
         old = previous[1]
-        if rows == old.rows and np.array_equal(matrix, old.matrix):
+        if rows == old.row_by_source and np.array_equal(matrix, old.matrix):
             return old
     clients = tuple(index for index, origin in enumerate(origins) if origin.cluster is None)
     return CostMatrix(
-        rows=rows, client_rows=clients, columns=columns, matrix=matrix, crosses_region=crosses_region
+        row_by_source=rows,
+        client_rows=clients,
+        column_by_cluster=columns,
+        matrix=matrix,
+        crosses_region=crosses_region,
     )
 
 

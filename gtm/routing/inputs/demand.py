@@ -32,12 +32,12 @@ Offered = Mapping[str, Mapping[str, float]]
 class ClusterLoadReports(NamedTuple):
     """One cluster's load reports and their totals."""
 
-    source: str
+    local_source_name: str
     """The name of the cluster's own callers as a traffic source."""
     reports: Map[str, LoadReport]
     demand_has_moved: bool
     """Whether the cluster has been LOST for so long that its demand is dropped."""
-    local_demand: Mapping[str, float]
+    local_rps_by_service: Mapping[str, float]
     """The demand of the cluster's own callers, by service."""
     client_demand: Offered
     """The demand of clients, by service and source."""
@@ -74,7 +74,7 @@ def next_demand_expiry(world: World, demand: Demand) -> float | None:
         for cluster, report in demand.items()
         if not report.demand_has_moved
         and (ledger := world.cluster_ledgers.get(cluster, ClusterLedger())).lost is not None
-        and (report.client_demand or report.local_demand)
+        and (report.client_demand or report.local_rps_by_service)
     ]
     return min((at for at in times if math.isfinite(at) and at > world.clock), default=None)
 
@@ -84,7 +84,9 @@ def offered_load(demand: Demand, service: str) -> dict[str, float]:
 
     Unreported client localities are omitted. They count as unknown only if all of them are unreported.
     """
-    rates = {report.source: report.local_demand.get(service, 0.0) for report in demand.values()}
+    rates = {
+        report.local_source_name: report.local_rps_by_service.get(service, 0.0) for report in demand.values()
+    }
     for report in demand.values():
         if report.client_demand:
             for source, rate in report.client_demand.get(service, {}).items():
@@ -92,9 +94,9 @@ def offered_load(demand: Demand, service: str) -> dict[str, float]:
     return rates if any(rates.values()) else {}
 
 
-def knows_clients(rates: Mapping[str, float]) -> bool:
+def knows_clients(rps_by_source: Mapping[str, float]) -> bool:
     """Return whether the rates include demand from any client locality."""
-    return any(source.startswith(CLIENTS) for source in rates)
+    return any(source.startswith(CLIENTS) for source in rps_by_source)
 
 
 def changed_services(before: Demand, after: Demand) -> frozenset[str]:
@@ -106,13 +108,13 @@ def changed_services(before: Demand, after: Demand) -> frozenset[str]:
         old, new = before.get(cluster, no_reports), after.get(cluster, no_reports)
         if old is new:
             continue
-        changed |= _differing(old.local_demand, new.local_demand) | _differing(
+        changed |= _differing(old.local_rps_by_service, new.local_rps_by_service) | _differing(
             old.client_demand, new.client_demand
         )
         if old is no_reports or new is no_reports:
             # A cluster that starts or stops reporting affects every service that has demand.
             for report in (*before.values(), *after.values()):
-                changed |= report.local_demand.keys() | report.client_demand.keys()
+                changed |= report.local_rps_by_service.keys() | report.client_demand.keys()
     return frozenset(changed)
 
 

@@ -22,7 +22,10 @@ from gtm.routing.inputs.service import Overrides, ServiceInputs, overrides_by_cl
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FleetInputs:
-    """The shared inputs of one plan. `failed_links` holds the clusters that each source cannot reach."""
+    """The shared inputs of one plan.
+
+    `unreachable_by_source` holds the clusters that each source cannot reach.
+    """
 
     world: World
     services: Mapping[ServiceKey, GlobalService]
@@ -30,7 +33,7 @@ class FleetInputs:
     origins: tuple[TrafficSource, ...]
     costs: CostMatrix
     overrides: Overrides
-    failed_links: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    unreachable_by_source: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     demand: Demand = field(default_factory=dict)
     ceilings: Ceilings = field(default_factory=dict)
     voters: TargetVoters = field(default_factory=TargetVoters)
@@ -56,7 +59,7 @@ def fleet_inputs_of(world: World, previous: FleetInputs | None = None) -> FleetI
         overrides=previous.overrides
         if previous is not None and world.overrides is previous.world.overrides
         else overrides_by_cluster(world),
-        failed_links=previous.failed_links
+        unreachable_by_source=previous.unreachable_by_source
         if previous is not None and cluster_views is previous.cluster_views
         else _failed_links(cluster_views),
         voters=target_voters(world),

@@ -63,7 +63,7 @@ class ServiceInputs:
     counts: Mapping[str, EndpointCounts]
     active_overrides: Mapping[str, ActiveOverrides]
     """The overrides that are in force, by cluster."""
-    overrides: Mapping[str, Override]
+    overrides_by_id: Mapping[str, Override]
     """The overrides of those clusters and their targets by id, including expired ones."""
     has_ledger_history: bool
     """Whether the ledger records an absence, a return, a paused ramp, a drain or a shift."""
@@ -84,11 +84,11 @@ class ServiceInputs:
             else without_agent(self.cluster_views[name])
         )
 
-    def overrides_for(self, name: str, access: Access) -> ActiveOverrides:
+    def overrides_for(self, cluster_name: str, access: Access) -> ActiveOverrides:
         """Return a cluster's overrides on one access path. Draining all its healthy targets drains it."""
-        active = self.active_overrides[name]
-        targets = self.targets_of(name, access)
-        drain = targets.drain if targets is not None and self.overrides else None
+        active = self.active_overrides[cluster_name]
+        targets = self.targets_of(cluster_name, access)
+        drain = targets.drain if targets is not None and self.overrides_by_id else None
         return active if drain is None else dataclasses.replace(active, drains=(*active.drains, drain))
 
     def counts_for(self, name: str, access: Access) -> EndpointCounts:
@@ -190,7 +190,7 @@ def service_inputs_of(
             else NO_OVERRIDES
             for name in cluster_names
         },
-        overrides={
+        overrides_by_id={
             override_id: override
             for name in subjects
             for override_id, override in overrides.get(name, ())
@@ -243,15 +243,15 @@ def _target_counts(spec: GlobalServiceSpec, targets: ClusterDestinations) -> End
     return EndpointCounts(True, len(targets.all), targets.healthy, 0, factor, are_targets=True)
 
 
-def _counts(report: ServiceReport | None, factor: int) -> EndpointCounts:
+def _counts(report: ServiceReport | None, overprovisioning_percent: int) -> EndpointCounts:
     if report is None:
         return NOT_EXPORTED
     localities = report.service_wide_counts
     if len(localities) == 1:
         return EndpointCounts(
-            True, localities[0].total, localities[0].healthy, localities[0].degraded, factor
+            True, localities[0].total, localities[0].healthy, localities[0].degraded, overprovisioning_percent
         )
-    return EndpointCounts(True, report.total, report.healthy, report.degraded, factor)
+    return EndpointCounts(True, report.total, report.healthy, report.degraded, overprovisioning_percent)
 
 
 def _drop_invalid_counts(report: ServiceReport) -> ServiceReport:

@@ -30,9 +30,9 @@ from gtm.routing.shares.waterfall import all_fully_eligible, exclusion_of, plain
 class UniformSources:
     """Sources that all see the same clusters."""
 
-    rows: tuple[int, ...]
+    cost_matrix_rows: tuple[int, ...]
     """Each source's row in the cost matrix."""
-    demand: tuple[float, ...]
+    demand_rps: tuple[float, ...]
     """Each source's demand in requests/s, which may be 0."""
     origins: Sequence[TrafficSource]
     clusters: tuple[str, ...]
@@ -40,7 +40,7 @@ class UniformSources:
     costs: Matrix
     cost_order: Matrix
     """One row per source with indexes into `clusters`, nearest first."""
-    usable_counts: Sequence[int]
+    usable_cluster_counts: Sequence[int]
     """How many entries of its `cost_order` row can serve a source. The rest serve only their own callers."""
     fallback_table: Objects
     """Entry `[k, j]` is cluster j as fallback k + 1."""
@@ -71,29 +71,31 @@ class UniformSources:
             else:
                 continue
             excluded = self._excluded(origin) if self.excluded_by_access[Access.INGRESS] else ()
-            routes[self.rows[index]] = Route(
+            routes[self.cost_matrix_rows[index]] = Route(
                 source=origin.source, targets=targets, fallbacks=fallbacks, excluded=excluded
             )
         return routes
 
-    def _single_target_fallbacks(self, chosen: Matrix) -> list[tuple[Fallback, ...]]:
+    def _single_target_fallbacks(self, chosen_columns: Matrix) -> list[tuple[Fallback, ...]]:
         """Return each source's fallbacks when one cluster takes all traffic: the others, nearest first."""
         count = len(self.clusters) - 1
-        others = self.cost_order[self.cost_order != chosen[:, None]].reshape(len(chosen), count)
+        others = self.cost_order[self.cost_order != chosen_columns[:, None]].reshape(
+            len(chosen_columns), count
+        )
         chains = self.fallback_table.take(others + np.arange(count) * (count + 1)).tolist()
-        if min(self.usable_counts) > count:
+        if min(self.usable_cluster_counts) > count:
             return list(map(tuple, chains))
         return [
             tuple(chain[: usable_count - 1])
-            for chain, usable_count in zip(chains, self.usable_counts, strict=True)
+            for chain, usable_count in zip(chains, self.usable_cluster_counts, strict=True)
         ]
 
     def _split_route(
-        self, index: int, flow: Matrix, binding_limits: Mapping[str, Because]
+        self, source_index: int, flow: Matrix, binding_limits: Mapping[str, Because]
     ) -> tuple[tuple[Target, ...], tuple[Fallback, ...]]:
         """Return the targets and fallbacks of a source that several clusters serve."""
-        origin = self.origins[index]
-        usable_columns = self.cost_order[index, : self.usable_counts[index]]
+        origin = self.origins[source_index]
+        usable_columns = self.cost_order[source_index, : self.usable_cluster_counts[source_index]]
         order = [self.clusters[column] for column in usable_columns.tolist()]
         first = order[0]
         shares = shares_of(
@@ -127,18 +129,19 @@ def group_uniform_sources(
     service: ServiceInputs,
     candidates: CandidateClusters,
     fleet: FleetInputs,
-    demand: Mapping[int, float],
+    rps_by_source_row: Mapping[int, float],
     costs: Matrix,
     *,
     all_eligible: bool,
 ) -> UniformSources | None:
     """Group these sources for the fast path. Returns None if a cluster or source needs the general path.
 
-    `demand` is by row. `costs` has a row per source and a column per cluster of the service. `all_eligible`
-    means that all clusters are fully in rotation. The caller must rule out overrides, residency and panic.
+    `rps_by_source_row` is by row. `costs` has a row per source and a column per cluster of the service.
+    `all_eligible` means that all clusters are fully in rotation. The caller must rule out overrides,
+    residency and panic.
     """
     routing = service.spec.routing
-    if not demand or not allows_fast_path(routing) or fleet.failed_links:
+    if not rps_by_source_row or not allows_fast_path(routing) or fleet.unreachable_by_source:
         return None
     if service.ledger.settled is not msgspec.UNSET:
         return None
@@ -149,7 +152,7 @@ def group_uniform_sources(
     )
     if len(in_rotation) == len(local_only):
         return None
-    rows = tuple(sorted(demand))
+    rows = tuple(sorted(rps_by_source_row))
     origins = [fleet.origins[row] for row in rows]
     columns = [
         index for index, name in enumerate(service.cluster_names) if all_eligible or name in in_rotation
@@ -160,15 +163,15 @@ def group_uniform_sources(
         for column, name in enumerate(in_rotation):
             forbidden[:, column] = [name in local_only and origin.cluster != name for origin in origins]
     return UniformSources(
-        rows=rows,
-        demand=tuple([demand[row] for row in rows]),
+        cost_matrix_rows=rows,
+        demand_rps=tuple([rps_by_source_row[row] for row in rows]),
         origins=origins,
         clusters=tuple(in_rotation),
         costs=np.where(forbidden, -1, group_costs) if local_only else group_costs,
         cost_order=columns_by_cost(
             np.where(forbidden, UNLIMITED, group_costs) if local_only else group_costs
         ),
-        usable_counts=(len(in_rotation) - forbidden.sum(axis=1)).tolist(),
+        usable_cluster_counts=(len(in_rotation) - forbidden.sum(axis=1)).tolist(),
         fallback_table=fallbacks_of(list(in_rotation), fleet),
         excluded_by_access={
             access: {
@@ -219,7 +222,7 @@ def _target(cluster: str, weight: int, because: Because) -> Target:
     return Target(cluster=cluster, weight=weight, because=because)
 
 
-def _reason(name: str, nearest: str, origin: TrafficSource) -> Reason:
-    if name != nearest:
+def _reason(cluster_name: str, nearest_cluster: str, origin: TrafficSource) -> Reason:
+    if cluster_name != nearest_cluster:
         return Reason.SPILL
-    return Reason.LOCAL if name == origin.cluster else Reason.NEAREST
+    return Reason.LOCAL if cluster_name == origin.cluster else Reason.NEAREST

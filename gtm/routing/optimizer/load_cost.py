@@ -32,14 +32,18 @@ EVEN_STEPS = 20
 class LoadLimits:
     """A cluster's limit, extra capacity from degraded endpoints, minimum and hard maximum, in requests/s."""
 
-    limit: float
-    degraded_capacity: float
-    min_load: float
-    max_load: float
+    soft_limit_rps: float
+    degraded_capacity_rps: float
+    min_rps: float
+    max_rps: float
 
 
 def load_limits_of(
-    service: ServiceInputs, capacity: CapacityPart, rate_per_endpoint: float, cluster_name: str, percent: int
+    service: ServiceInputs,
+    capacity: CapacityPart,
+    rate_per_endpoint: float,
+    cluster_name: str,
+    ramp_percent: int,
 ) -> LoadLimits:
     """Return a cluster's limits at this ramp or drain percentage.
 
@@ -49,38 +53,44 @@ def load_limits_of(
     target_rate = rate_per_endpoint * capacity.target_utilisation
     is_forced_up = service.active_overrides[cluster_name].force_up is not None
     bounds = capacity.limits.get(cluster_name)
-    limit = (counts.total if is_forced_up else counts.healthy) * target_rate * percent / 100
+    limit = (counts.total if is_forced_up else counts.healthy) * target_rate * ramp_percent / 100
     at_most = bounds.at_most if bounds is not None and bounds.at_most is not None else math.inf
     at_least = bounds.at_least if bounds is not None and bounds.at_least is not None else 0.0
     limit = min(limit, at_most)
     return LoadLimits(
-        limit=limit,
-        degraded_capacity=0.0
+        soft_limit_rps=limit,
+        degraded_capacity_rps=0.0
         if is_forced_up
-        else min(counts.degraded * target_rate * percent / 100, at_most - limit),
-        min_load=min(at_least * percent / 100, limit),
-        max_load=at_most,
+        else min(counts.degraded * target_rate * ramp_percent / 100, at_most - limit),
+        min_rps=min(at_least * ramp_percent / 100, limit),
+        max_rps=at_most,
     )
 
 
-def limit_scale_factor(total_demand: float, cluster_limits: Sequence[LoadLimits], *, evenly: bool) -> float:
+def limit_scale_factor(
+    total_demand: float, cluster_limits: Sequence[LoadLimits], *, equalize_utilization: bool
+) -> float:
     """Return the factor by which all limits must grow to hold the demand, or 1 if they already do.
 
-    With `evenly`, limits also shrink, so that all clusters reach the same utilisation. Hard maximums never
-    grow.
+    With `equalize_utilization`, limits also shrink, so that all clusters reach the same utilisation. Hard
+    maximums never grow.
     """
-    total_limit = sum(limits.limit for limits in cluster_limits)
-    if total_limit <= 0 or (total_demand <= total_limit and not evenly):
+    total_limit = sum(limits.soft_limit_rps for limits in cluster_limits)
+    if total_limit <= 0 or (total_demand <= total_limit and not equalize_utilization):
         return 1.0
     limit_factor = total_demand / total_limit
     for _ in cluster_limits:
-        capped = [limits for limits in cluster_limits if limits.limit * limit_factor > limits.max_load]
+        capped = [
+            limits for limits in cluster_limits if limits.soft_limit_rps * limit_factor > limits.max_rps
+        ]
         uncapped_limit = sum(
-            limits.limit for limits in cluster_limits if limits.limit * limit_factor <= limits.max_load
+            limits.soft_limit_rps
+            for limits in cluster_limits
+            if limits.soft_limit_rps * limit_factor <= limits.max_rps
         )
         if not capped or uncapped_limit <= 0:
             break
-        next_factor = (total_demand - sum(limits.max_load for limits in capped)) / uncapped_limit
+        next_factor = (total_demand - sum(limits.max_rps for limits in capped)) / uncapped_limit
         if next_factor <= limit_factor:
             break
         limit_factor = next_factor
@@ -88,21 +98,25 @@ def limit_scale_factor(total_demand: float, cluster_limits: Sequence[LoadLimits]
 
 
 def cost_steps(
-    cluster_limits: Sequence[LoadLimits], units_per_request: float, limit_factor: float, *, evenly: bool
+    cluster_limits: Sequence[LoadLimits],
+    units_per_request: float,
+    limit_factor: float,
+    *,
+    equalize_utilization: bool,
 ) -> tuple[Matrix, tuple[int, ...]]:
     """Return the convex cost steps: their widths (one row per cluster) and the unit cost of each.
 
     The steps are the minimum (at a negative cost), the limit, degraded endpoints, and increasing overload.
     """
-    at_most = np.array([limits.max_load for limits in cluster_limits])
-    limit = np.minimum([limits.limit * limit_factor for limits in cluster_limits], at_most)
-    floor = np.minimum([limits.min_load for limits in cluster_limits], limit)
-    spare = np.array([limits.degraded_capacity for limits in cluster_limits])
+    at_most = np.array([limits.max_rps for limits in cluster_limits])
+    limit = np.minimum([limits.soft_limit_rps * limit_factor for limits in cluster_limits], at_most)
+    floor = np.minimum([limits.min_rps for limits in cluster_limits], limit)
+    spare = np.array([limits.degraded_capacity_rps for limits in cluster_limits])
     steps: list[tuple[Matrix, int]] = []
     if floor.any():
         steps.append((_units(floor * units_per_request), -OVER_CAP_COST // 2))
     width = _units((limit - floor) * units_per_request)
-    if evenly:
+    if equalize_utilization:
         steps += [
             (width * (k + 1) // EVEN_STEPS - width * k // EVEN_STEPS, k * PRIORITY_COST // (2 * EVEN_STEPS))
             for k in range(EVEN_STEPS)

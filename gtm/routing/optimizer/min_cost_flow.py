@@ -46,36 +46,44 @@ class _Arcs:
             self.next_unit_cost, self.last_unit_cost = self._base.copy(), self._base.copy()
             self._refresh(*np.indices(self.flow.shape).reshape(2, -1))
 
-    def room(self, i: Matrix, j: Matrix) -> Matrix:
+    def room(self, source_rows: Matrix, cluster_columns: Matrix) -> Matrix:
         """Return how many units these arcs can gain before their unit cost rises."""
         if self.is_linear:
             return np.array([INFINITE])
-        flow, settled, soft_cap = self.flow[i, j], self._settled[i, j], self._soft_caps[i, j]
+        flow, settled, soft_cap = (
+            self.flow[source_rows, cluster_columns],
+            self._settled[source_rows, cluster_columns],
+            self._soft_caps[source_rows, cluster_columns],
+        )
         return np.where(flow < settled, settled - flow, np.where(flow < soft_cap, soft_cap - flow, INFINITE))
 
-    def removable(self, i: Matrix, j: Matrix) -> Matrix:
+    def removable(self, source_rows: Matrix, cluster_columns: Matrix) -> Matrix:
         """Return how many units these arcs can lose before their unit saving falls."""
         if self.is_linear:
-            return self.flow[i, j]
-        flow, settled, soft_cap = self.flow[i, j], self._settled[i, j], self._soft_caps[i, j]
+            return self.flow[source_rows, cluster_columns]
+        flow, settled, soft_cap = (
+            self.flow[source_rows, cluster_columns],
+            self._settled[source_rows, cluster_columns],
+            self._soft_caps[source_rows, cluster_columns],
+        )
         return np.where(flow <= settled, flow, np.where(flow <= soft_cap, flow - settled, flow - soft_cap))
 
-    def add(self, i: Matrix, j: Matrix, units: Matrix | int) -> None:
+    def add(self, source_rows: Matrix, cluster_columns: Matrix, units: Matrix | int) -> None:
         """Add flow to these arcs, which must be distinct."""
-        self.flow[i, j] += units
+        self.flow[source_rows, cluster_columns] += units
         if not self.is_linear:
-            self._refresh(i, j)
+            self._refresh(source_rows, cluster_columns)
 
-    def _refresh(self, i: Matrix, j: Matrix) -> None:
-        flow = self.flow[i, j]
-        settled = self._settled[i, j]
-        soft_cap = self._soft_caps[i, j]
-        base = self._base[i, j]
+    def _refresh(self, source_rows: Matrix, cluster_columns: Matrix) -> None:
+        flow = self.flow[source_rows, cluster_columns]
+        settled = self._settled[source_rows, cluster_columns]
+        soft_cap = self._soft_caps[source_rows, cluster_columns]
+        base = self._base[source_rows, cluster_columns]
         discounted, penalized = base - self._settled_discount, base + self._over_cap_cost
-        self.next_unit_cost[i, j] = np.where(
+        self.next_unit_cost[source_rows, cluster_columns] = np.where(
             flow < settled, discounted, np.where(flow < soft_cap, base, penalized)
         )
-        self.last_unit_cost[i, j] = np.where(
+        self.last_unit_cost[source_rows, cluster_columns] = np.where(
             flow <= settled, discounted, np.where(flow <= soft_cap, base, penalized)
         )
 
@@ -138,9 +146,9 @@ class _ResidualGraph:
             while self.excess[origin]:
                 self._augment(origin)
 
-    def _place(self, origin: int, cluster: int, units: int) -> None:
-        """Assign excess units of `origin` to the current step of `cluster`, which advances when full."""
-        self.excess[origin] -= units
+    def _place(self, from_cluster: int, cluster: int, units: int) -> None:
+        """Move excess units of `from_cluster` to the current step of `cluster`, which advances when full."""
+        self.excess[from_cluster] -= units
         self.room[cluster] -= units
         while not self.room[cluster]:
             self._step[cluster] += 1
@@ -150,28 +158,30 @@ class _ResidualGraph:
                 self.price[cluster] = self._step_costs[self._step[cluster]]
                 self.room[cluster] = self._widths[cluster][self._step[cluster]]
 
-    def _refresh(self, origin: int) -> None:
-        """Recompute the cheapest moves from `origin`, over all its sources. The first wins a tie."""
-        sources = np.flatnonzero(self._arcs.flow[:, origin])
+    def _refresh(self, from_cluster: int) -> None:
+        """Recompute the cheapest moves from `from_cluster`, over all its sources. The first wins a tie."""
+        sources = np.flatnonzero(self._arcs.flow[:, from_cluster])
         if len(sources):
-            costs = self._arcs.next_unit_cost[sources] - self._arcs.last_unit_cost[sources, origin][:, None]
+            costs = (
+                self._arcs.next_unit_cost[sources] - self._arcs.last_unit_cost[sources, from_cluster][:, None]
+            )
             first = costs.argmin(axis=0)
-            self.detour[origin], self.detour_source[origin] = (
+            self.detour[from_cluster], self.detour_source[from_cluster] = (
                 costs[first, np.arange(len(self.excess))],
                 sources[first],
             )
         else:
-            self.detour[origin] = INFINITE
+            self.detour[from_cluster] = INFINITE
 
-    def _augment(self, origin: int) -> None:
-        """Move as much excess of `origin` as one shortest path can carry to a step with room."""
-        costs, predecessor = self._shortest_paths(origin)
+    def _augment(self, from_cluster: int) -> None:
+        """Move as much excess of `from_cluster` as one shortest path can carry to a step with room."""
+        costs, predecessor = self._shortest_paths(from_cluster)
         last = cluster = int((costs + self.price).argmin())
         hops = []
-        while cluster != origin:
+        while cluster != from_cluster:
             hops.append((int(predecessor[cluster]), cluster))
             cluster = int(predecessor[cluster])
-        units = min(self.excess[origin], self.room[last])
+        units = min(self.excess[from_cluster], self.room[last])
         if hops:
             from_clusters, to_clusters = np.array(hops).T
             i = self.detour_source[from_clusters, to_clusters]
@@ -187,17 +197,17 @@ class _ResidualGraph:
                 touched |= set(np.nonzero(self._arcs.flow[i])[1].tolist())
             for cluster in touched:
                 self._refresh(cluster)
-        self._place(origin, last, units)
+        self._place(from_cluster, last, units)
 
-    def _shortest_paths(self, origin: int) -> tuple[Matrix, Matrix]:
+    def _shortest_paths(self, from_cluster: int) -> tuple[Matrix, Matrix]:
         """Return the cost and predecessor of the cheapest path to each cluster. Fewer hops win a tie.
 
         This is Bellman-Ford, where each round uses only the costs of the previous round.
         """
         costs = np.full(len(self.excess), INFINITE)
-        predecessor = np.full(len(self.excess), origin)
-        costs[origin] = 0
-        improved = np.array([origin])
+        predecessor = np.full(len(self.excess), from_cluster)
+        costs[from_cluster] = 0
+        improved = np.array([from_cluster])
         while len(improved):
             path_costs = self.detour[improved] + costs[improved][:, None]
             first = path_costs.argmin(axis=0)

@@ -77,10 +77,13 @@ class FlowProblem:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConstrainedFlows:
-    """Flows that respect shared ceilings. `ceilings` describes the binding ceiling of each cluster."""
+    """Flows that respect shared ceilings.
+
+    `binding_ceiling_by_cluster` describes the binding ceiling of each cluster.
+    """
 
     flows: Matrix
-    ceilings: Mapping[str, str]
+    binding_ceiling_by_cluster: Mapping[str, str]
 
 
 def build_flow_problem(
@@ -101,7 +104,7 @@ def build_flow_problem(
         return None
     units_per_request = UNITS / total
     evenly = STRATEGIES[service.spec.routing.strategy].fill is Fill.EVEN
-    limit_factor = limit_scale_factor(total, list(cluster_limits.values()), evenly=evenly)
+    limit_factor = limit_scale_factor(total, list(cluster_limits.values()), equalize_utilization=evenly)
     columns = [index for index, name in enumerate(service.cluster_names) if name in cluster_limits]
     service_costs = costs[np.ix_([source.row for source in sources], columns)]
     return FlowProblem(
@@ -123,7 +126,7 @@ def build_uniform_flow_problem(
     sources: UniformSources,
 ) -> FlowProblem | None:
     """Build the same problem as `build_flow_problem`, faster, for sources that all see the same clusters."""
-    total = sum(sources.demand)
+    total = sum(sources.demand_rps)
     if total <= 0:
         return None
     cluster_limits = {
@@ -131,8 +134,10 @@ def build_uniform_flow_problem(
         for name in sources.clusters
     }
     units_per_request = UNITS / total
-    limit_factor = limit_scale_factor(total, list(cluster_limits.values()), evenly=False)
-    widths, units = cost_steps(list(cluster_limits.values()), units_per_request, limit_factor, evenly=False)
+    limit_factor = limit_scale_factor(total, list(cluster_limits.values()), equalize_utilization=False)
+    widths, units = cost_steps(
+        list(cluster_limits.values()), units_per_request, limit_factor, equalize_utilization=False
+    )
     return FlowProblem(
         capacity=capacity,
         sources=sources,
@@ -142,7 +147,7 @@ def build_uniform_flow_problem(
         limit_factor=limit_factor,
         is_local=_local_mask([origin.cluster for origin in sources.origins], sources.clusters),
         instance=FlowInstance(
-            supply=np.maximum(1, np.rint(np.array(sources.demand) * units_per_request).astype(np.int64)),
+            supply=np.maximum(1, np.rint(np.array(sources.demand_rps) * units_per_request).astype(np.int64)),
             cost=sources.costs,
             step_widths=widths,
             step_costs=units,
@@ -153,10 +158,12 @@ def build_uniform_flow_problem(
     )
 
 
-def _local_mask(callers: Sequence[str | None], clusters: tuple[str, ...]) -> Mask:
+def _local_mask(source_clusters: Sequence[str | None], clusters: tuple[str, ...]) -> Mask:
     column_of = {name: index for index, name in enumerate(clusters)}
-    is_local = np.zeros((len(callers), len(clusters)), dtype=bool)
-    pairs = [(index, column_of[caller]) for index, caller in enumerate(callers) if caller in column_of]
+    is_local = np.zeros((len(source_clusters), len(clusters)), dtype=bool)
+    pairs = [
+        (index, column_of[caller]) for index, caller in enumerate(source_clusters) if caller in column_of
+    ]
     if pairs:
         is_local[tuple(np.array(pairs).T)] = True
     return is_local
@@ -171,7 +178,7 @@ def optimize_routes(
     """
     flows = constrained_flows.flows if constrained_flows is not None else solve_flow(problem.instance)
     binding_limits = _find_binding_limits(
-        problem, flows, constrained_flows.ceilings if constrained_flows is not None else {}
+        problem, flows, constrained_flows.binding_ceiling_by_cluster if constrained_flows is not None else {}
     )
     if isinstance(problem.sources, UniformSources):
         return problem.sources.routes(flows, binding_limits)
@@ -207,7 +214,7 @@ def _pool_equal_sources(sources: Sequence[SourceDemand], costs: Matrix, flows: M
 
 
 def _find_binding_limits(
-    problem: FlowProblem, flows: Matrix, ceilings: Mapping[str, str]
+    problem: FlowProblem, flows: Matrix, binding_ceiling_by_cluster: Mapping[str, str]
 ) -> dict[str, Because]:
     """Return the binding limit of each cluster that has one."""
     binding_limits: dict[str, Because] = {}
@@ -215,35 +222,39 @@ def _find_binding_limits(
         problem.clusters, (flows.sum(axis=0) / problem.units_per_request).tolist(), strict=True
     ):
         limits = problem.cluster_limits[name]
-        is_over = load > limits.limit * 1.001
-        if is_over or load * (1 + 1e-4) >= limits.limit * max(1.0, problem.limit_factor):
+        is_over = load > limits.soft_limit_rps * 1.001
+        if is_over or load * (1 + 1e-4) >= limits.soft_limit_rps * max(1.0, problem.limit_factor):
             binding_limits[name] = _limit_reason(limits, name, load, is_over)
-        elif name in ceilings:
-            binding_limits[name] = Because(Reason.AT_CEILING, {"cluster": name, "limit": ceilings[name]})
+        elif name in binding_ceiling_by_cluster:
+            binding_limits[name] = Because(
+                Reason.AT_CEILING, {"cluster": name, "limit": binding_ceiling_by_cluster[name]}
+            )
     return binding_limits
 
 
-def _route(source: SourceDemand, amounts: Mapping[str, int], binding_limits: Mapping[str, Because]) -> Route:
+def _route(
+    source: SourceDemand, units_by_cluster: Mapping[str, int], binding_limits: Mapping[str, Because]
+) -> Route:
     request = source.question
     routing, chain = request.routing, request.chain
-    if chain is not None and len(amounts) == 1 and allows_fast_path(routing):
+    if chain is not None and len(units_by_cluster) == 1 and allows_fast_path(routing):
         first = request.members[0].cluster
-        if first in amounts and first not in binding_limits:
+        if first in units_by_cluster and first not in binding_limits:
             route = nearest_route(request.source, request.caller, request.members, chain, all_eligible=True)
             if route is not None:
                 return route
-        if first in amounts and first in binding_limits:
+        if first in units_by_cluster and first in binding_limits:
             target = Target(cluster=first, weight=TOTAL, because=binding_limits[first])
             return Route(source=request.source, targets=(target,), fallbacks=chain)
     explainer = _ShareExplainer(source=source, binding_limits=binding_limits)
-    return route_of(request, by_order(request), shares_of(amounts), explainer.because)
+    return route_of(request, by_order(request), shares_of(units_by_cluster), explainer.because)
 
 
-def _limit_reason(limits: LoadLimits, name: str, load: float, is_over: bool) -> Because:
-    if is_over:
-        percent = 10 * round(load / max(limits.limit, 1e-9) * 10)
-        return Because(Reason.OVERLOADED, {"cluster": name, "percent": str(min(percent, 10**6))})
-    return Because(Reason.AT_LIMIT, {"cluster": name, "limit": f"{limits.limit:.0f}"})
+def _limit_reason(limits: LoadLimits, cluster_name: str, load_rps: float, is_overloaded: bool) -> Because:
+    if is_overloaded:
+        percent = 10 * round(load_rps / max(limits.soft_limit_rps, 1e-9) * 10)
+        return Because(Reason.OVERLOADED, {"cluster": cluster_name, "percent": str(min(percent, 10**6))})
+    return Because(Reason.AT_LIMIT, {"cluster": cluster_name, "limit": f"{limits.soft_limit_rps:.0f}"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -261,7 +272,7 @@ class _ShareExplainer:
         )
 
 
-def source_demand_of(request: RouteRequest, row: int, demand: float) -> SourceDemand | None:
+def source_demand_of(request: RouteRequest, cost_matrix_row: int, demand_rps: float) -> SourceDemand | None:
     """Return a source's input to the optimizer, or None if it is in panic or has no cluster in rotation."""
     if request.panics:
         return None
@@ -279,7 +290,11 @@ def source_demand_of(request: RouteRequest, row: int, demand: float) -> SourceDe
                 for candidate in usable
                 if candidate.weight > 0 or candidate.cluster not in request.overridden
             ] or usable
-    return SourceDemand(question=request, row=row, able=tuple(usable), demand=demand) if usable else None
+    return (
+        SourceDemand(question=request, row=cost_matrix_row, able=tuple(usable), demand=demand_rps)
+        if usable
+        else None
+    )
 
 
 def _limits_by_cluster(
@@ -337,7 +352,9 @@ def _instance(
         else None
     )
     evenly = STRATEGIES[service.spec.routing.strategy].fill is Fill.EVEN_WITHIN_TIER
-    widths, units = cost_steps(list(cluster_limits.values()), units_per_request, limit_factor, evenly=evenly)
+    widths, units = cost_steps(
+        list(cluster_limits.values()), units_per_request, limit_factor, equalize_utilization=evenly
+    )
     return FlowInstance(
         supply=supply,
         cost=cost,
@@ -361,8 +378,8 @@ def _supply(source: SourceDemand, units_per_request: float) -> int:
     return max(TOTAL if is_partial else 1, round(source.demand * units_per_request))
 
 
-def _settled_share(service: ServiceInputs, source: SourceDemand, name: str) -> int:
-    return max(0, min(FULL_SHARE, settled_shares(service, str(source.question.source)).get(name, 0)))
+def _settled_share(service: ServiceInputs, source: SourceDemand, cluster_name: str) -> int:
+    return max(0, min(FULL_SHARE, settled_shares(service, str(source.question.source)).get(cluster_name, 0)))
 
 
 def _is_distance_only(source: SourceDemand) -> bool:

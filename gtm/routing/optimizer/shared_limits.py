@@ -41,8 +41,8 @@ class _ServiceFlows:
     def weight(self, ceiling: Ceiling) -> float:
         return cost_per_request(self.problem.capacity, ceiling[1])
 
-    def add_price(self, ceiling: Ceiling, change: int) -> None:
-        self.prices[self._rows(ceiling), self._column(ceiling)] += change
+    def add_price(self, ceiling: Ceiling, price_delta: int) -> None:
+        self.prices[self._rows(ceiling), self._column(ceiling)] += price_delta
 
     def cut(self, ceiling: Ceiling, fraction: float) -> None:
         rows = self._rows(ceiling)
@@ -115,7 +115,10 @@ def _price_and_cut(
     for (name, meter), search in searches.items():
         if search.is_binding:
             descriptions.setdefault(name, render_limit(meter, ceilings[name, meter]))
-    return {key: ConstrainedFlows(flows=state.flows, ceilings=descriptions) for key, state in states.items()}
+    return {
+        key: ConstrainedFlows(flows=state.flows, binding_ceiling_by_cluster=descriptions)
+        for key, state in states.items()
+    }
 
 
 @dataclass(slots=True)
@@ -154,19 +157,21 @@ class _PriceSearch:
 Users = Mapping[Ceiling, list[_ServiceFlows]]
 
 
-def _loads(users: Users) -> dict[Ceiling, float]:
-    return {ceiling: sum(state.load(ceiling) for state in states) for ceiling, states in users.items()}
+def _loads(flows_by_ceiling: Users) -> dict[Ceiling, float]:
+    return {
+        ceiling: sum(state.load(ceiling) for state in states) for ceiling, states in flows_by_ceiling.items()
+    }
 
 
-def _apply_prices(users: Users, searches: Mapping[Ceiling, _PriceSearch]) -> None:
+def _apply_prices(flows_by_ceiling: Users, searches: Mapping[Ceiling, _PriceSearch]) -> None:
     """Apply the new prices and solve the affected services again."""
     touched: list[_ServiceFlows] = []
     for ceiling, search in searches.items():
         change = search.next_price - search.current_price
         if change:
-            touched += [state for state in users[ceiling] if change < 0 or state.load(ceiling) > 0]
-            heaviest = max([state.weight(ceiling) for state in users[ceiling]], default=1.0)
-            for state in users[ceiling]:
+            touched += [state for state in flows_by_ceiling[ceiling] if change < 0 or state.load(ceiling) > 0]
+            heaviest = max([state.weight(ceiling) for state in flows_by_ceiling[ceiling]], default=1.0)
+            for state in flows_by_ceiling[ceiling]:
                 relative_weight = state.weight(ceiling) / heaviest  # larger requests pay more
                 state.add_price(
                     ceiling,
@@ -177,9 +182,9 @@ def _apply_prices(users: Users, searches: Mapping[Ceiling, _PriceSearch]) -> Non
     _solve(touched)
 
 
-def _solve(states: Iterable[_ServiceFlows]) -> None:
+def _solve(service_flows: Iterable[_ServiceFlows]) -> None:
     """Solve each distinct service once."""
-    for state in {id(state): state for state in states}.values():
+    for state in {id(state): state for state in service_flows}.values():
         state.solve()
 
 

@@ -41,15 +41,15 @@ BUDGET_EXEMPT_REASONS = frozenset(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BudgetedRoutes:
-    """Routes within the budget. `settled` holds the shares to record, if any."""
+    """Routes within the budget. `settled_shares` holds the shares to record, if any."""
 
     routes: tuple[Route, ...]
-    settled: BudgetedShares | msgspec.UnsetType | None = None
+    settled_shares: BudgetedShares | msgspec.UnsetType | None = None
     next_step_at: float | None = None
 
 
 @dataclass(slots=True, kw_only=True)
-class _Row:
+class _RouteShares:
     """One route's shares: the settled ones that may stay, the desired ones, and the amount to move."""
 
     current: Shares
@@ -58,28 +58,33 @@ class _Row:
 
 
 def within_budget(
-    service: ServiceInputs, routes: tuple[Route, ...], demand: Mapping[int, float]
+    service: ServiceInputs, routes: tuple[Route, ...], rps_by_source_row: Mapping[int, float]
 ) -> BudgetedRoutes:
-    """Return the routes that may be published now. `demand` (requests/s by row) weights each route."""
+    """Return the routes that may be published now.
+
+    `rps_by_source_row` (requests/s by row) weights each route.
+    """
     budget = service.spec.routing.change_budget
     settled = service.ledger.settled
     if budget is None:
-        return BudgetedRoutes(routes=routes, settled=None if settled is msgspec.UNSET else msgspec.UNSET)
+        return BudgetedRoutes(
+            routes=routes, settled_shares=None if settled is msgspec.UNSET else msgspec.UNSET
+        )
     desired_shares = {
         str(route.source): _desired_shares(route) for route in routes if _has_healthy_target(route)
     }
     if isinstance(settled, msgspec.UnsetType):
         return BudgetedRoutes(
             routes=routes,
-            settled=BudgetedShares(at=service.now, shares=desired_shares) if desired_shares else None,
+            settled_shares=BudgetedShares(at=service.now, shares=desired_shares) if desired_shares else None,
         )
     settled_by_source = {
         str(route.source): settled.shares[str(route.source)]
         for route in routes
         if str(route.source) in settled.shares
     }
-    rows = [_row(service, route, settled_by_source.get(str(route.source))) for route in routes]
-    moved_fraction = _moved_fraction(rows, demand)
+    rows = [_route_shares(service, route, settled_by_source.get(str(route.source))) for route in routes]
+    moved_fraction = _moved_fraction(rows, rps_by_source_row)
     max_fraction = budget.most
     fraction = 1.0 if moved_fraction <= max_fraction else max_fraction / moved_fraction
     next_shares = {
@@ -97,7 +102,8 @@ def within_budget(
     if must_wait or not math.isfinite(service.now):
         return BudgetedRoutes(routes=published, next_step_at=due_at)
     return BudgetedRoutes(
-        routes=published, settled=BudgetedShares(at=service.now, shares=settled_by_source | next_shares)
+        routes=published,
+        settled_shares=BudgetedShares(at=service.now, shares=settled_by_source | next_shares),
     )
 
 
@@ -115,24 +121,26 @@ def _desired_shares(route: Route) -> Shares:
     return {target.cluster: target.weight * (FULL_SHARE // 100) for target in route.targets}
 
 
-def _row(service: ServiceInputs, route: Route, settled: Mapping[str, int] | None) -> _Row | None:
+def _route_shares(
+    service: ServiceInputs, route: Route, settled_by_cluster: Mapping[str, int] | None
+) -> _RouteShares | None:
     """Return a route's current and desired shares, or None if it has no healthy target."""
     if not _has_healthy_target(route):
         return None
     desired = _desired_shares(route)
     # A gray failure shift, its return and its undoing have their own pace.
     impaired = service.ledger.impaired or {}
-    if settled is None or any(
+    if settled_by_cluster is None or any(
         impairment.penalty and name in desired for name, impairment in impaired.items()
     ):
-        return _Row(current=desired, desired=desired, amount_to_move=0)
+        return _RouteShares(current=desired, desired=desired, amount_to_move=0)
     exempt = {target.cluster for target in route.targets if target.because.reason in BUDGET_EXEMPT_REASONS}
     usable = desired.keys() | {
         fallback.cluster for fallback in route.fallbacks if fallback.because.reason is Reason.FALLBACK
     }
     current: Shares = {}
-    for name in sorted(usable & (settled.keys() | exempt)):
-        share = max(0, min(FULL_SHARE, settled.get(name, 0)))
+    for name in sorted(usable & (settled_by_cluster.keys() | exempt)):
+        share = max(0, min(FULL_SHARE, settled_by_cluster.get(name, 0)))
         goal = desired.get(name, 0)
         counts = service.counts.get(name)
         has_unhealthy = counts is not None and counts.healthy < counts.total
@@ -144,7 +152,7 @@ def _row(service: ServiceInputs, route: Route, settled: Mapping[str, int] | None
             current[name] = share
     current = _normalize_shares({name: share for name, share in current.items() if share > 0}, desired)
     amount_to_move = sum(max(0, share - current.get(name, 0)) for name, share in desired.items())
-    return _Row(current=current, desired=desired, amount_to_move=amount_to_move)
+    return _RouteShares(current=current, desired=desired, amount_to_move=amount_to_move)
 
 
 def _normalize_shares(current: Shares, desired: Shares) -> Shares:
@@ -157,7 +165,7 @@ def _normalize_shares(current: Shares, desired: Shares) -> Shares:
     return _divide_by_remainder(current, FULL_SHARE) if shortfall < 0 else current
 
 
-def _step_towards(row: _Row, fraction: float) -> Shares:
+def _step_towards(row: _RouteShares, fraction: float) -> Shares:
     """Return the shares after this fraction of the change."""
     if fraction >= 1:
         return row.desired
@@ -177,9 +185,9 @@ def _divide_by_remainder(amounts: Mapping[str, int], total: int) -> Shares:
     return {name: share for name, share in largest_remainder(amounts, total).items() if share > 0}
 
 
-def _moved_fraction(rows: Sequence[_Row | None], demand: Mapping[int, float]) -> float:
+def _moved_fraction(rows: Sequence[_RouteShares | None], rps_by_source_row: Mapping[int, float]) -> float:
     """Return the fraction of traffic that the full change would move, weighted by demand if known."""
-    weights = [demand.get(index, 0.0) if demand else 1.0 for index in range(len(rows))]
+    weights = [rps_by_source_row.get(index, 0.0) if rps_by_source_row else 1.0 for index in range(len(rows))]
     if not any(weights):
         weights = [1.0] * len(rows)
     total_moved = sum(
@@ -188,7 +196,7 @@ def _moved_fraction(rows: Sequence[_Row | None], demand: Mapping[int, float]) ->
     return total_moved / FULL_SHARE / sum(weights)
 
 
-def _route_at_current_shares(route: Route, row: _Row | None) -> Route:
+def _route_at_current_shares(route: Route, row: _RouteShares | None) -> Route:
     """Return the route at its current shares. Shares that are still moving get the reason `stepped`."""
     if row is None or not row.amount_to_move:
         return route

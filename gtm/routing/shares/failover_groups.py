@@ -121,12 +121,12 @@ def _places_in_panic(
 def _exclude_unless_last(
     service: ServiceInputs,
     candidates: CandidateClusters,
-    absent: Mapping[Place, Mapping[ServiceKey, CandidateCluster]],
-    slowest: Mapping[Place, CandidateCluster],
+    out_of_rotation: Mapping[Place, Mapping[ServiceKey, CandidateCluster]],
+    lowest_ramp: Mapping[Place, CandidateCluster],
 ) -> CandidateClusters:
     """Apply the group's exclusions to a service, unless they would leave it without any cluster."""
     adjusted = {
-        place: _follow_group(service, candidate, absent.get(place, {}), slowest.get(place))
+        place: _follow_group(service, candidate, out_of_rotation.get(place, {}), lowest_ramp.get(place))
         for place, candidate in candidates.items()
     }
     served_accesses = _usable_accesses(
@@ -158,20 +158,26 @@ def _is_out_for_own_reason(service: ServiceInputs, candidate: CandidateCluster) 
 def _follow_group(
     service: ServiceInputs,
     candidate: CandidateCluster,
-    absent: Mapping[ServiceKey, CandidateCluster],
-    slowest: CandidateCluster | None,
+    out_of_rotation: Mapping[ServiceKey, CandidateCluster],
+    lowest_ramp: CandidateCluster | None,
 ) -> CandidateCluster:
-    others = [key for key in absent if key != service.key]
+    others = [key for key in out_of_rotation if key != service.key]
     if candidate.phase is not RotationPhase.IN and candidate.phase is not RotationPhase.HELD:
         return candidate
-    if others and service.key not in absent:
+    if others and service.key not in out_of_rotation:
         first = min(others)
         because = Because(Reason.GROUPED, {"cluster": candidate.cluster, "service": str(first)})
-        if absent[first].phase is RotationPhase.DRAINED:
+        if out_of_rotation[first].phase is RotationPhase.DRAINED:
             return replace(
                 candidate, phase=RotationPhase.DRAINED, percent=0, because=because, rank=FallbackRank.DRAINED
             )
         return replace(candidate, phase=RotationPhase.OUT, percent=0, because=because, rank=FallbackRank.NONE)
-    if candidate.phase is RotationPhase.IN and slowest is not None and slowest.percent < candidate.percent:
-        return replace(candidate, percent=slowest.percent, because=candidate.because or slowest.because)
+    if (
+        candidate.phase is RotationPhase.IN
+        and lowest_ramp is not None
+        and lowest_ramp.percent < candidate.percent
+    ):
+        return replace(
+            candidate, percent=lowest_ramp.percent, because=candidate.because or lowest_ramp.because
+        )
     return candidate

@@ -25,7 +25,7 @@ def remove_failed_clusters(
     service: ServiceInputs,
     candidates: CandidateClusters,
     origins: Sequence[TrafficSource],
-    failed_links: Mapping[str, tuple[str, ...]],
+    unreachable_by_source: Mapping[str, tuple[str, ...]],
     routes: Sequence[Route],
     waterfall_routes: Callable[[Sequence[int]], Mapping[int, Route]],
 ) -> tuple[Route, ...] | None:
@@ -52,7 +52,7 @@ def remove_failed_clusters(
             removed = {name: candidate for name, candidate in removed.items() if name != caller}
             if caller in out_by_access[Access.LOCAL]:
                 removed = {**removed, caller: out_by_access[Access.LOCAL][caller]}
-        for name in failed_links.get(caller or "", ()):
+        for name in unreachable_by_source.get(caller or "", ()):
             if (name, Access.INGRESS) in candidates:
                 removed = {**removed, name: build_candidate(service, name, Access.INGRESS, caller)}
         if not removed:
@@ -70,7 +70,7 @@ def remove_failed_clusters(
     return tuple(new_routes)
 
 
-def _without_clusters(route: Route, removed: Gone, remaining_targets: Sequence[Target]) -> Route:
+def _without_clusters(route: Route, removed_clusters: Gone, remaining_targets: Sequence[Target]) -> Route:
     """Remove clusters from a route. Those that are drained or awaiting failback become its last fallbacks."""
     targets = route.targets
     if len(remaining_targets) < len(targets):
@@ -81,11 +81,13 @@ def _without_clusters(route: Route, removed: Gone, remaining_targets: Sequence[T
                 for target in remaining_targets
             ]
         )
-    fallbacks = _remaining_fallbacks(route.fallbacks, removed)
+    fallbacks = _remaining_fallbacks(route.fallbacks, removed_clusters)
     if targets is route.targets and fallbacks is route.fallbacks:
         return route
     already_excluded = {exclusion.cluster for exclusion in route.excluded} if route.excluded else ()
-    newly_removed = [candidate for candidate in removed.values() if candidate.cluster not in already_excluded]
+    newly_removed = [
+        candidate for candidate in removed_clusters.values() if candidate.cluster not in already_excluded
+    ]
     exclusions = [
         exclusion_of(candidate) for candidate in newly_removed if candidate.rank is FallbackRank.NONE
     ]
@@ -111,9 +113,9 @@ def _without_clusters(route: Route, removed: Gone, remaining_targets: Sequence[T
 _by_name = attrgetter("cluster")
 
 
-def _remaining_fallbacks(fallbacks: tuple[Fallback, ...], removed: Gone) -> tuple[Fallback, ...]:
+def _remaining_fallbacks(fallbacks: tuple[Fallback, ...], removed_clusters: Gone) -> tuple[Fallback, ...]:
     """Remove clusters from the fallbacks. The others keep their rank numbers until the full plan."""
-    remaining = [fallback for fallback in fallbacks if fallback.cluster not in removed]
+    remaining = [fallback for fallback in fallbacks if fallback.cluster not in removed_clusters]
     return tuple(remaining) if len(remaining) < len(fallbacks) else fallbacks
 
 

@@ -37,15 +37,20 @@ class LabelledLocality:
     labels: Mapping[str, str] = field(default_factory=dict)
 
 
-def labelled_locality(name: str | None, locality: Locality, labels: Mapping[str, str]) -> LabelledLocality:
-    """Return the place of a cluster, or of a client locality if `name` is None. Unknowns get no label."""
-    return LabelledLocality(locality, topology_labels(locality, name or "") | dict(labels))
+def labelled_locality(
+    cluster_name: str | None, locality: Locality, labels: Mapping[str, str]
+) -> LabelledLocality:
+    """Return the place of a cluster, or of a client locality if `cluster_name` is None.
+
+    Unknowns get no label.
+    """
+    return LabelledLocality(locality, topology_labels(locality, cluster_name or "") | dict(labels))
 
 
-def locality_level(source: Locality, destination: Locality, failover_to: str | None = None) -> int:
+def locality_level(source: Locality, destination: Locality, failover_region: str | None = None) -> int:
     """Return 0 for the same sub-zone, 1 zone, 2 region, 3 elsewhere, and 4 outside the failover region."""
     if source.region != destination.region:
-        return 4 if failover_to is not None and destination.region != failover_to else 3
+        return 4 if failover_region is not None and destination.region != failover_region else 3
     if source.zone != destination.zone:
         return 2
     return 1 if source.sub_zone != destination.sub_zone else 0
@@ -133,7 +138,7 @@ class TieredMembers:
 
     routing: Routing
     members: tuple[CandidateCluster, ...]
-    tiers: Mapping[str, int]
+    tier_by_cluster: Mapping[str, int]
 
 
 def apply_istio_locality(

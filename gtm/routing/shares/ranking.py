@@ -39,7 +39,7 @@ MAX_SHARED_TABLE = 500
 class RankedCandidates:
     """A service's candidate clusters as each source sees them."""
 
-    members: Mapping[int, tuple[CandidateCluster, ...]]
+    candidates_by_source_row: Mapping[int, tuple[CandidateCluster, ...]]
     """Each source's members, nearest first, by row."""
     fallback_chains: Mapping[int, tuple[Fallback, ...]]
     """Each source's fallbacks for when the nearest takes all traffic and all are in rotation."""
@@ -47,7 +47,7 @@ class RankedCandidates:
 
 def costs_of(service: ServiceInputs, fleet: FleetInputs) -> Matrix:
     """Return the request costs, with a row per source and a column per cluster of the service."""
-    columns = [fleet.costs.columns[name] for name in service.cluster_names]
+    columns = [fleet.costs.column_by_cluster[name] for name in service.cluster_names]
     costs = fleet.costs.matrix[:, columns]
     policy = service.spec.routing.policy
     if policy is not None and policy.region_crossing > 0:
@@ -65,7 +65,7 @@ def rank_candidates(
 ) -> RankedCandidates:
     """Rank a service's members for the sources in the rows `source_rows`."""
     if not source_rows:
-        return RankedCandidates(members={}, fallback_chains={})
+        return RankedCandidates(candidates_by_source_row={}, fallback_chains={})
     policy = service.spec.routing.policy
     order = columns_by_cost(costs if len(source_rows) == len(costs) else costs[source_rows])
     origins = [fleet.origins[row] for row in source_rows]
@@ -78,7 +78,7 @@ def rank_candidates(
         caller = origin.cluster
         if caller is None:
             rows[index] = remote_members[1][order[index]].tolist()
-        elif caller in fleet.failed_links:
+        elif caller in fleet.unreachable_by_source:
             rows[index] = [_as_seen_by(service, candidates, caller, candidate) for candidate in rows[index]]
         elif (caller, Access.LOCAL) in candidates:
             rows[index][0] = candidates[caller, Access.LOCAL]  # a cluster is always nearest to itself
@@ -89,24 +89,24 @@ def rank_candidates(
     positions = np.arange(max(0, len(service.cluster_names) - 1))
     fallback_chains = fallbacks_of(service.cluster_names, fleet)[positions, order[:, 1:]]
     return RankedCandidates(
-        members=dict(zip(source_rows, map(tuple, rows), strict=True)),
+        candidates_by_source_row=dict(zip(source_rows, map(tuple, rows), strict=True)),
         fallback_chains=dict(zip(source_rows, map(tuple, fallback_chains.tolist()), strict=True)),
     )
 
 
 def _as_seen_by(
-    service: ServiceInputs, candidates: CandidateClusters, caller: str, candidate: CandidateCluster
+    service: ServiceInputs, candidates: CandidateClusters, source_cluster: str, candidate: CandidateCluster
 ) -> CandidateCluster:
     """Return a member as a calling cluster sees it: locally, or over the link between the two."""
-    if caller == candidate.cluster:
+    if source_cluster == candidate.cluster:
         return candidates[candidate.cluster, Access.LOCAL]
-    if caller in service.cluster_views[candidate.cluster].ledger.links:
-        return build_candidate(service, candidate.cluster, Access.INGRESS, caller)
+    if source_cluster in service.cluster_views[candidate.cluster].ledger.links:
+        return build_candidate(service, candidate.cluster, Access.INGRESS, source_cluster)
     return candidate
 
 
 def _apply_residency(
-    service: ServiceInputs, policy: PolicyPart, origin: TrafficSource, row: Sequence[CandidateCluster]
+    service: ServiceInputs, policy: PolicyPart, origin: TrafficSource, candidates: Sequence[CandidateCluster]
 ) -> list[CandidateCluster]:
     """Exclude the members that the residency policy forbids for the source's region."""
     source_region = origin.locality.region
@@ -114,7 +114,7 @@ def _apply_residency(
         candidate
         if policy.residency_allows(source_region, service.cluster_views[candidate.cluster].region)
         else exclude_by_policy(candidate, f"residency of {source_region}")
-        for candidate in row
+        for candidate in candidates
     ]
 
 
@@ -137,32 +137,32 @@ def _objects(values: Sequence[object]) -> Objects:
     return array
 
 
-def fallbacks_of(names: Sequence[str], fleet: FleetInputs) -> Objects:
+def fallbacks_of(cluster_names: Sequence[str], fleet: FleetInputs) -> Objects:
     """Return the fallback table of these clusters. In all but huge fleets, services share a few."""
     if len(fleet.cluster_views) > MAX_SHARED_TABLE:
-        return fallback_table(tuple(names))
+        return fallback_table(tuple(cluster_names))
     # Round up to a power of two, so that services of similar size share a table.
     shared = fallback_table(
-        tuple(fleet.cluster_views), min(len(fleet.cluster_views), 1 << len(names).bit_length())
+        tuple(fleet.cluster_views), min(len(fleet.cluster_views), 1 << len(cluster_names).bit_length())
     )
-    return shared[: len(names), [fleet.costs.columns[name] for name in names]]
+    return shared[: len(cluster_names), [fleet.costs.column_by_cluster[name] for name in cluster_names]]
 
 
 @lru_cache(maxsize=1 << 6)
-def fallback_table(names: tuple[str, ...], positions: int | None = None) -> Objects:
-    """Return a table of fallbacks with a column per cluster and a row per position, up to `positions`."""
-    positions = len(names) if positions is None else positions
-    table = np.empty((positions, len(names)), dtype=object)
-    for position in range(positions):
-        table[position] = [plain_fallback(name, position + 1) for name in names]
+def fallback_table(cluster_names: tuple[str, ...], max_positions: int | None = None) -> Objects:
+    """Return a table of fallbacks with a column per cluster and a row per position, up to `max_positions`."""
+    max_positions = len(cluster_names) if max_positions is None else max_positions
+    table = np.empty((max_positions, len(cluster_names)), dtype=object)
+    for position in range(max_positions):
+        table[position] = [plain_fallback(name, position + 1) for name in cluster_names]
     return table
 
 
 def demand_rows(
-    fleet: FleetInputs, rates: Mapping[str, float], *, has_client_demand: bool
+    fleet: FleetInputs, rps_by_source: Mapping[str, float], *, has_client_demand: bool
 ) -> dict[int, float]:
     """Return the known demand in requests/s by row. `has_client_demand` says that client demand is known."""
-    rows = fleet.costs.rows
+    rows = fleet.costs.row_by_source
     demand = dict.fromkeys(fleet.costs.client_rows, 0.0) if has_client_demand else {}
-    demand.update({rows[source]: rate for source, rate in rates.items() if source in rows})
+    demand.update({rows[source]: rate for source, rate in rps_by_source.items() if source in rows})
     return demand

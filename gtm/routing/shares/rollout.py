@@ -48,14 +48,16 @@ def _clusters_with(subset: str, reports: Mapping[str, ServiceReport]) -> set[str
     }
 
 
-def _possible_weight(rollout: RolloutRecord, route: Route, old: set[str], new: set[str]) -> int | None:
+def _possible_weight(
+    rollout: RolloutRecord, route: Route, old_subset_clusters: set[str], new_subset_clusters: set[str]
+) -> int | None:
     """Return one caller's weight, or None if it can reach neither subset."""
     weight = rollout.weight_in(route.source.name)
     targets = {target.cluster for target in route.targets}
-    if rollout.active and not new & targets:
+    if rollout.active and not new_subset_clusters & targets:
         weight = 0  # a canary does not pull traffic into another cluster
     for reachable in (route.in_rotation, targets | {fallback.cluster for fallback in route.fallbacks}):
-        has_old, has_new = bool(old & reachable), bool(new & reachable)
+        has_old, has_new = bool(old_subset_clusters & reachable), bool(new_subset_clusters & reachable)
         if has_old and has_new:
             return weight
         if has_old or has_new:
@@ -67,20 +69,23 @@ def move_between_clusters(
     rollout: RolloutRecord,
     routes: Sequence[Route],
     requests: Sequence[RouteRequest],
-    demand: Mapping[int, float],
-    limits: Mapping[str, float],
+    rps_by_source_row: Mapping[int, float],
+    limit_rps_by_cluster: Mapping[str, float],
 ) -> tuple[Route, ...]:
     """Divide the traffic of the old and the new clusters between them by the rollout's weight.
 
-    `requests` has each route's input. `demand` (by row) and `limits` (by cluster) are in requests/s, and are
-    empty if unknown. The move stops short where it would take a cluster over its limit.
+    `requests` has each route's input. `rps_by_source_row` (by row) and `limit_rps_by_cluster` (by cluster)
+    are in requests/s, and are empty if unknown. The move stops short where it would take a cluster over its
+    limit.
     """
     before = [{target.cluster: float(target.weight) for target in route.targets} for route in routes]
     desired = [
         _desired_shares(rollout, request, shares) if route.outcome is None else shares
         for route, request, shares in zip(routes, requests, before, strict=True)
     ]
-    fraction = _fraction_within_limits(_loads(before, demand), _loads(desired, demand), limits)
+    fraction = _fraction_within_limits(
+        _loads(before, rps_by_source_row), _loads(desired, rps_by_source_row), limit_rps_by_cluster
+    )
     return tuple(
         _with_shares(rollout, route, _interpolate(old, new, fraction)) if route.outcome is None else route
         for route, old, new in zip(routes, before, desired, strict=True)
@@ -125,11 +130,13 @@ def _desired_shares(
     return result
 
 
-def _members_in_rotation(request: RouteRequest, names: Collection[str]) -> tuple[CandidateCluster, ...]:
+def _members_in_rotation(
+    request: RouteRequest, cluster_names: Collection[str]
+) -> tuple[CandidateCluster, ...]:
     return tuple(
         candidate
         for candidate in request.members
-        if candidate.cluster in names and candidate.rank is FallbackRank.ABLE
+        if candidate.cluster in cluster_names and candidate.rank is FallbackRank.ABLE
     )
 
 
@@ -144,29 +151,35 @@ def _availability(request: RouteRequest, members: Iterable[CandidateCluster]) ->
     return min(1.0, total)
 
 
-def _loads(shares: Sequence[Mapping[str, float]], demand: Mapping[int, float]) -> Mapping[str, float]:
+def _loads(
+    shares: Sequence[Mapping[str, float]], rps_by_source_row: Mapping[int, float]
+) -> Mapping[str, float]:
     loads: dict[str, float] = {}
-    for row, rate in demand.items():
+    for row, rate in rps_by_source_row.items():
         for name, share in shares[row].items():
             loads[name] = loads.get(name, 0.0) + rate * share / 100
     return loads
 
 
 def _fraction_within_limits(
-    before: Mapping[str, float], after: Mapping[str, float], limits: Mapping[str, float]
+    loads_before: Mapping[str, float],
+    loads_after: Mapping[str, float],
+    limit_rps_by_cluster: Mapping[str, float],
 ) -> float:
     """Return the largest fraction of the move that takes no cluster over its limit."""
     fraction = 1.0
-    for name, load in after.items():
-        start = before.get(name, 0.0)
-        if load > max(start, limits.get(name, load)) + 1e-6:
-            fraction = min(fraction, max(0.0, limits[name] - start) / (load - start))
+    for name, load in loads_after.items():
+        start = loads_before.get(name, 0.0)
+        if load > max(start, limit_rps_by_cluster.get(name, load)) + 1e-6:
+            fraction = min(fraction, max(0.0, limit_rps_by_cluster[name] - start) / (load - start))
     return fraction
 
 
-def _interpolate(old: Mapping[str, float], new: Mapping[str, float], fraction: float) -> dict[str, int]:
+def _interpolate(
+    old_shares: Mapping[str, float], new_shares: Mapping[str, float], fraction: float
+) -> dict[str, int]:
     amounts = Counter[str]()
-    for shares, factor in ((old, 1 - fraction), (new, fraction)):
+    for shares, factor in ((old_shares, 1 - fraction), (new_shares, fraction)):
         amounts.update({name: round(share * factor * _PRECISION) for name, share in shares.items()})
     return apportion(amounts)
 
@@ -176,11 +189,11 @@ def _with_shares(rollout: RolloutRecord, route: Route, shares: Mapping[str, int]
     reasons = {target.cluster: target.because for target in route.targets}
     values = {"rollout": rollout.name, "percent": str(rollout.weight), "to": rollout.new_version}
 
-    def because(name: str) -> Because:
-        is_capped = name in reasons and reasons[name].reason in _CAP_REASONS
-        if not is_capped and (name in rollout.old_clusters or name in rollout.new_clusters):
-            return Because(Reason.ROLLOUT, {"cluster": name, **values})
-        return reasons[name]
+    def because(cluster_name: str) -> Because:
+        is_capped = cluster_name in reasons and reasons[cluster_name].reason in _CAP_REASONS
+        if not is_capped and (cluster_name in rollout.old_clusters or cluster_name in rollout.new_clusters):
+            return Because(Reason.ROLLOUT, {"cluster": cluster_name, **values})
+        return reasons[cluster_name]
 
     idle = rollout.old_clusters if rollout.weight == 100 else rollout.new_clusters
     others = [fallback for fallback in route.fallbacks if fallback.cluster not in shares]

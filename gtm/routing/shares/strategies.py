@@ -59,7 +59,7 @@ class StrategyRules:
     """The optimizer's priority for a member at a position, 0 first. None means that cost is by distance."""
     reason: Callable[[RouteRequest, CandidateCluster, str], Because]
     """Explains a member's share, given the name of the first-choice cluster."""
-    tiers: AssignTiers | None = None
+    assign_tiers: AssignTiers | None = None
     """Assigns members to locality tiers for one source. None puts all members in one tier."""
     fill: Fill = Fill.CHEAPEST_FIRST
     uses_order: bool = False
@@ -91,7 +91,7 @@ def _rules_for(strategy: Strategy) -> StrategyRules:
                 split=_split_by_tier,
                 priority=_tier,
                 reason=_tier_reason,
-                tiers=_zone_tiers,
+                assign_tiers=_zone_tiers,
                 fill=Fill.EVEN_WITHIN_TIER,
             )
         case Strategy.ISTIO_LOCALITY:
@@ -99,7 +99,7 @@ def _rules_for(strategy: Strategy) -> StrategyRules:
                 split=_split_like_istio,
                 priority=_tier,
                 reason=_tier_reason,
-                tiers=istio_locality.apply_istio_locality,
+                assign_tiers=istio_locality.apply_istio_locality,
                 fill=Fill.EVEN_WITHIN_TIER,
             )
         case _:
@@ -215,9 +215,9 @@ def _split_by_tier(
     request: RouteRequest,
     ordered: Sequence[CandidateCluster],
     in_rotation: Sequence[CandidateCluster],
-    counted: Sequence[CandidateCluster] = (),
+    counted_in_tier_size: Sequence[CandidateCluster] = (),
 ) -> Route:
-    shares = by_tier(request, in_rotation, counted)
+    shares = by_tier(request, in_rotation, counted_in_tier_size)
     first_choice = (
         min([candidate.cluster for candidate in in_rotation], key=request.tiers.__getitem__)
         if request.tiers
@@ -293,5 +293,7 @@ def _zone_tier(origin: TrafficSource, view: ClusterView) -> int:
 STRATEGIES: Mapping[Strategy, StrategyRules] = {strategy: _rules_for(strategy) for strategy in Strategy}
 TIERED = frozenset(strategy for strategy, rules in STRATEGIES.items() if rules.priority is _tier)
 """Strategies that treat all clusters in a locality tier equally."""
-SOURCE_DEPENDENT = frozenset(strategy for strategy, rules in STRATEGIES.items() if rules.tiers is not None)
+SOURCE_DEPENDENT = frozenset(
+    strategy for strategy, rules in STRATEGIES.items() if rules.assign_tiers is not None
+)
 """Strategies whose tiers depend on the source, so two sources cannot share a route."""

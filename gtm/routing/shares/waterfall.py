@@ -128,9 +128,13 @@ def waterfall(candidates: Sequence[CandidateCluster]) -> dict[str, int]:
     }
 
 
-def _scale_by_ramp(available: int, percent: int) -> int:
+def _scale_by_ramp(available_percent: int, ramp_percent: int) -> int:
     """Scale availability by a ramp or drain. A drained last resort (percent 0) is not scaled."""
-    return max(1, available * percent // 100) if available > 0 and percent > 0 else available
+    return (
+        max(1, available_percent * ramp_percent // 100)
+        if available_percent > 0 and ramp_percent > 0
+        else available_percent
+    )
 
 
 def by_weight(weighted: Sequence[CandidateCluster]) -> dict[str, int]:
@@ -193,15 +197,16 @@ def by_tier(
 
 
 def _tier_healthy_percent(
-    members: Sequence[CandidateCluster], endpoint_count: int, caps: Mapping[str, int]
+    members: Sequence[CandidateCluster], endpoint_count: int, cap_percent_by_cluster: Mapping[str, int]
 ) -> int:
     """Return the percentage of the load that a tier's healthy endpoints can carry.
 
-    The result is capped at the highest of its clusters' `caps`, which are percentages and default to 100.
+    The result is capped at the highest of its clusters' `cap_percent_by_cluster`, which are percentages and
+    default to 100.
     """
-    highest_cap = max(caps.get(candidate.cluster, 100) for candidate in members)
+    highest_cap = max(cap_percent_by_cluster.get(candidate.cluster, 100) for candidate in members)
     capacity = sum(
-        _overprovisioned(candidate) * candidate.percent * caps.get(candidate.cluster, 100)
+        _overprovisioned(candidate) * candidate.percent * cap_percent_by_cluster.get(candidate.cluster, 100)
         for candidate in members
     )
     return (

@@ -118,11 +118,13 @@ def load_changes(
     )
 
 
-def _sum_service_loads(service: ServiceInputs, plan: RoutingPlan, rates: Mapping[str, float]) -> ServiceLoads:
+def _sum_service_loads(
+    service: ServiceInputs, plan: RoutingPlan, rps_by_source: Mapping[str, float]
+) -> ServiceLoads:
     loads: dict[str, float] = dict.fromkeys(service.cluster_names, 0.0)
     unrouted = 0.0
     for route in plan.services[str(service.key)].routes:
-        rate = rates.get(str(route.source), 0.0)
+        rate = rps_by_source.get(str(route.source), 0.0)
         for target in route.targets:
             loads[target.cluster] += rate * target.weight / 100
         if not route.targets:
@@ -133,7 +135,7 @@ def _sum_service_loads(service: ServiceInputs, plan: RoutingPlan, rates: Mapping
         for name, load in sorted(loads.items())
     )
     return ServiceLoads(
-        demand=round(sum(rates.values()), 3),
+        demand=round(sum(rps_by_source.values()), 3),
         unserved=round(
             unrouted + sum(max(0.0, cluster_load.load - cluster_load.capacity) for cluster_load in clusters),
             3,
@@ -142,16 +144,22 @@ def _sum_service_loads(service: ServiceInputs, plan: RoutingPlan, rates: Mapping
     )
 
 
-def _cluster_load(service: ServiceInputs, name: str, load: float, rate: float) -> ClusterLoad:
+def _cluster_load(
+    service: ServiceInputs, cluster_name: str, load_rps: float, rate_per_endpoint: float
+) -> ClusterLoad:
     """Return a cluster's load, with its limit and capacity ignoring any ramp or drain."""
     capacity = service.spec.capacity
-    limit = load_limits_of(service, capacity, rate, name, 100).limit if capacity is not None else 0.0
-    available_endpoints = service.counts[name].healthy + service.counts[name].degraded
-    full_capacity = available_endpoints * rate
+    limit = (
+        load_limits_of(service, capacity, rate_per_endpoint, cluster_name, 100).soft_limit_rps
+        if capacity is not None
+        else 0.0
+    )
+    available_endpoints = service.counts[cluster_name].healthy + service.counts[cluster_name].degraded
+    full_capacity = available_endpoints * rate_per_endpoint
     return ClusterLoad(
         service=str(service.key),
-        cluster=name,
-        load=round(load, 3),
+        cluster=cluster_name,
+        load=round(load_rps, 3),
         limit=round(limit, 3),
         capacity=round(max(limit, full_capacity), 3),
     )

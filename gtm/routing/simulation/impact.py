@@ -75,9 +75,9 @@ class _TrafficTotals(NamedTuple):
     """One service's totals: round-trip time, timed requests, cross-cluster calls, all calls, hourly cost."""
 
     total_round_trip_ms: float = 0.0
-    timed_requests: float = 0.0
-    cross_cluster_requests: float = 0.0
-    cluster_requests: float = 0.0
+    rps_with_known_round_trip: float = 0.0
+    cross_cluster_rps: float = 0.0
+    east_west_rps: float = 0.0
     hourly_cost: float = 0.0
 
 
@@ -264,7 +264,7 @@ class _PathCache:
 
 
 def _service_totals(
-    service: str, routes: Sequence[Route], rates: Rates, paths: _PathCache, gigabytes: float
+    service: str, routes: Sequence[Route], rates: Rates, paths: _PathCache, gigabytes_per_request: float
 ) -> _TrafficTotals:
     total_round_trip_ms = timed_requests = cross_cluster_requests = cluster_requests = hourly_cost = 0.0
     for route in routes:
@@ -287,7 +287,7 @@ def _service_totals(
                 total_round_trip_ms += target_rate * trip_ms
                 timed_requests += target_rate
             if price is not None and origin.cluster != name:
-                hourly_cost += target_rate * gigabytes * price * HOUR_S
+                hourly_cost += target_rate * gigabytes_per_request * price * HOUR_S
     return _TrafficTotals(
         total_round_trip_ms, timed_requests, cross_cluster_requests, cluster_requests, hourly_cost
     )
@@ -299,14 +299,14 @@ def _sum_totals(traffic_totals: Mapping[str, _TrafficTotals]) -> _TrafficTotals:
 
 def _added_ms(old_totals: _TrafficTotals, new_totals: _TrafficTotals) -> float | None:
     if (
-        not old_totals.timed_requests
-        or not new_totals.timed_requests
+        not old_totals.rps_with_known_round_trip
+        or not new_totals.rps_with_known_round_trip
         or not math.isfinite(old_totals.total_round_trip_ms + new_totals.total_round_trip_ms)
     ):
         return None
     return round(
-        new_totals.total_round_trip_ms / new_totals.timed_requests
-        - old_totals.total_round_trip_ms / old_totals.timed_requests,
+        new_totals.total_round_trip_ms / new_totals.rps_with_known_round_trip
+        - old_totals.total_round_trip_ms / old_totals.rps_with_known_round_trip,
         1,
     )
 
@@ -320,11 +320,7 @@ def _egress_cost(totals: _TrafficTotals, world: World, demand: _ForecastDemand) 
 
 
 def _cross_cluster_percent(totals: _TrafficTotals) -> float:
-    return (
-        round(100 * totals.cross_cluster_requests / totals.cluster_requests, 1)
-        if totals.cluster_requests
-        else 0.0
-    )
+    return round(100 * totals.cross_cluster_rps / totals.east_west_rps, 1) if totals.east_west_rps else 0.0
 
 
 def _has_location(origin: TrafficSource) -> bool:

@@ -32,7 +32,7 @@ class AfterLoss:
 
     world: World
     plan: RoutingPlan
-    undetected: tuple[str, ...]
+    undetected_warnings: tuple[str, ...]
 
 
 def after_loss(
@@ -76,21 +76,21 @@ def _undetected(
     world: World,
     fleet: FleetInputs,
     lost_clusters: Collection[str],
-    sites: Collection[str],
+    lost_sites: Collection[str],
     *,
     is_connected: bool,
 ) -> Iterator[tuple[ServiceKey, str, str]]:
     """Yield (service, cluster, why) for each lost cluster that would stay in a service's DNS answers."""
     voters = target_voters(world)
-    no_quorum = {name for name in lost_clusters if not _has_quorum(world, fleet, name, sites)}
-    checks_locally = any(voters.sites[name] not in sites for name in world.planners())
+    no_quorum = {name for name in lost_clusters if not _has_quorum(world, fleet, name, lost_sites)}
+    checks_locally = any(voters.site_by_witness[name] not in lost_sites for name in world.planners())
     for key, resource in fleet.services.items():
         spec = resource.spec
         reports = world.services.get(key, Map())
         for name in sorted(involved_clusters(world, key, resource).intersection(lost_clusters)):
             reason = None
             if any(target.cluster == name for target in spec.targets or ()):
-                reason = undetected_live_loss(world, voters, resource, name, sites)
+                reason = undetected_live_loss(world, voters, resource, name, lost_sites)
             elif name in no_quorum and name in reports and (spec.hosts or reports[name].hosts):
                 if spec.without_quorum == "hold":
                     reason = "too few witnesses would be left for a quorum, and withoutQuorum is hold"
@@ -103,20 +103,22 @@ def _undetected(
                 yield key, name, reason
 
 
-def _has_quorum(world: World, fleet: FleetInputs, name: str, sites: Collection[str]) -> bool:
+def _has_quorum(world: World, fleet: FleetInputs, cluster_name: str, lost_sites: Collection[str]) -> bool:
     """Return whether the witnesses that outlive these sites could vote an agent's cluster out."""
-    view = fleet.cluster_views[name]
+    view = fleet.cluster_views[cluster_name]
     all_witnesses = electorate(world)
     lost_witnesses = frozenset(
-        witness.name for witness in all_witnesses.registered.values() if witness.site in sites
+        witness.name for witness in all_witnesses.witness_by_name.values() if witness.site in lost_sites
     )
-    silent = all_witnesses.silent | lost_witnesses
-    voting = all_witnesses.registered.keys() - silent - isolated_by(world, sites)
-    survivors = dataclasses.replace(all_witnesses, silent=silent, rounds=dict.fromkeys(voting, 1))
-    counted = counted_witnesses(survivors, name, view.site, view.region)
+    silent = all_witnesses.silent_witnesses | lost_witnesses
+    voting = all_witnesses.witness_by_name.keys() - silent - isolated_by(world, lost_sites)
+    survivors = dataclasses.replace(
+        all_witnesses, silent_witnesses=silent, completed_round_by_voter=dict.fromkeys(voting, 1)
+    )
+    counted = counted_witnesses(survivors, cluster_name, view.site, view.region)
     return (
         view.ledger.lost is not None
-        or tally(survivors, counted, lambda _: False, is_stale=False, silence=None).has_quorum
+        or tally(survivors, counted, lambda _: False, is_cluster_stale=False, silence=None).has_quorum
     )
 
 

@@ -124,8 +124,8 @@ def with_override_changes(world: World, ended_ids: Iterable[str], added: Iterabl
 def _without_history(ledger: ServiceLedger, clusters: Container[str]) -> ServiceLedger:
     """Remove these clusters' history from a ledger. The next plan records whatever still applies."""
 
-    def without_clusters_facts(facts: dict[str, object]) -> dict[str, object]:
-        return {key: fact for key, fact in facts.items() if key.partition("/")[0] not in clusters}
+    def without_clusters_facts(ledger_entries: dict[str, object]) -> dict[str, object]:
+        return {key: fact for key, fact in ledger_entries.items() if key.partition("/")[0] not in clusters}
 
     field_names = ("out", "returned", "penalty", "held", "drains")
     return replace(ledger, **{name: without_clusters_facts(getattr(ledger, name)) for name in field_names})
@@ -202,13 +202,15 @@ def failure_combinations(clusters: Sequence[str], *, singles: bool, pairs: bool)
 
 
 def _without_loads(
-    reports: Map[str, LoadReport], replaced: Container[tuple[str, str]]
+    reports: Map[str, LoadReport], service_source_pairs: Container[tuple[str, str]]
 ) -> Map[str, LoadReport]:
     return Map(
         {
             shard: replace(
                 report,
-                loads=tuple(load for load in report.loads if (load.service, load.source) not in replaced),
+                loads=tuple(
+                    load for load in report.loads if (load.service, load.source) not in service_source_pairs
+                ),
             )
             for shard, report in reports.items()
         }

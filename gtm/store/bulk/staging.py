@@ -66,7 +66,7 @@ class Staged:
 async def stage(
     store: Store,
     writes: Sequence[Write],
-    previous: Sequence[Previous],
+    previous_entries: Sequence[Previous],
     *,
     confirm_as: tuple[str, str] | None = None,
     on_progress: Progress = no_progress,
@@ -77,7 +77,7 @@ async def stage(
     StoreUnavailable.
     """
     change_id = uuid.uuid4().hex[:16]
-    layout = await asyncio.to_thread(stored_format.lay_out, change_id, writes, previous)
+    layout = await asyncio.to_thread(stored_format.lay_out, change_id, writes, previous_entries)
     pending = Put(
         PENDING, msgspec.json.encode(Pending(id=change_id, steps=len(layout.steps), confirm_as=confirm_as))
     )
@@ -103,14 +103,14 @@ async def stage(
             await store.revoke(lease)
 
 
-async def _check_limits(store: Store, layout: Layout, pending: Put) -> None:
+async def _check_limits(store: Store, layout: Layout, pending_marker: Put) -> None:
     """Have etcd check the largest steps, so that it cannot reject one after the change is committed.
 
     etcd checks the size of a transaction before its compares, and no key has revision 1.
     """
     for step in (max(layout.steps, key=len), max(layout.steps, key=stored_format.size_of)):
         with suppress(StaleWrite):
-            await store.commit([Compare(PENDING, 1)], [*_operations(step), pending])
+            await store.commit([Compare(PENDING, 1)], [*_operations(step), pending_marker])
 
 
 async def _renew(store: Store, lease: int) -> None:
@@ -133,9 +133,9 @@ async def finish(store: Store, on_progress: Progress = no_progress) -> int:
             return await _copy(store, listing.entries[0], on_progress)
 
 
-async def _copy(store: Store, marker: Entry, on_progress: Progress) -> int:
-    pending = stored_format.read_json(marker.value, Pending)
-    revision = marker.mod_revision
+async def _copy(store: Store, pending_marker: Entry, on_progress: Progress) -> int:
+    pending = stored_format.read_json(pending_marker.value, Pending)
+    revision = pending_marker.mod_revision
     if pending is None:
         return await _abandon(store, revision, f"{PENDING} is damaged")
     while not pending.copied:
@@ -211,7 +211,7 @@ async def undoable_ids(store: Store) -> set[str]:
     }
 
 
-async def recover(store: Store, undo_changes: int = UNDO_CHANGES) -> None:
+async def recover(store: Store, max_undoable_changes: int = UNDO_CHANGES) -> None:
     """Finish a change whose writer is gone, and delete the data that nothing needs.
 
     Raises StoreUnavailable.
@@ -229,7 +229,9 @@ async def recover(store: Store, undo_changes: int = UNDO_CHANGES) -> None:
             committed_count += 1
             undo_bytes += manifest.undo_bytes
         if LEASES + change_id not in entries:
-            keep_undo = committed_count == 1 or (committed_count <= undo_changes and undo_bytes <= UNDO_BYTES)
+            keep_undo = committed_count == 1 or (
+                committed_count <= max_undoable_changes and undo_bytes <= UNDO_BYTES
+            )
             with suppress(StaleWrite):  # the next run looks again
                 await _collect(store, change_id, manifest, revision, keep_undo=keep_undo)
 

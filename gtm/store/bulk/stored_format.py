@@ -109,8 +109,11 @@ def end_key(change_id: str) -> str:
     return f"{UNDO}{change_id}/end"
 
 
-def lay_out(change_id: str, writes: Sequence[Write], previous: Sequence[Previous]) -> Layout:
-    """Split a change into steps and chunks. `previous` has the same keys as `writes`, in the same order."""
+def lay_out(change_id: str, writes: Sequence[Write], previous_entries: Sequence[Previous]) -> Layout:
+    """Split a change into steps and chunks.
+
+    `previous_entries` has the same keys as `writes`, in the same order.
+    """
     staged: list[Put] = []
     chunked: dict[str, str] = {}
     stored: list[Write] = []
@@ -124,7 +127,7 @@ def lay_out(change_id: str, writes: Sequence[Write], previous: Sequence[Previous
         stored.append((key, msgspec.json.encode(pointer)))
     steps = list(batches(stored))
     staged += (Put(step_key(change_id, number), _pack(step)) for number, step in enumerate(steps))
-    undo = _pack(previous)
+    undo = _pack(previous_entries)
     staged += [*_chunks(previous_prefix(change_id), undo), *_chunks(undo_prefix(change_id), undo)]
     return Layout(staged=staged, steps=steps, manifest=Manifest(undo_bytes=len(undo), chunked=chunked))
 

@@ -269,7 +269,7 @@ class EtcdChannelPool:
                 )
         except TimeoutError:
             raise StoreUnavailable(
-                _timeout_message(self.options.endpoints[endpoint_index], alive=False)
+                _timeout_message(self.options.endpoints[endpoint_index], is_member_healthy=False)
             ) from None
         except _AttemptFailed as error:
             if error.error_class is EtcdErrorClass.TOKEN:
@@ -297,13 +297,13 @@ class EtcdChannelPool:
         finally:
             diagnosis.cancel()
 
-    async def _diagnose(self, index: int, term: int, healthy: asyncio.Event) -> None:
+    async def _diagnose(self, endpoint_index: int, raft_term: int, healthy: asyncio.Event) -> None:
         """Check a member until it fails, lags behind another, or has a new leader, which drops proposals."""
         other_indexes = [
-            other_index for other_index in range(len(self.options.endpoints)) if other_index != index
+            other_index for other_index in range(len(self.options.endpoints)) if other_index != endpoint_index
         ]
         while True:
-            own_check = asyncio.create_task(self._check_health(index))
+            own_check = asyncio.create_task(self._check_health(endpoint_index))
             checks = {own_check}
             try:
                 await asyncio.wait(checks, timeout=ATTEMPT_TIMEOUT_S / 2)
@@ -320,17 +320,19 @@ class EtcdChannelPool:
                 for check in checks:
                     check.cancel()
             current_term = own_check.result()
-            if current_term is None or 0 < term < current_term:
+            if current_term is None or 0 < raft_term < current_term:
                 healthy.clear()
                 return
             healthy.set()
             await asyncio.sleep(ATTEMPT_TIMEOUT_S)
 
-    async def _check_health(self, index: int) -> int | None:
+    async def _check_health(self, endpoint_index: int) -> int | None:
         """Return the Raft term from a small linearizable read; 0 if it is rejected, None if it fails."""
         message = etcdrpc.RangeRequest(key=self.options.prefix.encode(), keys_only=True)
         try:
-            response = await self.get_channel("health", index).call("Range", message, self._headers())
+            response = await self.get_channel("health", endpoint_index).call(
+                "Range", message, self._headers()
+            )
         except _AttemptFailed as error:
             return None if error.error_class in _FAILOVER_ERRORS else 0
         except StoreUnavailable:
@@ -371,7 +373,7 @@ class EtcdChannelPool:
                     raise _AttemptFailed(
                         EtcdErrorClass.UNCERTAIN,
                         _timeout_message(channel.endpoint, is_healthy),
-                        alive=is_healthy,
+                        is_member_healthy=is_healthy,
                     )
                 response = call.result()
             except _AttemptFailed as error:
@@ -455,9 +457,9 @@ class EtcdChannelPool:
 
 
 class _AttemptFailed(Exception):
-    def __init__(self, error_class: EtcdErrorClass, text: str, *, alive: bool = False) -> None:
+    def __init__(self, error_class: EtcdErrorClass, text: str, *, is_member_healthy: bool = False) -> None:
         self.error_class = error_class
-        self.alive = alive
+        self.alive = is_member_healthy
         super().__init__(text)
 
 
@@ -466,8 +468,12 @@ def _rejection(error: _AttemptFailed) -> StoreUnavailable:
     return error_type(f"{error}{etcd_error_advice(str(error))}")
 
 
-def _timeout_message(endpoint: str, alive: bool) -> str:
-    advice = "; the member is healthy, so check the link or raise etcd.request_timeout" if alive else ""
+def _timeout_message(endpoint: str, is_member_healthy: bool) -> str:
+    advice = (
+        "; the member is healthy, so check the link or raise etcd.request_timeout"
+        if is_member_healthy
+        else ""
+    )
     return f"{endpoint}: DEADLINE_EXCEEDED: no response in time{advice}"
 
 

@@ -31,7 +31,7 @@ class Pages:
 
     kvs: list[KeyValue]
     header: Header
-    regressed: bool
+    history_regressed: bool
 
 
 class PageSize:

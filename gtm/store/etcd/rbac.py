@@ -111,7 +111,7 @@ async def bootstrap_etcd(
     existing_users = set((await auth.call("UserList")).users)
     changes = []
     if ROOT not in existing_roles:
-        await auth.call("RoleAdd", name=ROOT, tolerate="already exists")
+        await auth.call("RoleAdd", name=ROOT, tolerated_error="already exists")
         changes.append("role root added")
     changes += await _reconcile_user(auth, ROOT, existing_users)
     for name, grants in roles.items():
@@ -144,10 +144,10 @@ async def remove_agent(channel: grpc.aio.Channel, cluster: str) -> BootstrapResu
     name = agent_user(cluster)
     changes = []
     if name in (await auth.call("UserList")).users:
-        await auth.call("UserDelete", name=name, tolerate="not found")
+        await auth.call("UserDelete", name=name, tolerated_error="not found")
         changes.append(f"user {name} removed")
     if name in (await auth.call("RoleList")).roles:
-        await auth.call("RoleDelete", role=name, tolerate="not found")
+        await auth.call("RoleDelete", role=name, tolerated_error="not found")
         changes.append(f"role {name} removed")
     return BootstrapResult(tuple(changes))
 
@@ -162,7 +162,7 @@ async def _reconcile_role(
 ) -> list[str]:
     changes = []
     if not exists:
-        await auth.call("RoleAdd", name=name, tolerate="already exists")
+        await auth.call("RoleAdd", name=name, tolerated_error="already exists")
         changes.append(f"role {name} added")
     granted = (await auth.call("RoleGet", role=name)).perm if exists else ()
     existing_access = {(perm.key, perm.range_end): perm.permType for perm in granted}
@@ -181,7 +181,7 @@ async def _reconcile_role(
 async def _reconcile_user(auth: "_Auth", name: str, existing_users: set[str]) -> list[str]:
     changes = []
     if name not in existing_users:
-        await auth.call("UserAdd", name=name, tolerate="already exists")
+        await auth.call("UserAdd", name=name, tolerated_error="already exists")
         changes.append(f"user {name} added")
     if name not in existing_users or name not in (await auth.call("UserGet", name=name)).roles:
         await auth.call("UserGrantRole", user=name, role=name)
@@ -195,15 +195,15 @@ class _Auth:
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self._stub = rpc_pb2_grpc.AuthStub(channel)
 
-    async def call(self, method: str, *, tolerate: str = "", **fields: object) -> Any:
-        """`tolerate` names an error that means an earlier attempt or a concurrent bootstrap did the work."""
+    async def call(self, method: str, *, tolerated_error: str = "", **fields: object) -> Any:
+        """`tolerated_error` means that an earlier attempt or a concurrent bootstrap did the work."""
         request = getattr(rpc_pb2, f"Auth{method}Request")(**fields)
         if method == "UserAdd":
             request.MergeFromString(_NO_PASSWORD)
         try:
             return await _call(getattr(self._stub, method), request)
         except _Rejected as error:
-            if not tolerate or tolerate not in error.details:
+            if not tolerated_error or tolerated_error not in error.details:
                 raise
             return None
 

@@ -87,7 +87,7 @@ class EtcdStore:
             except Compacted:
                 continue  # compacted between two pages; restart at a later revision
             entries = tuple(self._entry(kv) for kv in (reversed(pages.kvs) if reverse else pages.kvs))
-            return Listing(entries, pages.header.revision, pages.header.cluster_id, pages.regressed)
+            return Listing(entries, pages.header.revision, pages.header.cluster_id, pages.history_regressed)
 
     async def follow(
         self, prefix: str = "", after_revision: int | None = None, *, skip_prefixes: Sequence[str] = ()

@@ -54,16 +54,18 @@ class UsageReader:
             nospace=any(usage.nospace for usage in usages),
         )
 
-    async def _member(self, index: int, now_s: float) -> Usage | None:
+    async def _member(self, endpoint_index: int, now_s: float) -> Usage | None:
         with suppress(StoreUnavailable):
             try:
-                status = await self._pool.request_from_member(index, "Status", etcdrpc.StatusRequest())
+                status = await self._pool.request_from_member(
+                    endpoint_index, "Status", etcdrpc.StatusRequest()
+                )
             except Denied:
-                return await self._without_status(index)
+                return await self._without_status(endpoint_index)
             unknown = UnknownFieldSet(status)
             fields = [(unknown[i].field_number, unknown[i].data) for i in range(len(unknown))]
             newer_fields = dict(fields)
-            quota = newer_fields.get(_QUOTA) or await self._quota(index, now_s)
+            quota = newer_fields.get(_QUOTA) or await self._quota(endpoint_index, now_s)
             return Usage(
                 size_bytes=status.dbSize,
                 in_use_bytes=newer_fields.get(_IN_USE, status.dbSize),
@@ -72,10 +74,10 @@ class UsageReader:
             )
         return None
 
-    async def _without_status(self, index: int) -> Usage:
+    async def _without_status(self, endpoint_index: int) -> Usage:
         request = etcdrpc.AlarmRequest(action=etcdrpc.AlarmRequest.GET)
-        alarms = (await self._pool.request_from_member(index, "Alarm", request)).alarms
-        metrics = await self._metrics(index)
+        alarms = (await self._pool.request_from_member(endpoint_index, "Alarm", request)).alarms
+        metrics = await self._metrics(endpoint_index)
         return Usage(
             size_bytes=metrics.get("mvcc_db_total_size_in_bytes", 0),
             in_use_bytes=metrics.get("mvcc_db_total_size_in_use_in_bytes", 0),
@@ -83,17 +85,17 @@ class UsageReader:
             nospace=any(alarm.alarm == etcdrpc.NOSPACE for alarm in alarms),
         )
 
-    async def _quota(self, index: int, now_s: float) -> int | None:
-        read_at_s, quota = self._quotas.get(index, (float("-inf"), None))
+    async def _quota(self, endpoint_index: int, now_s: float) -> int | None:
+        read_at_s, quota = self._quotas.get(endpoint_index, (float("-inf"), None))
         if now_s - read_at_s >= _QUOTA_MAX_AGE_S:
-            quota = (await self._metrics(index)).get("server_quota_backend_bytes", quota)
-            self._quotas[index] = (now_s, quota)
+            quota = (await self._metrics(endpoint_index)).get("server_quota_backend_bytes", quota)
+            self._quotas[endpoint_index] = (now_s, quota)
         return quota
 
-    async def _metrics(self, index: int) -> dict[str, int]:
+    async def _metrics(self, endpoint_index: int) -> dict[str, int]:
         """Empty if the member does not serve `/metrics` on its client port."""
         options = self._pool.options
-        endpoint = self._pool.get_channel("health", index).endpoint
+        endpoint = self._pool.get_channel("health", endpoint_index).endpoint
         url = f"{'https' if options.tls else 'http'}://{endpoint}/metrics"
         try:
             async with (

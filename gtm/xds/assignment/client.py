@@ -69,12 +69,12 @@ class ConnectionStatus:
     """Whether a manager is serving this client, which manager, and since when (Unix time)."""
 
     connected: bool
-    target: str = ""
+    manager_address: str = ""
     since_s: float = 0.0
 
 
 class AssignmentClient:
-    """Subscribes to a cluster's assignment. Each client tries the `targets` in a different order.
+    """Subscribes to a cluster's assignment. Each client tries the `manager_addresses` in a different order.
 
     `credentials` may be a function, which is called for each connection to pick up a renewed identity. None
     means plaintext, for trusted sockets only. `server_name` is the expected DNS SAN. `initial_assignment` is
@@ -85,7 +85,7 @@ class AssignmentClient:
 
     def __init__(
         self,
-        targets: Sequence[str],
+        manager_addresses: Sequence[str],
         credentials: Credentials,
         server_name: str,
         node_id: str,
@@ -95,10 +95,10 @@ class AssignmentClient:
         accept_timeout_s: float = 30.0,
         rebalance_interval_s: float = CHECK_INTERVAL_S,
     ) -> None:
-        if not targets:
+        if not manager_addresses:
             raise ValueError("an assignment client needs at least one manager to connect to")
         rng = random.Random(node_id)  # noqa: S311 - spreads load, guards nothing
-        self._targets = rng.sample(list(targets), len(targets))
+        self._targets = rng.sample(list(manager_addresses), len(manager_addresses))
         self._connect = partial(_channel, credentials=credentials, server_name=server_name)
         self._rebalancer = Rebalancer(self._targets, self._connect, rebalance_interval_s)
         self._node_id = node_id
@@ -164,7 +164,7 @@ class AssignmentClient:
         try:
             connection: Connection | None = Connection(target, self._connect(target))
             while connection is not None:
-                target = connection.target
+                target = connection.manager_address
                 connection = await self._follow_until_moved(
                     connection, on_assignment, oldest_acceptable, accept_timeout_s
                 )
@@ -206,7 +206,11 @@ class AssignmentClient:
             return None
         better = search_task.result()
         self._ended_streams.labels("moved").inc()
-        _log.info("moving to a better-ranked manager", previous=connection.target, target=better.target)
+        _log.info(
+            "moving to a better-ranked manager",
+            previous=connection.manager_address,
+            target=better.manager_address,
+        )
         return better
 
     async def _follow(
@@ -226,7 +230,7 @@ class AssignmentClient:
             if SERVING_KEY not in metadata:
                 raise await _rpc_error(call)
             manager_position = _parse_position(metadata[SERVING_KEY])
-            self._set_status(connected=True, target=connection.target)
+            self._set_status(connected=True, manager_address=connection.manager_address)
             while (response := await call.read()) is not grpc.aio.EOF:
                 accumulated = _apply_response(accumulated, response)
                 rejection = None
@@ -298,12 +302,14 @@ class AssignmentClient:
         _log.info("assignment taken", position=str(snapshot.position), digest=assignment.digest())
         return None
 
-    def _set_status(self, *, connected: bool, target: str = "") -> None:
-        if (connected, target) != (self._status.connected, self._status.target):
-            self._status = ConnectionStatus(connected=connected, target=target, since_s=time.time())
+    def _set_status(self, *, connected: bool, manager_address: str = "") -> None:
+        if (connected, manager_address) != (self._status.connected, self._status.manager_address):
+            self._status = ConnectionStatus(
+                connected=connected, manager_address=manager_address, since_s=time.time()
+            )
             self._connected_gauge.set(int(connected))
             if connected:
-                _log.info("manager serves", target=target)
+                _log.info("manager serves", target=manager_address)
 
 
 def _channel(target: str, credentials: Credentials, server_name: str) -> Any:

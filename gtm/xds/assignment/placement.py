@@ -40,20 +40,23 @@ class Placement(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Connection(NamedTuple):
-    target: str
+    manager_address: str
     channel: grpc.aio.Channel
 
 
 class Rebalancer:
-    """Finds better managers among `targets`. `connect` opens a channel with a connection of its own."""
+    """Finds better managers among `manager_addresses`.
+
+    `connect` opens a channel with a connection of its own.
+    """
 
     def __init__(
         self,
-        targets: Sequence[str],
+        manager_addresses: Sequence[str],
         connect: Callable[[str], grpc.aio.Channel],
         interval_s: float = CHECK_INTERVAL_S,
     ) -> None:
-        self._targets = targets
+        self._targets = manager_addresses
         self._connect = connect
         self._check_intervals = Backoff(interval_s, interval_s * _MAX_SLOWDOWN)
         self._search_count = 0
@@ -118,7 +121,7 @@ class Rebalancer:
             placement = msgspec.json.decode(await _call(connection, LOCATE, b"") or b"", type=Placement)
         except msgspec.MsgspecError:
             return None
-        self._manager_by_target[connection.target] = placement.manager
+        self._manager_by_target[connection.manager_address] = placement.manager
         return placement
 
     def _rank(self, manager: str) -> int:

@@ -113,23 +113,23 @@ def render_bootstrap(
     agent_address: str,
     identity: PurePath | SpireAgent,
     is_kubernetes_secret: bool = False,
-    admin: str,
-    secrets: PurePath | None = None,
+    admin_address: str,
+    secrets_directory: PurePath | None = None,
     load_reports: bool = True,
-    metrics: str = "",
+    metrics_address: str = "",
     public_sds: PurePath | None = None,
     memory_limit_bytes: int = 0,
 ) -> str:
     """Return Envoy's bootstrap as JSON. Raises ValueError for a malformed address.
 
-    - `agent_address`, `admin` and `metrics` are `host:port` (`[::1]:1` for IPv6) or `unix:/path`. Only the
-      agent's host may be a DNS name, which Envoy resolves periodically.
+    - `agent_address`, `admin_address` and `metrics_address` are `host:port` (`[::1]:1` for IPv6) or
+      `unix:/path`. Only the agent's host may be a DNS name, which Envoy resolves periodically.
     - `identity` is a SPIRE agent, or a directory with `svid.pem`, `key.pem` and `bundle.pem` (a Kubernetes
       Secret's files if `is_kubernetes_secret`). Envoy reads the files once, at startup. To reload them on
-      renewal, set `secrets` to the directory with the files from `render_file_secrets`.
+      renewal, set `secrets_directory` to the directory with the files from `render_file_secrets`.
     - `load_reports` must be false for Envoy 1.36, which lacks SinkConfig.DropAction and would not start. The
       agent then gets no load or signals from this gateway.
-    - `metrics` exposes the gateway's metrics, and no other part of the admin interface; '' = disabled.
+    - `metrics_address` exposes the metrics, and no other part of the admin interface; '' = disabled.
     - `public_sds` is the socket of an SDS server that has the public listener's key pair.
     - `memory_limit_bytes` turns on the overload manager; 0 = no limit.
     """
@@ -139,13 +139,13 @@ def render_bootstrap(
             _spire_identity(cluster, trust_domain),
             [_http2_cluster(_SPIRE, f"unix:{identity.socket}")],
         )
-    elif secrets is None:
+    elif secrets_directory is None:
         common = _static_identity(cluster, trust_domain, _identity_files(identity, is_kubernetes_secret))
     else:
-        common = _file_sds_identity(secrets)
+        common = _file_sds_identity(secrets_directory)
     features = (INTERNAL_LISTENERS, *([SIGNALS] if load_reports else []), LOG_CONTROL)
     timer, poller = render_log_control(
-        node_id=node_id, admin=admin, agent_cluster=_AGENT, admin_cluster=_ADMIN
+        node_id=node_id, admin_address=admin_address, agent_cluster=_AGENT, admin_cluster=_ADMIN
     )
     document: Json = {
         "node": {
@@ -156,7 +156,7 @@ def render_bootstrap(
             "extensions": [{"name": name, "category": "gtm"} for name in features],
         },
         "bootstrap_extensions": [_INTERNAL_LISTENERS],
-        **admin_and_limits(admin, memory_limit_bytes),
+        **admin_and_limits(admin_address, memory_limit_bytes),
         "dynamic_resources": DYNAMIC_RESOURCES,
         # Load reports go to the agent over the same connection, with the same identity.
         **(render_sink(node_id=node_id, upstream_cluster=_AGENT) if load_reports else {}),
@@ -165,10 +165,10 @@ def render_bootstrap(
                 agent_cluster(agent_address, common),
                 *spire,
                 *([_http2_cluster(PUBLIC_SDS, f"unix:{public_sds}")] if public_sds else []),
-                _static_cluster(_ADMIN, admin),
+                _static_cluster(_ADMIN, admin_address),
                 timer,
             ],
-            "listeners": [*([_metrics_listener(metrics)] if metrics else []), poller],
+            "listeners": [*([_metrics_listener(metrics_address)] if metrics_address else []), poller],
         },
         **_STATISTICS,
         "layered_runtime": _RUNTIME,
@@ -176,9 +176,9 @@ def render_bootstrap(
     return json.dumps(document, indent=2) + "\n"
 
 
-def admin_and_limits(admin: str, memory_limit_bytes: int) -> Json:
+def admin_and_limits(admin_address: str, memory_limit_bytes: int) -> Json:
     """Return the bootstrap's admin interface and, if there is a memory limit, its overload manager."""
-    fields: Json = {"admin": {"address": envoy_address(admin), "ignore_global_conn_limit": True}}
+    fields: Json = {"admin": {"address": envoy_address(admin_address), "ignore_global_conn_limit": True}}
     if memory_limit_bytes:
         fields["overload_manager"] = render_overload_manager(memory_limit_bytes)
     return fields
@@ -235,7 +235,7 @@ def _http2_cluster(name: str, address: str, filters: Sequence[Json] = ()) -> Jso
     return {**_static_cluster(name, address), "typed_extension_protocol_options": {_HTTP_OPTIONS: options}}
 
 
-def agent_cluster(address: str, identity: Json, filters: Sequence[Json] = ()) -> Json:
+def agent_cluster(address: str, tls_context_fields: Json, filters: Sequence[Json] = ()) -> Json:
     """Return the Envoy cluster of the agent, with these TLS context fields and upstream HTTP filters."""
     return {
         **_http2_cluster(_AGENT, address, filters),
@@ -243,11 +243,11 @@ def agent_cluster(address: str, identity: Json, filters: Sequence[Json] = ()) ->
         "upstream_connection_options": {
             "tcp_keepalive": {"keepalive_probes": 3, "keepalive_time": 10, "keepalive_interval": 5}
         },
-        "transport_socket": _tls(identity),
+        "transport_socket": _tls(tls_context_fields),
     }
 
 
-def _tls(identity: Json) -> Json:
+def _tls(tls_context_fields: Json) -> Json:
     return {
         "name": "envoy.transport_sockets.tls",
         "typed_config": {
@@ -258,20 +258,27 @@ def _tls(identity: Json) -> Json:
                     "tls_maximum_protocol_version": "TLSv1_3",
                 },
                 "alpn_protocols": ["h2"],
-                **identity,
+                **tls_context_fields,
             },
         },
     }
 
 
 def render_file_secrets(
-    *, cluster: ClusterName, trust_domain: str, identity: PurePath, is_kubernetes_secret: bool = False
+    *,
+    cluster: ClusterName,
+    trust_domain: str,
+    identity_directory: PurePath,
+    is_kubernetes_secret: bool = False,
 ) -> Mapping[str, str]:
-    """Return the SDS files, by name, for the `secrets` directory of `render_bootstrap`.
+    """Return the SDS files, by name, for the `secrets_directory` of `render_bootstrap`.
 
-    Envoy reloads the key, certificate and trust bundle whenever a file in `identity` is renamed.
+    Envoy reloads the key, certificate and trust bundle whenever a file in `identity_directory` is renamed.
     """
-    watched, files = {"path": str(identity)}, _identity_files(identity, is_kubernetes_secret)
+    watched, files = (
+        {"path": str(identity_directory)},
+        _identity_files(identity_directory, is_kubernetes_secret),
+    )
     certificate: Json = {
         "@type": f"{_TLS}.Secret",
         "name": _CERTIFICATE,
@@ -302,9 +309,12 @@ def agent_trust_secret(cluster: ClusterName, trust_domain: str, bundle: PurePath
     }
 
 
-def file_secret_reference(secrets: PurePath, name: str) -> Json:
-    """Return the reference to a secret that `render_secret_files` wrote to the directory `secrets`."""
-    source = {"path_config_source": {"path": str(secrets / f"{name}.json")}, "resource_api_version": "V3"}
+def file_secret_reference(secrets_directory: PurePath, name: str) -> Json:
+    """Return the reference to a secret that `render_secret_files` wrote to `secrets_directory`."""
+    source = {
+        "path_config_source": {"path": str(secrets_directory / f"{name}.json")},
+        "resource_api_version": "V3",
+    }
     return {"name": name, "sds_config": source}
 
 
@@ -325,10 +335,10 @@ def _static_identity(cluster: ClusterName, trust_domain: str, files: Sequence[st
     }
 
 
-def _file_sds_identity(secrets: PurePath) -> Json:
+def _file_sds_identity(secrets_directory: PurePath) -> Json:
     return {
-        "tls_certificate_sds_secret_configs": [file_secret_reference(secrets, _CERTIFICATE)],
-        "validation_context_sds_secret_config": file_secret_reference(secrets, _TRUST),
+        "tls_certificate_sds_secret_configs": [file_secret_reference(secrets_directory, _CERTIFICATE)],
+        "validation_context_sds_secret_config": file_secret_reference(secrets_directory, _TRUST),
     }
 
 
@@ -356,8 +366,10 @@ def _spire_identity(cluster: ClusterName, trust_domain: str) -> Json:
     }
 
 
-def _identity_files(identity: PurePath, is_kubernetes_secret: bool) -> list[str]:
-    return [str(identity / name) for name in (SECRET_NAMES if is_kubernetes_secret else SVID_FILE_NAMES)]
+def _identity_files(identity_directory: PurePath, is_kubernetes_secret: bool) -> list[str]:
+    return [
+        str(identity_directory / name) for name in (SECRET_NAMES if is_kubernetes_secret else SVID_FILE_NAMES)
+    ]
 
 
 def _key_files(files: Sequence[str]) -> Json:
@@ -368,17 +380,17 @@ def _agent_san_matcher(cluster: ClusterName, trust_domain: str) -> Json:
     return {"san_type": "URI", "matcher": {"exact": agent_id(trust_domain, cluster)}}
 
 
-def _host(text: str) -> str:
-    return text.rpartition(":")[0].strip("[]")
+def _host(address_text: str) -> str:
+    return address_text.rpartition(":")[0].strip("[]")
 
 
-def envoy_address(text: str) -> Json:
+def envoy_address(address_text: str) -> Json:
     """Convert `host:port` or `unix:/path` to an Envoy address. Raises ValueError for other text."""
-    if text.startswith("unix:"):
-        return {"pipe": {"path": text.removeprefix("unix:")}}
-    host, colon, port = text.rpartition(":")
+    if address_text.startswith("unix:"):
+        return {"pipe": {"path": address_text.removeprefix("unix:")}}
+    host, colon, port = address_text.rpartition(":")
     if not (host and colon and port.isdecimal() and 0 <= int(port) < 65536):
-        raise ValueError(f"{text!r} is neither host:port nor unix:/path")
+        raise ValueError(f"{address_text!r} is neither host:port nor unix:/path")
     # Listen on all IPv4 addresses too.
     dual_stack = {"ipv4_compat": True} if host == "[::]" else {}
-    return {"socket_address": {"address": _host(text), "port_value": int(port), **dual_stack}}
+    return {"socket_address": {"address": _host(address_text), "port_value": int(port), **dual_stack}}

@@ -48,7 +48,7 @@ def _without_missing_loggers(snapshot: XdsSnapshot, extensions: AbstractSet[str]
 
 
 @lru_cache(maxsize=1 << 8)
-def _filter_loggers(resource: Resource, known: frozenset[str]) -> Resource:
+def _filter_loggers(resource: Resource, supported_loggers: frozenset[str]) -> Resource:
     message = listener_pb2.Listener.FromString(resource.body)
     changed = False
     for network_filter in (
@@ -58,7 +58,9 @@ def _filter_loggers(resource: Resource, known: frozenset[str]) -> Resource:
         if not network_filter.typed_config.Unpack(manager):
             continue
         supported = [
-            log for log in manager.access_log if log.name in known or not log.name.startswith(_LOGGERS)
+            log
+            for log in manager.access_log
+            if log.name in supported_loggers or not log.name.startswith(_LOGGERS)
         ]
         if len(supported) < len(manager.access_log):
             changed = True

@@ -18,19 +18,22 @@ FAULT_LAYER_TTL_S = 30.0
 Settings = Mapping[str, float]
 
 
-def delay_settings(latency_s: float, share: float) -> Settings:
+def delay_settings(latency_s: float, request_fraction: float) -> Settings:
     """Return settings that delay a fraction (0..1) of all requests."""
-    return {"delay.fixed_delay_percent": _percent(share), "delay.fixed_duration_ms": round(1000 * latency_s)}
+    return {
+        "delay.fixed_delay_percent": _percent(request_fraction),
+        "delay.fixed_duration_ms": round(1000 * latency_s),
+    }
 
 
-def abort_settings(status: int, share: float) -> Settings:
+def abort_settings(status: int, request_fraction: float) -> Settings:
     """Return settings that abort a fraction (0..1) of all requests with an HTTP status."""
-    return {"abort.abort_percent": _percent(share), "abort.http_status": status}
+    return {"abort.abort_percent": _percent(request_fraction), "abort.http_status": status}
 
 
-def partition_settings(callers: Iterable[str]) -> Settings:
+def partition_settings(caller_spiffe_ids: Iterable[str]) -> Settings:
     """Return settings that abort all ingress requests from these SPIFFE IDs, including readiness checks."""
-    return {f"{caller}.abort.abort_percent": 100 for caller in callers}
+    return {f"{caller}.abort.abort_percent": 100 for caller in caller_spiffe_ids}
 
 
 def with_faults(snapshot: XdsSnapshot, settings: Settings) -> XdsSnapshot:

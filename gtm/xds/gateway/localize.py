@@ -65,12 +65,13 @@ __all__ = [
 class LocalEndpoint:
     """An endpoint in the local cluster. `address` is an IP address.
 
-    `port` is the target of the service's first port, and `ports` maps each service port to its target port.
+    `port` is the target of the service's first port, and `target_ports` maps each service port to its target
+    port.
     """
 
     address: str
     port: int
-    ports: Mapping[int, int] = field(default_factory=dict)
+    target_ports: Mapping[int, int] = field(default_factory=dict)
     locality: Locality = Locality()
     health: EndpointHealth = EndpointHealth.HEALTHY
     labels: Mapping[str, str] = field(default_factory=dict)
@@ -86,9 +87,9 @@ class LocalGateway:
 
     name: str
     address: str
-    egress: int
-    ingress: int
-    public: int
+    egress_port: int
+    ingress_port: int
+    public_port: int
     http3: bool = False
     public_secret: str = ""
     egress_trusted_hops: int | None = None
@@ -121,12 +122,12 @@ Services = Mapping[ServiceKey, tuple[LocalEndpoint, ...]]
 class LocalizedAssignment:
     """An assignment with its local endpoints filled in, shared by all gateways of the cluster.
 
-    `selections` covers the Envoy clusters that select a subset of the endpoints or a specific port.
+    `selectors_by_cluster` covers the Envoy clusters that select a subset of the endpoints or a specific port.
     """
 
     assignment: XdsSnapshot
-    endpoints: Mapping[str, Resource]
-    selections: Mapping[str, EndpointSelector]
+    load_assignments: Mapping[str, Resource]
+    selectors_by_cluster: Mapping[str, EndpointSelector]
 
 
 def add_local_endpoints(
@@ -141,8 +142,8 @@ def add_local_endpoints(
     not in the assignment are ignored, because no virtual host routes to them yet.
     """
     old = before.assignment.of(ENDPOINT) if before else {}
-    known = before.endpoints if before else {}
-    selected = before.selections if before else {}
+    known = before.load_assignments if before else {}
+    selected = before.selectors_by_cluster if before else {}
     same_clusters = before is not None and before.assignment.of(CLUSTER) is assignment.of(CLUSTER)
     selections = selected if same_clusters else _endpoint_selectors(assignment)
     if same_clusters and not changed and not removed_names(old, assignment.of(ENDPOINT)):
@@ -152,13 +153,17 @@ def add_local_endpoints(
             for name, resource in updates
         }
         updated = UpdatedResources(known, filled) if filled else known
-        return LocalizedAssignment(assignment=assignment, endpoints=updated, selections=selections)
+        return LocalizedAssignment(
+            assignment=assignment, load_assignments=updated, selectors_by_cluster=selections
+        )
 
-    def is_still_valid(name: str) -> bool:
+    def is_still_valid(envoy_cluster_name: str) -> bool:
         """Return whether the previous result for this Envoy cluster is still valid."""
-        if name not in known or not (same_clusters or selections.get(name) == selected.get(name)):
+        if envoy_cluster_name not in known or not (
+            same_clusters or selections.get(envoy_cluster_name) == selected.get(envoy_cluster_name)
+        ):
             return False
-        return not changed or names.service_of(name) not in changed
+        return not changed or names.service_of(envoy_cluster_name) not in changed
 
     endpoints = {
         name: known[name]
@@ -173,7 +178,9 @@ def add_local_endpoints(
         else _build_local_assignment(name, _matching_endpoints(name, services, selections))
         for name in local_clusters
     }
-    return LocalizedAssignment(assignment=assignment, endpoints=endpoints, selections=selections)
+    return LocalizedAssignment(
+        assignment=assignment, load_assignments=endpoints, selectors_by_cluster=selections
+    )
 
 
 def read_subsets(assignment: XdsSnapshot) -> dict[ServiceKey, dict[str, Mapping[str, str]]]:
@@ -192,7 +199,10 @@ def has_labels(labels: Mapping[str, str], selector: Mapping[str, str]) -> bool:
 
 
 def _endpoint_selectors(assignment: XdsSnapshot) -> dict[str, EndpointSelector]:
-    """Return `LocalizedAssignment.selections`. Envoy clusters without a subset or port are not parsed."""
+    """Return `LocalizedAssignment.selectors_by_cluster`.
+
+    Envoy clusters without a subset or port are not parsed.
+    """
     port_marker = names.PORT_METADATA.encode()
     return {
         name: endpoint_selector_of(resource.body)
@@ -202,11 +212,11 @@ def _endpoint_selectors(assignment: XdsSnapshot) -> dict[str, EndpointSelector]:
 
 
 def _matching_endpoints(
-    name: str, services: Services, selections: Mapping[str, EndpointSelector]
+    envoy_cluster_name: str, services: Services, selectors_by_cluster: Mapping[str, EndpointSelector]
 ) -> tuple[LocalEndpoint, ...]:
     """Return the local endpoints of an Envoy cluster, with the target port for that cluster."""
-    endpoints = services.get(names.service_of(name), ())
-    selector = selections.get(name)
+    endpoints = services.get(names.service_of(envoy_cluster_name), ())
+    selector = selectors_by_cluster.get(envoy_cluster_name)
     if selector is None:
         return endpoints
     matching = (endpoint for endpoint in endpoints if has_labels(endpoint.labels, selector.labels))
@@ -220,7 +230,7 @@ def _with_target_port(endpoint: LocalEndpoint, selector: EndpointSelector) -> Lo
 
     The service's first port matches even if this cluster gives it a different number.
     """
-    port = endpoint.ports.get(selector.port, 0 if selector.is_additional_port else endpoint.port)
+    port = endpoint.target_ports.get(selector.port, 0 if selector.is_additional_port else endpoint.port)
     if port == endpoint.port:
         return endpoint
     return replace(endpoint, port=port) if port else None
@@ -243,7 +253,7 @@ def build_gateway_snapshot(
         resources={
             SECRET: trusted | {resource.name: resource for resource in _key_pairs(keys)},
             CLUSTER: assignment.of(CLUSTER),
-            ENDPOINT: localized.endpoints,
+            ENDPOINT: localized.load_assignments,
             LISTENER: {listener.name: listener for listener, _, _ in listeners}
             | _bind_ports(assignment, gateway)
             | _patch_listeners(assignment, gateway),
@@ -267,9 +277,9 @@ def _bind_shared_listeners(
     """Return the gateway's enabled listeners, each with its route configuration and extension configs."""
     listeners: list[tuple[Resource, Resource, list[Resource]]] = []
     ports = {
-        ListenerName.EGRESS: gateway.egress,
-        ListenerName.INGRESS: gateway.ingress,
-        ListenerName.PUBLIC: gateway.public,
+        ListenerName.EGRESS: gateway.egress_port,
+        ListenerName.INGRESS: gateway.ingress_port,
+        ListenerName.PUBLIC: gateway.public_port,
     }
     for name, port in ports.items():
         resource, routes = assignment.of(LISTENER).get(name), assignment.of(ROUTE).get(name)
@@ -308,7 +318,7 @@ def _bind_listener(
 
 def _patch_listeners(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str, Resource]:
     """Return the listeners that patches add, except those whose port a built-in listener uses."""
-    taken = {gateway.egress, gateway.ingress, gateway.public}
+    taken = {gateway.egress_port, gateway.ingress_port, gateway.public_port}
     return {
         name: resource
         for name, resource in assignment.of(LISTENER).items()
@@ -320,7 +330,7 @@ def _patch_listeners(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str
 
 def ports_taken(assignment: XdsSnapshot, gateway: LocalGateway) -> tuple[int, ...]:
     """Return the service ports that the gateway cannot bind because a built-in listener uses them."""
-    built_in_ports = {gateway.egress, gateway.ingress, gateway.public}
+    built_in_ports = {gateway.egress_port, gateway.ingress_port, gateway.public_port}
     return tuple(port for port, _ in _served_port_listeners(assignment, gateway) if port in built_in_ports)
 
 
@@ -328,7 +338,7 @@ def _served_port_listeners(assignment: XdsSnapshot, gateway: LocalGateway) -> It
     """Yield the per-port service listeners whose callers this gateway serves (egress or public)."""
     for name, resource in assignment.of(LISTENER).items():
         port = names.port_of(name)
-        if port and (gateway.egress or (gateway.public and _is_inbound(resource))):
+        if port and (gateway.egress_port or (gateway.public_port and _is_inbound(resource))):
             yield port, resource
 
 
@@ -419,12 +429,12 @@ def _is_placeholder(group: endpoint_components_pb2.LocalityLbEndpoints) -> bool:
 
 
 def _zone_group(
-    zone: _Zone, share: int, metadata: base_pb2.Metadata | None = None
+    zone: _Zone, weight_multiplier: int, metadata: base_pb2.Metadata | None = None
 ) -> endpoint_components_pb2.LocalityLbEndpoints:
     # A zone without healthy endpoints stays listed. Its weight has no effect while it is unhealthy.
     return endpoint_components_pb2.LocalityLbEndpoints(
         locality=locality_message(zone.locality),
-        load_balancing_weight=uint32(share * max(zone.weight, 1)),
+        load_balancing_weight=uint32(weight_multiplier * max(zone.weight, 1)),
         lb_endpoints=[
             local_endpoint(endpoint.address, endpoint.port, endpoint.health, metadata)
             for endpoint in zone.endpoints
@@ -432,9 +442,9 @@ def _zone_group(
     )
 
 
-def _build_local_assignment(name: str, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
+def _build_local_assignment(envoy_cluster_name: str, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
     """Build the ingress's load assignment, which spreads traffic evenly over the local endpoints."""
     zones = _zones(endpoints)
-    message = empty_assignment(name)
+    message = empty_assignment(envoy_cluster_name)
     message.endpoints.extend(_zone_group(zone, 1) for zone in zones)
-    return make_resource(ENDPOINT, name, message)
+    return make_resource(ENDPOINT, envoy_cluster_name, message)

@@ -67,11 +67,11 @@ Json = dict[str, object]
 
 
 class Poll(NamedTuple):
-    """An Envoy's poll. If `request` is not 0, `levels` are the response to that request."""
+    """An Envoy's poll. If `request_id` is not 0, `levels_by_logger` are the response to that request."""
 
     node_id: str
-    request: int
-    levels: dict[str, str]
+    request_id: int
+    levels_by_logger: dict[str, str]
 
 
 def read_poll(message: bytes) -> Poll:
@@ -80,18 +80,18 @@ def read_poll(message: bytes) -> Poll:
     return Poll(node_id, int(request or 0), dict(pair.split(":") for pair in levels.split(",") if pair))
 
 
-def poll_reply(request: int, overrides: Mapping[str, str]) -> bytes:
-    """Build the reply to a poll. A `request` other than 0 makes the Envoy report its levels."""
-    pairs = ",".join(f"{name}:{level}" for name, level in overrides.items())
-    return f"{request or ''}\n{pairs}".encode()
+def poll_reply(request_id: int, levels_by_logger: Mapping[str, str]) -> bytes:
+    """Build the reply to a poll. A `request_id` other than 0 makes the Envoy report its levels."""
+    pairs = ",".join(f"{name}:{level}" for name, level in levels_by_logger.items())
+    return f"{request_id or ''}\n{pairs}".encode()
 
 
 def render_log_control(
-    *, node_id: str, admin: str, agent_cluster: str, admin_cluster: str
+    *, node_id: str, admin_address: str, agent_cluster: str, admin_cluster: str
 ) -> tuple[Json, Json]:
-    """Return the static cluster and the static listener. `admin` is the admin interface's address."""
+    """Return the static cluster and the static listener. `admin_address` is the admin interface's address."""
     # Envoys that share a network namespace need different sockets.
-    unique = hashlib.sha256(f"{node_id} {admin}".encode()).hexdigest()[:16]
+    unique = hashlib.sha256(f"{node_id} {admin_address}".encode()).hexdigest()[:16]
     address = {"pipe": {"path": f"@{_NAME}-{unique}"}}
     interval = f"{POLL_INTERVAL_S}s"
     timer = {

@@ -65,6 +65,9 @@ def _threshold_action(name: str, threshold: float) -> dict[str, object]:
     return {"name": f"envoy.overload_actions.{name}", "triggers": [trigger]}
 
 
-def _scaled_action(name: str, start: float, end: float) -> dict[str, object]:
-    trigger = {"name": _HEAP, "scaled": {"scaling_threshold": start, "saturation_threshold": end}}
+def _scaled_action(name: str, scaling_threshold: float, saturation_threshold: float) -> dict[str, object]:
+    trigger = {
+        "name": _HEAP,
+        "scaled": {"scaling_threshold": scaling_threshold, "saturation_threshold": saturation_threshold},
+    }
     return {"name": f"envoy.overload_actions.{name}", "triggers": [trigger]}

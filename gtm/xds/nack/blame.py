@@ -42,7 +42,7 @@ class Blame:
 
     rejected_content: bytes
     nack_message: str
-    documents: tuple[str, ...]
+    changed_documents: tuple[str, ...]
     is_confirmed: bool = True
     """False if other parts changed too. This part is then retried with the rest of its bisection group."""
     bisection_group: frozenset[Unit] = frozenset()
@@ -79,12 +79,17 @@ def blame_named(
         unit = (LISTENER, listener.name, file)
         if content := content_of(listener, unit):
             documents = tuple(sorted(footprints.envoy_filters_with_footprint(listener, "access_log")))
-            yield unit, Blame(rejected_content=content, nack_message=listener_error, documents=documents)
+            yield (
+                unit,
+                Blame(rejected_content=content, nack_message=listener_error, changed_documents=documents),
+            )
     for issuer in sorted(revert_jwt.issuers_in_nack(nack_message)):
         content = revert_jwt.issuer_config(listener, issuer)
         if content and not (last_acked and content == revert_jwt.issuer_config(last_acked, issuer)):
             blame = Blame(
-                rejected_content=content, nack_message=listener_error, documents=(issuer.rpartition("/")[0],)
+                rejected_content=content,
+                nack_message=listener_error,
+                changed_documents=(issuer.rpartition("/")[0],),
             )
             yield (listener.type_url, listener.name, issuer), blame
 
@@ -110,7 +115,9 @@ def _blame_patches(
     ):
         if hashes[document] != acked_hashes.get(document):
             blame = Blame(
-                rejected_content=hashes[document].encode(), nack_message=nack_message, documents=(document,)
+                rejected_content=hashes[document].encode(),
+                nack_message=nack_message,
+                changed_documents=(document,),
             )
             yield (LISTENER, listener.name, document), blame
 
@@ -128,7 +135,7 @@ def _blame_hosts(
         if documents := _changed_documents(hashes, acked_hashes):
             yield (
                 (ROUTE, resource.name, name),
-                Blame(rejected_content=host.body, nack_message=nack_message, documents=documents),
+                Blame(rejected_content=host.body, nack_message=nack_message, changed_documents=documents),
             )
 
 
@@ -146,7 +153,9 @@ def blame_services(resource: Resource, last_acked: Resource | None, nack_message
         (ROUTE, resource.name, host.name): Blame(
             rejected_content=host.body,
             nack_message=nack_message,
-            documents=(f"GlobalService/{host.name}" if is_service_virtual_host(host.name) else host.name,),
+            changed_documents=(
+                f"GlobalService/{host.name}" if is_service_virtual_host(host.name) else host.name,
+            ),
         )
         for host in changed
     }
@@ -166,10 +175,12 @@ def blame_whole(
     ):
         documents = tuple(sorted(fleet_wide))  # reverting the other documents' filters did not help
     documents = documents or tuple(
-        sorted({name for blame in reverted_parts.values() for name in blame.documents})
+        sorted({name for blame in reverted_parts.values() for name in blame.changed_documents})
     )
     blame = Blame(
-        rejected_content=content_of(resource, unit) or b"", nack_message=nack_message, documents=documents
+        rejected_content=content_of(resource, unit) or b"",
+        nack_message=nack_message,
+        changed_documents=documents,
     )
     return {unit: blame} if documents else {}
 
@@ -178,7 +189,7 @@ def revert_trials(suspects: Blames, spared_documents: set[str]) -> list[Blames]:
     """Return the sets of parts to try reverting: those of one document, then of two, and finally of all."""
     units_by_document: dict[str, set[Unit]] = {}
     for unit, blame in suspects.items():
-        for document in sorted(set(blame.documents) - spared_documents):
+        for document in sorted(set(blame.changed_documents) - spared_documents):
             units_by_document.setdefault(document, set()).add(unit)
     groups = sorted(units_by_document.values(), key=len)
     partial_choices = (chosen for size in range(1, len(groups)) for chosen in combinations(groups, size))

@@ -71,7 +71,7 @@ def record_acks_and_nacks(
 ) -> NackRecoveryState:
     for type_url in MESSAGE_TYPES:
         sent = published.of(type_url)
-        acked_versions = client.acknowledged.get(type_url, {})
+        acked_versions = client.acked_versions_by_type.get(type_url, {})
         nack = client.nacks.get(type_url)
         if type_url in client.synced_versions and (sent or type_url == EXTENSION_CONFIG):
             state = _record_ack(state, type_url, sent, {})
@@ -131,10 +131,10 @@ def _record_ack(
 def _next_suspects(blamed: Blames) -> list[Unit]:
     """Return the smallest half of a resource's suspects. If a whole listener is reverted, it goes first."""
     whole_listeners = {unit: blame for unit, blame in blamed.items() if unit[0] == LISTENER and not unit[2]}
-    confirmed_counts = Counter(blame.documents for blame in blamed.values() if blame.is_confirmed)
+    confirmed_counts = Counter(blame.changed_documents for blame in blamed.values() if blame.is_confirmed)
     halves: dict[frozenset[Unit], list[Unit]] = {}
     for unit, blame in (whole_listeners or blamed).items():
-        if not blame.is_confirmed and confirmed_counts[blame.documents] < _MAX_CONFIRMED_HOSTS:
+        if not blame.is_confirmed and confirmed_counts[blame.changed_documents] < _MAX_CONFIRMED_HOSTS:
             halves.setdefault(blame.bisection_group, []).append(unit)
     return min(halves.values(), key=len, default=[])
 
@@ -165,7 +165,7 @@ def _record_nack(
     if resource.type_url == EXTENSION_CONFIG and not new_blames:
         is_shared = is_jwt_config(resource) or is_peer_config(resource)
         documents = () if is_shared else (plugin_document(resource.name),)
-        blame = Blame(rejected_content=resource.body, nack_message=nack_message, documents=documents)
+        blame = Blame(rejected_content=resource.body, nack_message=nack_message, changed_documents=documents)
         return replace(
             state, blamed_parts={(resource.type_url, resource.name, ""): blame, **state.blamed_parts}
         )
@@ -275,16 +275,16 @@ def _revert_part(resource: Resource, part: str, last_acked: Resource | None) -> 
 
 
 @lru_cache(maxsize=64)
-def _revert_patches(listener: Resource, document: str, last_acked: Resource | None) -> Resource:
+def _revert_patches(listener: Resource, envoy_filter_key: str, last_acked: Resource | None) -> Resource:
     message = listener_pb2.Listener.FromString(listener.body)
     acked_listener = listener_pb2.Listener.FromString(last_acked.body) if last_acked else None
-    scoped_filters.revert_scoped_filters(message, document, acked_listener)
+    scoped_filters.revert_scoped_filters(message, envoy_filter_key, acked_listener)
     metadata = message.metadata.filter_metadata
-    del metadata[PATCHES_METADATA].fields[document]
+    del metadata[PATCHES_METADATA].fields[envoy_filter_key]
     if acked_listener is not None:
-        footprints.revert_footprint(message, document, acked_listener)
-        if acked_hash := read_patch_hashes(acked_listener.metadata).get(document):
-            metadata[PATCHES_METADATA].fields[document].string_value = acked_hash
+        footprints.revert_footprint(message, envoy_filter_key, acked_listener)
+        if acked_hash := read_patch_hashes(acked_listener.metadata).get(envoy_filter_key):
+            metadata[PATCHES_METADATA].fields[envoy_filter_key].string_value = acked_hash
     # Envoy drains all connections on any change outside the filter chains, even empty metadata.
     if not metadata[PATCHES_METADATA].fields:
         del metadata[PATCHES_METADATA]
@@ -312,7 +312,9 @@ def _revert_virtual_hosts(
 
 
 @lru_cache(maxsize=8)
-def _revert_filter_scopes(routes: Resource, last_acked: Resource, documents: frozenset[str]) -> Resource:
+def _revert_filter_scopes(
+    routes: Resource, last_acked: Resource, envoy_filter_keys: frozenset[str]
+) -> Resource:
     """Keep reverted filters enabled for the same services as before."""
     table = read_table(routes)
     hosts = dict(table.hosts)
@@ -320,7 +322,9 @@ def _revert_filter_scopes(routes: Resource, last_acked: Resource, documents: fro
         if hosts.get(name, acked_host) != acked_host:
             hosts[name] = replace(
                 hosts[name],
-                body=scoped_filters.copy_enabled_filters(hosts[name].body, acked_host.body, documents),
+                body=scoped_filters.copy_enabled_filters(
+                    hosts[name].body, acked_host.body, envoy_filter_keys
+                ),
             )
     return write_table(table, hosts).resource
 
@@ -342,9 +346,9 @@ def reverted_resources(state: NackRecoveryState) -> Mapping[tuple[str, str], str
 def documents_by_nack(state: NackRecoveryState) -> dict[tuple[str, str], tuple[str, ...]]:
     """Return the responsible documents, if known, by type URL and NACK message."""
     documents = {
-        (unit[0], blame.nack_message): blame.documents
+        (unit[0], blame.nack_message): blame.changed_documents
         for unit, blame in state.blamed_parts.items()
-        if not blame.documents
+        if not blame.changed_documents
     }
     for type_url in MESSAGE_TYPES:
         for document, message in blamed_documents(state, type_url).items():
@@ -356,4 +360,4 @@ def blamed_documents(state: NackRecoveryState, type_url: str) -> dict[str, str]:
     """Return the documents blamed for NACKs of one type, sorted, each with its NACK message."""
     blames = [blame for unit, blame in state.blamed_parts.items() if unit[0] == type_url]
     likeliest = [blame for blame in blames if blame.is_confirmed] or blames
-    return dict(sorted((name, blame.nack_message) for blame in likeliest for name in blame.documents))
+    return dict(sorted((name, blame.nack_message) for blame in likeliest for name in blame.changed_documents))

@@ -43,13 +43,13 @@ def diff_footprint(before: Listener, after: Listener) -> set[str]:
     return footprint
 
 
-def write_footprint(listener: Listener, document: str, footprint: Iterable[str]) -> None:
+def write_footprint(listener: Listener, envoy_filter_key: str, footprint: Iterable[str]) -> None:
     """Store an EnvoyFilter's footprint in the listener, replacing any previous one."""
     metadata = listener.metadata.filter_metadata
     if text := "\n".join(sorted(footprint)):
-        metadata[_METADATA_KEY].fields[document].string_value = text
-    elif _read_footprint(listener, document):
-        del metadata[_METADATA_KEY].fields[document]
+        metadata[_METADATA_KEY].fields[envoy_filter_key].string_value = text
+    elif _read_footprint(listener, envoy_filter_key):
+        del metadata[_METADATA_KEY].fields[envoy_filter_key]
         if not metadata[_METADATA_KEY].fields:
             del metadata[_METADATA_KEY]
 
@@ -60,12 +60,14 @@ def envoy_filters_with_footprint(listener: Resource, field: str = "") -> set[str
     return {document for document, text in footprints.items() if f".{field}" in text.string_value}
 
 
-def revert_footprint(listener: Listener, document: str, last_acked: Listener) -> None:
+def revert_footprint(listener: Listener, envoy_filter_key: str, last_acked: Listener) -> None:
     """Restore from `last_acked` every field that the EnvoyFilter changes in either listener.
 
     A filter chain that `last_acked` lacks gets the items that the EnvoyFilter had added to the first chain.
     """
-    footprint = _resolved_footprint(listener, document) | _resolved_footprint(last_acked, document)
+    footprint = _resolved_footprint(listener, envoy_filter_key) | _resolved_footprint(
+        last_acked, envoy_filter_key
+    )
     old_holders = dict(_walk_listener(last_acked))
     first_by_type = {type(holder): holder for holder in reversed(old_holders.values())}
     if footprint:
@@ -77,7 +79,7 @@ def revert_footprint(listener: Listener, document: str, last_acked: Listener) ->
                     _undo_items(new, old, field, footprint)
                 elif _key(new, field) in footprint and not is_new_chain:
                     _copy_field(old, new, field)
-    write_footprint(listener, document, _read_footprint(last_acked, document))
+    write_footprint(listener, envoy_filter_key, _read_footprint(last_acked, envoy_filter_key))
 
 
 def _undo_items(new: Message, old: Message, field: str, footprint: AbstractSet[str]) -> None:
@@ -94,30 +96,33 @@ def _undo_items(new: Message, old: Message, field: str, footprint: AbstractSet[s
             )
 
 
-def _index_before(followers: list[str], current_keys: list[str]) -> int:
-    """Return the index of the first of `followers` that is still present, even if it was modified."""
+def _index_before(following_keys: list[str], current_keys: list[str]) -> int:
+    """Return the index of the first of `following_keys` that is still present, even if it was modified."""
     current_names = list(map(_without_hash, current_keys))
-    for key in followers:
+    for key in following_keys:
         if _without_hash(key) in current_names:
             return current_keys.index(key) if key in current_keys else current_names.index(_without_hash(key))
-    return 0 if followers else len(current_keys)
+    return 0 if following_keys else len(current_keys)
 
 
-def _read_footprint(listener: Listener, document: str) -> list[str]:
+def _read_footprint(listener: Listener, envoy_filter_key: str) -> list[str]:
     footprints = listener.metadata.filter_metadata.get(_METADATA_KEY)
-    if footprints is None or document not in footprints.fields:
+    if footprints is None or envoy_filter_key not in footprints.fields:
         return []
-    return str(footprints.fields[document].string_value).split("\n")
+    return str(footprints.fields[envoy_filter_key].string_value).split("\n")
 
 
-def _resolved_footprint(listener: Listener, document: str) -> set[str]:
+def _resolved_footprint(listener: Listener, envoy_filter_key: str) -> set[str]:
     """Return the footprint. Items that a later patch modified are identified by name only."""
     current_keys: set[str] = set()
     for _, holder in _walk_listener(listener):
         for field, is_list in _fields(holder).items():
             if is_list:
                 current_keys.update(_key(holder, field, item) for item in getattr(holder, field))
-    return {key if key in current_keys else _without_hash(key) for key in _read_footprint(listener, document)}
+    return {
+        key if key in current_keys else _without_hash(key)
+        for key in _read_footprint(listener, envoy_filter_key)
+    }
 
 
 def _walk_listener(listener: Listener, *, write_back: bool = False) -> Iterator[tuple[str, Message]]:
@@ -146,9 +151,9 @@ def _fields(*holders: Message) -> dict[str, bool]:
     }
 
 
-def _value_if_set(holder: Message, name: str) -> list[object]:
+def _value_if_set(holder: Message, field_name: str) -> list[object]:
     """Return the field's value in a list, or [] if unset. An empty message differs from an absent one."""
-    return [value for field, value in holder.ListFields() if field.name == name]
+    return [value for field, value in holder.ListFields() if field.name == field_name]
 
 
 def _copy_field(old: Message, new: Message, field: str) -> None:
@@ -179,9 +184,9 @@ def _hash(message: Message) -> str:
     return sha256(message.SerializeToString(deterministic=True)).hexdigest()[:12]
 
 
-def _without_hash(key: str) -> str:
-    return key.partition("#")[0]
+def _without_hash(footprint_key: str) -> str:
+    return footprint_key.partition("#")[0]
 
 
-def _is_within(key: str, footprint: AbstractSet[str]) -> bool:
-    return key in footprint or _without_hash(key) in footprint
+def _is_within(footprint_key: str, footprint: AbstractSet[str]) -> bool:
+    return footprint_key in footprint or _without_hash(footprint_key) in footprint

@@ -113,7 +113,9 @@ def _listener_patches(ordered: Iterable[Patch], matched_ids: frozenset[PatchId])
     )
 
 
-def _read_all(memo: Memo, documents: Sequence[EnvoyFilter], hosts: Mapping[str, PatchTarget]) -> Patches:
+def _read_all(
+    memo: Memo, documents: Sequence[EnvoyFilter], targets_by_host: Mapping[str, PatchTarget]
+) -> Patches:
     """Parse and order the patches, without matching them to services."""
     ranks = {
         document.key: (document.key.namespace != ROOT_NAMESPACE, age)
@@ -121,18 +123,22 @@ def _read_all(memo: Memo, documents: Sequence[EnvoyFilter], hosts: Mapping[str, 
     }
     ordered = sorted(documents, key=lambda document: (document.spec.priority, ranks[document.key]))
     results = PatchResults()
-    patches = [patch for document in ordered for patch in _read_envoy_filter(document, hosts, results, memo)]
+    patches = [
+        patch
+        for document in ordered
+        for patch in _read_envoy_filter(document, targets_by_host, results, memo)
+    ]
     return Patches(
         ordered=tuple(_inline_extension_configs(patches, results)), name_precedence=ranks, results=results
     )
 
 
 def _read_envoy_filter(
-    document: EnvoyFilter, hosts: Mapping[str, PatchTarget], results: PatchResults, memo: Memo
+    document: EnvoyFilter, targets_by_host: Mapping[str, PatchTarget], results: PatchResults, memo: Memo
 ) -> Iterator[Patch]:
     for index, raw_config in enumerate(document.spec.config_patches):
         missing_host_errors: list[str] = []
-        config = _translate_cluster_names(raw_config, hosts, missing_host_errors)
+        config = _translate_cluster_names(raw_config, targets_by_host, missing_host_errors)
         patch, reason = memo.call(
             (document.key, index), _parse_patch, document, index, config, missing_host_errors
         )
@@ -161,15 +167,15 @@ def _parse_patch(
 
 
 def _translate_cluster_names(
-    config: ConfigPatchPart, hosts: Mapping[str, PatchTarget], missing_host_errors: list[str]
+    config: ConfigPatchPart, targets_by_host: Mapping[str, PatchTarget], missing_host_errors: list[str]
 ) -> ConfigPatchPart:
     """Replace Istio cluster names such as `outbound|80||web.shop.svc.cluster.local` with gtm's names."""
 
     def translate_name(match: re.Match[str]) -> str:
         _, port, subset, host = match.groups()
-        if host in hosts:
-            extra_port = int(port or 0) if int(port or 0) in hosts[host].extra_ports else 0
-            return names.egress_cluster(hosts[host].key, subset, extra_port)
+        if host in targets_by_host:
+            extra_port = int(port or 0) if int(port or 0) in targets_by_host[host].extra_ports else 0
+            return names.egress_cluster(targets_by_host[host].key, subset, extra_port)
         missing_host_errors.append(f"routes to {match[0]}, but there is no GlobalService {host}")
         return match[0]
 

@@ -30,7 +30,7 @@ def envoy_filters_in_listener(listener: Resource) -> set[str]:
 
 
 def revert_scoped_filters(
-    listener: listener_pb2.Listener, document: str, last_acked: listener_pb2.Listener | None
+    listener: listener_pb2.Listener, envoy_filter_key: str, last_acked: listener_pb2.Listener | None
 ) -> None:
     """Restore an EnvoyFilter's scoped filters from `last_acked`, or remove them if it had none.
 
@@ -39,15 +39,15 @@ def revert_scoped_filters(
     """
     acked_managers = connection_managers(last_acked) if last_acked else ()
     acked_filters = next(
-        filter(None, (_filters_added_by(manager, document) for _, manager in acked_managers)), []
+        filter(None, (_filters_added_by(manager, envoy_filter_key) for _, manager in acked_managers)), []
     )
     for network_filter, manager in connection_managers(listener):
         if last_acked:
             replacements = acked_filters
         else:
-            added = _filters_added_by(manager, document)
+            added = _filters_added_by(manager, envoy_filter_key)
             replacements = [_fail_closed_filter(http_filter.name) for http_filter in added]
-        _replace_filters(manager, document, replacements)
+        _replace_filters(manager, envoy_filter_key, replacements)
         network_filter.typed_config.CopyFrom(pack(manager))
 
 
@@ -62,15 +62,15 @@ def envoy_filters_in_host(host: bytes) -> set[str]:
     return set(map(_envoy_filter_in_name, VirtualHost.FromString(host).typed_per_filter_config)) - {""}
 
 
-def copy_enabled_filters(host: bytes, source_host: bytes, documents: Collection[str]) -> bytes:
-    """Return `host` with the scoped filters of `documents` enabled wherever `source_host` enables them.
+def copy_enabled_filters(host: bytes, source_host: bytes, envoy_filter_keys: Collection[str]) -> bytes:
+    """Return `host` with the scoped filters of `envoy_filter_keys` enabled where `source_host` enables them.
 
     Their per-filter config is not copied from `source_host`, because it may have caused the NACK.
     """
     message = VirtualHost.FromString(host)
     filter_config = FilterConfig()
     for name, packed_config in VirtualHost.FromString(source_host).typed_per_filter_config.items():
-        if _envoy_filter_in_name(name) in documents and not (
+        if _envoy_filter_in_name(name) in envoy_filter_keys and not (
             packed_config.Unpack(filter_config) and filter_config.disabled
         ):
             enable_scoped_filter(message, name)
@@ -93,23 +93,27 @@ def _envoy_filter_of(http_filter: HttpFilter) -> str:
     return _envoy_filter_in_name(http_filter.name) if http_filter.disabled else ""
 
 
-def _envoy_filter_in_name(name: str) -> str:
-    _, space, key = name.rpartition(" ")
-    return f"EnvoyFilter/{key}" if space and not name.startswith(GTM_FILTER_PREFIX) else ""
+def _envoy_filter_in_name(http_filter_name: str) -> str:
+    _, space, key = http_filter_name.rpartition(" ")
+    return f"EnvoyFilter/{key}" if space and not http_filter_name.startswith(GTM_FILTER_PREFIX) else ""
 
 
-def _filters_added_by(manager: HttpConnectionManager, document: str) -> list[HttpFilter]:
-    return [http_filter for http_filter in manager.http_filters if _envoy_filter_of(http_filter) == document]
+def _filters_added_by(manager: HttpConnectionManager, envoy_filter_key: str) -> list[HttpFilter]:
+    return [
+        http_filter
+        for http_filter in manager.http_filters
+        if _envoy_filter_of(http_filter) == envoy_filter_key
+    ]
 
 
 def _replace_filters(
-    manager: HttpConnectionManager, document: str, replacements: Sequence[HttpFilter]
+    manager: HttpConnectionManager, envoy_filter_key: str, replacements: Sequence[HttpFilter]
 ) -> None:
     """Replace an EnvoyFilter's filters in place. Any extra replacements go in the last position."""
     indexes = [
         index
         for index, http_filter in enumerate(manager.http_filters)
-        if _envoy_filter_of(http_filter) == document
+        if _envoy_filter_of(http_filter) == envoy_filter_key
     ]
     if not indexes:
         for replacement in replacements:

@@ -40,10 +40,10 @@ class SharedPatches:
     """The Envoy clusters and listeners that patches add, and their additions to each route configuration."""
 
     patches: Patches
-    clusters: tuple[Resource, ...] = ()
-    listeners: tuple[Resource, ...] = ()
-    routes: dict[ListenerName, bytes]
-    tally: PatchResults
+    added_clusters: tuple[Resource, ...] = ()
+    added_listeners: tuple[Resource, ...] = ()
+    route_config_additions: dict[ListenerName, bytes]
+    results: PatchResults
 
     def listener(self, resource: Resource, memo: Memo) -> Resource:
         patches = self.patches.listener_patches
@@ -51,47 +51,59 @@ class SharedPatches:
 
     def routing(self, resource: Resource) -> Resource:
         """Return one cluster's patched route configuration. Concatenating serialised messages merges them."""
-        added = self.routes.get(ListenerName(resource.name))
+        added = self.route_config_additions.get(ListenerName(resource.name))
         return resource_from_bytes(ROUTE, resource.name, [*resource.parts, added]) if added else resource
 
 
 def patch_shared_resources(
     patches: Patches,
     services: Sequence[Service],
-    secured: Sequence[ServiceSecurity],
-    entered: Sequence[ServiceSecurity],
+    jwt_policies: Sequence[ServiceSecurity],
+    public_jwt_policies: Sequence[ServiceSecurity],
     memo: Memo,
 ) -> SharedPatches:
-    """Validate the patches to shared resources once. `secured` and `entered` are the policies with JWTs."""
+    """Validate the patches to shared resources once.
+
+    `jwt_policies` and `public_jwt_policies` are the policies with JWTs.
+    """
     if not patches.ordered:
-        return SharedPatches(patches=patches, routes={}, tally=PatchResults())
+        return SharedPatches(patches=patches, route_config_additions={}, results=PatchResults())
     brings = any(patch.apply_to == "VIRTUAL_HOST" and patch.is_addition for patch in patches.ordered)
     authorities: set[str] = set()
     if brings:
         for service in services:
             authorities.update(service.hosts.domains, service.hosts.attached)
     tally = PatchResults()
-    tally.add(memo.call("", _validate_on_listeners, patches.listener_patches, secured, entered))
-    taken = {resource.name for resource in jwt_authn_rbac.build_jwks_clusters([*secured, *entered])}
+    tally.add(
+        memo.call("", _validate_on_listeners, patches.listener_patches, jwt_policies, public_jwt_policies)
+    )
+    taken = {
+        resource.name
+        for resource in jwt_authn_rbac.build_jwks_clusters([*jwt_policies, *public_jwt_policies])
+    }
     ranked = sorted(patches.ordered, key=lambda patch: patches.name_precedence[patch.document])
     return SharedPatches(
         patches=patches,
-        clusters=tuple(added_clusters(ranked, taken, tally)),
-        listeners=tuple(added_listeners(patches.ordered, tally)),
-        routes={side: _additions(side, patches.ordered, authorities, tally) for side in ListenerName},
-        tally=tally,
+        added_clusters=tuple(added_clusters(ranked, taken, tally)),
+        added_listeners=tuple(added_listeners(patches.ordered, tally)),
+        route_config_additions={
+            side: _additions(side, patches.ordered, authorities, tally) for side in ListenerName
+        },
+        results=tally,
     )
 
 
 def _validate_on_listeners(
-    patches: Sequence[Patch], secured: Sequence[ServiceSecurity], entered: Sequence[ServiceSecurity]
+    patches: Sequence[Patch],
+    jwt_policies: Sequence[ServiceSecurity],
+    public_jwt_policies: Sequence[ServiceSecurity],
 ) -> PatchResults:
     tally, told = PatchResults(), FleetTelemetry()
     for resource in (
-        listeners.build_egress_listener("cluster", secured, told),
-        listeners.build_public_listener("cluster", CountedLocalities(), entered, told),
+        listeners.build_egress_listener("cluster", jwt_policies, told),
+        listeners.build_public_listener("cluster", CountedLocalities(), public_jwt_policies, told),
         listeners.build_ingress_listener(
-            "cluster", ["spiffe://domain/gateway"], secured, told, plaintext=True
+            "cluster", ["spiffe://domain/gateway"], jwt_policies, told, plaintext=True
         ),
     ):
         patch_listener(resource, patches, tally)
@@ -99,26 +111,26 @@ def _validate_on_listeners(
 
 
 def _additions(
-    side: ListenerName, patches: Iterable[Patch], authorities: set[str], tally: PatchResults
+    listener_name: ListenerName, patches: Iterable[Patch], taken_domains: set[str], results: PatchResults
 ) -> bytes:
-    whole, acting, used = route_pb2.RouteConfiguration(), list[Patch](), set(authorities)
+    whole, acting, used = route_pb2.RouteConfiguration(), list[Patch](), set(taken_domains)
     for patch in patches:
         match = patch.config.match.route_configuration
         if (
-            side not in patch.listeners
+            listener_name not in patch.listeners
             or patch.is_per_service
-            or (match and match.name in set(ListenerName) - {side})
+            or (match and match.name in set(ListenerName) - {listener_name})
         ):
             continue
-        where, value = f"route configuration {side}", patch.value
+        where, value = f"route configuration {listener_name}", patch.value
         if patch.apply_to == "ROUTE_CONFIGURATION" and isinstance(value, route_pb2.RouteConfiguration):
             reason = _route_config_merge_error(patch, value)
             if not reason:
                 whole.MergeFrom(value)
         elif patch.apply_to == "VIRTUAL_HOST" and isinstance(value, route_components_pb2.VirtualHost):
-            if side is ListenerName.INGRESS and len(patch.listeners) > 1:
+            if listener_name is ListenerName.INGRESS and len(patch.listeners) > 1:
                 continue  # other clusters request only services
-            reason = _added_host_error(patch, value, side, used)
+            reason = _added_host_error(patch, value, listener_name, used)
             if not reason:
                 used |= set(value.domains)
                 whole.virtual_hosts.append(value)
@@ -126,9 +138,9 @@ def _additions(
         else:
             continue
         if reason:
-            tally.record_rejected(patch, where, reason)
+            results.record_rejected(patch, where, reason)
         else:
-            tally.record_applied(patch)
+            results.record_applied(patch)
             acting.append(patch)
     if acting:
         record_applied_patches(whole.metadata, acting)
@@ -148,16 +160,19 @@ def _route_config_merge_error(patch: Patch, value: route_pb2.RouteConfiguration)
 
 
 def _added_host_error(
-    patch: Patch, value: route_components_pb2.VirtualHost, side: ListenerName, used: set[str]
+    patch: Patch,
+    value: route_components_pb2.VirtualHost,
+    listener_name: ListenerName,
+    taken_domains: set[str],
 ) -> str:
     if not patch.selects_all_services:
         return (
             "only an EnvoyFilter in istio-system that selects no service can add a virtual host; add "
             "the hosts to a GlobalService instead"
         )
-    if side is ListenerName.INGRESS:
+    if listener_name is ListenerName.INGRESS:
         return "the ingress listener serves only services, so it accepts no added virtual host"
     if "/" in value.name or not value.name:
         return "the virtual host needs a name without a slash; names with a slash are reserved for services"
-    taken = sorted(used & set(value.domains))
+    taken = sorted(taken_domains & set(value.domains))
     return f"{taken[0]} already belongs to a service or to another patch" if taken else ""

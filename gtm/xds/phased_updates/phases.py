@@ -245,16 +245,16 @@ def _withdrawn(state: PhaseState, target: XdsSnapshot, now_s: float) -> dict[str
 
 def _route_step(
     state: PhaseState,
-    name: str,
+    route_config_name: str,
     resource: Resource,
     acknowledged: Acknowledged,
     retained_hosts: list[str],
     now_s: float,
 ) -> tuple[RouteState, list[Waiting]]:
-    before = state.routes.get(name)
+    before = state.routes.get(route_config_name)
     target = _parse_target(before, resource)
-    presence = _route_presence(acknowledged, name, was_published=before is not None)
-    version = acknowledged.get(ROUTE, {}).get(name)
+    presence = _route_presence(acknowledged, route_config_name, was_published=before is not None)
+    version = acknowledged.get(ROUTE, {}).get(route_config_name)
     if before is not None:
         before = _record_route_ack(before, presence, version)
     if before is None or presence is RoutePresence.EMPTY:
@@ -269,7 +269,9 @@ def _route_step(
             if _is_host_ready(host, acknowledged, state.published) and host.clusters <= published.keys():
                 return True
             # After the timeout, enforcing the new policies matters more than having the clusters ready.
-            is_late = now_s - state.waiting_since_s.get((name, host.name), now_s) >= PHASE_TIMEOUT_S
+            is_late = (
+                now_s - state.waiting_since_s.get((route_config_name, host.name), now_s) >= PHASE_TIMEOUT_S
+            )
             return is_late and host.name in old and with_current_policies(old[host.name], host) is None
 
         composed = compose_virtual_hosts(old, target.hosts, is_ready=ready, retained_hosts=retained_hosts)
@@ -280,13 +282,15 @@ def _route_step(
             hosts = {**hosts, **with_new_policies}
     after = _submit(before, target, write_table(target, hosts), version)
     unacknowledged = [""] if presence is not RoutePresence.EMPTY and after.in_flight else []
-    return after, [(name, host) for host in (*stuck, *unacknowledged)]
+    return after, [(route_config_name, host) for host in (*stuck, *unacknowledged)]
 
 
-def _route_presence(acknowledged: Acknowledged, name: str, *, was_published: bool) -> RoutePresence:
+def _route_presence(
+    acknowledged: Acknowledged, route_config_name: str, *, was_published: bool
+) -> RoutePresence:
     routes, clusters = acknowledged.get(ROUTE), acknowledged.get(CLUSTER)
     if routes is not None:
-        return RoutePresence.HOLDS if name in routes else RoutePresence.EMPTY
+        return RoutePresence.HOLDS if route_config_name in routes else RoutePresence.EMPTY
     # A reconnecting gateway reports its resources one type at a time, starting with clusters.
     return RoutePresence.UNKNOWN if clusters or (clusters is None and was_published) else RoutePresence.EMPTY
 
@@ -297,25 +301,25 @@ def _parse_target(before: RouteState | None, resource: Resource) -> ParsedRouteC
     return read_table(resource)
 
 
-def _record_route_ack(routes: RouteState, presence: RoutePresence, version: str | None) -> RouteState:
+def _record_route_ack(routes: RouteState, presence: RoutePresence, acked_version: str | None) -> RouteState:
     """Record an ACK. Versions older than the ACKed one are out of use."""
     if presence is RoutePresence.EMPTY:
         last = InFlightRoutes(route_config=routes.published, referenced_clusters=routes.published.clusters)
         in_flight = routes.in_flight or (last,)
         return replace(routes, acked=None, in_flight=in_flight)
     for index, flight in enumerate(routes.in_flight):
-        if flight.route_config.resource.version == version:
+        if flight.route_config.resource.version == acked_version:
             return replace(routes, acked=flight.route_config, in_flight=routes.in_flight[index + 1 :])
     return routes
 
 
 def _submit(
-    before: RouteState | None, target: ParsedRouteConfig, table: ParsedRouteConfig, version: str | None
+    before: RouteState | None, target: ParsedRouteConfig, table: ParsedRouteConfig, acked_version: str | None
 ) -> RouteState:
     """Publish the route configuration, unless the same content is already published."""
     if before is None:
         # After an agent restart, the gateway may already have this version.
-        if table.resource.version == version:
+        if table.resource.version == acked_version:
             return RouteState(target=target, published=table, acked=table)
         return RouteState(
             target=target,

@@ -84,12 +84,12 @@ def read_outlines(resource: Resource) -> Sequence[VirtualHostSummary]:
     return list(chain.from_iterable(map(_PARTS.__getitem__, resource.parts)))
 
 
-def _read_part(part: bytes) -> tuple[VirtualHostSummary, ...]:
+def _read_part(serialised_route_config: bytes) -> tuple[VirtualHostSummary, ...]:
     return tuple(
         VirtualHostSummary(
             name=host.name, listed_domains=tuple(host.domains[:]), clusters=frozenset(clusters_of(host))
         )
-        for host in route_pb2.RouteConfiguration.FromString(part).virtual_hosts[:]
+        for host in route_pb2.RouteConfiguration.FromString(serialised_route_config).virtual_hosts[:]
     )
 
 

@@ -51,12 +51,13 @@ class Versions(Mapping[str, str]):
 class ClientStatus:
     """One client's status, from its newest ADS stream or its newest stream of each type.
 
-    All mappings are keyed by type URL. `acknowledged` maps resource names to ACKed versions; for state of the
-    world, these are the contents of the ACKed responses. `nacks` keeps a type's last NACK until its next ACK.
+    All mappings are keyed by type URL. `acked_versions_by_type` maps resource names to ACKed versions; for
+    state of the world, these are the contents of the ACKed responses. `nacks` keeps a type's last NACK until
+    its next ACK.
     """
 
     connected: bool
-    acknowledged: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    acked_versions_by_type: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     synced_versions: Mapping[str, str] = field(default_factory=dict)
     """The snapshot version of each fully synced type. Pending and NACKed types are omitted."""
     nacks: Mapping[str, NackDetails] = field(default_factory=dict)
@@ -68,7 +69,7 @@ def stream_client_status(
     subscriptions = state.subscriptions.values()
     return ClientStatus(
         connected=connected,
-        acknowledged={
+        acked_versions_by_type={
             subscription.type_url: Versions(subscription.accepted) for subscription in subscriptions
         },
         synced_versions={
@@ -91,7 +92,7 @@ def merge_statuses(statuses: Iterable[ClientStatus]) -> ClientStatus:
     for status in rest:
         merged = ClientStatus(
             connected=merged.connected or status.connected,
-            acknowledged={**merged.acknowledged, **status.acknowledged},
+            acked_versions_by_type={**merged.acked_versions_by_type, **status.acked_versions_by_type},
             synced_versions={**merged.synced_versions, **status.synced_versions},
             nacks={**merged.nacks, **status.nacks},
         )

@@ -106,9 +106,11 @@ def parse_request(message_type: type[Message], wire: bytes) -> Message:
         return message_type.FromString(wire.replace(detail, detail.replace(error_text, sanitized)))
 
 
-def _raw_field(wire: bytes, number: int) -> bytes:
+def _raw_field(wire: bytes, field_number: int) -> bytes:
     fields = UnknownFieldSet(empty_pb2.Empty.FromString(wire))
-    values = (fields[index].data for index in range(len(fields)) if fields[index].field_number == number)
+    values = (
+        fields[index].data for index in range(len(fields)) if fields[index].field_number == field_number
+    )
     return next((data for data in values if isinstance(data, bytes)), b"")
 
 

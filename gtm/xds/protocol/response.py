@@ -120,12 +120,16 @@ def _record_sent(
     index: TypeIndex,
     response: XdsResponse | None,
     sent: Mapping[str, Resource],
-    deferred: frozenset[str],
+    deferred_names: frozenset[str],
 ) -> Subscription:
     # Fully synced streams share the snapshot's mapping, so 500 streams need only one copy.
     shared = index.resources if len(sent) == len(index.resources) and sent == index.resources else sent
     updated = replace(
-        subscription, told=shared, seen=index.serial, owed=subscription.owed & deferred, recheck=deferred
+        subscription,
+        told=shared,
+        seen=index.serial,
+        owed=subscription.owed & deferred_names,
+        recheck=deferred_names,
     )
     if subscription.quarantine:
         updated = _release_quarantine(updated, index)
@@ -144,10 +148,10 @@ def _release_quarantine(subscription: Subscription, index: TypeIndex) -> Subscri
     return replace(subscription, quarantine=remaining, refusal=subscription.refusal if remaining else None)
 
 
-def _is_awaited_orphan(subscription: Subscription, name: str, snapshot: IndexedSnapshot) -> bool:
+def _is_awaited_orphan(subscription: Subscription, resource_name: str, snapshot: IndexedSnapshot) -> bool:
     """Return whether the client would keep waiting for the endpoints of a removed cluster.
 
     Other clients need no response (xDS, "Knowing When a Requested Resource Does Not Exist").
     """
-    client_waits = subscription.dialect is ClientKind.ENVOY or name in subscription.inherited
-    return client_waits and subscription.type_url == ENDPOINT and name not in snapshot.endpoint_names
+    client_waits = subscription.dialect is ClientKind.ENVOY or resource_name in subscription.inherited
+    return client_waits and subscription.type_url == ENDPOINT and resource_name not in snapshot.endpoint_names

@@ -83,23 +83,27 @@ def partner_validators(partners: Iterable[Partner]) -> list[Resource]:
     return validators
 
 
-def egress_clusters(partners: Iterable[Partner], cluster: ClusterName, own_domain: str) -> list[Resource]:
+def egress_clusters(
+    partners: Iterable[Partner], cluster: ClusterName, own_trust_domain: str
+) -> list[Resource]:
     """Build an Envoy cluster for the gateways of each partner that `cluster` may call."""
     return [
-        _partner_cluster(partner, outbound, outbound.server_name or federated_server_name(own_domain))
+        _partner_cluster(partner, outbound, outbound.server_name or federated_server_name(own_trust_domain))
         for partner in partners
         if (outbound := partner.outbound(cluster)) is not None
     ]
 
 
-def egress_hosts(partners: Iterable[Partner], cluster: ClusterName, taken: frozenset[str]) -> list[bytes]:
-    """Serialise a virtual host for each partner service, except `taken` hosts: Envoy rejects duplicates."""
+def egress_hosts(
+    partners: Iterable[Partner], cluster: ClusterName, taken_hosts: frozenset[str]
+) -> list[bytes]:
+    """Serialise a virtual host for each partner service, except `taken_hosts`: Envoy rejects duplicates."""
     return [
         virtual_hosts.serialise_host(_host(partner, host, remote))
         for partner in partners
         if (outbound := partner.outbound(cluster)) is not None
         for remote in outbound.services
-        if (host := partner.document.local_host(remote)) not in taken
+        if (host := partner.document.local_host(remote)) not in taken_hosts
     ]
 
 

@@ -17,13 +17,14 @@ LOOP_GUARD_ROUTE = "loop"
 """The name of the loop guard route, which must come first."""
 
 
-def port_header_matcher(port: int, *, plaintext: bool) -> route_components_pb2.HeaderMatcher:
-    """Match an additional port at the ingress listener by subset header or, in `plaintext`, by authority."""
+def port_header_matcher(port: int, *, accepts_plaintext: bool) -> route_components_pb2.HeaderMatcher:
+    """Match an additional port at the ingress listener by subset header or, in plaintext, by authority."""
     subset_prefix = names.subset_header_value("", port)
     subset_or_authority = TextMatch("regex", f"{subset_prefix}.*|{names.PLAINTEXT_MARK}[^:]*:{port}")
     return route_actions.header_matcher(
         FieldMatch(
-            names.SUBSET_HEADER, subset_or_authority if plaintext else TextMatch("prefix", subset_prefix)
+            names.SUBSET_HEADER,
+            subset_or_authority if accepts_plaintext else TextMatch("prefix", subset_prefix),
         )
     )
 

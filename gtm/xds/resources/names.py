@@ -164,25 +164,29 @@ def egress_cluster(service: ServiceKey, subset: str = "", port: int = 0) -> str:
     return f"{_name_stem(service, subset, port)}{_EGRESS}"
 
 
-def pinned_cluster(name: str, cluster: ClusterName) -> str:
+def pinned_cluster(envoy_cluster_name: str, cluster: ClusterName) -> str:
     """Return the name of the copy of an egress Envoy cluster that serves the sessions in `cluster`."""
-    return name.replace("|", f"{_PINNED}{cluster}|", 1)
+    return envoy_cluster_name.replace("|", f"{_PINNED}{cluster}|", 1)
 
 
-def egress_service(name: str) -> ServiceKey | None:
+def egress_service(envoy_cluster_name: str) -> ServiceKey | None:
     """Return the service of an egress cluster, or None for any other name."""
-    if not name.endswith(_EGRESS):
+    if not envoy_cluster_name.endswith(_EGRESS):
         return None
-    service, _, subset = name.removesuffix(_EGRESS).partition("|")
+    service, _, subset = envoy_cluster_name.removesuffix(_EGRESS).partition("|")
     try:
         return service_of(service) if "|" not in subset else None
     except ValueError:
         return None
 
 
-def http_service(name: str) -> ServiceKey | None:
+def http_service(envoy_cluster_name: str) -> ServiceKey | None:
     """Return the service of an egress or local cluster, or None for any other name."""
-    return egress_service(name.removesuffix(_LOCAL) + _EGRESS if is_local_cluster(name) else name)
+    return egress_service(
+        envoy_cluster_name.removesuffix(_LOCAL) + _EGRESS
+        if is_local_cluster(envoy_cluster_name)
+        else envoy_cluster_name
+    )
 
 
 def is_service_entry_host(service: ServiceKey) -> bool:
@@ -194,14 +198,14 @@ def local_cluster(service: ServiceKey, subset: str = "", port: int = 0) -> str:
     return f"{_name_stem(service, subset, port)}{_LOCAL}"
 
 
-def local_cluster_for(name: str) -> str:
-    head, separator, rest = name.removesuffix(_EGRESS).removesuffix(_LOCAL).partition("|")
+def local_cluster_for(envoy_cluster_name: str) -> str:
+    head, separator, rest = envoy_cluster_name.removesuffix(_EGRESS).removesuffix(_LOCAL).partition("|")
     return head.partition(_PINNED)[0] + separator + rest + _LOCAL
 
 
-def limiter_listener(name: str) -> str:
+def limiter_listener(envoy_cluster_name: str) -> str:
     """Return the name of the internal listener that limits concurrency to a cluster's local endpoints."""
-    return local_cluster_for(name).removesuffix(_LOCAL) + "|limiter"
+    return local_cluster_for(envoy_cluster_name).removesuffix(_LOCAL) + "|limiter"
 
 
 def subset_header_value(subset: str, port: int = 0) -> str:
@@ -219,9 +223,9 @@ def local_tcp_cluster(service: ServiceKey, port: int, subset: str = "") -> str:
     return local_tcp_name(tcp_host(service, port, subset))
 
 
-def local_tcp_name(host: str) -> str:
+def local_tcp_name(server_name: str) -> str:
     """Return the name of the local cluster that an SNI routes to."""
-    return f"{host}{_LOCAL}"
+    return f"{server_name}{_LOCAL}"
 
 
 def port_listener(port: int) -> str:
@@ -243,9 +247,9 @@ def is_service_virtual_host(host: str) -> bool:
     return "/" in host
 
 
-def subset_of(name: str) -> str:
+def subset_of(envoy_cluster_name: str) -> str:
     """Return the subset of an Envoy cluster, or '' if it covers the whole service."""
-    parts = name.split("|")
+    parts = envoy_cluster_name.split("|")
     if parts[0].endswith(TCP_DOMAIN):
         subset = parts[0].split(".")[1]
         return subset if subset != _NO_SUBSET else ""
@@ -261,9 +265,9 @@ def clients_statistic(locality: str) -> str:
     return f"{locality}{_CLIENTS}"
 
 
-def clients_locality(name: str) -> str:
+def clients_locality(virtual_cluster_name: str) -> str:
     """Return the client locality that a virtual cluster counts, or '' for any other name."""
-    return name.removesuffix(_CLIENTS) if name.endswith(_CLIENTS) else ""
+    return virtual_cluster_name.removesuffix(_CLIENTS) if virtual_cluster_name.endswith(_CLIENTS) else ""
 
 
 def internal_host(service: ServiceKey) -> str:
@@ -271,9 +275,9 @@ def internal_host(service: ServiceKey) -> str:
     return f"{service.name}.{service.namespace}.global"
 
 
-def service_of(name: str) -> ServiceKey:
+def service_of(cluster_or_host_name: str) -> ServiceKey:
     """Return the service of an Envoy cluster or virtual host. Raise ValueError for any other name."""
-    head = name.partition("|")[0]
+    head = cluster_or_host_name.partition("|")[0]
     if head.endswith(TCP_DOMAIN):
         _, _, service, namespace, _ = head.split(".", 4)
         return ServiceKey(namespace, service)

@@ -25,10 +25,10 @@ def pack_into(target: any_pb2.Any, message: Message) -> None:
     target.value = message.SerializeToString(deterministic=True)
 
 
-def as_field(number: int, message: Message) -> bytes:
-    """Serialise `message` as field `number` (below 16) of a parent message, without a deep copy."""
+def as_field(field_number: int, message: Message) -> bytes:
+    """Serialise `message` as field `field_number` (below 16) of a parent message, without a deep copy."""
     body = message.SerializeToString(deterministic=True)
-    head, size = [number << 3 | _DELIMITED], len(body)
+    head, size = [field_number << 3 | _DELIMITED], len(body)
     while size >> 7:
         head.append(size & 0x7F | 0x80)
         size >>= 7

@@ -23,18 +23,25 @@ _CONNECT_S = 5.0
 def set_external_endpoints(
     cluster: cluster_pb2.Cluster,
     external_endpoints: ExternalEndpoints,
-    labels: Mapping[str, str],
-    host: str,
+    subset_labels: Mapping[str, str],
+    default_sni: str,
     tls: ClientTlsPart | None,
     protocols: transport_socket.Protocols,
 ) -> None:
-    """Replace EDS with the endpoints that match `labels`. `host` is the SNI to verify if `tls` sets none."""
+    """Replace EDS with the endpoints that match `subset_labels`.
+
+    `default_sni` is the SNI to verify if `tls` sets none.
+    """
     endpoints = [
-        external for external in external_endpoints.found if labels.items() <= dict(external.labels).items()
+        external
+        for external in external_endpoints.found
+        if subset_labels.items() <= dict(external.labels).items()
     ]
     cluster.ClearField("eds_cluster_config")
     if tls is not None:
-        effective_tls = tls if tls.sni or host.startswith("*") else tls.model_copy(update={"sni": host})
+        effective_tls = (
+            tls if tls.sni or default_sni.startswith("*") else tls.model_copy(update={"sni": default_sni})
+        )
         cluster.transport_socket.CopyFrom(transport_socket.endpoint_upstream_socket(effective_tls, protocols))
     if external_endpoints.forwarded_port:
         wildcard_hosts.make_forward_proxy(cluster)

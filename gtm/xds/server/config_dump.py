@@ -34,24 +34,27 @@ class ResourceStatus:
 
     type_url: str
     name: str
-    state: str
-    version: str = ""
+    sync_state: str
+    sent_version: str = ""
     """The last version sent, or empty if there is none."""
-    wanted: str = ""
+    latest_version: str = ""
     """The latest version, or empty if the resource no longer exists."""
-    error: str = ""
+    nack_message: str = ""
     """The NACK message."""
     body: bytes | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DumpedResource:
-    """A resource in Envoy's config dump. EDS resources have no version there, so `endpoints` lists their
-    (priority, host:port) pairs instead. `listener` is the content of a listener."""
+    """A resource in Envoy's config dump.
+
+    EDS resources have no version there, so `priority_address_pairs` lists their (priority, host:port) pairs
+    instead. `listener` is the content of a listener.
+    """
 
     version: str = ""
     warming: bool = False
-    endpoints: frozenset[tuple[int, str]] = frozenset()
+    priority_address_pairs: frozenset[tuple[int, str]] = frozenset()
     listener: _Json | None = field(default=None, repr=False, hash=False)
 
 
@@ -70,13 +73,17 @@ def mark_rejected_rows(
     """Mark the rows with a NACK message as errors, even though the client has ACKed a reverted version."""
     for row in rows:
         nack_message = nack_messages.get((row.type_url, row.name))
-        yield row if nack_message is None else replace(row, state=ERROR, error=row.error or nack_message)
+        yield (
+            row
+            if nack_message is None
+            else replace(row, sync_state=ERROR, nack_message=row.nack_message or nack_message)
+        )
 
 
-def _row(subscription: Subscription, name: str, newest: Resource | None) -> ResourceStatus:
-    sent, accepted = subscription.told.get(name), subscription.accepted.get(name)
+def _row(subscription: Subscription, resource_name: str, newest: Resource | None) -> ResourceStatus:
+    sent, accepted = subscription.told.get(resource_name), subscription.accepted.get(resource_name)
     nack = subscription.refusal
-    is_nacked = nack is not None and sent is not None and nack.resources.get(name) == sent.version
+    is_nacked = nack is not None and sent is not None and nack.resources.get(resource_name) == sent.version
     is_quarantined = newest is not None and subscription.is_quarantined(newest)
     if is_nacked or is_quarantined:
         state = ERROR
@@ -89,11 +96,11 @@ def _row(subscription: Subscription, name: str, newest: Resource | None) -> Reso
         state = SYNCED if synced else STALE
     return ResourceStatus(
         type_url=subscription.type_url,
-        name=name,
-        state=state,
-        version=sent.version if sent else "",
-        wanted=newest.version if newest else "",
-        error=nack.message if nack and (is_nacked or is_quarantined) else "",
+        name=resource_name,
+        sync_state=state,
+        sent_version=sent.version if sent else "",
+        latest_version=newest.version if newest else "",
+        nack_message=nack.message if nack and (is_nacked or is_quarantined) else "",
         body=sent.body if sent and subscription.type_url != SECRET else None,
     )
 
@@ -120,7 +127,9 @@ def parse_config_dump(dump: _Json) -> dict[tuple[str, str], DumpedResource]:
         for entry in section.get("dynamic_endpoint_configs", ()):
             assignment = entry["endpoint_config"]
             endpoints = frozenset(_addresses(assignment.get("endpoints", ())))
-            resources[ENDPOINT, assignment.get("cluster_name", "")] = DumpedResource(endpoints=endpoints)
+            resources[ENDPOINT, assignment.get("cluster_name", "")] = DumpedResource(
+                priority_address_pairs=endpoints
+            )
     # Envoy also dumps the hosts of static, DNS and ORIGINAL_DST clusters, which are not xDS resources.
     return {key: resource for key, resource in resources.items() if key not in without_eds}
 
@@ -151,22 +160,22 @@ def _addresses(localities: Iterable[_Json]) -> Iterator[tuple[int, str]]:
 def describe_difference(row: ResourceStatus, dumped: DumpedResource | None) -> str:
     """Describe how the client's resource differs from the desired one. Return "" if they match."""
     if dumped is None:
-        return "" if row.state == ABSENT or not row.wanted else "is missing"
-    if not row.wanted:
+        return "" if row.sync_state == ABSENT or not row.latest_version else "is missing"
+    if not row.latest_version:
         return "should have been removed"
     if dumped.warming:
         return "is warming: it waits for endpoints or secrets"
     if row.type_url == ENDPOINT:
         return _endpoints_difference(row, dumped)
-    if _content_hash(dumped.version) == _content_hash(row.wanted) or _is_wanted_listener(row, dumped):
+    if _content_hash(dumped.version) == _content_hash(row.latest_version) or _is_wanted_listener(row, dumped):
         return ""
-    return f"has version {dumped.version or 'none'}, expected {row.wanted}"
+    return f"has version {dumped.version or 'none'}, expected {row.latest_version}"
 
 
 def _is_wanted_listener(row: ResourceStatus, dumped: DumpedResource) -> bool:
     """Compare a listener by content. When only its filter chains change, Envoy updates it in place and keeps
     the old version (`ListenerImpl::newListenerWithFilterChain`). The caller has imported the dump's types."""
-    if dumped.listener is None or row.body is None or row.version != row.wanted:
+    if dumped.listener is None or row.body is None or row.sent_version != row.latest_version:
         return False
     try:
         loaded = json_format.ParseDict(
@@ -191,6 +200,8 @@ def _endpoints_difference(row: ResourceStatus, dumped: DumpedResource) -> str:
         for locality in assignment.endpoints
         for endpoint in locality.lb_endpoints
     }
-    differences = [f"lacks {address}" for _, address in sorted(sent - dumped.endpoints)]
-    differences += [f"has unexpected endpoint {address}" for _, address in sorted(dumped.endpoints - sent)]
+    differences = [f"lacks {address}" for _, address in sorted(sent - dumped.priority_address_pairs)]
+    differences += [
+        f"has unexpected endpoint {address}" for _, address in sorted(dumped.priority_address_pairs - sent)
+    ]
     return ", ".join(differences)

@@ -111,13 +111,13 @@ def _client_config(node_id: str, rows: Iterable[ResourceStatus], *, omit_content
         entry = config.generic_xds_configs.add(
             type_url=row.type_url,
             name=row.name,
-            version_info=row.version,
-            config_status=_CONFIG_STATUS[row.state],
-            client_status=_CLIENT_STATUS[row.state],
+            version_info=row.sent_version,
+            config_status=_CONFIG_STATUS[row.sync_state],
+            client_status=_CLIENT_STATUS[row.sync_state],
         )
-        if row.error or row.wanted != row.version:
-            entry.error_state.details = row.error
-            entry.error_state.version_info = row.wanted
+        if row.nack_message or row.latest_version != row.sent_version:
+            entry.error_state.details = row.nack_message
+            entry.error_state.version_info = row.latest_version
         if row.body is not None and not omit_contents:
             entry.xds_config.CopyFrom(any_pb2.Any(type_url=row.type_url, value=row.body))
     return config
@@ -132,10 +132,10 @@ def read_rows(config: _Untyped) -> Iterator[ResourceStatus]:
         yield ResourceStatus(
             type_url=entry.type_url,
             name=entry.name,
-            state=ABSENT if absent else states.get(entry.config_status, STALE),
-            version=entry.version_info,
-            wanted=entry.error_state.version_info if has_error else entry.version_info,
-            error=entry.error_state.details,
+            sync_state=ABSENT if absent else states.get(entry.config_status, STALE),
+            sent_version=entry.version_info,
+            latest_version=entry.error_state.version_info if has_error else entry.version_info,
+            nack_message=entry.error_state.details,
             body=entry.xds_config.value if entry.HasField("xds_config") else None,
         )
 

@@ -104,21 +104,22 @@ Json = dict[str, object]
 class AttemptCounts(NamedTuple):
     """The attempts of one class of callers at an Envoy cluster's local endpoints, in one interval.
 
-    The latency buckets have the attempts that ended without a failure, and `failed` counts those that failed
-    or got a 4xx. Both omit attempts that waited longer than `UNANSWERED_MS`. Those count as waiting each time
-    that they enter a latency bucket, from `UNANSWERED_BUCKET` on. `answered_late` counts those that then
-    succeeded, and `late_errors` those that then failed. `errors` and the status counts cover all attempts.
+    The latency buckets have the attempts that ended without a failure, and `failed_or_4xx` counts those that
+    failed or got a 4xx. Both omit attempts that waited longer than `UNANSWERED_MS`. Those count as waiting
+    each time that they enter a latency bucket, from `UNANSWERED_BUCKET` on. `late_successes` counts those
+    that then succeeded, and `late_errors` those that then failed. `errors` and the status counts cover all
+    attempts.
     """
 
     service: ServiceKey
     subset: str
-    caller: str
+    caller_class: str
     errors: int
     latency_bucket_counts: Sequence[int]
-    failed: int = 0
+    failed_or_4xx: int = 0
     waiting_bucket_counts: Sequence[int] = ()
     counts_by_status: Mapping[int, int] = {}
-    answered_late: int = 0
+    late_successes: int = 0
     late_errors: int = 0
 
 
@@ -127,14 +128,14 @@ class GatewayLoad:
     """One load report: the offered requests per second over `interval_s`, for each service.
 
     Every service that has ever had a request is listed, even at rate 0. If there is none, `interval_s` is 0.
-    `clients_per_second` is the public listener's part, by service and client locality. It and the traffic of
-    each listener are empty if the gateway's configuration lacks those statistics. The ejected hosts of a
+    `public_rps_by_locality` is the public listener's part, by service and client locality. It and the traffic
+    of each listener are empty if the gateway's configuration lacks those statistics. The ejected hosts of a
     service include both endpoints and peer gateways.
     """
 
     interval_s: float
     requests_per_second: Mapping[ServiceKey, float]
-    clients_per_second: Mapping[tuple[ServiceKey, str], float] = field(default_factory=dict)
+    public_rps_by_locality: Mapping[tuple[ServiceKey, str], float] = field(default_factory=dict)
     listener_traffic: Mapping[str, SideTraffic] = field(default_factory=dict)
     ejected_by_service: Mapping[str, int] = field(default_factory=dict)
     attempts: Sequence[AttemptCounts] = ()
@@ -225,7 +226,7 @@ def read_load(message: _Untyped) -> GatewayLoad:
     return GatewayLoad(
         interval_s=longest_s,
         requests_per_second=rates,
-        clients_per_second=clients,
+        public_rps_by_locality=clients,
         listener_traffic=_read_listener_traffic(message, sum(clients.values()) if clients else None),
         ejected_by_service=_read_ejected(message),
         attempts=attempts,
@@ -238,16 +239,16 @@ class _AttemptStats:
     """The statistics of one series in a report."""
 
     errors: int = 0
-    ended: Sequence[int] = ()
-    failed: Sequence[int] = ()
+    ended_bucket_counts: Sequence[int] = ()
+    failed_bucket_counts: Sequence[int] = ()
     waiting: dict[str, int] = field(default_factory=dict)
-    statuses: dict[int, int] = field(default_factory=dict)
+    counts_by_status: dict[int, int] = field(default_factory=dict)
 
     def add_histogram(self, tags: Mapping[str, str], buckets: Sequence[int]) -> None:
         if SERIES_TAG in tags:
-            self.ended = list(buckets)
+            self.ended_bucket_counts = list(buckets)
         else:
-            self.failed = list(buckets)
+            self.failed_bucket_counts = list(buckets)
 
     def add_counter(self, tags: Mapping[str, str], count: int) -> None:
         if SERIES_TAG in tags:
@@ -255,24 +256,25 @@ class _AttemptStats:
         elif names.WAITED_TAG in tags:
             self.waiting[tags[names.WAITED_TAG]] = count
         elif status := _failure_status(tags):
-            self.statuses[status] = self.statuses.get(status, 0) + count
+            self.counts_by_status[status] = self.counts_by_status.get(status, 0) + count
 
-    def counts(self, service: ServiceKey, subset: str, caller: str) -> AttemptCounts:
+    def counts(self, service: ServiceKey, subset: str, caller_class: str) -> AttemptCounts:
         succeeded = [
-            max(0, ended - failed) for ended, failed in zip_longest(self.ended, self.failed, fillvalue=0)
+            max(0, ended - failed)
+            for ended, failed in zip_longest(self.ended_bucket_counts, self.failed_bucket_counts, fillvalue=0)
         ]
         latency = succeeded[:UNANSWERED_BUCKET]
         return AttemptCounts(
             service,
             subset,
-            caller,
+            caller_class,
             self.errors,
             latency,
-            failed=sum(self.ended[:UNANSWERED_BUCKET]) - sum(latency),
+            failed_or_4xx=sum(self.ended_bucket_counts[:UNANSWERED_BUCKET]) - sum(latency),
             waiting_bucket_counts=[self.waiting.get(str(age_ms), 0) for age_ms in names.WAITED_MS],
-            counts_by_status=self.statuses,
-            answered_late=sum(succeeded[UNANSWERED_BUCKET:]),
-            late_errors=min(self.errors, sum(self.failed[UNANSWERED_BUCKET:-1])),
+            counts_by_status=self.counts_by_status,
+            late_successes=sum(succeeded[UNANSWERED_BUCKET:]),
+            late_errors=min(self.errors, sum(self.failed_bucket_counts[UNANSWERED_BUCKET:-1])),
         )
 
 

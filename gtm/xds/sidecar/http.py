@@ -23,13 +23,13 @@ from gtm.xds.sidecar.tls import MAX_CONNECTION_S
 
 
 def connection_manager(
-    name: str, filters: Iterable[hcm_pb2.HttpFilter] = ()
+    route_config_name: str, filters: Iterable[hcm_pb2.HttpFilter] = ()
 ) -> hcm_pb2.HttpConnectionManager:
-    """Build a connection manager that uses the route configuration `name`."""
+    """Build a connection manager that uses the route configuration `route_config_name`."""
     router = pack(router_pb2.Router(suppress_envoy_headers=True))
     manager = hcm_pb2.HttpConnectionManager(
-        stat_prefix=name,
-        rds=hcm_pb2.Rds(config_source=ads_config_source(), route_config_name=name),
+        stat_prefix=route_config_name,
+        rds=hcm_pb2.Rds(config_source=ads_config_source(), route_config_name=route_config_name),
         http_filters=[*filters, hcm_pb2.HttpFilter(name="envoy.filters.http.router", typed_config=router)],
         server_header_transformation=hcm_pb2.HttpConnectionManager.PASS_THROUGH,
         upgrade_configs=[hcm_pb2.HttpConnectionManager.UpgradeConfig(upgrade_type="websocket")],

@@ -95,8 +95,8 @@ def _accept_plaintext(
         mtls_chain.filter_chain_match.transport_protocol = "tls"
 
 
-def _tcp_filters(name: str, security: ServiceSecurity) -> list[listener_components_pb2.Filter]:
-    proxy = pack(tcp_proxy_pb2.TcpProxy(stat_prefix=name, cluster=name))
+def _tcp_filters(envoy_cluster_name: str, security: ServiceSecurity) -> list[listener_components_pb2.Filter]:
+    proxy = pack(tcp_proxy_pb2.TcpProxy(stat_prefix=envoy_cluster_name, cluster=envoy_cluster_name))
     return [
         listener_components_pb2.Filter(
             name="gtm.rbac", typed_config=pack(jwt_authn_rbac.build_network_rbac(security))
@@ -105,9 +105,11 @@ def _tcp_filters(name: str, security: ServiceSecurity) -> list[listener_componen
     ]
 
 
-def _http_filter(name: str, port: InboundPort, trust: SidecarTrust) -> listener_components_pb2.Filter:
+def _http_filter(
+    route_config_name: str, port: InboundPort, trust: SidecarTrust
+) -> listener_components_pb2.Filter:
     manager = http.connection_manager(
-        name, jwt_authn_rbac.build_auth_filters([port.security], is_last_hop=True)
+        route_config_name, jwt_authn_rbac.build_auth_filters([port.security], is_last_hop=True)
     )
     # Path policies must see the path as the application will interpret it.
     manager.normalize_path.value = True
@@ -119,8 +121,8 @@ def _http_filter(name: str, port: InboundPort, trust: SidecarTrust) -> listener_
     return http.manager_filter(manager)
 
 
-def _routes(name: str, port: InboundPort, trust: SidecarTrust) -> Resource:
-    proxied, direct = http.route_to(name), http.route_to(name)
+def _routes(envoy_cluster_name: str, port: InboundPort, trust: SidecarTrust) -> Resource:
+    proxied, direct = http.route_to(envoy_cluster_name), http.route_to(envoy_cluster_name)
     peer = proxied.match.headers.add(name=PEER_HEADER)
     peer.string_match.exact = f"peer={trust.gateway_spiffe_id}"
     caller = f"%DYNAMIC_METADATA({CALLER_METADATA}:{WORKLOAD_KEY})%"
@@ -131,4 +133,4 @@ def _routes(name: str, port: InboundPort, trust: SidecarTrust) -> Resource:
         jwt_authn_rbac.apply_security(route, security)
         route.request_headers_to_remove.append(PEER_HEADER)
         route.request_headers_to_add.append(header_value_option(WORKLOAD_HEADER, caller, _OVERWRITE))
-    return http.route_configuration(name, [proxied, direct])
+    return http.route_configuration(envoy_cluster_name, [proxied, direct])

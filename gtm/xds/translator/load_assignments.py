@@ -19,30 +19,40 @@ _shared_load_assignment = lru_cache(maxsize=1 << 12)(endpoints.load_assignment)
 
 
 def load_assignments(
-    inputs: TranslationInput, cluster: ClusterName, before: TranslationInput | None, old: Named
+    inputs: TranslationInput,
+    cluster: ClusterName,
+    before: TranslationInput | None,
+    previous_assignments: Named,
 ) -> Named:
-    """Return the load assignments by Envoy cluster. `old` came from `before`, and is returned if current."""
+    """Return the load assignments by Envoy cluster.
+
+    `previous_assignments` came from `before`, and is returned if current.
+    """
     old_peers = before.service_peers if before else {}
     dirty = [key for key, peers in inputs.service_peers.items() if old_peers.get(key) is not peers]
-    changed = changed_load_assignments(inputs, cluster, dirty, old)
+    changed = changed_load_assignments(inputs, cluster, dirty, previous_assignments)
     if before is not None and before.catalog is not inputs.catalog:
         keys = [*dirty, *(old_peers.keys() - inputs.service_peers.keys())]
         if removed := _assignment_names(before, keys) - _assignment_names(inputs, keys):
             return UpdatedResources(
-                {name: resource for name, resource in old.items() if name not in removed}, changed
+                {name: resource for name, resource in previous_assignments.items() if name not in removed},
+                changed,
             )
-    return UpdatedResources(old, changed) if changed else old
+    return UpdatedResources(previous_assignments, changed) if changed else previous_assignments
 
 
 def changed_load_assignments(
-    inputs: TranslationInput, cluster: ClusterName, services: Iterable[ServiceKey], old: Named
+    inputs: TranslationInput,
+    cluster: ClusterName,
+    services: Iterable[ServiceKey],
+    previous_assignments: Named,
 ) -> dict[str, Resource]:
-    """Return the load assignments of these services that differ from those in `old`."""
+    """Return the load assignments of these services that differ from those in `previous_assignments`."""
     return {
         resource.name: resource
         for key in services
         for resource in _service_assignments(inputs, cluster, key)
-        if old.get(resource.name) != resource
+        if previous_assignments.get(resource.name) != resource
     }
 
 
@@ -52,7 +62,11 @@ def _assignment_names(inputs: TranslationInput, keys: Iterable[ServiceKey]) -> s
     return {
         cluster.name
         for parts in services
-        for cluster in (parts.egress, *parts.pinned_clusters, *(variant.egress for variant in parts.variants))
+        for cluster in (
+            parts.egress_cluster,
+            *parts.pinned_clusters,
+            *(variant.egress_cluster for variant in parts.variants),
+        )
     }
 
 
@@ -96,4 +110,4 @@ def _planned_assignments(
             if variant.unavailable_clusters
             else all_localities
         )
-        yield _shared_load_assignment(variant.egress.name, tuple(eligible_localities))
+        yield _shared_load_assignment(variant.egress_cluster.name, tuple(eligible_localities))

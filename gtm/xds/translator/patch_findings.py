@@ -15,7 +15,7 @@ from gtm.policy.finding import Finding, Severity
 
 
 def patch_findings(
-    documents: Iterable[Document], created: Mapping[DocumentKey, int] | None = None
+    documents: Iterable[Document], creation_revisions: Mapping[DocumentKey, int] | None = None
 ) -> list[Finding]:
     """Report rejected patches as errors, and patches that have no effect as warnings."""
     by_key = {document.key: document for document in documents}
@@ -23,7 +23,7 @@ def patch_findings(
         return []
     from gtm.xds.translator.shared_resources import read_catalog  # slow to import
 
-    catalog = read_catalog(World(documents=Map(by_key), created=Map(created or {})))
+    catalog = read_catalog(World(documents=Map(by_key), created=Map(creation_revisions or {})))
     return [
         Finding(
             severity=Severity.ERROR if problem.is_rejected else Severity.WARNING,

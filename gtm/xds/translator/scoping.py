@@ -43,7 +43,7 @@ class Scopes:
 
     world: World
     catalog: Catalog
-    without_rules: dict[frozenset[DocumentKey], Catalog] = field(default_factory=dict)
+    catalogs_by_hidden_rules: dict[frozenset[DocumentKey], Catalog] = field(default_factory=dict)
     """The catalogs that lack some rules, shared by the clusters that cannot see those rules."""
 
     @cached_property
@@ -94,14 +94,14 @@ class Scopes:
 class ScopedCatalog:
     """One cluster's `catalog`, with the rollouts' subset splits already applied.
 
-    `visible` has the services that its callers can see. `for_callers` is the whole catalog without the rules
-    that they cannot see, and is valid for `reports`.
+    `visible_services` has the services that its callers can see. `catalog_for_callers` is the whole catalog
+    without the rules that they cannot see, and is valid for `reports`.
     """
 
     catalog: Catalog
     scope: ClusterScope
-    visible: frozenset[ServiceKey]
-    for_callers: Catalog
+    visible_services: frozenset[ServiceKey]
+    catalog_for_callers: Catalog
     reports: Reports
     scopes: Scopes
     splits: SubsetSplits | None
@@ -113,7 +113,7 @@ class ScopedCatalog:
             for key, inputs in all_imports.inputs.items()
             if inputs.name in all_imports.resources
             and (
-                key in self.visible
+                key in self.visible_services
                 or self.scope.name in inputs.reports
                 or (inputs.service is None and self.scope.imports_namespace(key.namespace))
             )
@@ -183,8 +183,8 @@ def scope_catalog(
     return ScopedCatalog(
         catalog=replace(_with_services(whole, services), findings=findings),
         scope=scope,
-        visible=visible,
-        for_callers=for_callers,
+        visible_services=visible,
+        catalog_for_callers=for_callers,
         reports=scopes.world.services,
         scopes=scopes,
         splits=splits,
@@ -197,9 +197,9 @@ def _with_services(catalog: Catalog, services: Mapping[ServiceKey, ServiceParts]
     plugins = catalog.plugins
     by_service = {key: selected for key, selected in plugins.by_service.items() if key in services}
     if len(by_service) < len(plugins.by_service):
-        used = plugins.public.union(*by_service.values())
-        ordered = tuple(entry for entry in plugins.ordered if entry[1] in used)
-        plugins = replace(plugins, ordered=ordered, by_service=by_service)
+        used = plugins.public_listener_plugins.union(*by_service.values())
+        ordered = tuple(entry for entry in plugins.ordered_with_phase if entry[1] in used)
+        plugins = replace(plugins, ordered_with_phase=ordered, by_service=by_service)
     telemetry = replace(catalog.telemetry, services=telemetries)
     return replace(catalog, services=services, telemetry=telemetry, plugins=plugins)
 
@@ -249,18 +249,24 @@ def _scoped_tcp_listeners(
 ) -> TcpListenerParts:
     caller_parts = for_callers or TcpListenerParts()
     if is_public:
-        return replace(listener, egress=caller_parts.egress)
-    return replace(listener, egress=caller_parts.egress, public=b"", listener=caller_parts.listener)
+        return replace(listener, egress_chains=caller_parts.egress_chains)
+    return replace(
+        listener,
+        egress_chains=caller_parts.egress_chains,
+        public_chains=b"",
+        dedicated_listener=caller_parts.dedicated_listener,
+    )
 
 
 def _with_egress_clusters(parts: ServiceParts, source: ServiceParts) -> ServiceParts:
     if source is parts:
         return parts
-    egress = {variant.egress.name: variant.egress for variant in source.variants}
+    egress = {variant.egress_cluster.name: variant.egress_cluster for variant in source.variants}
     variants = tuple(
-        replace(variant, egress=egress.get(variant.egress.name, variant.egress)) for variant in parts.variants
+        replace(variant, egress_cluster=egress.get(variant.egress_cluster.name, variant.egress_cluster))
+        for variant in parts.variants
     )
-    return replace(parts, egress=source.egress, variants=variants)
+    return replace(parts, egress_cluster=source.egress_cluster, variants=variants)
 
 
 def _catalog_for_callers(
@@ -280,13 +286,15 @@ def _catalog_for_callers(
     hidden = {rule.key: rule for rule in rules if not unused.issuperset(_hosts(rule))}
     if not hidden:
         return scopes.catalog
-    if (keys := frozenset(hidden)) not in scopes.without_rules:
+    if (keys := frozenset(hidden)) not in scopes.catalogs_by_hidden_rules:
         world = _without_rules(scopes.world, hidden)
-        old, reports = (before.for_callers, before.reports) if before else (scopes.catalog, world.services)
-        scopes.without_rules[keys] = read_catalog(
+        old, reports = (
+            (before.catalog_for_callers, before.reports) if before else (scopes.catalog, world.services)
+        )
+        scopes.catalogs_by_hidden_rules[keys] = read_catalog(
             world, old, reports, scopes.catalog.client_localities.client_ranges
         )
-    return scopes.without_rules[keys]
+    return scopes.catalogs_by_hidden_rules[keys]
 
 
 def _conflicting_service(whole: Catalog, for_callers: Catalog) -> ServiceKey | None:

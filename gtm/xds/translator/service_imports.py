@@ -29,22 +29,22 @@ _NO_SHARDS: Shards = Map()
 class _ImportInputs:
     name: str
     reports: Map[ClusterName, ServiceReport]
-    shards: Shards
+    endpoint_shards: Shards
     service: Service | None
-    forbidden: frozenset[ClusterName]
+    forbidden_clusters: frozenset[ClusterName]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Imports:
     """All import resources by name. `resources` stays the same object until an import changes.
 
-    Only exports from `declared` clusters count. `lost` is a subset of `declared`.
+    Only exports from `declared_clusters` clusters count. `lost_clusters` is a subset of `declared_clusters`.
     """
 
     resources: Mapping[str, Resource] = field(default_factory=dict)
     profiles: Map[ClusterName, ClusterProfile] = field(default_factory=Map)
-    declared: frozenset[ClusterName] = frozenset()
-    lost: frozenset[ClusterName] = frozenset()
+    declared_clusters: frozenset[ClusterName] = frozenset()
+    lost_clusters: frozenset[ClusterName] = frozenset()
     inputs: Mapping[ServiceKey, _ImportInputs] = field(default_factory=dict)
     services: Mapping[ServiceKey, Service] = field(default_factory=dict)
     reports: Mapping[ServiceKey, object] = field(default_factory=dict)
@@ -54,8 +54,8 @@ class Imports:
 def next_imports(
     world: World,
     services: Mapping[ServiceKey, Service],
-    declared: frozenset[ClusterName],
-    lost: frozenset[ClusterName],
+    declared_clusters: frozenset[ClusterName],
+    lost_clusters: frozenset[ClusterName],
     before: Imports,
     forbids: Callable[[ServiceKey, ClusterName], bool] = lambda *_: False,
 ) -> Imports:
@@ -64,7 +64,10 @@ def next_imports(
     The export of a lost or forbidden cluster stays in effect, but its directly reached endpoints are removed.
     """
     profiles = world.profiles
-    same_clusters = (declared, lost) == (before.declared, before.lost) and profiles is before.profiles
+    same_clusters = (declared_clusters, lost_clusters) == (
+        before.declared_clusters,
+        before.lost_clusters,
+    ) and profiles is before.profiles
     inputs_by_service: dict[ServiceKey, _ImportInputs] = {}
     resources: dict[str, Resource] = {}
     keys: Iterable[ServiceKey] = world.services
@@ -81,11 +84,13 @@ def next_imports(
         if (
             not same_clusters
             or inputs is None
-            or not (inputs.reports is reports and inputs.shards is shards and inputs.service is service)
-            or inputs.forbidden != forbidden
+            or not (
+                inputs.reports is reports and inputs.endpoint_shards is shards and inputs.service is service
+            )
+            or inputs.forbidden_clusters != forbidden
         ):
             inputs = _ImportInputs(str(key), reports, shards, service, forbidden)
-            rebuilt = _build_import(key, inputs, declared, lost, profiles)
+            rebuilt = _build_import(key, inputs, declared_clusters, lost_clusters, profiles)
             if rebuilt != resource:  # otherwise keep the object, which later steps compare by identity
                 resource = rebuilt
         inputs_by_service[key] = inputs
@@ -97,8 +102,8 @@ def next_imports(
     return Imports(
         resources=before.resources if unchanged else resources,
         profiles=profiles,
-        declared=declared,
-        lost=lost,
+        declared_clusters=declared_clusters,
+        lost_clusters=lost_clusters,
         inputs=inputs_by_service,
         services=services,
         reports=world.services,
@@ -109,14 +114,14 @@ def next_imports(
 def _build_import(
     key: ServiceKey,
     inputs: _ImportInputs,
-    declared: frozenset[ClusterName],
-    lost: frozenset[ClusterName],
+    declared_clusters: frozenset[ClusterName],
+    lost_clusters: frozenset[ClusterName],
     profiles: Mapping[ClusterName, ClusterProfile],
 ) -> Resource | None:
     exports = {
         name: report.export
         for name, report in inputs.reports.items()
-        if isinstance(report.export, Export) and name in declared
+        if isinstance(report.export, Export) and name in declared_clusters
     }
     if not exports:
         return None
@@ -145,8 +150,10 @@ def _build_import(
         internal_traffic_policy=oldest.internal_traffic_policy,
         traffic_distribution=oldest.traffic_distribution,
         conflicts=merged.conflicts,
-        direct=dict(_direct_endpoints(inputs, exports, lost | inputs.forbidden)) if oldest.headless else {},
-        public=dict(_public_gateways(exports.keys() - lost, profiles)) if public else {},
+        direct=dict(_direct_endpoints(inputs, exports, lost_clusters | inputs.forbidden_clusters))
+        if oldest.headless
+        else {},
+        public=dict(_public_gateways(exports.keys() - lost_clusters, profiles)) if public else {},
     )
     return make_import(key, service_import)
 
@@ -161,12 +168,12 @@ def _gateway_ports(service: Service) -> Iterator[tuple[int, int]]:
 
 
 def _direct_endpoints(
-    inputs: _ImportInputs, exports: Mapping[ClusterName, Export], lost: frozenset[ClusterName]
+    inputs: _ImportInputs, exports: Mapping[ClusterName, Export], excluded_clusters: frozenset[ClusterName]
 ) -> Iterator[tuple[str, DirectEndpoints]]:
-    for cluster in sorted(exports.keys() - lost):
+    for cluster in sorted(exports.keys() - excluded_clusters):
         endpoints = {
             (endpoint.hostname, endpoint.address)
-            for (name, _), shard in inputs.shards.items()
+            for (name, _), shard in inputs.endpoint_shards.items()
             if name == cluster
             for endpoint in shard.endpoints
         }

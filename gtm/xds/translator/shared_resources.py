@@ -61,8 +61,8 @@ class SubsetOrPortParts:
     subset: str
     port: int
     unavailable_clusters: frozenset[ClusterName]
-    egress: Resource
-    local: Resource
+    egress_cluster: Resource
+    local_cluster: Resource
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -71,7 +71,7 @@ class ServiceParts:
 
     - `name`: the service key as text. `declared_service`: the IR derived from the documents alone.
     - `peers`: the exporters that can be authenticated, sorted.
-    - `egress`, `local`: the Envoy clusters for all peers and for local endpoints only.
+    - `egress_cluster`, `local_cluster`: the Envoy clusters for all peers and for local endpoints only.
     - `tcp_listeners`: the non-HTTP entry points, by port. `variants`: the subsets and additional ports.
     - `jwt_policies`, `public_jwt_policies`: the JWT settings for its ports and for its public clients.
     - `patches`: the patches already applied to these parts. `patch_results`: their results.
@@ -83,8 +83,8 @@ class ServiceParts:
     service: Service
     exporters: frozenset[ClusterName]
     peers: tuple[ClusterName, ...]
-    egress: Resource
-    local: Resource
+    egress_cluster: Resource
+    local_cluster: Resource
     hosts: VirtualHosts
     jwt_policies: tuple[ServiceSecurity, ...]
     public_jwt_policies: tuple[ServiceSecurity, ...]
@@ -142,11 +142,11 @@ class CatalogInputs:
     """
 
     documents: Map[DocumentKey, Document]
-    created: Map[DocumentKey, int]
+    creation_revisions: Map[DocumentKey, int]
     bundles: Map[str, str]
     trust: Mapping[str, str]
     gateway_count: int
-    dns_only: frozenset[ClusterName] = frozenset()
+    dns_only_clusters: frozenset[ClusterName] = frozenset()
 
 
 def _dns_only_clusters(world: World) -> frozenset[ClusterName]:
@@ -171,11 +171,11 @@ def read_catalog(
     """
     inputs = CatalogInputs(
         documents=world.documents,
-        created=world.created,
+        creation_revisions=world.created,
         bundles=world.bundles,
         trust={domain: strip_fetch_metadata(text) for domain, text in world.trust.items()},
         gateway_count=count_gateways(world),
-        dns_only=_dns_only_clusters(world),
+        dns_only_clusters=_dns_only_clusters(world),
     )
     if before is None:
         return _rebuild_catalog(world, inputs, client_ranges, None, set())
@@ -210,13 +210,15 @@ def _rebuild_catalog(
 ) -> Catalog:
     """Rebuild the catalog. `changed` lists the services whose exports differ from `before`."""
     memo, bundles = before.memo.next_generation() if before else Memo(), read_gateway_trust_bundles(world)
-    partners = read_partners(world.federations(), bundles.federated)
+    partners = read_partners(world.federations(), bundles.partner_pem_by_domain)
     clients = read_client_localities(
         world.client_map(), client_ranges, before.client_localities if before else None
     )
     ir_services, conflicts = translate_services(world, clients.localities, memo)
     untrusted = [
-        name for name in world.clusters() if name not in bundles.domains and name not in inputs.dns_only
+        name
+        for name in world.clusters()
+        if name not in bundles.trust_domains and name not in inputs.dns_only_clusters
     ]
     trust_findings = [
         f"{name}: excluded from all routes because it has no trust bundle" for name in untrusted
@@ -234,13 +236,13 @@ def _rebuild_catalog(
         localities={name: _locality_of(document) for name, document in world.clusters().items()},
         trust_bundles=bundles,
         secrets=memo.call("", _validators, bundles, partners),
-        gateway_ids=bundles.gateways,
+        gateway_ids=bundles.gateway_spiffe_ids,
         partners=partners,
         findings=(
             *bundles.findings,
             *conflicts,
             *trust_findings,
-            *([clients.finding] if clients.finding else []),
+            *([clients.disabled_reason] if clients.disabled_reason else []),
         ),
         client_localities=clients,
         unserved_findings=_unserved_findings(services),
@@ -265,7 +267,7 @@ def _build_all_service_parts(
     changed: set[ServiceKey],
 ) -> dict[ServiceKey, ServiceParts]:
     known: Mapping[ServiceKey, ServiceParts] = before.services if before else {}
-    if before is not None and before.gateway_ids != trust_bundles.gateways:
+    if before is not None and before.gateway_ids != trust_bundles.gateway_spiffe_ids:
         changed = set(known)
         known = {key: parts for key, parts in known.items() if parts.service.is_http_only}
     services = {}
@@ -294,7 +296,7 @@ def _patch_problems(
     shared: SharedPatches, services: Mapping[ServiceKey, ServiceParts]
 ) -> tuple[PatchProblem, ...]:
     return patch_problems(
-        shared.patches, [shared.tally, *(parts.patch_results for parts in services.values())]
+        shared.patches, [shared.results, *(parts.patch_results for parts in services.values())]
     )
 
 
@@ -305,9 +307,9 @@ def _same_inputs(before: Catalog, inputs: CatalogInputs, ranges: ClientAddressRa
     return (
         same
         and old.trust == inputs.trust
-        and old.dns_only == inputs.dns_only
+        and old.dns_only_clusters == inputs.dns_only_clusters
         and old.documents is inputs.documents
-        and old.created is inputs.created
+        and old.creation_revisions is inputs.creation_revisions
         and old.bundles is inputs.bundles
     )
 
@@ -365,7 +367,7 @@ def _build_service_parts(
         if _has_several_ports(declared_service, reports)
         else declared_service
     )
-    peers = tuple(sorted(trust_bundles.domains.keys() & exporters))
+    peers = tuple(sorted(trust_bundles.trust_domains.keys() & exporters))
     unavailable = {
         (subset, port): clusters_without(subset, port, reports)
         for subset, port in _subsets_and_ports(service)
@@ -391,15 +393,15 @@ def _build_service_parts(
         service=service,
         exporters=exporters,
         peers=peers,
-        egress=egress,
-        local=local,
+        egress_cluster=egress,
+        local_cluster=local,
         hosts=hosts,
         jwt_policies=tuple(
             port.security.requests for port in service.ports if port.security.requests.jwt_issuers
         ),
         public_jwt_policies=public_jwt_policies(service),
         tcp_listeners=tuple(
-            build_tcp_listeners(service, port, trust_bundles.gateways)
+            build_tcp_listeners(service, port, trust_bundles.gateway_spiffe_ids)
             for port in service.ports
             if port.proxies_connections
         ),
@@ -410,7 +412,7 @@ def _build_service_parts(
 
 
 def _with_pinned_clusters(parts: ServiceParts) -> ServiceParts:
-    originals = (parts.egress, *(variant.egress for variant in parts.variants))
+    originals = (parts.egress_cluster, *(variant.egress_cluster for variant in parts.variants))
     fleet = parts.service.session_persistence.clusters
     pinned = (copy for cluster in originals for copy in session_persistence.pinned_clusters(cluster, fleet))
     return replace(parts, pinned_clusters=tuple(pinned))
@@ -425,7 +427,11 @@ def _build_variants(
     for (subset, port_id), unavailable_clusters in unavailable.items():
         egress, local = clusters.build_egress_and_local_clusters(service, ports[port_id], peers, subset)
         yield SubsetOrPortParts(
-            subset=subset, port=port_id, unavailable_clusters=unavailable_clusters, egress=egress, local=local
+            subset=subset,
+            port=port_id,
+            unavailable_clusters=unavailable_clusters,
+            egress_cluster=egress,
+            local_cluster=local,
         )
 
 
@@ -450,14 +456,14 @@ def _apply_patches(parts: ServiceParts, patches: tuple[Patch, ...], target: Patc
 
     return replace(
         parts,
-        egress=patched_cluster(parts.egress),
-        local=patched_cluster(parts.local),
+        egress_cluster=patched_cluster(parts.egress_cluster),
+        local_cluster=patched_cluster(parts.local_cluster),
         hosts=patch_virtual_hosts(parts.hosts, first_port, on_hosts, results),
         variants=tuple(
             replace(
                 variant,
-                egress=patched_cluster(variant.egress, variant.port),
-                local=patched_cluster(variant.local, variant.port),
+                egress_cluster=patched_cluster(variant.egress_cluster, variant.port),
+                local_cluster=patched_cluster(variant.local_cluster, variant.port),
             )
             for variant in parts.variants
         ),
@@ -474,14 +480,19 @@ def _locality_of(document: Cluster) -> Locality:
 def _validators(trust_bundles: GatewayTrustBundles, partners: Iterable[Partner]) -> dict[str, Resource]:
     validators = [
         secrets.validator(
-            names.peer_trust(name), {domain: trust_bundles.pem[domain]}, [names.gateway_id(domain, name)]
+            names.peer_trust(name),
+            {domain: trust_bundles.fleet_pem_by_domain[domain]},
+            [names.gateway_id(domain, name)],
         )
-        for name, domain in trust_bundles.domains.items()
+        for name, domain in trust_bundles.trust_domains.items()
     ]
-    if trust_bundles.pem:
-        validators.append(secrets.validator(names.INGRESS_TRUST, trust_bundles.pem))
-    if trust_bundles.domains:
-        gateways = {domain: trust_bundles.pem[domain] for domain in trust_bundles.domains.values()}
-        validators.append(secrets.validator(names.GATEWAY_TRUST, gateways, trust_bundles.gateways))
+    if trust_bundles.fleet_pem_by_domain:
+        validators.append(secrets.validator(names.INGRESS_TRUST, trust_bundles.fleet_pem_by_domain))
+    if trust_bundles.trust_domains:
+        gateways = {
+            domain: trust_bundles.fleet_pem_by_domain[domain]
+            for domain in trust_bundles.trust_domains.values()
+        }
+        validators.append(secrets.validator(names.GATEWAY_TRUST, gateways, trust_bundles.gateway_spiffe_ids))
     validators += partner_validators(partners)
     return {resource.name: resource for resource in validators}

@@ -27,17 +27,20 @@ Weights = tuple[tuple[ServiceKey, str, str, int], ...]
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class SubsetSplits:
-    """The plan's splits. `affected` maps each service whose rules they change to the split services."""
+    """The plan's splits.
+
+    `split_destinations_by_service` maps each service whose rules they change to the split services.
+    """
 
     catalog: Catalog
     splits: Mapping[ServiceKey, SubsetSplit]
-    affected: Mapping[ServiceKey, tuple[ServiceKey, ...]]
+    split_destinations_by_service: Mapping[ServiceKey, tuple[ServiceKey, ...]]
     _built: dict[tuple[ServiceKey, Weights], VirtualHosts] = field(default_factory=dict)
 
     def hosts_in(self, cluster: ClusterName) -> dict[ServiceKey, VirtualHosts]:
         """Return the virtual hosts that replace the catalog's in one cluster."""
         hosts = {}
-        for key, targets in self.affected.items():
+        for key, targets in self.split_destinations_by_service.items():
             weights = tuple(
                 (target, split.old, split.new, split.weights[cluster])
                 for target in targets
@@ -68,7 +71,7 @@ def read_subset_splits(catalog: Catalog, plan: RoutingPlan, before: SubsetSplits
         for key, parts in catalog.services.items():
             if targets := _destinations(parts.service) & splits.keys():
                 affected[key] = tuple(sorted(targets))
-    return SubsetSplits(catalog=catalog, splits=splits, affected=affected)
+    return SubsetSplits(catalog=catalog, splits=splits, split_destinations_by_service=affected)
 
 
 def _with_defined_subsets(split: SubsetSplit, service: Service) -> SubsetSplit | None:

@@ -41,7 +41,7 @@ class TranslationInput:
     imports: Imports
     splits: SubsetSplits | None = None
     scopes: Scopes | None = None
-    token: object = field(default_factory=object, init=False)
+    identity_marker: object = field(default_factory=object, init=False)
     """Identifies this input without keeping its plan alive."""
     _replanned: dict[object, list[ServiceKey] | None] = field(default_factory=dict, init=False)
 
@@ -50,13 +50,13 @@ class TranslationInput:
 
         The result is computed once for all clusters whose assignments were built from `before`.
         """
-        if before.token not in self._replanned:
-            self._replanned[before.token] = (
+        if before.identity_marker not in self._replanned:
+            self._replanned[before.identity_marker] = (
                 sorted(changed_keys(self.service_peers, before.service_peers))
                 if _same_config(before, self)
                 else None
             )
-        return self._replanned[before.token]
+        return self._replanned[before.identity_marker]
 
 
 def _same_config(before: TranslationInput, after: TranslationInput) -> bool:

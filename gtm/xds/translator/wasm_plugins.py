@@ -46,15 +46,18 @@ _NONE: _Plugins = frozenset()
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class WasmPlugins:
-    """The plugins in use, in order and with their phases. `public` ones handle every public request."""
+    """The plugins in use, in order and with their phases.
 
-    ordered: tuple[tuple[str, PluginSettings], ...] = ()
+    `public_listener_plugins` ones handle every public request.
+    """
+
+    ordered_with_phase: tuple[tuple[str, PluginSettings], ...] = ()
     by_service: Mapping[ServiceKey, _Plugins] = field(default_factory=dict)
-    public: _Plugins = _NONE
+    public_listener_plugins: _Plugins = _NONE
 
     def add_to_listener(self, resource: Resource, memo: Memo) -> Resource:
         """Return the listener with the plugins' filters."""
-        if not self.ordered or resource.name not in set(ListenerName):
+        if not self.ordered_with_phase or resource.name not in set(ListenerName):
             return resource
         return memo.call(resource.name, _add_filters, resource, self)
 
@@ -89,7 +92,7 @@ class WasmPlugins:
         """Caches for the parts of the other route configurations, and for those of the public one."""
         return tuple(
             SizeBoundedMemo(partial(_enable_in_part, self, always_enabled))
-            for always_enabled in (_NONE, self.public)
+            for always_enabled in (_NONE, self.public_listener_plugins)
         )
 
 
@@ -118,16 +121,19 @@ def _sort_plugins(documents: Iterable[WasmPlugin]) -> list[WasmPlugin]:
 
 
 def _assemble(
-    documents: Sequence[WasmPlugin], selected: Mapping[ServiceKey, Sequence[DocumentKey]]
+    documents: Sequence[WasmPlugin], plugin_keys_by_service: Mapping[ServiceKey, Sequence[DocumentKey]]
 ) -> WasmPlugins:
     settings = {plugin.key: _settings(plugin) for plugin in documents}
-    by_service = {service: frozenset(map(settings.__getitem__, keys)) for service, keys in selected.items()}
+    by_service = {
+        service: frozenset(map(settings.__getitem__, keys))
+        for service, keys in plugin_keys_by_service.items()
+    }
     public = frozenset(settings[plugin.key] for plugin in documents if selects_ingress_gateway(plugin))
     used = public.union(*by_service.values())
     ordered = tuple(
         (plugin.spec.phase, settings[plugin.key]) for plugin in documents if settings[plugin.key] in used
     )
-    return WasmPlugins(ordered=ordered, by_service=by_service, public=public)
+    return WasmPlugins(ordered_with_phase=ordered, by_service=by_service, public_listener_plugins=public)
 
 
 def _settings(document: WasmPlugin) -> PluginSettings:
@@ -154,16 +160,16 @@ def _fail_closed(plugins: Iterable[PluginSettings]) -> _Plugins:
 
 def _add_filters(resource: Resource, plugins: WasmPlugins) -> Resource:
     message = listener_pb2.Listener.FromString(resource.body)
-    always = plugins.public if resource.name == ListenerName.PUBLIC else _NONE
+    always = plugins.public_listener_plugins if resource.name == ListenerName.PUBLIC else _NONE
     scoped = _NONE.union(*plugins.by_service.values()) - always
     for network_filter, manager in connection_managers(message):
         if resource.name == ListenerName.INGRESS and _serves_own_gateways(manager):
             continue  # the calling gateway has run the plugins
-        for phase, plugin in plugins.ordered:
+        for phase, plugin in plugins.ordered_with_phase:
             if plugin in always or plugin in scoped:
                 placeholder = wasm.build_placeholder(plugin, disabled=plugin in scoped)
                 manager.http_filters.insert(_end_of_phase(manager, phase), placeholder)
-        for _, plugin in plugins.ordered:
+        for _, plugin in plugins.ordered_with_phase:
             if plugin in scoped and not plugin.fails_open:
                 manager.http_filters.insert(len(manager.http_filters) - 1, wasm.build_guard(plugin))
         network_filter.typed_config.CopyFrom(pack(manager))
@@ -187,19 +193,22 @@ def _end_of_phase(manager: HttpConnectionManager, phase: str) -> int:
     return next(positions, len(manager.http_filters) - 1)
 
 
-def _enable_in_part(plugins: WasmPlugins, always: _Plugins, chunk: bytes) -> bytes:
-    message = route_pb2.RouteConfiguration.FromString(chunk)
-    changed = [_enable_in_host(host, plugins, always) for host in message.virtual_hosts]
-    return bytes(message.SerializeToString(deterministic=True)) if any(changed) else chunk
+def _enable_in_part(plugins: WasmPlugins, always_enabled: _Plugins, serialised_route_config: bytes) -> bytes:
+    message = route_pb2.RouteConfiguration.FromString(serialised_route_config)
+    changed = [_enable_in_host(host, plugins, always_enabled) for host in message.virtual_hosts]
+    return bytes(message.SerializeToString(deterministic=True)) if any(changed) else serialised_route_config
 
 
-def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always: _Plugins) -> bool:
-    """Enable each destination's plugins, except the `always` enabled ones. Return whether it has any."""
-    needed = {name: plugins.of_cluster(name) - always for name in clusters_of(host)}
+def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always_enabled: _Plugins) -> bool:
+    """Enable each destination's plugins, except the `always_enabled` enabled ones.
+
+    Return whether it has any.
+    """
+    needed = {name: plugins.of_cluster(name) - always_enabled for name in clusters_of(host)}
     all_needed = _NONE.union(*needed.values())
     if not all_needed:
         return False
-    host_plugins = plugins.of_cluster(host.name) - always
+    host_plugins = plugins.of_cluster(host.name) - always_enabled
     uniform = all(cluster_plugins == host_plugins for cluster_plugins in needed.values())
     # Envoy chooses the filters before JWT claims are known, and the claims can then select any route.
     shared = all_needed if uniform or any(route.match.dynamic_metadata for route in host.routes) else _NONE

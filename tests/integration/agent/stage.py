@@ -215,7 +215,9 @@ class Stage:
         admin = f"127.0.0.1:{free_port()}" if replica else self.admin
         identity, domain = self.pki.agent_folder("eu") / "gateway", cluster_trust_domain("eu")
         secrets = self.folder / f"secrets{replica}"
-        for name, text in render_file_secrets(cluster="eu", trust_domain=domain, identity=identity).items():
+        for name, text in render_file_secrets(
+            cluster="eu", trust_domain=domain, identity_directory=identity
+        ).items():
             write_file(secrets / name, text)
         bootstrap = render_bootstrap(
             node_id=f"{gateway}.{replica}" if replica else gateway,
@@ -224,8 +226,8 @@ class Stage:
             locality=Locality("eu"),
             agent_address=self.xds,
             identity=spire or identity,
-            admin=admin,
-            secrets=secrets,
+            admin_address=admin,
+            secrets_directory=secrets,
             load_reports=REPORTS_LOAD,
             public_sds=self.public_sds,
         )

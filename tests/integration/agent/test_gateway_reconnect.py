@@ -24,7 +24,7 @@ async def test_a_gateway_does_not_back_off_for_long_while_its_agent_is_down(tmp_
         locality=Locality("eu"),
         agent_address=f"127.0.0.1:{free_port()}",
         identity=make_pki(tmp_path / "pki", ["eu"]).agent_folder("eu") / "gateway",
-        admin=admin,
+        admin_address=admin,
         load_reports=False,
     )
     envoy = await Envoy.start(tmp_path / "envoy", bootstrap, admin)

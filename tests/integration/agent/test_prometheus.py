@@ -102,7 +102,7 @@ def asked(query: str) -> DesiredService:
     spec = ProbeSpec(
         kind=ProbeKind.PROMETHEUS,
         target=query,
-        bounds=Bounds(at_most=0.05),
+        query_bounds=Bounds(at_most=0.05),
         interval_s=0.1,
         timeout_s=5.0,
         thresholds=Thresholds(rise=2, fall=2),

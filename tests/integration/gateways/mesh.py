@@ -61,6 +61,11 @@ from tests.support.tcp_backend import TcpBackend
 Answer = tuple[int, dict[str, str], dict[str, object]]
 
 
+def port_fields(ports: dict[str, int]) -> dict[str, int]:
+    """Return the ports of the listeners as keyword arguments of `LocalGateway`."""
+    return {f"{listener}_port": port for listener, port in ports.items()}
+
+
 @dataclass
 class Site:
     """One cluster."""
@@ -99,7 +104,7 @@ class Site:
         self.metrics = f"{self.address}:{free_port(self.address)}"
         for side in ("egress", "ingress", "public"):
             self.ports[side] = free_port(self.address)
-        self.bound = LocalGateway(name=f"{self.name}-1", address=self.address, **self.ports)
+        self.bound = LocalGateway(name=f"{self.name}-1", address=self.address, **port_fields(self.ports))
         self.server = self._new_server()
 
     @property
@@ -137,7 +142,7 @@ class Site:
         secrets = render_file_secrets(
             cluster=self.name,
             trust_domain=cluster_trust_domain(self.name),
-            identity=self.pki.gateway(self.name).directory,
+            identity_directory=self.pki.gateway(self.name).directory,
         )
         for name, text in secrets.items():
             write_file(self.folder / "secrets" / name, text)
@@ -148,9 +153,9 @@ class Site:
             locality=Locality(f"{self.name}-region"),
             agent_address=f"{self.address}:{self.xds_port}",
             identity=self.pki.gateway(self.name).directory,
-            admin=self.admin,
-            secrets=self.folder / "secrets",
-            metrics=self.metrics,
+            admin_address=self.admin,
+            secrets_directory=self.folder / "secrets",
+            metrics_address=self.metrics,
             load_reports=REPORTS_LOAD,
             memory_limit_bytes=self.memory_limit_bytes,
         )
@@ -184,14 +189,14 @@ class Site:
 
     def served(self) -> Served:
         """What the gateway has acknowledged to serve."""
-        return services_served(self.state, self.status.acknowledged)
+        return services_served(self.state, self.status.acked_versions_by_type)
 
     def _step(self) -> None:
         target, self.memory = revert_rejected(self.target, self.memory)
         done = advance_rollout(
             self.state,
             target,
-            self.status.acknowledged,
+            self.status.acked_versions_by_type,
             asyncio.get_running_loop().time(),
             rejected_virtual_hosts(self.memory),
         )
@@ -216,7 +221,9 @@ class Site:
             self._step()
 
     def _bind(self) -> LocalGateway:
-        return replace(self.bound, address=self.address, http3=self.public_keys is not None, **self.ports)
+        return replace(
+            self.bound, address=self.address, http3=self.public_keys is not None, **port_fields(self.ports)
+        )
 
     def _endpoints(self) -> dict[ServiceKey, tuple[LocalEndpoint, ...]]:
         return {
@@ -224,7 +231,7 @@ class Site:
                 LocalEndpoint(
                     address=backend.address,
                     port=backend.port,
-                    ports=self.further.get(backend.name, {}),
+                    target_ports=self.further.get(backend.name, {}),
                     locality=Locality(f"{self.name}-region", "ab"[index % 2]),
                     labels=self.labels.get(backend.name, {}),
                     health=EndpointHealth.UNHEALTHY
@@ -270,7 +277,7 @@ class Mesh:
         def settled() -> bool:
             return all(
                 all(
-                    site.status.acknowledged.get(url, {}).get(name) == resource.version
+                    site.status.acked_versions_by_type.get(url, {}).get(name) == resource.version
                     for url, found in site.state.published.resources.items()
                     for name, resource in found.items()
                 )

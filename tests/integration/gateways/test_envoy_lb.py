@@ -208,7 +208,7 @@ def compiled(name: str, zones: Sequence[tuple[int, int]]) -> Case:
         [[WeightedLocality(60, local_cluster_locality("r")), peers[0]], [peers[1]]]
     )
     resource = load_assignment(egress_cluster(WEB), localities)
-    filled = add_local_endpoints(make_snapshot(Position(1, 1), [resource]), {WEB: own}).endpoints[
+    filled = add_local_endpoints(make_snapshot(Position(1, 1), [resource]), {WEB: own}).load_assignments[
         resource.name
     ]
     message = endpoint_pb2.ClusterLoadAssignment.FromString(filled.body)

@@ -261,7 +261,7 @@ async def witnessed(site: Site, own: LabPki, outcomes: list[WitnessProbeResult])
                 site.name, site.gateway, authority.trust_domain, authority.bundle_json()
             )
             with contextlib.closing(Prober(own.manager(), 15.0)) as prober:
-                found = await prober.probe([side for side in sides if side.side is Side.INGRESS])
+                found = await prober.probe([side for side in sides if side.listener is Side.INGRESS])
             assert found
             outcomes.extend(found.values())
 

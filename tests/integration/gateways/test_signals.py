@@ -61,10 +61,10 @@ def counted(site):
     """Return (attempts, errors) so far, by service name, subset and class of caller."""
     attempts, errors = Counter(), Counter()
     for each in (each for load in site.loads for each in load.attempts):
-        attempts[each.service.name, each.subset, each.caller] += (
-            sum(each.latency_bucket_counts) + each.failed + each.waiting_bucket_counts[0]
+        attempts[each.service.name, each.subset, each.caller_class] += (
+            sum(each.latency_bucket_counts) + each.failed_or_4xx + each.waiting_bucket_counts[0]
         )
-        errors[each.service.name, each.subset, each.caller] += each.errors
+        errors[each.service.name, each.subset, each.caller_class] += each.errors
     return {series: (count, errors[series]) for series, count in attempts.items()}
 
 
@@ -303,6 +303,8 @@ async def test_a_hang_counts_while_it_lasts_and_an_open_stream_does_not(tmp_path
             ("edge", "", "local"): (1, 0),
         }
         assert (waiting(eu, "hung"), waiting(eu, "poll")) == ((1, 1, 1, 1), (1, 0, 0, 0))
-        late = {name: sum(counts.answered_late for counts in reported(eu, name)) for name in ("hung", "poll")}
+        late = {
+            name: sum(counts.late_successes for counts in reported(eu, name)) for name in ("hung", "poll")
+        }
         assert late == {"hung": 0, "poll": 1}
         assert mesh.refusals == []

@@ -146,7 +146,9 @@ class Owner:
     def envoy(self) -> str:
         """The gateway's bootstrap."""
         identity, secrets = self.identity("agent") / "gateway", self.root / "secrets"
-        files = render_file_secrets(cluster=self.cluster, trust_domain=self.trust_domain, identity=identity)
+        files = render_file_secrets(
+            cluster=self.cluster, trust_domain=self.trust_domain, identity_directory=identity
+        )
         for name, text in files.items():
             write_file(secrets / name, text)
         return render_bootstrap(
@@ -156,8 +158,8 @@ class Owner:
             locality=Locality(self.cluster),
             agent_address=self.at("agent"),
             identity=identity,
-            admin=self.at("admin"),
-            secrets=secrets,
+            admin_address=self.at("admin"),
+            secrets_directory=secrets,
         )
 
     def _etcd(self, identity: Path) -> dict[str, Any]:

@@ -114,7 +114,7 @@ async def test_a_bundle_counts_for_the_own_trust_domain_whatever_it_says(etcd: T
 
         following = asyncio.create_task(follower.run(look))
         await until(seen.is_set)
-        anchors = read_gateway_trust_bundles(follower.world).pem
+        anchors = read_gateway_trust_bundles(follower.world).fleet_pem_by_domain
         following.cancel()
         await asyncio.gather(following, return_exceptions=True)
     assert anchors[us] == pki.clusters["us"].bundle().pem().decode()

@@ -121,7 +121,7 @@ async def test_a_gateway_believes_nobody_else_of_its_trust_domain(node: Node, tm
             locality=Locality("eu"),
             agent_address=f"127.0.0.1:{port}",
             identity=SpireAgent(node.socket),
-            admin=admin,
+            admin_address=admin,
             load_reports=REPORTS_LOAD,
         )
         envoy = await Envoy.start(tmp_path / "envoy", bootstrap, admin)

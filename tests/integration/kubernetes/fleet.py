@@ -76,7 +76,7 @@ class Site:
         """Start the Envoy."""
         identity, domain = self._pki.gateway(self.name).directory, cluster_trust_domain(self.name)
         secrets = self._folder / "secrets"
-        files = render_file_secrets(cluster=self.name, trust_domain=domain, identity=identity)
+        files = render_file_secrets(cluster=self.name, trust_domain=domain, identity_directory=identity)
         for name, text in files.items():
             write_file(secrets / name, text)
         bootstrap = render_bootstrap(
@@ -86,8 +86,8 @@ class Site:
             locality=Locality(f"{self.name}-region"),
             agent_address=self._xds,
             identity=identity,
-            admin=self._admin,
-            secrets=secrets,
+            admin_address=self._admin,
+            secrets_directory=secrets,
         )
         self._envoy = await Envoy.start(self._folder, bootstrap, self._admin)
 

@@ -359,12 +359,12 @@ async def test_agents_leave_a_manager_that_alone_has_lost_etcd(stage: Stage) -> 
             await line.first()
             async with running(other):
                 await stage.settled(cut_off, other)
-                assert line.client.status.target == cut_off.xds
+                assert line.client.status.manager_address == cut_off.xds
                 link.stall()
                 unwell = Put(keys.service_report("eu", WEB), codec.encode(report(0, 4)))
                 revision = (await stage.store.commit([], [unwell])).revision
                 await until(lambda: line.taken[-1].position.revision >= revision)
-                assert line.client.status.target == other.xds
+                assert line.client.status.manager_address == other.xds
 
 
 async def test_the_agent_of_a_removed_cluster_is_served_no_longer(stage: Stage) -> None:

@@ -205,7 +205,7 @@ async def test_only_the_current_chunks_and_recent_rollback_data_are_kept(world_o
     for letter in "abc":
         zone = large_zone(letter)
         await transactions.apply_documents(store, await world_of.now(), [zone], ANN)
-    await staging.recover(store, undo_changes=2)
+    await staging.recover(store, max_undoable_changes=2)
     async with following(store) as late:
         assert (await late.now()).documents[zone.key] == (await world_of.now()).documents[zone.key] == zone
     for prefix, changes in ((stored_format.DATA, 1), (stored_format.UNDO, 2), (stored_format.WORK, 0)):

@@ -41,7 +41,7 @@ async def test_a_full_etcd_does_not_look_healthy(tmp_path) -> None:
                 assert "etcd is full (NOSPACE" in ran.out
                 assert "etcd database: " in ran.out
             async with BreakGlassClient(
-                stage.etcd.endpoints, stage.pki.operator().directory, plain=True
+                stage.etcd.endpoints, stage.pki.operator().directory, plaintext=True
             ) as direct:
                 assert "NOSPACE" in (await direct.get("status"))["alarms"][0]
             async with aiohttp.ClientSession() as session:

@@ -127,7 +127,9 @@ ROLLOUT = (
     "spec: {service: web, clusters: {from: [eu], to: [us]}}}"
 )
 DRAIN = {"cluster": "eu", "action": "drain", "dry_run": True}
-RESPONSES = {(route.method, route.path): route.response for route in ROUTES if route.response is not None}
+RESPONSES = {
+    (route.method, route.path): route.response_type for route in ROUTES if route.response_type is not None
+}
 ASKED: list[tuple[str, str, object]] = [
     ("POST", "documents", {"text": ROLLOUT}),
     ("POST", "rollouts/{namespace}/{name}/start", {}),

@@ -48,11 +48,11 @@ async def test_an_agent_moves_to_a_new_manager_and_the_next_ranked_one_takes_ove
         await line.first()
         async with running(second):
             async with running(owner):
-                await until(lambda: line.client.status.target == owner.xds)
+                await until(lambda: line.client.status.manager_address == owner.xds)
                 await follows_a_change(stage, line, 0)
                 order = [second.xds, third.xds, owner.xds]
                 await until(lambda: line.client._rebalancer.takeover_order(owner.xds) == order)
-            await until(lambda: line.client.status.target == second.xds)
+            await until(lambda: line.client.status.manager_address == second.xds)
             await follows_a_change(stage, line, 4)
     positions = [each.position for each in line.taken]
     assert positions == sorted(positions)
@@ -88,7 +88,7 @@ async def test_an_agent_does_not_move_to_a_manager_that_has_lost_etcd(stage):
         await stays_through_two_searches(line, door)
         await follows_a_change(stage, line, 0)
         link.flow()
-        await until(lambda: line.client.status.target == door.endpoint)
+        await until(lambda: line.client.status.manager_address == door.endpoint)
 
 
 async def test_an_agent_does_not_move_to_a_manager_that_cannot_build_for_it(stage):

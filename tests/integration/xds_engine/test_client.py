@@ -105,12 +105,12 @@ async def test_a_whole_assignment_arrives_and_follows_changes() -> None:
         async with following(client, holder):
             first = await holder.until(at(1))
             assert first == manager.board.get(VIEW)
-            assert (client.status.connected, client.status.target) == (True, manager.target)
+            assert (client.status.connected, client.status.manager_address) == (True, manager.target)
             manager.board.publish(VIEW, assignment(2, a="2", c="1"))
             assert await holder.until(at(2)) == manager.board.get(VIEW)
             await eventually(
                 lambda: (
-                    manager.statuses.latest["eu"].acknowledged[ASSIGNMENT]
+                    manager.statuses.latest["eu"].acked_versions_by_type[ASSIGNMENT]
                     == {"assignment": assignment(2, a="2", c="1").digest()}
                 ),
                 "the marker is acknowledged",
@@ -164,11 +164,11 @@ async def test_the_next_manager_takes_over_from_one_that_stops() -> None:
         holder, client = Holder(), new_client(one.target, two.target)
         async with following(client, holder):
             await holder.until(at(1))
-            first, second = (one, two) if client.status.target == one.target else (two, one)
+            first, second = (one, two) if client.status.manager_address == one.target else (two, one)
             await first.server.stop()
             second.board.publish(VIEW, assignment(2, a="2"))
             await holder.until(at(2))
-            assert client.status.target == second.target
+            assert client.status.manager_address == second.target
 
 
 async def test_a_manager_that_lags_is_left_for_another() -> None:
@@ -247,7 +247,9 @@ async def test_resources_sent_with_the_marker_are_acked_or_nacked_with_it(refuse
             await manager.statuses.until("eu", lambda status: ASSIGNMENT in status.synced_versions)
             holder.refuse = refuse
             manager.board.publish(VIEW, assignment(2, a="2"))
-            status = await manager.statuses.until("eu", lambda it: it.acknowledged[ENDPOINT] == {"a": "2"})
+            status = await manager.statuses.until(
+                "eu", lambda it: it.acked_versions_by_type[ENDPOINT] == {"a": "2"}
+            )
             assert list(status.nacks) == ([ASSIGNMENT] if refuse else [])
             assert (ASSIGNMENT in status.synced_versions) is not refuse
 

@@ -81,23 +81,25 @@ async def test_client_status_shows_acked_nacked_and_pending_resources() -> None:
             await stream.send(ROUTE, ["good", "bad"])
             await stream.nack(await stream.receive(), "bad has no virtual host")
             await stream.ack(await stream.receive())
-            await harness.statuses.until("n1", lambda s: ROUTE in s.nacks and "good" in s.acknowledged[ROUTE])
+            await harness.statuses.until(
+                "n1", lambda s: ROUTE in s.nacks and "good" in s.acked_versions_by_type[ROUTE]
+            )
             (config,) = (await fetch(harness.target)).config
             rows = {row.name: row for row in read_rows(config)}
-            assert {name: row.state for name, row in rows.items()} == {
+            assert {name: row.sync_state for name, row in rows.items()} == {
                 "key": SYNCED,
                 "absent": ABSENT,
                 "good": SYNCED,
                 "bad": ERROR,
             }
-            assert rows["bad"].error == "bad has no virtual host"
+            assert rows["bad"].nack_message == "bad has no virtual host"
             assert (rows["key"].body, rows["good"].body) == (None, b""), "secrets are named, never shown"
 
             parts = [Resource(ROUTE, name, "2", b"") for name in ("good", "bad")]
             harness.board.publish(VIEW, make_snapshot(Position(1, 2), [key, *parts]))
             await stream.receive()
             (config,) = (await fetch(harness.target, exact="n1", streamed=True)).config
-            assert {row.name: row.state for row in read_rows(config)}["good"] == STALE
+            assert {row.name: row.sync_state for row in read_rows(config)}["good"] == STALE
             for matcher, found in (
                 ({"exact": "another"}, 0),
                 ({"prefix": "n"}, 1),
@@ -157,7 +159,7 @@ async def test_envoys_config_dump_is_compared_with_the_resources_sent(tmp_path: 
             good[2] = drained_listener(good[2])
             harness.board.publish(VIEW, snapshot(2, *good, route("web", "c1")))
             await harness.statuses.until(
-                "gw", lambda status: status.acknowledged[LISTENER]["web"] == good[2].version
+                "gw", lambda status: status.acked_versions_by_type[LISTENER]["web"] == good[2].version
             )
             await eventually(none, "Envoy holds the updated listener")
             ((_, rows),) = harness.server.clients()

@@ -138,7 +138,7 @@ async def test_a_refusal_is_shown_and_cleared(tmp_path: Path, delta: bool) -> No
         status = await harness.statuses.until("gw", lambda s: CLUSTER in s.nacks)
         assert "HealthCheck" in status.nacks[CLUSTER].message
         assert status.nacks[CLUSTER].resources.get("bad") == bad.version
-        assert "bad" not in status.acknowledged[CLUSTER]
+        assert "bad" not in status.acked_versions_by_type[CLUSTER]
         assert CLUSTER not in status.synced_versions
         assert await get(http, port) == (200, "one")
 
@@ -174,7 +174,7 @@ async def test_reconnects_after_a_restart_of_the_server(tmp_path: Path, delta: b
         await harness.restart()
         await until_answered(http, port, "two")
         status = await harness.statuses.until("gw", _holds(harness, *ALL))
-        assert set(status.acknowledged[CLUSTER]) == {"c2"}
+        assert set(status.acked_versions_by_type[CLUSTER]) == {"c2"}
 
 
 @both

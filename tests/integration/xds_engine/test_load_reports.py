@@ -56,7 +56,7 @@ class Counted:
         for service, rate in load.requests_per_second.items():
             # Rates are over Envoy's own measured interval, which differs by microseconds between services.
             self.offered[service.name] += round(rate * load.interval_s)
-        for (service, locality), rate in load.clients_per_second.items():
+        for (service, locality), rate in load.public_rps_by_locality.items():
             self.clients[service.name, locality] += round(rate * load.interval_s)
 
 
@@ -222,7 +222,7 @@ async def test_offered_load_counts_each_request_once(tmp_path: Path) -> None:
             _cluster("shop/inner|local", [good]),
         ]
         bootstrap = _bootstrap(
-            port, admin, {"egress": egress, "public": public}, clusters, _near_by_file(tmp_path).tags
+            port, admin, {"egress": egress, "public": public}, clusters, _near_by_file(tmp_path).ip_tags
         )
         envoy = await Envoy.start(tmp_path, bootstrap, f"127.0.0.1:{admin}")
         stack.push_async_callback(envoy.kill)

@@ -148,11 +148,11 @@ async def test_points_39_and_40_eighteen_of_twenty_go_on_beside_a_stopped_and_a_
                 again = await refusing.receive()
                 assert {r.name for r in again.resources} == versions.keys() - {"s0"}
                 await refusing.ack(again)
-        assert harness.statuses.latest["stopped"].acknowledged.get(SECRET, {}) == {}
+        assert harness.statuses.latest["stopped"].acked_versions_by_type.get(SECRET, {}) == {}
         status = await harness.statuses.until(
             "refusing", lambda s: SECRET in s.nacks and s.nacks[SECRET].resources == {"s0": "5"}
         )
-        assert len(status.acknowledged[SECRET]) == 7
+        assert len(status.acked_versions_by_type[SECRET]) == 7
         assert {r.version for r in (await stopped.receive()).resources} == {"1"}
 
 
@@ -170,7 +170,9 @@ async def test_a_storm_of_refusals_is_answered_only_by_changes() -> None:
         for stream in streams:
             assert await _accept(stream) == "good"
         for number in range(50):
-            await harness.statuses.until(f"n{number}", lambda s: not s.nacks and s.acknowledged[SECRET] != {})
+            await harness.statuses.until(
+                f"n{number}", lambda s: not s.nacks and s.acked_versions_by_type[SECRET] != {}
+            )
         nacks = harness.metric("gtm_xds_server_nacks_total", type="Secret")
         responses = harness.metric("gtm_xds_server_responses_total", type="Secret")
         assert (nacks, responses) == (50 * rounds, 50 * (rounds + 1)), "no refusal was answered by itself"

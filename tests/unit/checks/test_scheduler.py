@@ -135,7 +135,7 @@ async def test_hanging_targets_and_lookups_delay_no_other_check():
 
 
 async def test_overdue_checks_do_not_all_start_in_one_loop_iteration():
-    seen, counts = Recorder(first_within_s=0), [0]
+    seen, counts = Recorder(first_check_within_s=0), [0]
     async with seen.scheduler as scheduler:
         scheduler.update({n: CheckTarget(CHECK, "127.0.1.1", 1) for n in range(500)})  # forbidden, so quick
         while counts[-1] < 500:

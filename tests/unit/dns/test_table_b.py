@@ -13,7 +13,7 @@ import dns.message
 import dns.rcode
 import pytest
 
-from gtm.dns.protocol.edns import read_subnet
+from gtm.dns.protocol.edns import subnet_from_wire
 from gtm.dns.table import compile_table
 from gtm.dns.zone import parse_zone, zone_from_document
 from gtm.model.document import DnsZone
@@ -41,7 +41,7 @@ def test_echoed_bit_for_bit_only_if_asked() -> None:
 
 def test_scope_in_a_query() -> None:
     """RFC 7871 section 6: SCOPE PREFIX-LENGTH is 0 in queries."""
-    assert read_subnet(struct.pack("!HBB", 1, 24, 24) + b"\1\2\3") == (
+    assert subnet_from_wire(struct.pack("!HBB", 1, 24, 24) + b"\1\2\3") == (
         "client subnet: the scope in a query isn't 0"
     )
 

@@ -224,7 +224,7 @@ async def test_no_other_cluster_is_drawn_where_none_may_go(
 ) -> None:
     text, agents = "title: t\nmethod: [{name: d, provider: {fault: freeze, cluster: random}}]", Agents()
     spec = read_scenario(text).spec
-    judged = assess_drill(keeper.world, keeper.plan, spec, agents, connected=connected, is_lab=False)
+    judged = assess_drill(keeper.world, keeper.plan, spec, agents, etcd_connected=connected, is_lab=False)
     assert judged.refusals
     assert len(agents.asked) == tried
 

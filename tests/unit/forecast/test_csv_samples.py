@@ -28,7 +28,7 @@ def test_forms_of_the_same_file(text, encoding):
 
 def test_the_zone_applies_only_to_times_without_an_offset():
     data = b"time,eu,us\n2026-03-14 13:00,1,1250.5\n2026-03-14T13:00Z,1,7"
-    assert read_samples(data, rate_title="US", default_timezone=ZoneInfo("Europe/Berlin")) == SAMPLES
+    assert read_samples(data, rate_column_title="US", default_timezone=ZoneInfo("Europe/Berlin")) == SAMPLES
 
 
 @pytest.mark.parametrize(

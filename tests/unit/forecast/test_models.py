@@ -22,7 +22,7 @@ def test_the_error_is_near_the_best_baseline_and_the_interval_holds(name):
 def test_the_model_depends_on_the_horizon():
     drift = np.cumsum(np.random.default_rng(1).normal(0, 0.2, 6 * DAY))
     values = WAVE[: 6 * DAY] + drift - np.convolve(drift, np.ones(HOUR) / HOUR)[: 6 * DAY]
-    near, far = predict(Series(0, values), 6 * DAY - 1 + np.array([1, 6 * HOUR])).models
+    near, far = predict(Series(0, values), 6 * DAY - 1 + np.array([1, 6 * HOUR])).top_model_per_step
     assert near != far
     assert "day" in far
 

@@ -215,7 +215,10 @@ def test_below_sixteen_witnesses_everybody_probes_all_other_sites() -> None:
 def test_a_tie_of_valid_votes_ends_a_withdrawal() -> None:
     def ends(against: int, pro: int) -> bool:
         return Tally(
-            unreachable=("x",) * against, reachable=("y",) * pro, counted=9, has_quorum=False
+            voted_unreachable=("x",) * against,
+            voted_reachable=("y",) * pro,
+            counted_witness_count=9,
+            has_quorum=False,
         ).ends_withdrawal
 
     assert [ends(0, 0), ends(1, 0), ends(1, 1), ends(2, 1), ends(0, 1)] == [False, False, True, False, True]
@@ -223,4 +226,4 @@ def test_a_tie_of_valid_votes_ends_a_withdrawal() -> None:
 
 def test_votes_of_nobody_make_no_quorum() -> None:
     empty = electorate(World())
-    assert not tally(empty, (), lambda _: False, is_stale=False, silence=None).has_quorum
+    assert not tally(empty, (), lambda _: False, is_cluster_stale=False, silence=None).has_quorum

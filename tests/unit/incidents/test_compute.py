@@ -98,9 +98,9 @@ def test_a_failover_is_named_until_the_traffic_is_back():
         assert incidents, fleet.shares()
         kinds.add(incidents[0].kind)
         fleet.run(1)
-        incidents = of(fleet, previous=incidents)
+        incidents = of(fleet, previous_incidents=incidents)
     assert kinds == {"cluster-out", "recovering"}
-    fleet.run(60, until=lambda: not of(fleet, previous=incidents))
+    fleet.run(60, until=lambda: not of(fleet, previous_incidents=incidents))
 
 
 def test_a_dead_standby_and_a_manual_failback():
@@ -191,7 +191,7 @@ def test_errors_in_every_cluster_name_the_service(names, ratio):
     loop.run(12)
     (incident,) = of(loop, now_s=1e9)
     assert (incident.id, incident.clusters, incident.started_s) == ("service-errors/shop/web", names, 1e9)
-    assert of(loop, now_s=1e9 + 9, previous=[incident])[0].started_s == 1e9
+    assert of(loop, now_s=1e9 + 9, previous_incidents=[incident])[0].started_s == 1e9
 
 
 def test_a_gray_failure_is_never_also_reported_as_errors_of_the_service():

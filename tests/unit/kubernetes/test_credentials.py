@@ -85,7 +85,7 @@ def test_a_valid_credential_stays_in_use_while_its_renewal_hangs():
         if len(runs) == 2:
             await advance(30)
             raise CredentialsError("killed")
-        return Credential(f"token {len(runs)}", expires_s=time.time() + 1000)
+        return Credential(f"token {len(runs)}", expires_at=time.time() + 1000)
 
     async def scenario():
         plugin, loop = CachedPlugin(fetch), asyncio.get_running_loop()

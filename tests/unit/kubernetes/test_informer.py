@@ -106,6 +106,8 @@ async def test_retry_after_lengthens_the_delay():
 
 async def test_an_optional_kind_is_polled_rarely_and_quietly():
     with capture_logs() as entries:
-        delays = await delays_of(Failing(ApiRefused(NOT_FOUND, "")), 4, may_be_absent=True, absent_poll_s=60)
+        delays = await delays_of(
+            Failing(ApiRefused(NOT_FOUND, "")), 4, may_be_absent=True, missing_crd_poll_s=60
+        )
     assert delays[1::2] == [60, 60]
     assert not entries

@@ -32,11 +32,15 @@ def test_no_two_processes_listen_on_one_address(topology: Topology) -> None:
             taken += [f"{gateway.address}:{port}" for port in ports]
         for backend in (*cluster.backends, *cluster.replacement_backends):
             taken += [f"{address}:{backend.port}" for address in backend.addresses]
-        taken += [cluster.agent_xds, cluster.agent_api]
+        taken += [cluster.agent_xds_address, cluster.agent_api_address]
     for member in topology.etcd:
         taken += [f"{member.address}:{member.client_port}", f"{member.address}:{member.peer_port}"]
     for node in (*topology.managers, *topology.dns_nodes):
-        taken += [address for address in (node.api, node.health, node.xds, node.dns) if address]
+        taken += [
+            address
+            for address in (node.api_address, node.health_address, node.xds_address, node.dns_address)
+            if address
+        ]
     assert [address for address, times in Counter(taken).items() if times > 1] == []
     assert all(address.startswith("127.0.") for address in taken)
 
@@ -49,8 +53,8 @@ def test_any_one_site_may_be_lost(topology: Topology) -> None:
 
 
 def test_roles_are_told_apart_by_what_they_listen_on(topology: Topology) -> None:
-    assert all(node.xds and not node.dns for node in topology.managers)
-    assert all(node.dns and not node.xds for node in topology.dns_nodes)
+    assert all(node.xds_address and not node.dns_address for node in topology.managers)
+    assert all(node.dns_address and not node.xds_address for node in topology.dns_nodes)
 
 
 def test_clusters_are_found_by_name(topology: Topology) -> None:

@@ -56,7 +56,9 @@ class Fleet:
             return [*self.listed, *self.extra[name]]
 
         settings = NotificationSettings(destinations=[OPS])
-        return Recorder(self.store, settings, lambda: self.now, name=name, list_incidents=list_incidents)
+        return Recorder(
+            self.store, settings, lambda: self.now, manager_name=name, list_incidents=list_incidents
+        )
 
     def show(self, *incidents):
         self.extra = dict.fromkeys(self.extra, incidents)

@@ -108,7 +108,7 @@ async def test_a_cluster_with_1000_services_is_one_message_although_its_ledgers_
         world = HEALTHY.evolve(service_ledgers=Map(dict.fromkeys(names[:count], OUT)))
         await managers.see(world, plan, after_s=3)
         if count == 300:
-            await managers.see(world, plan, after_s=20, settled=False)
+            await managers.see(world, plan, after_s=20, is_plan_settled=False)
         if count == 500:
             managers.restart()
     (message,) = await managers.flush()

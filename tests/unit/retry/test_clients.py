@@ -121,7 +121,7 @@ async def test_federation_polling_honours_a_bounded_retry_after(header, delay_s,
         await asyncio.to_thread(run_in_virtual_time, refresh._poll(watch))
     finally:
         bundle_refresh.fetch_bundle = fetch_bundle
-    assert watch.due == pytest.approx(delay_s, rel=0.11)
+    assert watch.next_poll_at == pytest.approx(delay_s, rel=0.11)
 
 
 def test_failing_etcd_writes_do_not_make_federation_poll_its_peer_every_second():
@@ -132,7 +132,7 @@ def test_failing_etcd_writes_do_not_make_federation_poll_its_peer_every_second()
     refresh._fetch = fetch_and_write
     for _ in range(5):
         run_in_virtual_time(refresh._poll(watch))
-    assert 7.5 <= watch.due <= 15
+    assert 7.5 <= watch.next_poll_at <= 15
 
 
 def test_notify_spreads_its_attempts_when_the_port_is_closed():

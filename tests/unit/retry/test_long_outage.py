@@ -134,7 +134,9 @@ async def follower_listing(outage):
 async def follower_epoch_write(outage):
     store = MemoryStore()
     store.commit = outage.raising(StoreUnavailable)
-    await Follower(store, registry=CollectorRegistry())._reconcile(await store.list(), regressed=False)
+    await Follower(store, registry=CollectorRegistry())._reconcile(
+        await store.list(), history_regressed=False
+    )
 
 
 @scenario(cap_s=60)
@@ -322,7 +324,7 @@ async def federation_polling(outage):
     watch = bundle_refresh._PollState(Federation.model_validate(document), 0.0)
     while not outage.over.done():
         await refresh._poll(watch)
-        asyncio.get_running_loop().advance_to(watch.due)
+        asyncio.get_running_loop().advance_to(watch.next_poll_at)
 
 
 @scenario(cap_s=30)

@@ -23,7 +23,7 @@ from tests.unit.routing.test_targets import AT_NYC, BOTH, PORTS, with_agent
 
 def without(world, *lost):
     found = after_loss(world, replan(None, world), lost)
-    return answers_of(found.plan.services[str(WEB)]), " ".join(found.undetected)
+    return answers_of(found.plan.services[str(WEB)]), " ".join(found.undetected_warnings)
 
 
 @pytest.mark.parametrize("sites", [["up"], ["fra", "nyc"], ["fra", "nyc", "ams"]])
@@ -75,7 +75,7 @@ def test_whatif_and_doctor_while_etcd_is_unreachable(mode, answer):
     world = world.evolve(heartbeats=world.heartbeats.set("w-a", old))
     found = after_loss(world, replan(None, world), ["fra"], is_connected=False)
     assert answers_of(found.plan.services[str(WEB)]) == answer
-    assert ("etcd is unreachable" in " ".join(found.undetected)) == (mode == "hold")
+    assert ("etcd is unreachable" in " ".join(found.undetected_warnings)) == (mode == "hold")
     risks = doctor.find_risks(
         doctor.DoctorInput(world=world, now_s=2000, heartbeat_s=1, etcd_connected=False)
     )
@@ -129,7 +129,7 @@ def test_explain_and_the_api_show_each_vote_as_plain_text():
     rows = views.cluster_views(world, plan)
     assert [(each["name"], each["healthy"]) for each in rows] == [("cdn", 1), ("fra", 1), ("nyc", 1)]
     assert cluster_lines(rows)["fra"] == "active, agent none, gateways none, endpoints 1/2 healthy"
-    (alert,) = views.alarms(world, plan, 0, connected=True)
+    (alert,) = views.alarms(world, plan, 0, etcd_connected=True)
     assert alert.startswith(f"shop/web: failing health checks in fra: {FRA1}.")
 
 

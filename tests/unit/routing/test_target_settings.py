@@ -175,7 +175,7 @@ def test_one_address_has_a_check_and_a_health_for_each_host():
     world = world_of(target(FRA1) | {"host": "blue.test"}, target(FRA1, None, "nyc"))
     blue, default = wanted_checks(world, "w-a")[WEB]
     assert (blue.check.host, default.check.host) == ("blue.test", "web.shop.test")
-    votes = {blue.key: {FRA1: AddressVote(False)}, default.key: {FRA1: AddressVote(True)}}
+    votes = {blue.target_key: {FRA1: AddressVote(False)}, default.target_key: {FRA1: AddressVote(True)}}
     assert answers(voted(world, TargetVotes(targets=votes))) == {"nyc": (100, FRA1)}
 
 
@@ -228,7 +228,7 @@ def test_a_drained_target_does_not_drain_its_clusters_gateways():
 def test_a_nodes_own_checks_do_not_bring_a_drained_address_back():
     world = drained(fleet(), FRA1)
     scene = replan(None, world).memory.fleet
-    plan = plan_with_local_results(scene, WEB, LocalResults(votes=results(FRA2), is_connected=False))
+    plan = plan_with_local_results(scene, WEB, LocalResults(votes=results(FRA2), is_store_reachable=False))
     assert answers_of(plan) == {"nyc": (100, NYC)}
 
 

@@ -271,7 +271,7 @@ def test_wanted_checks():
         *TARGETS[2:],
     ]
     checks = wanted_checks(fleet(service(targets=targets, hosts=["*.shop.test"])), "w-a")[WEB]
-    assert [(each.key, each.port, each.check and each.check.host) for each in checks] == [
+    assert [(each.target_key, each.port, each.check and each.check.host) for each in checks] == [
         ("[2001:db8::1]:8443", 8443, "www.shop.test"),
         ("lb.example", None, None),
         (NYC, 443, "www.shop.test"),
@@ -298,7 +298,7 @@ def test_a_vote_replans_only_its_service():
 
 
 def local(world, votes=None, **more):
-    found = LocalResults(votes=votes or TargetVotes(), **{"is_connected": False} | more)
+    found = LocalResults(votes=votes or TargetVotes(), **{"is_store_reachable": False} | more)
     plan = plan_with_local_results(replan(None, world).memory.fleet, WEB, found)
     return plan and answers_of(plan)
 
@@ -310,8 +310,8 @@ def test_local_results_narrow_and_fail_over():
     assert local(world, results(FRA1, FRA2)) == AT_NYC
     assert local(world, results(FRA1, FRA2, NYC)) is None
     assert local(world, results(FRA1, FRA2, passing=())) is None
-    assert local(world, results(FRA1, FRA2), is_connected=True) is None
-    assert local(silenced(world, "bc"), results(FRA1, FRA2), is_connected=True) == AT_NYC
+    assert local(world, results(FRA1, FRA2), is_store_reachable=True) is None
+    assert local(silenced(world, "bc"), results(FRA1, FRA2), is_store_reachable=True) == AT_NYC
     assert local(overridden(world, Action.DRAIN, "nyc", step=1.0), results(FRA1, FRA2)) is None
     assert local(fleet(), results(FRA1, FRA2, NYC)) == {"cdn": (100, CDN)}
     assert local(fleet(service({"withoutQuorum": "hold"})), results(FRA1)) is None

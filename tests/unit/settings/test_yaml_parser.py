@@ -43,9 +43,9 @@ def test_scalars_follow_the_core_schema(text: str, value: object) -> None:
 
 def test_lines_of_every_path_are_known() -> None:
     documents, _ = read_text("# first\na:\n  b:\n  - 1\n  - c: 2\n---\nd: 3\n")
-    assert documents[0].lines["a", "b", 1, "c"] == 5
-    assert documents[1].line == 7
-    assert documents[1].lines["d",] == 7
+    assert documents[0].line_by_path["a", "b", 1, "c"] == 5
+    assert documents[1].first_line == 7
+    assert documents[1].line_by_path["d",] == 7
 
 
 def test_aliases_are_expanded() -> None:
@@ -89,7 +89,7 @@ def test_reading_goes_on_after_a_fault() -> None:
     documents, faults = read_text("a: 1\n---\nb: [1\n---\nc: 3\n---\nd: 1\nd: 2\n---\ne: 5\n")
     assert [document.value for document in documents] == [{"a": 1}, {"c": 3}, {"e": 5}]
     assert [fault.line for fault in faults] == [4, 8]
-    assert documents[2].line == 10
+    assert documents[2].first_line == 10
 
 
 def test_endless_faults_are_bounded() -> None:

@@ -28,7 +28,7 @@ def no_file_descriptors():
 
 async def test_a_probe_that_cannot_run_has_no_result():
     target = ListenerTarget(
-        cluster="us", gateway="gw", side=Side.PUBLIC, address="127.0.0.1", port=free_port()
+        cluster="us", gateway="gw", listener=Side.PUBLIC, address="127.0.0.1", port=free_port()
     )
     prober = Prober(None, 90)
     assert not (await prober.probe([target]))[target].ok
@@ -59,6 +59,8 @@ async def test_a_stalled_process_does_not_use_up_the_timeout():
     stalls = []
     async with await asyncio.start_server(respond_after_a_stall, "127.0.0.1", 0) as server:
         port = server.sockets[0].getsockname()[1]
-        target = ListenerTarget(cluster="us", gateway="gw", side=Side.PUBLIC, address="127.0.0.1", port=port)
+        target = ListenerTarget(
+            cluster="us", gateway="gw", listener=Side.PUBLIC, address="127.0.0.1", port=port
+        )
         result = (await Prober(None, 2).probe([target]))[target]
     assert (result.ok, result.reason) == (True, "")

@@ -12,13 +12,13 @@ def test_both_sides_of_every_gateway_at_other_sites() -> None:
     )
     targets = find_targets(seen, "eu", "eu")
     assert targets.clusters == ("us",)
-    assert [(t.gateway, t.side) for t in targets.listeners] == [
+    assert [(t.gateway, t.listener) for t in targets.listeners] == [
         ("us-1", Side.INGRESS),
         ("us-1", Side.PUBLIC),
         ("us-2", Side.INGRESS),
     ]
     first = targets.listeners[0]
-    assert (first.spiffe_id, first.server_name, first.bundle) == (
+    assert (first.spiffe_id, first.server_name, first.trust_bundle) == (
         "spiffe://us.test/gtm/gateway/us",
         "us.gateway.gtm.internal",
         '{"keys": []}',

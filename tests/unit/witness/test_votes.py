@@ -95,7 +95,7 @@ def test_what_is_published_is_never_further_off_than_the_band(times: list[float]
     tally = ClusterProbeTally()
     for milliseconds in times:
         tally = one_round_trip(tally, milliseconds)
-        assert tally.published_ms is not None
+        assert tally.published_rtt_ms is not None
         assert tally.round_trip_ms is not None
-        off = abs(tally.published_ms - tally.round_trip_ms)
-        assert off <= max(0.2 * tally.published_ms, 5.0) + 0.05
+        off = abs(tally.published_rtt_ms - tally.round_trip_ms)
+        assert off <= max(0.2 * tally.published_rtt_ms, 5.0) + 0.05

@@ -141,11 +141,11 @@ def read_signals(kube_object: Object, previous: SignalQueries | None) -> tuple[S
         return previous, f"annotation {SIGNALS}: {error}; {effect}"
 
 
-def _parse(kube_object: Object, name: str, model: type[_Model]) -> _Model:
+def _parse(kube_object: Object, annotation_name: str, model: type[_Model]) -> _Model:
     """Parse an annotation that holds YAML. Raises ValueError with the reason."""
-    text = _annotation(kube_object, name)
-    if len(text) > _MAX_TEXT[name]:
-        raise ValueError(f"is longer than {_MAX_TEXT[name]} characters")
+    text = _annotation(kube_object, annotation_name)
+    if len(text) > _MAX_TEXT[annotation_name]:
+        raise ValueError(f"is longer than {_MAX_TEXT[annotation_name]} characters")
     documents, errors = read_text(text)
     if errors or len(documents) != 1:
         raise ValueError("; ".join(problem.reason for problem in errors) or "is empty")
@@ -186,22 +186,25 @@ def _address_words(kube_object: Object) -> list[str]:
     return _annotation(kube_object, ADDRESS).replace(",", " ").split()
 
 
-def _canonical_address(word: str) -> str:
+def _canonical_address(address_text: str) -> str:
     try:
-        return str(ip_address(word))
+        return str(ip_address(address_text))
     except ValueError:
-        return word.lower().removesuffix(".")
+        return address_text.lower().removesuffix(".")
 
 
-def _address_error(word: str) -> str:
+def _address_error(address_text: str) -> str:
     try:
-        address = ip_address(word)
+        address = ip_address(address_text)
     except ValueError:
-        name = _canonical_address(word)
+        name = _canonical_address(address_text)
         # A numeric last label is a mistyped IPv4 address (RFC 1123, section 2.1).
         if len(name) <= 253 and re.match(HOST, name) and not name.rpartition(".")[2].isdigit():
             return ""
-        return f"{word[:70]!r} is not an IP address or a host name (write no port, prefix length or scheme)"
-    if address.is_unspecified or address.is_multicast or address.is_link_local or "%" in word:
-        return f"{word[:70]!r} is not an address that clients can connect to"
+        return (
+            f"{address_text[:70]!r} is not an IP address or a host name "
+            "(write no port, prefix length or scheme)"
+        )
+    if address.is_unspecified or address.is_multicast or address.is_link_local or "%" in address_text:
+        return f"{address_text[:70]!r} is not an address that clients can connect to"
     return ""

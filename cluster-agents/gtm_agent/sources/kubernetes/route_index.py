@@ -49,15 +49,18 @@ ObjectError = tuple[EventSubject, str]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _RouteEntry:
-    """A parsed object. `export_label` is its own or its Gateway's; `labelled` reflects only its own."""
+    """A parsed object.
+
+    `export_label` is its own or its Gateway's; `has_own_export_label` reflects only its own.
+    """
 
     service: ServiceKey
     uid: str
-    since: str
+    creation_timestamp: str
     parsed: ParsedRoute
     probe: ProbeSpec | None
     export_label: bool | None
-    labelled: bool
+    has_own_export_label: bool
     errors: tuple[str, ...]
     address_errors: tuple[ObjectError, ...] = ()
     signals: SignalQueries | None = None
@@ -142,11 +145,11 @@ class RouteIndex:
         ]
         if not entries:
             return None
-        entries.sort(key=lambda entry: (entry.since, entry.parsed.hosts))
+        entries.sort(key=lambda entry: (entry.creation_timestamp, entry.parsed.hosts))
         has_tls = any(entry.parsed.has_tls for entry in entries)
         return ExportedHosts(
             exposure=Exposure(
-                since=entries[0].since,
+                since=entries[0].creation_timestamp,
                 hosts=tuple(sorted({host for entry in entries for host in entry.parsed.hosts})),
             ),
             balancers=tuple(sorted({balancer for entry in entries for balancer in entry.parsed.balancers})),
@@ -166,7 +169,7 @@ class RouteIndex:
         """
         errors: list[ObjectError] = []
         for (kind, name), entry in sorted(self._entries_by_service.get(key, {}).items()):
-            if entry.labelled:
+            if entry.has_own_export_label:
                 errors += [(EventSubject(kind, name, entry.uid), message) for message in entry.errors]
             if entry.is_exported(has_service_export):
                 errors += entry.address_errors
@@ -268,11 +271,11 @@ def _build_entry(
     return _RouteEntry(
         service=ServiceKey(key.namespace, name),
         uid=kube_object.metadata.uid,
-        since=kube_object.metadata.creation_timestamp,
+        creation_timestamp=kube_object.metadata.creation_timestamp,
         parsed=parsed,
         probe=probe,
         signals=signals,
         export_label=export_label,
-        labelled=_export_label(kube_object) is True,
+        has_own_export_label=_export_label(kube_object) is True,
         errors=(*errors, *filter(None, (error, signals_error))),
     )

@@ -383,8 +383,8 @@ def _endpoints(
     namespace: str,
     port_names: Sequence[str],
     slices: Iterable[EndpointSlice],
-    nodes: Mapping[str, Locality],
-    pods: Mapping[ServiceKey, Mapping[str, str]],
+    locality_by_node: Mapping[str, Locality],
+    labels_by_pod: Mapping[ServiceKey, Mapping[str, str]],
 ) -> tuple[DesiredEndpoint, ...]:
     """Return the endpoints sorted by address. An endpoint listed in two slices gets the healthier state."""
     by_socket: dict[tuple[str, int], DesiredEndpoint] = {}
@@ -408,8 +408,8 @@ def _endpoints(
                 address=endpoint.addresses[0],
                 port=port,
                 additional_ports=additional_ports,
-                locality=_locality(endpoint, nodes),
-                labels=pods.get(_pod(namespace, endpoint), _NO_LABELS),
+                locality=_locality(endpoint, locality_by_node),
+                labels=labels_by_pod.get(_pod(namespace, endpoint), _NO_LABELS),
                 draining=terminating,
                 ready=ready or terminating,
                 hostname=endpoint.hostname or "",
@@ -423,8 +423,8 @@ def _health_rank(endpoint: DesiredEndpoint) -> tuple[bool, bool]:
     return endpoint.ready, not endpoint.draining
 
 
-def _locality(endpoint: SliceEndpoint, nodes: Mapping[str, Locality]) -> Locality:
-    node = nodes.get(endpoint.node_name or "", _NO_LOCALITY)
+def _locality(endpoint: SliceEndpoint, locality_by_node: Mapping[str, Locality]) -> Locality:
+    node = locality_by_node.get(endpoint.node_name or "", _NO_LOCALITY)
     return node if endpoint.zone in {None, node.zone} else Locality(zone=endpoint.zone or "")
 
 

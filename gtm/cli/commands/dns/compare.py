@@ -68,10 +68,10 @@ async def compare(
         raise ConfigError([f"{name}: there is no such service; see `gtm services`" for name in unknown])
     semaphore = asyncio.Semaphore(_MAX_CONCURRENT_QUERIES)
 
-    async def compare_with_live(name: str, host: str) -> HostComparison:
+    async def compare_with_live(service_name: str, host: str) -> HostComparison:
         async with semaphore:
             live_addresses = await _resolve_addresses(servers, host)
-        return compare_host(name, host, planned_addresses(plan, name), live_addresses)
+        return compare_host(service_name, host, planned_addresses(plan, service_name), live_addresses)
 
     names = names or [name for name in sorted(plan.services) if namespace in ("", name.partition("/")[0])]
     comparisons = await asyncio.gather(

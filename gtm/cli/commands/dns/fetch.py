@@ -75,7 +75,9 @@ async def fetch_fleet(
     return FleetDns(
         table=table,
         zones=tuple(zones),
-        trace_inputs=TraceInputs(plan=plan, client_map=spec, ttls=ttls, place=client_location),
+        trace_inputs=TraceInputs(
+            plan=plan, client_map=spec, ttl_by_service=ttls, geoip_location=client_location
+        ),
         errors=tuple(errors),
     )
 

@@ -83,7 +83,7 @@ def generate(
     gtm dns keys generate shop.example.com --keys keys --algorithm ed25519 --split
     """
     key_algorithm = _parse_algorithm(algorithm)
-    if _read_key_pairs(keys, zone, needed=False):
+    if _read_key_pairs(keys, zone, must_exist=False):
         hint = _command_hint("keys roll", zone, keys)
         raise ConfigError([f"{zone}: already has keys in {keys}; to replace them, run: {hint}"])
     now = int(time.time())
@@ -264,15 +264,15 @@ async def parent_view(zone: str, servers: Sequence[str] | None, resolver: str | 
     )
 
 
-def _read_key_pairs(directory: Path, zone: str, *, needed: bool = True) -> list[KeyPair]:
-    """Return the zone's keys. Raises ConfigError if a file is unreadable or `needed` keys are missing."""
-    if not needed and not directory.exists():
+def _read_key_pairs(directory: Path, zone: str, *, must_exist: bool = True) -> list[KeyPair]:
+    """Return the zone's keys. Raises ConfigError if a file is unreadable or `must_exist` keys are missing."""
+    if not must_exist and not directory.exists():
         return []
     contents = KeyDirectory(directory).read()
     if contents.errors:
         raise ConfigError(contents.errors)
     pairs = [pair for pair in contents.key_pairs if pair.key.zone == parse_origin(zone)]
-    if needed and not pairs:
+    if must_exist and not pairs:
         hint = _command_hint("keys generate", zone, directory)
         raise ConfigError([f"{zone}: has no key in {directory}; create one with: {hint}"])
     return pairs

@@ -105,17 +105,17 @@ async def export_endpoints(zone: str, locality: str | None, output: Output, clie
     if not endpoints:
         raise ConfigError([f"ZONE: no service has a host in or below {zone}"])
     if output is Output.TABLE:
-        emit("".join(f"---\n{endpoint.text}" for _, endpoint in sorted(endpoints.items())))
+        emit("".join(f"---\n{endpoint.manifest_text}" for _, endpoint in sorted(endpoints.items())))
     else:
-        bodies = [yaml.safe_load(endpoint.text) for _, endpoint in sorted(endpoints.items())]
+        bodies = [yaml.safe_load(endpoint.manifest_text) for _, endpoint in sorted(endpoints.items())]
         show(bodies, output, lambda console: None)
 
 
-def _check_options(name: str, *, dry_run: bool, once: bool, force: bool, reason: str) -> None:
+def _check_options(publication_name: str, *, dry_run: bool, once: bool, force: bool, reason: str) -> None:
     errors = []
     if dry_run and once:
         errors.append("--dry-run: cannot be combined with --once")
-    if (dry_run or once) and not name:
+    if (dry_run or once) and not publication_name:
         errors.append("NAME: is required with --dry-run and --once")
     if force and not (once or dry_run):
         errors.append("--force: requires --once or --dry-run")

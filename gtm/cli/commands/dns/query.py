@@ -111,8 +111,8 @@ async def query(
         raise typer.Exit(EXIT_FAILED)
 
 
-def _dns_servers(flags: Sequence[str] | None) -> list[DialAddress]:
-    addresses = split_addresses(flags)
+def _dns_servers(server_flags: Sequence[str] | None) -> list[DialAddress]:
+    addresses = split_addresses(server_flags)
     if not addresses:
         addresses = list(local_dns_servers())
     if not addresses:
@@ -179,18 +179,23 @@ def _source_address(server: DialAddress) -> IPv4Address | IPv6Address:
 
 
 async def _trace(
-    manager: ApiClient, name: str, rtype: str, reply: Reply, subnet: IPAddress | None, source: IPAddress
+    manager: ApiClient,
+    name: str,
+    rtype: str,
+    reply: Reply,
+    ecs_address: IPAddress | None,
+    source_address: IPAddress,
 ) -> "Trace":
     """Explain the answer for the address that the server located: the subnet's, or else the source."""
     from gtm.dns.tools.trace import trace
 
     try:
-        client = subnet or source
+        client = ecs_address or source_address
         fleet, geoip_error = await _fleet_for(manager, client)
-        if client != source and not fleet.table.uses_ecs(
+        if client != source_address and not fleet.table.uses_ecs(
             name_from_text(name.removesuffix(".") + ".").lower()
         ):
-            client = source
+            client = source_address
             fleet, geoip_error = await _fleet_for(manager, client)
         answer_trace = trace(fleet.table, name, rtype, client, fleet.trace_inputs)
     except (InvalidNameError, RdataError) as error:

@@ -155,11 +155,11 @@ def _split_address_and_key(text: str) -> tuple[str, str]:
     return address, key.removeprefix("key:")
 
 
-def zone_files(flags: Sequence[str]) -> dict[str, Path]:
+def zone_files(zone_flags: Sequence[str]) -> dict[str, Path]:
     """Return the zone files by origin. Raises ConfigError with every error."""
     zones: dict[str, Path] = {}
     errors = []
-    for text in flags:
+    for text in zone_flags:
         origin, equals, path = text.partition("=")
         origin = origin.strip().rstrip(".") or origin.strip()[:1]  # the root is a dot
         if not (equals and origin and path):

@@ -128,14 +128,17 @@ async def check(
 
 
 async def _check_servers(
-    flags: Sequence[str], origins: Sequence[str], parent: Sequence[str] | None, resolver: str | None
+    server_flags: Sequence[str],
+    origins: Sequence[str],
+    parent_servers: Sequence[str] | None,
+    resolver: str | None,
 ) -> list[ZoneFinding]:
     if not origins:
         raise ConfigError(["--origin: is required with --server"])
-    addresses = [dial_address("--server", text).pair for text in flags]
+    addresses = [dial_address("--server", text).pair for text in server_flags]
     findings: list[ZoneFinding] = []
     for origin in origins:
-        view = await parent_view(origin, parent, resolver) if parent or resolver else None
+        view = await parent_view(origin, parent_servers, resolver) if parent_servers or resolver else None
         server_views = [(address, await check_server(address, origin, parent=view)) for address in addresses]
         findings += [finding for _, view in server_views for finding in view.findings]
         findings += check_servers_agree(origin, [view for _, view in server_views])
@@ -226,10 +229,10 @@ async def export(
         show(exported, output, lambda console: None)
 
 
-def _compile_zone_files(flags: Sequence[str], key_pairs: Sequence[KeyPair]) -> AnswerTable:
+def _compile_zone_files(zone_flags: Sequence[str], key_pairs: Sequence[KeyPair]) -> AnswerTable:
     zones = list[Zone]()
     errors = list[str]()
-    for name, path in zone_files(flags).items():
+    for name, path in zone_files(zone_flags).items():
         parsed = read_zone(name, path)
         if isinstance(parsed, Zone):
             zones.append(parsed)

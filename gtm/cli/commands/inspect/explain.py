@@ -72,13 +72,13 @@ async def explain(
     show(lines, output, lambda console: print_explanation(lines, console))
 
 
-async def _source_of(client: ApiClient, text: str) -> str:
+async def _source_of(client: ApiClient, client_ip: str) -> str:
     """Look up an address's client locality in the fleet's ClientMap."""
     from gtm.dns.geo.client_map import compile_client_map
     from gtm.model.document import ClientMap
 
     with invalid_value("--client"):
-        address = ip_address(text)
+        address = ip_address(client_ip)
     client_maps = [ClientMap.model_validate(body) for body in await client.get("documents", kind="ClientMap")]
     if not client_maps:
         raise ConfigError(

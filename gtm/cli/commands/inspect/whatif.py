@@ -92,7 +92,13 @@ async def whatif(
     gtm whatif --demand friday.yaml --each --pairs --within 30m
     """
     body = _build_request(
-        without or [], drain or [], cut or [], each_cluster=each_cluster, pairs=pairs, demand=demand, at=at
+        without or [],
+        drain or [],
+        cut or [],
+        each_cluster=each_cluster,
+        pairs=pairs,
+        demand=demand,
+        forecast_time=at,
     )
     body["within_s"] = time_limit_s = duration_s("--within", within)
     async with access.connect() as client:
@@ -119,10 +125,13 @@ async def whatif(
         _check_sweep(response, total, within)
 
 
-def _check_sweep(response: dict[str, Row], total: int, within: str) -> None:
+def _check_sweep(response: dict[str, Row], scenario_count: int, time_limit: str) -> None:
     """Exit with 1 if time ran out, or if a loss leaves a service without a target or enough capacity."""
-    if len(response) < total:
-        message = f"{total - len(response)} of {total} losses were not simulated within {within}"
+    if len(response) < scenario_count:
+        message = (
+            f"{scenario_count - len(response)} of {scenario_count} losses "
+            f"were not simulated within {time_limit}"
+        )
         fail(
             EXIT_FAILED,
             (f"{message}; the busiest clusters were simulated first. Allow more time with --within"),
@@ -140,31 +149,31 @@ def _count_losses(cluster_count: int, *, each_cluster: bool, pairs: bool) -> int
 
 
 def _build_request(
-    without: list[str],
+    lost_clusters: list[str],
     drain: list[str],
-    cut: list[str],
+    cut_links: list[str],
     *,
     each_cluster: bool,
     pairs: bool,
     demand: Path | None,
-    at: str = "",
+    forecast_time: str = "",
 ) -> Row:
     """Build the request body. Raises ConfigError for missing, invalid or conflicting options."""
-    if not (without or drain or cut or demand or at or each_cluster or pairs):
+    if not (lost_clusters or drain or cut_links or demand or forecast_time or each_cluster or pairs):
         options = "--without CLUSTER, --drain CLUSTER, --cut CLUSTER/CLUSTER, --demand FILE, --at TIME"
         raise ConfigError([f"pass one of {options}, --each or --pairs"])
-    if (each_cluster or pairs) and (without or drain or cut):
+    if (each_cluster or pairs) and (lost_clusters or drain or cut_links):
         sweep_option = "--each" if each_cluster else "--pairs"
         raise ConfigError([f"{sweep_option}: cannot be combined with --without, --drain or --cut"])
-    links = [link.split("/") for link in cut]
+    links = [link.split("/") for link in cut_links]
     errors = [
         f"--cut {'/'.join(link)}: expected two clusters, such as eu/us" for link in links if len(link) != 2
     ]
     if errors:
         raise ConfigError(errors)
-    body: Row = {"without": without, "drain": drain, "cut": links, "each": each_cluster, "pairs": pairs}
-    if at:
-        body["at"] = _parse_time(at, time.time())
+    body: Row = {"without": lost_clusters, "drain": drain, "cut": links, "each": each_cluster, "pairs": pairs}
+    if forecast_time:
+        body["at"] = _parse_time(forecast_time, time.time())
     return body if demand is None else {**body, "demand": _read_demand(demand)}
 
 
@@ -276,10 +285,10 @@ def _busiest_cells(lost_clusters: str, changes: Row) -> tuple[str, ...]:
     return (*cells, f"{unserved:.0f}/s" if unserved else "-")
 
 
-def _utilization(total: Row) -> float:
+def _utilization(cluster_load: Row) -> float:
     """Return a cluster's load as a fraction of its limit."""
-    limit: float = total["limit"]
-    load: float = total["after"]
+    limit: float = cluster_load["limit"]
+    load: float = cluster_load["after"]
     if limit:
         return load / limit
     return load * float("inf") if load else 0.0

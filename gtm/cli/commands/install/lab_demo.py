@@ -108,14 +108,14 @@ def _print_introduction(console: Console) -> None:
 
 
 async def _play_all(
-    lab: Lab, chapters: tuple[DemoStep, ...], on_progress: Callable[[str], None], slack: float
+    lab: Lab, chapters: tuple[DemoStep, ...], on_progress: Callable[[str], None], slack_factor: float
 ) -> tuple[list[StepResult], report.Timeline]:
     # The first manager dies with eu.
     dashboard_url = lab.dashboard(lab.topology.managers[-1])
     _print(lambda console: console.print(f"\nDashboard: {dashboard_url}", soft_wrap=True))
     observer = Observer(lab.paths, lab.topology)
     observer_task = asyncio.create_task(observer.run())
-    stage = Stage(lab, observer.observations, on_progress, slack_factor=slack)
+    stage = Stage(lab, observer.observations, on_progress, slack_factor=slack_factor)
     steps = []
     starts = []
     try:
@@ -133,7 +133,10 @@ async def _play_all(
         await cancel_and_wait(observer_task)
     clusters = [cluster.name for cluster in lab.topology.clusters]
     return steps, report.Timeline(
-        clusters=clusters, requests=observer.observations.requests, step_starts=starts, end=time.monotonic()
+        clusters=clusters,
+        requests=observer.observations.requests,
+        step_starts=starts,
+        ended_at=time.monotonic(),
     )
 
 

@@ -112,7 +112,7 @@ def _read_file(path: Path, column: str, timezone: str) -> _Samples:
     if len(data) > _MAX_BYTES:
         raise ConfigError([f"{path}: is larger than 64 MiB; export {HISTORY_DAYS} days in five-minute steps"])
     try:
-        return read_samples(data, rate_title=column, default_timezone=zone)
+        return read_samples(data, rate_column_title=column, default_timezone=zone)
     except ConfigError as error:
         raise ConfigError([f"{path}: {message}" for message in error.faults]) from error
 

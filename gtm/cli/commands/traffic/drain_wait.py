@@ -116,10 +116,10 @@ class DrainProgress:
                 await asyncio.sleep(_PROVIDER_POLL_S)
             self._note_answers(time.monotonic(), max(self._longest_ttl_s, publication.get("min_ttl_s", 0)))
 
-    async def _unpublished_reason(self, name: str) -> str:
+    async def _unpublished_reason(self, publication_name: str) -> str:
         """Return why a publication's server may not have the plan, or an empty string."""
         try:
-            proposal = await self._client.post(f"publications/{name}", {"dry_run": True})
+            proposal = await self._client.post(f"publications/{publication_name}", {"dry_run": True})
         except GtmError as error:
             return str(error)
         names = [change["name"] for change in (*proposal["changes"], *proposal["held"]) if change["before"]]

@@ -62,9 +62,12 @@ def _optional_duration_s(flag: str, text: str | None) -> float | None:
     return None if text is None else duration_s(flag, text)
 
 
-def _ramp_fields(step: str, every: str) -> dict[str, float | None]:
+def _ramp_fields(traffic_per_step: str, step_interval: str) -> dict[str, float | None]:
     with invalid_value("--step"):
-        return {"step": float(parse_fraction(step)), "every_s": duration_s("--every", every)}
+        return {
+            "step": float(parse_fraction(traffic_per_step)),
+            "every_s": duration_s("--every", step_interval),
+        }
 
 
 async def _service_scope(client: ApiClient, service: str, namespace: str) -> str:
@@ -147,14 +150,16 @@ async def drain(
 
 
 async def _demand_advice(
-    client: ApiClient, cluster: str, service: str, for_s: float | None
+    client: ApiClient, cluster: str, service: str, drain_duration_s: float | None
 ) -> dict[str, object]:
     """Return the demand forecast for a drain that expires. Without a forecast, the drain still succeeds."""
-    if for_s is None or names_address(cluster):
+    if drain_duration_s is None or names_address(cluster):
         return {}
     try:
         return {
-            "demand": await client.get("forecast/drain", cluster=cluster, service=service, for_s=str(for_s))
+            "demand": await client.get(
+                "forecast/drain", cluster=cluster, service=service, for_s=str(drain_duration_s)
+            )
         }
     except GtmError as error:
         print_stderr(f"no demand forecast for this drain: {error}")

@@ -253,11 +253,11 @@ def _wait_limits(timeout: str | None, max_pause: str | None) -> dict[str, float 
     return {"timeout_s": timeout_s, "max_pause_s": max_pause_s}
 
 
-async def _rollout_path(client: ApiClient, text: str, namespace: str) -> str:
+async def _rollout_path(client: ApiClient, rollout_name: str, namespace: str) -> str:
     """Return a rollout's API path. The list of rollouts includes runs whose resource is gone."""
-    namespace, name = split_name(text, namespace)
-    if not name or "/" in namespace or text.startswith("/"):
-        raise ConfigError([f"{text!r} is not of the form name or namespace/name"])
+    namespace, name = split_name(rollout_name, namespace)
+    if not name or "/" in namespace or rollout_name.startswith("/"):
+        raise ConfigError([f"{rollout_name!r} is not of the form name or namespace/name"])
     if not namespace:
         names = [row["name"].split("/") for row in await client.get("rollouts")]
         namespace = unique_namespace(
@@ -296,8 +296,8 @@ async def _wait(
     result = await RolloutWaiter(fetch, on_event, **limits).wait(started_run)
     if result.row is not None and output is not Output.TABLE:
         _show_result(result.row, output)
-    if result.code:
-        fail(result.code, result.message)
+    if result.exit_code:
+        fail(result.exit_code, result.message)
 
 
 def _show_result(row: Row, output: Output) -> None:

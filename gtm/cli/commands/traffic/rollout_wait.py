@@ -33,7 +33,7 @@ _POLL_S = 0.5
 class WaitResult:
     """The exit code, the run as last seen, and an explanation for any code but 0."""
 
-    code: int
+    exit_code: int
     row: Row | None
     message: str = ""
 

@@ -108,15 +108,15 @@ async def configuration(
 
 def _resource_row(row: ResourceStatus, dumped: DumpedResources | None) -> dict[str, str]:
     state_descriptions = {ERROR: "refused", STALE: "not acknowledged yet", NOT_SENT: "not sent yet"}
-    differs = row.error or state_descriptions.get(row.state, "")
-    if dumped is not None and row.state != ERROR and row.type_url in DUMPED:
+    differs = row.nack_message or state_descriptions.get(row.sync_state, "")
+    if dumped is not None and row.sync_state != ERROR and row.type_url in DUMPED:
         differs = describe_difference(row, dumped.get((row.type_url, row.name)))
     return {
         "type": row.type_url.rpartition(".")[2],
         "name": row.name,
-        "state": row.state,
-        "sent": row.version,
-        "wanted": row.wanted,
+        "state": row.sync_state,
+        "sent": row.sent_version,
+        "wanted": row.latest_version,
         "differs": differs,
     }
 
@@ -293,10 +293,10 @@ def bootstrap(
             agent_address=agent or _assume("--agent", _DEFAULT_AGENT),
             identity=source,
             is_kubernetes_secret=mounted,
-            admin=admin,
-            secrets=secrets,
+            admin_address=admin,
+            secrets_directory=secrets,
             load_reports=load_reports,
-            metrics=metrics,
+            metrics_address=metrics,
             public_sds=public_sds,
             memory_limit_bytes=_memory_limit_bytes(memory_limit),
         )
@@ -323,12 +323,20 @@ def _memory_limit_bytes(text: str) -> int:
 
 
 def _write_secrets(
-    directory: Path | None, source: Path | SpireAgent, cluster: str, trust_domain: str, *, mounted: bool
+    directory: Path | None,
+    identity_source: Path | SpireAgent,
+    cluster: str,
+    trust_domain: str,
+    *,
+    mounted: bool,
 ) -> None:
-    if directory is None or isinstance(source, SpireAgent):
+    if directory is None or isinstance(identity_source, SpireAgent):
         return
     files = render_file_secrets(
-        cluster=cluster, trust_domain=trust_domain, identity=source, is_kubernetes_secret=mounted
+        cluster=cluster,
+        trust_domain=trust_domain,
+        identity_directory=identity_source,
+        is_kubernetes_secret=mounted,
     )
     directory.mkdir(parents=True, exist_ok=True)
     for name, content in files.items():
@@ -340,16 +348,18 @@ def _assume(option: str, value: str, note: str = "") -> str:
     return value
 
 
-def _trust_domain(source: Path | SpireAgent, cluster: str) -> str:
+def _trust_domain(identity_source: Path | SpireAgent, cluster: str) -> str:
     """Return the identity's trust domain, or a guess, because the bootstrap may be for another machine."""
     reason = "SPIRE is not queried"
-    if isinstance(source, Path):
+    if isinstance(identity_source, Path):
         try:
-            spiffe_id = IdentityFiles(source).load().spiffe_id
+            spiffe_id = IdentityFiles(identity_source).load().spiffe_id
         except ConfigError:
-            reason = f"no usable identity is in {source}"
+            reason = f"no usable identity is in {identity_source}"
         else:
-            return _assume("--trust-domain", spiffe_id.trust_domain, f"of the certificate in {source}")
+            return _assume(
+                "--trust-domain", spiffe_id.trust_domain, f"of the certificate in {identity_source}"
+            )
     note = f"a guess, since {reason}; if it is wrong, Envoy rejects its agent"
     return _assume("--trust-domain", f"{cluster}.example.com", note)
 

@@ -206,7 +206,7 @@ def host_match_rank(document: GlobalService, rule: DestinationRule) -> int | Non
     """Return 0 for an exact host match, more for wider wildcards, and None if the rule does not match."""
     host = rule.spec.host
     metadata = document.metadata
-    names = _names(document)
+    names = _service_host_names(document)
     if rule.metadata.namespace == metadata.namespace:
         names += (metadata.name,)
     if host in names:
@@ -261,18 +261,18 @@ def _is_in_scope(document: GlobalService, rule: DestinationRule) -> bool:
     return rule.metadata.namespace in {document.metadata.namespace, ROOT_NAMESPACE} and not rule.spec.callers
 
 
-def _names(document: GlobalService) -> tuple[str, ...]:
+def _service_host_names(document: GlobalService) -> tuple[str, ...]:
     short = f"{document.metadata.name}.{document.metadata.namespace}"
     return short, f"{short}.svc", f"{short}.svc.cluster.local", *document.inner_hosts, *document.spec.hosts
 
 
 def _service_index_keys(document: GlobalService) -> IndexKeys:
-    names = (document.metadata.name, *_names(document))
-    patterns = [pattern for name in names for pattern in _patterns(name.partition(".")[2])]
+    names = (document.metadata.name, *_service_host_names(document))
+    patterns = [pattern for name in names for pattern in _matching_wildcards(name.partition(".")[2])]
     return (document.metadata.namespace,), _ANY_HOST, *names, *patterns
 
 
 @lru_cache(maxsize=1 << 12)
-def _patterns(domain: str) -> tuple[str, ...]:
+def _matching_wildcards(domain: str) -> tuple[str, ...]:
     """Return all wildcards that match the names below a domain."""
-    return (f"*.{domain}", *_patterns(domain.partition(".")[2])) if domain else ()
+    return (f"*.{domain}", *_matching_wildcards(domain.partition(".")[2])) if domain else ()

@@ -30,7 +30,7 @@ def render_go_duration(seconds: float) -> str:
     return f"{seconds:.9f}".rstrip("0").rstrip(".") + "s"
 
 
-def _expression(value: str) -> str:
+def _check_regex(value: str) -> str:
     error = re2_error(value)
     if error is not None:
         raise ValueError(f"the expression {error}")
@@ -54,14 +54,14 @@ def _check_matchable_name(name: str) -> str:
     return name if name.startswith("@") else _check_unreserved_header(name)
 
 
-def claim_path(name: str) -> tuple[str, ...]:
+def claim_path(header_name: str) -> tuple[str, ...]:
     """Return the JWT claim path in `@request.auth.claims.a.b`, or () for a plain header name.
 
     The form `@request.auth.claims[a][b]` allows claim names that contain dots.
     """
-    if not name.startswith(CLAIMS):
+    if not header_name.startswith(CLAIMS):
         return ()
-    rest = name.removeprefix(CLAIMS)
+    rest = header_name.removeprefix(CLAIMS)
     return tuple(rest[1:].split(".") if rest.startswith(".") else rest[1:-1].split("]["))
 
 
@@ -77,7 +77,7 @@ _TOKEN = r"^[A-Za-z0-9!#$%&'*+.^_`|~-]+$"  # noqa: S105  # a header's name (RFC 
 _PRINTABLE = r"^[^\x00-\x08\x0a-\x1f\x7f]*$"
 GoDuration = Annotated[float, BeforeValidator(parse_duration), PlainSerializer(render_go_duration)]
 """Seconds, written as Go writes durations."""
-Expression = Annotated[str, Field(min_length=1), AfterValidator(_expression)]
+Expression = Annotated[str, Field(min_length=1), AfterValidator(_check_regex)]
 HeaderName = Annotated[str, Field(pattern=_TOKEN, max_length=256), AfterValidator(_check_unreserved_header)]
 MatchedName = Annotated[
     str,
@@ -308,11 +308,11 @@ _GRPC = (
 """gRPC status names, indexed by code."""
 
 
-def grpc_code(name: str) -> int | None:
+def grpc_code(status: str) -> int | None:
     """Return the code of a gRPC status given by name or number, or None if it is unknown."""
-    if name.isdigit():
-        return int(name) if int(name) < len(_GRPC) else None
-    return _GRPC.index(name) if name in _GRPC else None
+    if status.isdigit():
+        return int(status) if int(status) < len(_GRPC) else None
+    return _GRPC.index(status) if status in _GRPC else None
 
 
 class FaultPart(Part):

@@ -30,7 +30,7 @@ Name = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,99}$")]
 TagName = Annotated[str, Field(pattern=r"^[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}$")]
 
 
-def _expression(value: str, info: ValidationInfo) -> str:
+def _check_cel_expression(value: str, info: ValidationInfo) -> str:
     error = cel.cel_error(value, check_size=info.context == APPLY_CONTEXT)
     if error is not None:
         raise ValueError(f"the expression {error}")
@@ -38,11 +38,11 @@ def _expression(value: str, info: ValidationInfo) -> str:
 
 
 def _check_label_expression(value: str, info: ValidationInfo) -> str:
-    _expression(cel.strip_string_conversion(value), info)
+    _check_cel_expression(cel.strip_string_conversion(value), info)
     return value
 
 
-def _format(value: str, info: ValidationInfo) -> str:
+def _check_log_format(value: str, info: ValidationInfo) -> str:
     error = access_log_format.log_format_error(value, check_size=info.context == APPLY_CONTEXT)
     if error is not None:
         raise ValueError(f"the format {error}")
@@ -55,7 +55,7 @@ def _reject_secret_header(value: str) -> str:
     return value
 
 
-Format = Annotated[str, Field(max_length=4096), AfterValidator(_format)]
+Format = Annotated[str, Field(max_length=4096), AfterValidator(_check_log_format)]
 LoggableHeader = Annotated[HeaderName, AfterValidator(_reject_secret_header)]
 
 
@@ -76,7 +76,7 @@ class ModeMatchPart(Part):
 class LogFilterPart(Part):
     """Selects the requests to log."""
 
-    expression: Annotated[str, Field(min_length=1), AfterValidator(_expression)]
+    expression: Annotated[str, Field(min_length=1), AfterValidator(_check_cel_expression)]
     """CEL expression over Envoy's attributes, such as `response.code >= 400`."""
 
 

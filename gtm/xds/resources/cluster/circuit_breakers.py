@@ -28,7 +28,11 @@ def default_circuit_breakers() -> circuit_breaker_pb2.CircuitBreakers:
 
 
 def add_retry_budget(
-    cluster: cluster_pb2.Cluster, budget: ServiceRetryBudget | None, rule: EndpointPolicyPart, *, hedges: bool
+    cluster: cluster_pb2.Cluster,
+    budget: ServiceRetryBudget | None,
+    rule: EndpointPolicyPart,
+    *,
+    uses_hedging: bool,
 ) -> None:
     """Add the HIGH thresholds: those of DEFAULT, with a retry budget.
 
@@ -46,5 +50,5 @@ def add_retry_budget(
         budget = budget or ServiceRetryBudget()
         high.retry_budget.budget_percent.value = budget.percent
         high.retry_budget.min_retry_concurrency.value = budget.min_retry_concurrency
-    if hedges:
+    if uses_hedging:
         high.retry_budget.budget_percent.value /= _HEDGE_WEIGHT

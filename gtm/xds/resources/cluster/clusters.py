@@ -76,7 +76,7 @@ def _build_egress_cluster(
     if port.protocol == "http":
         has_hedging = port.timeouts.per_try_s is not None
         add_retry_budget(
-            cluster, port.backend.retry_budget, port.backend.endpoint_policy(subset), hedges=has_hedging
+            cluster, port.backend.retry_budget, port.backend.endpoint_policy(subset), uses_hedging=has_hedging
         )
     external_endpoints = port.backend.external_endpoints
     if external_endpoints is not None:
@@ -103,11 +103,15 @@ def _build_egress_cluster(
 
 
 @lru_cache(maxsize=1 << 8)
-def _local_socket_match(tls: ClientTlsPart | None, protocols: tuple[str, ...], ids: tuple[str, ...]) -> bytes:
+def _local_socket_match(
+    tls: ClientTlsPart | None, alpn_protocols: tuple[str, ...], spiffe_id_patterns: tuple[str, ...]
+) -> bytes:
     """Serialise a partial cluster with the local endpoints' socket and a default socket that always fails."""
     cluster = cluster_pb2.Cluster(transport_socket=transport_socket.rejecting_upstream_socket())
     match_name = "tls" if tls is not None and tls.mode != "DISABLE" else "plaintext"
-    _add_socket_match(cluster, match_name, names.LOCAL_ZONE, _endpoint_socket(tls, protocols, ids))
+    _add_socket_match(
+        cluster, match_name, names.LOCAL_ZONE, _endpoint_socket(tls, alpn_protocols, spiffe_id_patterns)
+    )
     return bytes(cluster.SerializeToString())
 
 
@@ -122,19 +126,22 @@ def _endpoint_settings(
 
 
 def _endpoint_socket(
-    tls: ClientTlsPart | None, protocols: tuple[str, ...], ids: tuple[str, ...]
+    tls: ClientTlsPart | None, alpn_protocols: tuple[str, ...], spiffe_id_patterns: tuple[str, ...]
 ) -> base_pb2.TransportSocket:
-    if tls is not None and ids:
-        return transport_socket.workload_upstream_socket(ids, tls.sni or "", protocols)
-    return transport_socket.endpoint_upstream_socket(tls, protocols)
+    if tls is not None and spiffe_id_patterns:
+        return transport_socket.workload_upstream_socket(spiffe_id_patterns, tls.sni or "", alpn_protocols)
+    return transport_socket.endpoint_upstream_socket(tls, alpn_protocols)
 
 
 @lru_cache(maxsize=1 << 12)
-def _peer_socket_match(peer: ClusterName, protocols: tuple[str, ...], host: str) -> bytes:
+def _peer_socket_match(peer: ClusterName, alpn_protocols: tuple[str, ...], sni_override: str) -> bytes:
     """Serialise a partial cluster with the transport socket for one peer. Most services share the result."""
     cluster = cluster_pb2.Cluster()
     _add_socket_match(
-        cluster, f"{PEER_LABEL}-{peer}", peer, transport_socket.peer_upstream_socket(peer, protocols, host)
+        cluster,
+        f"{PEER_LABEL}-{peer}",
+        peer,
+        transport_socket.peer_upstream_socket(peer, alpn_protocols, sni_override),
     )
     return bytes(cluster.SerializeToString())
 
@@ -230,7 +237,7 @@ def _build_base_cluster(service: Service, port: Port, subset: str) -> cluster_pb
         options.common_http_protocol_options.max_headers_count.value = http_limits.MAX_HEADERS
         destination_rule.apply_http_options(options, rule)
         if http2:
-            _isolate_streams(options, rule, external=is_external)
+            _isolate_streams(options, rule, has_external_endpoints=is_external)
         count_responses(cluster.outlier_detection, options, rule.outlier_detection)
         if port.backend.adaptive_concurrency is not None:
             settings = cluster.metadata.filter_metadata[names.CONCURRENCY_METADATA].fields["settings"]
@@ -258,15 +265,18 @@ def _build_base_cluster(service: Service, port: Port, subset: str) -> cluster_pb
 
 
 def _isolate_streams(
-    options: http_protocol_options_pb2.HttpProtocolOptions, rule: EndpointPolicyPart, *, external: bool
+    options: http_protocol_options_pb2.HttpProtocolOptions,
+    rule: EndpointPolicyPart,
+    *,
+    has_external_endpoints: bool,
 ) -> None:
     """Keep a caller that stalls or cancels from harming the others on a service's HTTP/2 connections."""
-    window = http_limits.RESPONSE_WINDOW if external else http_limits.LOCAL_WINDOW
+    window = http_limits.RESPONSE_WINDOW if has_external_endpoints else http_limits.LOCAL_WINDOW
     http_limits.size_windows(options.explicit_http_config.http2_protocol_options, window)
     tcp = rule.connection_pool.tcp if rule.connection_pool is not None else None
     # A replaced connection stays open for its last stream, so long streams would use up maxConnections.
     # An external server is no gateway or sidecar, and each new connection to it costs several round trips.
-    if not external and not (tcp is not None and tcp.max_connections):
+    if not has_external_endpoints and not (tcp is not None and tcp.max_connections):
         http_limits.bound_cancellations(options)
 
 
@@ -282,10 +292,10 @@ def _enable_tcp_keepalive(cluster: cluster_pb2.Cluster) -> None:
 
 
 def _add_socket_match(
-    cluster: cluster_pb2.Cluster, name: str, label: str, socket: base_pb2.TransportSocket
+    cluster: cluster_pb2.Cluster, name: str, peer_label_value: str, socket: base_pb2.TransportSocket
 ) -> None:
     match = struct_pb2.Struct()
-    match.fields[PEER_LABEL].string_value = label
+    match.fields[PEER_LABEL].string_value = peer_label_value
     cluster.transport_socket_matches.add(name=name, match=match, transport_socket=socket)
 
 

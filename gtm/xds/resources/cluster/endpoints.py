@@ -54,7 +54,7 @@ class ShareReason(NamedTuple):
     """The reason for a cluster's share (from gtm.model.reason) and its fallback rank, or 0 if it has none."""
 
     reason: str = ""
-    fallback: int = 0
+    fallback_rank: int = 0
 
 
 class ClusterLocality:
@@ -267,8 +267,8 @@ def _add_reason_metadata(metadata: base_pb2.Metadata, share: ShareReason) -> Non
     """Add the routing reason for access logs and spans. Envoy updates it without replacing the endpoint."""
     if share.reason:
         metadata.filter_metadata[REASON_METADATA].fields["reason"].string_value = share.reason
-    if share.fallback:
-        metadata.filter_metadata[REASON_METADATA].fields["fallback"].number_value = share.fallback
+    if share.fallback_rank:
+        metadata.filter_metadata[REASON_METADATA].fields["fallback"].number_value = share.fallback_rank
 
 
 _POLICY = empty_assignment("").SerializeToString(deterministic=True)

@@ -14,8 +14,8 @@ from gtm.xds.resources.route import client_locality
 def _build_filters(context: ChainContext) -> list[hcm_pb2.HttpFilter]:
     clients = context.client_localities
     filters = []
-    if clients.tags:
-        tagging = pack(client_locality.build_ip_tagging(clients.tags))
+    if clients.ip_tags:
+        tagging = pack(client_locality.build_ip_tagging(clients.ip_tags))
         filters.append(hcm_pb2.HttpFilter(name="envoy.filters.http.ip_tagging", typed_config=tagging))
     if clients.localities and context.telemetry.records(WorkloadMode.CLIENT):
         copying = pack(client_locality.build_locality_metadata(clients.localities))

@@ -371,7 +371,7 @@ def _single_predicate(check: Check) -> bytes:
 
 
 @lru_cache(maxsize=1 << 8)
-def _input(attribute: RequestAttribute, key: tuple[str, ...]) -> bytes:
+def _input(attribute: RequestAttribute, attribute_path: tuple[str, ...]) -> bytes:
     """Serialise a partial predicate that holds only its input."""
     predicate = _Predicate()
     match_input = predicate.single_predicate.input
@@ -380,7 +380,7 @@ def _input(attribute: RequestAttribute, key: tuple[str, ...]) -> bytes:
     elif attribute is RequestAttribute.CLIENT_ADDRESS:
         _set_extension_config(match_input, "address", network_inputs_pb2.SourceIPInput())
     elif attribute is RequestAttribute.CLAIM:
-        _set_extension_config(match_input, "claim", _metadata_input(_METADATA, _PAYLOAD, *key))
+        _set_extension_config(match_input, "claim", _metadata_input(_METADATA, _PAYLOAD, *attribute_path))
     elif attribute is RequestAttribute.NEW_PATH:
         _set_extension_config(
             match_input, "path", _metadata_input(rbac_rewrites.REWRITTEN_PATH_FILTER, rbac_rewrites.PATH_KEY)
@@ -397,7 +397,7 @@ def _input(attribute: RequestAttribute, key: tuple[str, ...]) -> bytes:
         )
     else:
         _set_extension_config(
-            match_input, "header", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=key[0])
+            match_input, "header", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=attribute_path[0])
         )
     return bytes(predicate.SerializeToString())
 
@@ -418,13 +418,13 @@ def _set_extension_config(config: extension_pb2.TypedExtensionConfig, name: str,
     pack_into(config.typed_config, message)
 
 
-def _set_string_matcher(matcher: xds_string_pb2.StringMatcher, kind: str, text: str) -> None:
-    if kind in {"regex", "present"}:
+def _set_string_matcher(matcher: xds_string_pb2.StringMatcher, match_type: str, text: str) -> None:
+    if match_type in {"regex", "present"}:
         expression = matcher.safe_regex
-        expression.regex = text if kind == "regex" else "(?s:.*)"
+        expression.regex = text if match_type == "regex" else "(?s:.*)"
         expression.google_re2.SetInParent()
     else:
-        setattr(matcher, kind, text)
+        setattr(matcher, match_type, text)
 
 
 def _claim_metadata_matcher(check: Check) -> metadata_pb2.Metadata:

@@ -91,7 +91,7 @@ def discover_providers(listener: Resource, routes: Resource) -> tuple[Resource, 
 
 
 def _replace_filters(
-    manager: HttpConnectionManager, names: Sequence[str]
+    manager: HttpConnectionManager, fixed_filter_names: Sequence[str]
 ) -> dict[str, list[JwtAuthentication]]:
     """Put the fixed filters in place of the JWT filters, and return the configs of those."""
     current = [http_filter.name for http_filter in manager.http_filters]
@@ -106,8 +106,8 @@ def _replace_filters(
             configs.setdefault(current[index], []).insert(0, config)
     idle = pack(header_mutation_pb2.HeaderMutation())
     manager.http_filters.insert(position, HttpFilter(name=_HEADERS_FILTER, disabled=True, typed_config=idle))
-    for name in reversed(names):
-        reference = HttpFilter(name=name, disabled=name != names[0])
+    for name in reversed(fixed_filter_names):
+        reference = HttpFilter(name=name, disabled=name != fixed_filter_names[0])
         source = reference.config_discovery
         source.config_source.CopyFrom(ads_config_source())
         # Without requirements, the filter rejects the routes that name one and lets the others pass.
@@ -137,8 +137,10 @@ def _active_sets(level: VirtualHost | RouteTarget, inherited: _Sets) -> _Sets:
     return frozenset(name for name in {*inherited, *disabled} if not disabled.get(name))
 
 
-def _configure_host(host: VirtualHost, filters: _Filters, required: Mapping[str, set[_Sets]]) -> None:
-    """Configure the fixed filters on a virtual host, and add its requirements to `required`.
+def _configure_host(
+    host: VirtualHost, filters: _Filters, requirements_by_filter: Mapping[str, set[_Sets]]
+) -> None:
+    """Configure the fixed filters on a virtual host, and add its requirements to `requirements_by_filter`.
 
     The assignment's own per-route config stays, for connections that an older agent's listener still serves.
     """
@@ -147,8 +149,8 @@ def _configure_host(host: VirtualHost, filters: _Filters, required: Mapping[str,
     if not any(used):
         return
     reroutes = len(used) > 1 and any(route.match.dynamic_metadata for route in host.routes)
-    for name in list(required)[: 2 if reroutes else 1]:
-        required[name].update(filter(None, used))
+    for name in list(requirements_by_filter)[: 2 if reroutes else 1]:
+        requirements_by_filter[name].update(filter(None, used))
         for level, sets, inherited in levels:
             if level is host or sets != inherited:
                 chosen = {"requirement_name": _requirement_name(sets)} if sets else {"disabled": True}
@@ -190,10 +192,12 @@ def _move_headers(names: Sequence[str]) -> header_mutation_pb2.HeaderMutationPer
     return config
 
 
-def _merge_filters(required: set[_Sets], filters: _Filters, *, rerouted: bool) -> JwtAuthentication:
+def _merge_filters(
+    required_filter_sets: set[_Sets], filters: _Filters, *, rerouted: bool
+) -> JwtAuthentication:
     """Build one config with these requirements. One that lacks a filter is omitted, so it fails closed."""
     merged = JwtAuthentication(bypass_cors_preflight=True)
-    for sets in (sets for sets in required if sets <= filters.keys()):
+    for sets in (sets for sets in required_filter_sets if sets <= filters.keys()):
         name, requirements = _requirement_name(sets), []
         for index, config in enumerate(
             config for filter_name in sorted(sets) for config in filters[filter_name]

@@ -102,14 +102,14 @@ def _actions(limit: Limit) -> Iterator[parts.RateLimit.Action]:
 
 
 def _header_match_action(
-    key: str, value: str, fields: tuple[FieldMatch, ...], *, expect_match: bool
+    descriptor_key: str, descriptor_value: str, header_matches: tuple[FieldMatch, ...], *, expect_match: bool
 ) -> parts.RateLimit.Action:
     return _Action(
         header_value_match=_Action.HeaderValueMatch(
-            descriptor_key=key,
-            descriptor_value=value,
+            descriptor_key=descriptor_key,
+            descriptor_value=descriptor_value,
             expect_match=boolean(expect_match),
-            headers=[route_actions.header_matcher(field) for field in fields],
+            headers=[route_actions.header_matcher(field) for field in header_matches],
         )
     )
 

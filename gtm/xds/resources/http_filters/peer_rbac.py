@@ -29,25 +29,25 @@ TCP_STAT_PREFIX = "gateways."
 """Marks the network filter with the peer rule."""
 
 
-def build_peer_filter(callers: Iterable[str]) -> hcm_pb2.HttpFilter:
+def build_peer_filter(allowed_spiffe_ids: Iterable[str]) -> hcm_pb2.HttpFilter:
     """Build the ingress RBAC filter that allows only these SPIFFE IDs."""
-    return hcm_pb2.HttpFilter(name=CALLERS_FILTER, typed_config=_listener_rbac(tuple(callers)))
+    return hcm_pb2.HttpFilter(name=CALLERS_FILTER, typed_config=_listener_rbac(tuple(allowed_spiffe_ids)))
 
 
-def allow_peers(routes: route_pb2.RouteConfiguration, callers: Iterable[str]) -> None:
+def allow_peers(routes: route_pb2.RouteConfiguration, allowed_spiffe_ids: Iterable[str]) -> None:
     """Add the same rule to the route configuration, where it also applies to open connections."""
-    routes.typed_per_filter_config[CALLERS_FILTER].CopyFrom(_per_route_rbac(tuple(callers)))
+    routes.typed_per_filter_config[CALLERS_FILTER].CopyFrom(_per_route_rbac(tuple(allowed_spiffe_ids)))
 
 
 # Every ingress listener lists all clusters. Without the cache, the cost is quadratic in the fleet size.
 @lru_cache(maxsize=2)
-def _listener_rbac(callers: tuple[str, ...]) -> any_pb2.Any:
-    return pack(rbac_pb2.RBAC(**allow_only_identities(callers)))
+def _listener_rbac(allowed_spiffe_ids: tuple[str, ...]) -> any_pb2.Any:
+    return pack(rbac_pb2.RBAC(**allow_only_identities(allowed_spiffe_ids)))
 
 
 @lru_cache(maxsize=2)
-def _per_route_rbac(callers: tuple[str, ...]) -> any_pb2.Any:
-    return pack(rbac_pb2.RBACPerRoute(rbac=rbac_pb2.RBAC(**allow_only_identities(callers))))
+def _per_route_rbac(allowed_spiffe_ids: tuple[str, ...]) -> any_pb2.Any:
+    return pack(rbac_pb2.RBACPerRoute(rbac=rbac_pb2.RBAC(**allow_only_identities(allowed_spiffe_ids))))
 
 
 def build_partner_filter() -> hcm_pb2.HttpFilter:
@@ -57,17 +57,17 @@ def build_partner_filter() -> hcm_pb2.HttpFilter:
     )
 
 
-def allow_partners(host: route_components_pb2.VirtualHost, callers: Iterable[str]) -> None:
-    if known := set(callers):
+def allow_partners(host: route_components_pb2.VirtualHost, allowed_spiffe_ids: Iterable[str]) -> None:
+    if known := set(allowed_spiffe_ids):
         rules = rbac_pb2.RBACPerRoute(rbac=rbac_pb2.RBAC(**allow_only_identities(known)))
         host.typed_per_filter_config[PARTNERS_FILTER].CopyFrom(pack(rules))
 
 
-def allow_only_identities(callers: Iterable[str]) -> dict[str, Message]:
+def allow_only_identities(allowed_spiffe_ids: Iterable[str]) -> dict[str, Message]:
     """Return the fields of an HTTP or network RBAC filter that allows only these SPIFFE IDs."""
     # Match the whole list of URI SANs, so that a certificate with a second name is denied. An RBAC principal
     # would accept it.
-    known = sorted(set(callers))
+    known = sorted(set(allowed_spiffe_ids))
     if not known:
         # Envoy rejects an empty matcher. An ALLOW rule set without policies denies everyone.
         return {"rules": action_pb2.RBAC(action=action_pb2.RBAC.ALLOW)}

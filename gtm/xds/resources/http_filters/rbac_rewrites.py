@@ -64,17 +64,20 @@ class HeaderMutationStep:
 class RequestRewrite:
     """The changes that a route makes to a request.
 
-    `path` is a constant new path, and `rewrite` is a (pattern, substitution) pair. `headers` holds constant
-    values, with None for a removal. `computed_headers` holds the ordered mutations of the others.
+    `constant_path` is a constant new path, and `path_regex_rewrite` is a (pattern, substitution) pair.
+    `constant_headers` holds constant values, with None for a removal. `computed_headers` holds the ordered
+    mutations of the others.
     """
 
-    path: str | None = None
-    rewrite: tuple[str, str] | None = None
-    headers: Mapping[str, str | None] = field(default_factory=dict)
+    constant_path: str | None = None
+    path_regex_rewrite: tuple[str, str] | None = None
+    constant_headers: Mapping[str, str | None] = field(default_factory=dict)
     computed_headers: Mapping[str, tuple[HeaderMutationStep, ...]] = field(default_factory=dict)
 
     def __bool__(self) -> bool:
-        return self.path is not None or bool(self.rewrite or self.headers or self.computed_headers)
+        return self.constant_path is not None or bool(
+            self.path_regex_rewrite or self.constant_headers or self.computed_headers
+        )
 
     def for_original_request(self, security: ServiceSecurity) -> ServiceSecurity:
         """Translate policies for the rewritten request into policies for the original request.
@@ -82,7 +85,7 @@ class RequestRewrite:
         A remote ingress listener checks the forwarded request again. Local endpoints get the same check.
         """
         changed = self._translated(security) if self else security
-        without_tokens = changed.without_token_headers({*self.headers, *self.computed_headers})
+        without_tokens = changed.without_token_headers({*self.constant_headers, *self.computed_headers})
         return (
             changed
             if without_tokens is changed or without_tokens == changed
@@ -95,7 +98,7 @@ class RequestRewrite:
 
         allow = translate(security.allow) if security.allow is not None else None
         deny = translate(security.deny)
-        if self.rewrite is not None and (deny or allow is not None):
+        if self.path_regex_rewrite is not None and (deny or allow is not None):
             deny = (_DENY_UNSAFE_PATH, *deny)
         return replace(security, deny=deny, allow=allow, audit=translate(security.audit))
 
@@ -108,12 +111,12 @@ class RequestRewrite:
         return all_of_conditions(operands) if isinstance(condition, All) else any_of_conditions(operands)
 
     def _check(self, check: Check) -> Condition:
-        if check.attribute is RequestAttribute.PATH and self.path is not None:
-            return _evaluate_check(check, self.path)
-        if check.attribute is RequestAttribute.PATH and self.rewrite is not None:
+        if check.attribute is RequestAttribute.PATH and self.constant_path is not None:
+            return _evaluate_check(check, self.constant_path)
+        if check.attribute is RequestAttribute.PATH and self.path_regex_rewrite is not None:
             return replace(check, attribute=RequestAttribute.NEW_PATH)
-        if check.attribute is RequestAttribute.HEADER and check.key[0] in self.headers:
-            return _evaluate_check(check, self.headers[check.key[0]])
+        if check.attribute is RequestAttribute.HEADER and check.key[0] in self.constant_headers:
+            return _evaluate_check(check, self.constant_headers[check.key[0]])
         if check.attribute is RequestAttribute.HEADER and check.key[0] in self.computed_headers:
             return replace(check, key=(rewritten_header_name(check.key[0]),))
         return check
@@ -231,9 +234,11 @@ def precompute_rewrite(target: RouteTarget, rewrite: RequestRewrite) -> None:
             else:
                 steps.add().append.CopyFrom(_option(copy, mutation.value, mutation.action))
         target.request_headers_to_remove.append(copy)
-    if rewrite.rewrite is not None:
+    if rewrite.path_regex_rewrite is not None:
         steps.add().append.CopyFrom(_option(PATH_HEADER, "%PATH(NQ:PATH)%", _OVERWRITE))
-        config = header_to_metadata_pb2.Config(request_rules=[_path_rewrite_rule(*rewrite.rewrite)])
+        config = header_to_metadata_pb2.Config(
+            request_rules=[_path_rewrite_rule(*rewrite.path_regex_rewrite)]
+        )
         target.typed_per_filter_config[REWRITTEN_PATH_FILTER].CopyFrom(pack(config))
     if steps:
         target.typed_per_filter_config[COPY_FILTER].CopyFrom(pack(per_route))

@@ -117,13 +117,14 @@ def outbound_security(
     context: HostContext,
     destination: ServiceKey | None = None,
     rewrite: RequestRewrite = UNCHANGED,
-    cluster: str = "",
+    envoy_cluster_name: str = "",
 ) -> ServiceSecurity:
     """Return the policies that the egress or public listener enforces on requests to a service.
 
-    `destination` defaults to the virtual host's own service. `rewrite` and `cluster` describe the route.
+    `destination` defaults to the virtual host's own service. `rewrite` and `envoy_cluster_name` describe the
+    route.
     """
-    security = _destination_security(context, destination, cluster)
+    security = _destination_security(context, destination, envoy_cluster_name)
     if context.listener is ListenerName.PUBLIC:
         gateway_security = context.port.security.ingress_gateway
         if rewrite:
@@ -162,12 +163,12 @@ def public_jwt_policies(service: Service) -> tuple[ServiceSecurity, ...]:
 
 
 def _destination_security(
-    context: HostContext, destination: ServiceKey | None, cluster: str = ""
+    context: HostContext, destination: ServiceKey | None, envoy_cluster_name: str = ""
 ) -> ServiceSecurity:
     """Return a destination's policies as they are written, before any listener adapts them."""
     service, own_security = context.service, context.port.security.requests
     for name, security in service.destinations.security_by_cluster:
-        if name == cluster:
+        if name == envoy_cluster_name:
             return security
     if destination is None:
         return own_security

@@ -53,15 +53,15 @@ class PluginSettings(msgspec.Struct, frozen=True, kw_only=True):
         return self.fail_strategy == "FAIL_OPEN"
 
 
-def plugin_document(name: str) -> str:
+def plugin_document(filter_name: str) -> str:
     """Return the WasmPlugin that a filter or an extension config belongs to."""
-    return f"WasmPlugin/{name.removeprefix(PLUGIN_PREFIX)}"
+    return f"WasmPlugin/{filter_name.removeprefix(PLUGIN_PREFIX)}"
 
 
-def _fault(*, allow: bool) -> HTTPFault:
+def _fault(*, allow_requests: bool) -> HTTPFault:
     """Build a filter config that passes every request on, or responds to every request with 503."""
     fault = HTTPFault()
-    if not allow:
+    if not allow_requests:
         fault.abort.http_status = HTTPStatus.SERVICE_UNAVAILABLE
         fault.abort.percentage.numerator = 100
         # Drills set the default runtime keys, which would lower the percentage.
@@ -71,7 +71,7 @@ def _fault(*, allow: bool) -> HTTPFault:
 
 
 def build_placeholder(plugin: PluginSettings, *, disabled: bool) -> HttpFilter:
-    fault = _fault(allow=plugin.fails_open)
+    fault = _fault(allow_requests=plugin.fails_open)
     fault.filter_metadata[_SETTINGS] = msgspec.json.encode(plugin).decode()
     return HttpFilter(name=plugin.name, disabled=disabled, typed_config=pack(fault))
 
@@ -82,7 +82,7 @@ def build_guard(plugin: PluginSettings) -> HttpFilter:
     Envoy chooses a request's filters from its first route, but filters can change the route. Routes without
     the plugin enable the guard with a config that does nothing. Routes with the plugin lack that config.
     """
-    return HttpFilter(name=plugin.guard_name, disabled=True, typed_config=pack(_fault(allow=False)))
+    return HttpFilter(name=plugin.guard_name, disabled=True, typed_config=pack(_fault(allow_requests=False)))
 
 
 def resolve_placeholder(http_filter: HttpFilter) -> PluginSettings | None:
@@ -93,7 +93,7 @@ def resolve_placeholder(http_filter: HttpFilter) -> PluginSettings | None:
     plugin = msgspec.json.decode(fault.filter_metadata.fields[_SETTINGS].string_value, type=PluginSettings)
     source = http_filter.config_discovery
     source.config_source.CopyFrom(ads_config_source())
-    source.default_config.CopyFrom(pack(_fault(allow=plugin.fails_open)))
+    source.default_config.CopyFrom(pack(_fault(allow_requests=plugin.fails_open)))
     source.type_urls.extend(pack(config).type_url for config in (Wasm(), HTTPFault()))
     return plugin
 
@@ -116,9 +116,9 @@ def build_module_config(plugin: PluginSettings, module: bytes) -> Resource:
     return _extension_config(plugin.name, Wasm(config=config))
 
 
-def build_fallback_config(name: str, *, allow: bool) -> Resource:
+def build_fallback_config(name: str, *, allow_requests: bool) -> Resource:
     """Build the extension config of a plugin without a module. It allows requests or responds with 503."""
-    return _extension_config(name, _fault(allow=allow))
+    return _extension_config(name, _fault(allow_requests=allow_requests))
 
 
 @lru_cache(maxsize=4)
@@ -131,7 +131,7 @@ def revert_module_config(rejected: Resource, before: Resource | None) -> Resourc
     if before is None or _module_of(before) is None:
         module = _module_of(rejected)
         allow = module is not None and module.config.fail_open
-        before = build_fallback_config(rejected.name, allow=allow)
+        before = build_fallback_config(rejected.name, allow_requests=allow)
     return before.with_version(f"{rejected.version}.reverted")
 
 

@@ -77,10 +77,10 @@ def listener(
     return make_resource(LISTENER, name, message)
 
 
-def original_destination(name: str) -> cluster_pb2.Cluster:
+def original_destination(envoy_cluster_name: str) -> cluster_pb2.Cluster:
     """Begin the cluster behind an internal listener. It connects to the address that `redirect` saved."""
     cluster = cluster_pb2.Cluster(
-        name=name,
+        name=envoy_cluster_name,
         type=cluster_pb2.Cluster.ORIGINAL_DST,
         lb_policy=cluster_pb2.Cluster.CLUSTER_PROVIDED,
         cleanup_interval=seconds(_CLEANUP_INTERVAL_S),
@@ -112,19 +112,24 @@ def owner_of(endpoint: endpoint_components_pb2.LbEndpoint) -> str:
     return str(endpoint.metadata.filter_metadata[SOCKET_MATCH].fields[PEER_LABEL].string_value)
 
 
-def redirect(endpoint: endpoint_components_pb2.LbEndpoint, name: str, *, hashed: bool = True) -> None:
-    """Send an endpoint's requests through the internal listener `name`.
+def redirect(
+    endpoint: endpoint_components_pb2.LbEndpoint,
+    internal_listener_name: str,
+    *,
+    uses_consistent_hash: bool = True,
+) -> None:
+    """Send an endpoint's requests through the internal listener `internal_listener_name`.
 
-    `hashed` says whether the cluster uses consistent hashing. Metadata is most of an endpoint's memory in
-    Envoy, so other clusters get no hash key.
+    `uses_consistent_hash` says whether the cluster uses consistent hashing. Metadata is most of an endpoint's
+    memory in Envoy, so other clusters get no hash key.
     """
     socket = endpoint.endpoint.address.socket_address
     host = f"[{socket.address}]" if ":" in socket.address else socket.address
     address, metadata = f"{host}:{socket.port_value}", endpoint.metadata.filter_metadata
     internal = endpoint.endpoint.address.envoy_internal_address
-    internal.server_listener_name, internal.endpoint_id = name, address
+    internal.server_listener_name, internal.endpoint_id = internal_listener_name, address
     metadata[ADDRESS_METADATA].fields["address"].string_value = address
     metadata[SOCKET_MATCH].fields[_VIA].string_value = _INTERNAL
-    if hashed:
+    if uses_consistent_hash:
         # Gateways with and without internal listeners must build the same hash ring.
         metadata["envoy.lb"].fields["hash_key"].string_value = address

@@ -29,11 +29,11 @@ from gtm.xds.resources.proto import pack
 _NAMESPACE, _KEY = "gtm.pool", "variant"
 
 
-def choose_pool(cluster: Cluster, variant: str) -> None:
-    """Make a cluster with redirected endpoints use the pools that have `variant` after the peer's name."""
-    if not variant:
+def choose_pool(cluster: Cluster, pool_name_suffix: str) -> None:
+    """Make a cluster with redirected endpoints use the pools whose names end in `pool_name_suffix`."""
+    if not pool_name_suffix:
         return
-    cluster.metadata.filter_metadata[_NAMESPACE].fields[_KEY].string_value = variant
+    cluster.metadata.filter_metadata[_NAMESPACE].fields[_KEY].string_value = pool_name_suffix
     socket = cluster.transport_socket_matches[0].transport_socket
     config = InternalUpstreamTransport.FromString(socket.typed_config.value)
     config.passthrough_metadata.add(name=_NAMESPACE).kind.cluster.SetInParent()

@@ -49,10 +49,10 @@ _BLACKHOLE_CLUSTER = "-"
 class TcpListenerParts:
     """A service's dedicated listener, and its filter chains for shared listeners as serialised Listeners."""
 
-    listener: Resource | None = None
-    egress: bytes = b""
-    public: bytes = b""
-    ingress: bytes = b""
+    dedicated_listener: Resource | None = None
+    egress_chains: bytes = b""
+    public_chains: bytes = b""
+    ingress_chains: bytes = b""
 
 
 def build_tcp_listeners(service: Service, port: Port, gateway_ids: Collection[str]) -> TcpListenerParts:
@@ -68,14 +68,14 @@ def build_tcp_listeners(service: Service, port: Port, gateway_ids: Collection[st
             ingress_chains.append(_passthrough_chain(service, port, subset))
     egress_chains, public_chains = [], []
     if port.protocol == "tls" and "egress" not in port.listeners_without_sni:
-        egress_chains = _routing_chains(service, port, service.hosts.domains, public=False)
+        egress_chains = _routing_chains(service, port, service.hosts.domains, is_public_listener=False)
     if port.protocol == "tls" and "public" not in port.listeners_without_sni:
-        public_chains = _routing_chains(service, port, service.hosts.public, public=True)
+        public_chains = _routing_chains(service, port, service.hosts.public, is_public_listener=True)
     return TcpListenerParts(
-        listener=_port_listener(service, port) if port.gateway_port else None,
-        egress=_serialise_chains(*egress_chains),
-        public=_serialise_chains(*public_chains),
-        ingress=_serialise_chains(*ingress_chains),
+        dedicated_listener=_port_listener(service, port) if port.gateway_port else None,
+        egress_chains=_serialise_chains(*egress_chains),
+        public_chains=_serialise_chains(*public_chains),
+        ingress_chains=_serialise_chains(*ingress_chains),
     )
 
 
@@ -104,7 +104,7 @@ def _port_listener(service: Service, port: Port) -> Resource:
     listener = listener_pb2.Listener(
         name=name,
         address=socket_address("0.0.0.0", port.gateway_port),  # noqa: S104  # the agent binds it
-        filter_chains=_routing_chains(service, port, ("",), public=public),
+        filter_chains=_routing_chains(service, port, ("",), is_public_listener=public),
         per_connection_buffer_limit_bytes=uint32(http_limits.CONNECTION_BUFFER_BYTES),
         # Tells the agent whether the port is public or only for local callers.
         traffic_direction=base_pb2.INBOUND if public else base_pb2.OUTBOUND,
@@ -114,7 +114,7 @@ def _port_listener(service: Service, port: Port) -> Resource:
 
 
 def _routing_chains(
-    service: Service, port: Port, domains: Sequence[str], *, public: bool
+    service: Service, port: Port, domains: Sequence[str], *, is_public_listener: bool
 ) -> list[FilterChain]:
     """Build the filter chains for these server names ("" means no SNI), ending with the default route.
 
@@ -125,10 +125,10 @@ def _routing_chains(
     listener_rules = [
         rule
         for rule in port.tcp_routes
-        if (rule.public if public else rule.egress) or _shares_port(service, port)
+        if (rule.public if is_public_listener else rule.egress) or _shares_port(service, port)
     ]
     chains: list[FilterChain] = []
-    has_local_callers = not public or domains == ("",)
+    has_local_callers = not is_public_listener or domains == ("",)
     for cidr in dict.fromkeys([*(cidr for rule in listener_rules for cidr in rule.destination_cidrs), ""]):
         seen: set[tuple[str, str]] = set()
         for rule in (*listener_rules, default_rule):
@@ -149,11 +149,13 @@ def _routing_chains(
                 filters = [
                     *(
                         _rbac_filters(port)
-                        if public
+                        if is_public_listener
                         else _egress_rbac_filters(service, port, rule.destinations)
                     ),
                     *_wildcard_filters(service, port, destinations),
-                    _proxy_to_destinations(service, port, destinations, public=public),
+                    _proxy_to_destinations(
+                        service, port, destinations, is_public_listener=is_public_listener
+                    ),
                 ]
                 name = f"{service.port_label(port)} {len(chains)}"
                 chains.append(FilterChain(name=name, filter_chain_match=match, filters=filters))
@@ -239,13 +241,13 @@ def wildcard_ingress_chain(gateway_ids: tuple[str, ...]) -> bytes:
     )
 
 
-def _peer_gateway_chain(host: str, gateway_ids: Collection[str], filters: list[Filter]) -> FilterChain:
+def _peer_gateway_chain(server_name: str, gateway_ids: Collection[str], filters: list[Filter]) -> FilterChain:
     access = rbac_pb2.RBAC(
         stat_prefix=peer_rbac.TCP_STAT_PREFIX, **peer_rbac.allow_only_identities(gateway_ids)
     )
     return FilterChain(
-        name=host,
-        filter_chain_match=FilterChainMatch(server_names=[host]),
+        name=server_name,
+        filter_chain_match=FilterChainMatch(server_names=[server_name]),
         transport_socket=transport_socket.tcp_ingress_downstream_socket(),
         transport_socket_connect_timeout=seconds(5.0),
         filters=[_filter("rbac", access), *filters],
@@ -292,10 +294,10 @@ def _proxy_to_local(service: Service, port: Port, subset: str) -> Filter:
 
 
 def _proxy_to_destinations(
-    service: Service, port: Port, destinations: Sequence[Destination], *, public: bool
+    service: Service, port: Port, destinations: Sequence[Destination], *, is_public_listener: bool
 ) -> Filter:
     proxy = _proxy(str(service.key), "")
-    listener = names.ListenerName.PUBLIC if public else names.ListenerName.EGRESS
+    listener = names.ListenerName.PUBLIC if is_public_listener else names.ListenerName.EGRESS
     proxy.access_log.extend(
         access_logs_metrics.connection_logs(
             service.port_label(port), service.telemetry.of(WorkloadMode.CLIENT), listener
@@ -326,9 +328,9 @@ def _destination_cluster(destination: Destination) -> str:
     return names.egress_cluster(destination.service, destination.subset, destination.port.number)
 
 
-def _proxy(name: str, cluster: str) -> tcp_proxy_pb2.TcpProxy:
+def _proxy(stat_prefix: str, cluster: str) -> tcp_proxy_pb2.TcpProxy:
     return tcp_proxy_pb2.TcpProxy(
-        stat_prefix=name,
+        stat_prefix=stat_prefix,
         cluster=cluster,
         max_connect_attempts=uint32(CONNECT_ATTEMPTS),
         # The backoff gives an ejection time to take effect before the next attempt.
@@ -336,5 +338,5 @@ def _proxy(name: str, cluster: str) -> tcp_proxy_pb2.TcpProxy:
     )
 
 
-def _filter(kind: str, config: Message) -> Filter:
-    return Filter(name=GTM_FILTER_PREFIX + kind, typed_config=pack(config))
+def _filter(name_suffix: str, config: Message) -> Filter:
+    return Filter(name=GTM_FILTER_PREFIX + name_suffix, typed_config=pack(config))

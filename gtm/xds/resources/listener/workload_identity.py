@@ -90,7 +90,7 @@ def forward_caller(routes: Resource, cluster: ClusterName) -> Resource:
 
 
 def _mutual_tls_chain(
-    name: str, manager: hcm_pb2.HttpConnectionManager
+    filter_name: str, manager: hcm_pb2.HttpConnectionManager
 ) -> listener_components_pb2.FilterChain:
     """Build the chain for TLS connections whose SNI names no TLS service."""
     manager.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(_CONNECTION_S))
@@ -104,7 +104,7 @@ def _mutual_tls_chain(
     )
     chain.filter_chain_match.transport_protocol = "tls"
     chain.filters.add(name="gtm.rbac", typed_config=pack(access))
-    chain.filters.add(name=name, typed_config=pack(manager))
+    chain.filters.add(name=filter_name, typed_config=pack(manager))
     return chain
 
 
@@ -147,13 +147,15 @@ def _read_source_header(manager: hcm_pb2.HttpConnectionManager) -> None:
     )
 
 
-def record_sidecar_caller(manager: hcm_pb2.HttpConnectionManager, gateway: str, trust_domain: str) -> None:
-    """Record the workload that the cluster's `gateway` names, or else the peer if it is a workload.
+def record_sidecar_caller(
+    manager: hcm_pb2.HttpConnectionManager, gateway_spiffe_id: str, trust_domain: str
+) -> None:
+    """Record the workload that the cluster's `gateway_spiffe_id` names, or else the peer if it is a workload.
 
     As at the egress listener, a peer's path is recorded under the cluster's trust domain.
     """
     alternatives = (
-        f"{re.escape(gateway)} {_DOMAIN} ({_DOMAIN}{_PATH})",
+        f"{re.escape(gateway_spiffe_id)} {_DOMAIN} ({_DOMAIN}{_PATH})",
         f"{_DOMAIN}/gtm/{_REST}",
         f"{_DOMAIN}({_PATH}) ({_DOMAIN}) {_REST}",
         _REST,
@@ -165,13 +167,13 @@ def record_sidecar_caller(manager: hcm_pb2.HttpConnectionManager, gateway: str, 
 
 def _record_caller(
     manager: hcm_pb2.HttpConnectionManager,
-    value: str,
+    workload_header_value: str,
     rules: Sequence[_Rule],
     *headers: base_pb2.HeaderValueOption,
 ) -> None:
-    """Overwrite the workload header with `value`, apply the rules to it and remove it, before any filter."""
+    """Overwrite the workload header, apply the rules to it and remove it, before any filter."""
     mutation = early_pb2.HeaderMutation()
-    for header in (header_value_option(WORKLOAD_HEADER, value, _OVERWRITE), *headers):
+    for header in (header_value_option(WORKLOAD_HEADER, workload_header_value, _OVERWRITE), *headers):
         mutation.mutations.add().append.CopyFrom(header)
     manager.early_header_mutation_extensions.add(
         name="envoy.http.early_header_mutation.header_mutation", typed_config=pack(mutation)
@@ -190,5 +192,7 @@ def _metadata_rule(key: str, pattern: str, substitution: str, header: str = WORK
     return rule
 
 
-def _from_metadata(header: str, key: str, prefix: str = "") -> base_pb2.HeaderValueOption:
-    return header_value_option(header, f"{prefix}%DYNAMIC_METADATA({CALLER_METADATA}:{key})%", _OVERWRITE)
+def _from_metadata(header: str, metadata_key: str, value_prefix: str = "") -> base_pb2.HeaderValueOption:
+    return header_value_option(
+        header, f"{value_prefix}%DYNAMIC_METADATA({CALLER_METADATA}:{metadata_key})%", _OVERWRITE
+    )

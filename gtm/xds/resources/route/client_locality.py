@@ -53,14 +53,14 @@ class ClientAddressRanges:
 class CountedLocalities:
     """The client localities that gateways count separately. The last of `localities` is the default.
 
-    `tags` holds disjoint prefixes for all but the default. If `localities` is empty, `finding` says why.
-    `document` and `client_ranges` are the inputs.
+    `ip_tags` holds disjoint prefixes for all but the default. If `localities` is empty, `disabled_reason`
+    says why. `client_map` and `client_ranges` are the inputs.
     """
 
     localities: tuple[str, ...] = (DEFAULT,)
-    tags: Tags = ()
-    finding: str = ""
-    document: ClientMap | None = None
+    ip_tags: Tags = ()
+    disabled_reason: str = ""
+    client_map: ClientMap | None = None
     client_ranges: ClientAddressRanges | None = None
 
 
@@ -73,7 +73,7 @@ def read_client_localities(
 
     The longest prefix wins, as in DNS. A map with a MaxMind file needs `client_ranges`.
     """
-    if before is not None and before.document is client_map and before.client_ranges is client_ranges:
+    if before is not None and before.client_map is client_map and before.client_ranges is client_ranges:
         return before
     if client_map is None:
         return CountedLocalities()
@@ -83,14 +83,14 @@ def read_client_localities(
             f"{client_map.key}: {spec.maxmind} is not loaded, so client requests count as demand "
             "of the cluster that receives them"
         )
-        return CountedLocalities(localities=(), finding=finding, document=client_map)
+        return CountedLocalities(localities=(), disabled_reason=finding, client_map=client_map)
     spans = client_ranges.by_ip_version if client_ranges is not None else _ranges_by_longest_prefix(spec)
     tags = _fit_prefix_limit(
         {family: [span for span in spans[family] if span[2] != spec.default] for family in spans}
     )
     localities = (*(name for name, _ in tags), spec.default)
     return CountedLocalities(
-        localities=localities, tags=tags, document=client_map, client_ranges=client_ranges
+        localities=localities, ip_tags=tags, client_map=client_map, client_ranges=client_ranges
     )
 
 
@@ -113,19 +113,22 @@ def _fit_prefix_limit(spans: LocalityRanges) -> Tags:
     return tuple((name, tuple(networks)) for name, networks in sorted(locality_networks.items()))
 
 
-def _rounded(spans: Sequence[LocalityRange], bits: int) -> Iterator[LocalityRange]:
+def _rounded(spans: Sequence[LocalityRange], block_size_bits: int) -> Iterator[LocalityRange]:
     """Round range boundaries to multiples of 2^bits, roughly preserving each locality's share of addresses.
 
     A range under half a block is dropped. A locality that has lost more than that gets the next whole block.
     """
     last: LocalityRange | None = None
     deficit: Counter[str] = Counter()
-    size, half, next_free = 1 << bits, 1 << bits >> 1, 0
+    size, half, next_free = 1 << block_size_bits, 1 << block_size_bits >> 1, 0
     for low, high, locality in spans:
-        first, end = max(next_free, (low + half) >> bits << bits), (high + 1 + half) >> bits << bits
+        first, end = (
+            max(next_free, (low + half) >> block_size_bits << block_size_bits),
+            (high + 1 + half) >> block_size_bits << block_size_bits,
+        )
         deficit[locality] += high + 1 - low
         if first >= end:
-            first = low >> bits << bits
+            first = low >> block_size_bits << block_size_bits
             if deficit[locality] <= half or first < next_free:
                 continue
             end = first + size
@@ -140,20 +143,20 @@ def _rounded(spans: Sequence[LocalityRange], bits: int) -> Iterator[LocalityRang
         yield last
 
 
-def _count_prefixes(low: int, high: int) -> int:
+def _count_prefixes(first_address: int, last_address: int) -> int:
     """Return the number of prefixes needed to cover an address range."""
     count = 0
-    while low <= high:
-        aligned = low & -low or 1 << 128
-        low += min(aligned, 1 << ((high - low + 1).bit_length() - 1))
+    while first_address <= last_address:
+        aligned = first_address & -first_address or 1 << 128
+        first_address += min(aligned, 1 << ((last_address - first_address + 1).bit_length() - 1))
         count += 1
     return count
 
 
-def _networks(family: int, low: int, high: int) -> Iterator[Network]:
-    if family == 4:
-        return summarize_address_range(IPv4Address(low), IPv4Address(high))
-    return summarize_address_range(IPv6Address(low), IPv6Address(high))
+def _networks(ip_version: int, first_address: int, last_address: int) -> Iterator[Network]:
+    if ip_version == 4:
+        return summarize_address_range(IPv4Address(first_address), IPv4Address(last_address))
+    return summarize_address_range(IPv6Address(first_address), IPv6Address(last_address))
 
 
 def build_ip_tagging(tags: Tags) -> ip_tagging_pb2.IPTagging:

@@ -69,14 +69,20 @@ def ingress_retry_policy(*, behind_internal_listener: bool = False) -> bytes:
 
 @lru_cache(maxsize=1 << 10)
 def _cached_retry_routes(
-    retry: Retry | None, hedge_s: float | None, hedged_methods: frozenset[str], rule_methods: frozenset[str]
+    retry: Retry | None,
+    hedge_delay_s: float | None,
+    hedged_methods: frozenset[str],
+    rule_methods: frozenset[str],
 ) -> tuple[tuple[str, bytes], ...]:
-    routes = _routes_by_method(retry, hedge_s, hedged_methods, rule_methods)
+    routes = _routes_by_method(retry, hedge_delay_s, hedged_methods, rule_methods)
     return tuple((name, route.SerializeToString()) for name, route in routes)
 
 
 def _routes_by_method(
-    retry: Retry | None, hedge_s: float | None, hedged_methods: frozenset[str], rule_methods: frozenset[str]
+    retry: Retry | None,
+    hedge_delay_s: float | None,
+    hedged_methods: frozenset[str],
+    rule_methods: frozenset[str],
 ) -> Iterator[tuple[str, Route]]:
     """`rule_methods` holds the methods that the rule is limited to, if any."""
     if retry is not None and not retry.attempts:
@@ -85,15 +91,15 @@ def _routes_by_method(
     if retry is not None and (retry.conditions or retry.codes):
         yield "", _explicit_retry_route(retry, retry.conditions, retry.codes)
         return
-    if hedge_s is None or (retry is not None and retry.per_try_s is not None):
-        hedge_s, hedged_methods = None, frozenset()
+    if hedge_delay_s is None or (retry is not None and retry.per_try_s is not None):
+        hedge_delay_s, hedged_methods = None, frozenset()
     safe = SAFE_METHODS - hedged_methods
-    if hedge_s is not None and _overlaps(hedged_methods, rule_methods):
-        yield "idempotent", _for_methods(_hedged_route(retry, hedge_s), hedged_methods)
+    if hedge_delay_s is not None and _overlaps(hedged_methods, rule_methods):
+        yield "idempotent", _for_methods(_hedged_route(retry, hedge_delay_s), hedged_methods)
     if _overlaps(safe, rule_methods):
-        yield "idempotent", _for_methods(_default_retry_route(retry, safe=True), safe)
+        yield "idempotent", _for_methods(_default_retry_route(retry, is_safe_to_resend=True), safe)
     if not rule_methods & (safe | hedged_methods):
-        yield "other", _default_retry_route(retry, safe=False)
+        yield "other", _default_retry_route(retry, is_safe_to_resend=False)
 
 
 def _overlaps(methods: frozenset[str], rule_methods: frozenset[str]) -> bool:
@@ -101,21 +107,24 @@ def _overlaps(methods: frozenset[str], rule_methods: frozenset[str]) -> bool:
     return bool(methods & rule_methods) if rule_methods else bool(methods)
 
 
-def _default_retry_route(retry: Retry | None, *, safe: bool) -> Route:
-    """Build the route for a rule that names no retry conditions. `safe` requests may be sent twice."""
+def _default_retry_route(retry: Retry | None, *, is_safe_to_resend: bool) -> Route:
+    """Build the route for a rule that names no retry conditions.
+
+    `is_safe_to_resend` requests may be sent twice.
+    """
     if retry is not None and not retry.timeout_only:
         # gRPC calls are POSTs, so the further conditions concern only the other methods.
         route = _explicit_retry_route(
-            retry, (*_NOT_SENT, *(["reset"] if safe else retry.extra_conditions)), ()
+            retry, (*_NOT_SENT, *(["reset"] if is_safe_to_resend else retry.extra_conditions)), ()
         )
-        if safe and not retry.per_try_s:
+        if is_safe_to_resend and not retry.per_try_s:
             route.route.ClearField("priority")  # these are the default conditions, which need no budget
         return route
     per_try_s = retry.per_try_s if retry is not None else None
     # Envoy treats a per-try timeout as a reset, and a timeout alone does not ask for retries.
-    conditions = (*_NOT_SENT, *(["reset"] if safe and not per_try_s else []))
+    conditions = (*_NOT_SENT, *(["reset"] if is_safe_to_resend and not per_try_s else []))
     policy = _policy(conditions, _FAILOVER_RETRIES, _RETRY_BACKOFF_S, per_try_s)
-    return _cross_cluster_retry_route(policy, after_reset=safe)
+    return _cross_cluster_retry_route(policy, after_reset=is_safe_to_resend)
 
 
 def _explicit_retry_route(retry: Retry, conditions: Iterable[str], codes: tuple[int, ...]) -> Route:
@@ -136,7 +145,7 @@ def _hedged_route(retry: Retry | None, after_s: float) -> Route:
     The budget limits concurrent hedges, not their rate. If responses took slightly longer than `after_s`,
     each hedge would free its slot at once and every request could be hedged. The jitter prevents that.
     """
-    route = _default_retry_route(retry, safe=True)
+    route = _default_retry_route(retry, is_safe_to_resend=True)
     policy = route.route.retry_policy
     if retry is None:
         policy.num_retries.value = _HEDGES

@@ -55,12 +55,13 @@ def _hash_inbound(host: parts.VirtualHost, service: Service, port: Port) -> None
             route.route.hash_policy.append(policy)
 
 
-def consistent_hash_of(service: Service, port: Port, cluster: str) -> ConsistentHashPart | None:
+def consistent_hash_of(service: Service, port: Port, envoy_cluster_name: str) -> ConsistentHashPart | None:
     """Return the consistent hash settings of an Envoy cluster that a port routes to."""
-    if names.service_of(cluster) == service.key:
-        return port.backend.consistent_hash(names.subset_of(cluster))
+    if names.service_of(envoy_cluster_name) == service.key:
+        return port.backend.consistent_hash(names.subset_of(envoy_cluster_name))
     return next(
-        (settings for name, settings in service.destinations.consistent_hashes if name == cluster), None
+        (settings for name, settings in service.destinations.consistent_hashes if name == envoy_cluster_name),
+        None,
     )
 
 

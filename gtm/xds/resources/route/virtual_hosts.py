@@ -88,7 +88,7 @@ def build_virtual_hosts(service: Service) -> VirtualHosts:
     hosts = _hosts_for_port(service, first_port)
     for port in reversed(additional_ports):
         by_authority = route_actions.authority_matcher(f"[^:]+:{port.number}")
-        by_header = multi_port.port_header_matcher(port.number, plaintext=service.accepts_plaintext)
+        by_header = multi_port.port_header_matcher(port.number, accepts_plaintext=service.accepts_plaintext)
         for listener, port_host in _hosts_for_port(service, port).items():
             matcher = by_header if listener is ListenerName.INGRESS else by_authority
             multi_port.prepend_port_routes(
@@ -211,10 +211,13 @@ def _non_http_hosts(service: Service, port: Port) -> _Hosts:
 
 
 def build_egress_routes(
-    services: Iterable[VirtualHosts], cluster: ClusterName, partners: Iterable[bytes] = ()
+    services: Iterable[VirtualHosts], cluster: ClusterName, partner_virtual_hosts: Iterable[bytes] = ()
 ) -> Resource:
-    """Build the egress route configuration. `partners` holds the serialised virtual hosts of partners."""
-    hosts = [*(service.egress for service in services), *partners]
+    """Build the egress route configuration.
+
+    `partner_virtual_hosts` holds the serialised virtual hosts of partners.
+    """
+    hosts = [*(service.egress for service in services), *partner_virtual_hosts]
     return _configuration(_outbound_configuration(ListenerName.EGRESS, cluster), hosts)
 
 

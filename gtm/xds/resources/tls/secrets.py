@@ -21,14 +21,14 @@ from gtm.xds.resources.names import PUBLIC_CERTIFICATE, PUBLIC_SDS
 from gtm.xds.resources.proto import pack, pack_into, seconds
 
 
-def validator(name: str, trust_bundles: Mapping[str, str], identities: Sequence[str] = ()) -> Resource:
+def validator(secret_name: str, trust_bundles: Mapping[str, str], identities: Sequence[str] = ()) -> Resource:
     """Build a SPIFFE validation context from PEM bundles by trust domain, limited to `identities` if given.
 
     Raise ValueError if a bundle is missing. Envoy accepts an empty validator and then closes every
     connection.
     """
     if not trust_bundles or not all(trust_bundles.values()):
-        raise ValueError(f"validator {name!r} has no trust domain, or one with an empty trust bundle")
+        raise ValueError(f"validator {secret_name!r} has no trust domain, or one with an empty trust bundle")
     config = tls_spiffe_validator_config_pb2.SPIFFECertValidatorConfig()
     for domain in sorted(trust_bundles):
         config.trust_domains.add(name=domain).trust_bundle.inline_string = trust_bundles[domain]
@@ -38,14 +38,14 @@ def validator(name: str, trust_bundles: Mapping[str, str], identities: Sequence[
     for identity in sorted(identities):
         san = context.match_typed_subject_alt_names.add(san_type=common_pb2.SubjectAltNameMatcher.URI)
         san.matcher.exact = identity
-    return make_resource(SECRET, name, secret_pb2.Secret(name=name, validation_context=context))
+    return make_resource(SECRET, secret_name, secret_pb2.Secret(name=secret_name, validation_context=context))
 
 
-def key_pair(name: str, certificate_chain: bytes, private_key: bytes) -> Resource:
-    secret = secret_pb2.Secret(name=name)
+def key_pair(secret_name: str, certificate_chain: bytes, private_key: bytes) -> Resource:
+    secret = secret_pb2.Secret(name=secret_name)
     secret.tls_certificate.certificate_chain.inline_bytes = certificate_chain
     secret.tls_certificate.private_key.inline_bytes = private_key
-    return make_resource(SECRET, name, secret)
+    return make_resource(SECRET, secret_name, secret)
 
 
 # The public listener can fetch its certificate from an external SDS server. The bootstrap holds the server's
@@ -56,14 +56,14 @@ SDS_FETCH_TIMEOUT_S = 5.0
 """How long Envoy waits for the secret. A starting Envoy opens no listener during this time."""
 
 
-def use_external_sds(public_listener: listener_pb2.Listener, name: str) -> None:
-    """Make the public listener fetch the secret `name` from the external SDS server instead of the agent."""
+def use_external_sds(public_listener: listener_pb2.Listener, secret_name: str) -> None:
+    """Make the public listener fetch `secret_name` from the external SDS server instead of the agent."""
     for chain in public_listener.filter_chains:
         context = tls_pb2.DownstreamTlsContext()
         if chain.transport_socket.typed_config.Unpack(context):
             for secret in context.common_tls_context.tls_certificate_sds_secret_configs:
                 if secret.name == PUBLIC_CERTIFICATE:
-                    secret.CopyFrom(_external_sds_config(name))
+                    secret.CopyFrom(_external_sds_config(secret_name))
             chain.transport_socket.typed_config.CopyFrom(pack(context))
 
 

@@ -31,12 +31,13 @@ Protocols = Sequence[str]
 
 
 def peer_upstream_socket(
-    cluster: ClusterName, protocols: Protocols, host: str = ""
+    cluster: ClusterName, protocols: Protocols, sni_override: str = ""
 ) -> base_pb2.TransportSocket:
-    """Build the upstream mutual TLS socket that accepts only one cluster's gateways. `host` overrides the
-    SNI.
+    """Build the upstream mutual TLS socket that accepts only one cluster's gateways.
+
+    `sni_override` overrides the SNI.
     """
-    return _mutual_upstream(peer_trust(cluster), host or gateway_host(cluster), protocols)
+    return _mutual_upstream(peer_trust(cluster), sni_override or gateway_host(cluster), protocols)
 
 
 def partner_upstream_socket(trust_secret: str, server_name: str) -> base_pb2.TransportSocket:

@@ -24,13 +24,13 @@ _pem = lru_cache(maxsize=1 << 10)(Bundle.pem)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayTrustBundles:
-    """The PEM bundles of the fleet (`pem`) and partners (`federated`), and each cluster's trust domain."""
+    """The PEM bundles of the fleet and its partners, and each cluster's trust domain."""
 
-    pem: Mapping[str, str] = field(default_factory=dict)
-    federated: Mapping[str, str] = field(default_factory=dict)
-    domains: Mapping[ClusterName, str] = field(default_factory=dict)
+    fleet_pem_by_domain: Mapping[str, str] = field(default_factory=dict)
+    partner_pem_by_domain: Mapping[str, str] = field(default_factory=dict)
+    trust_domains: Mapping[ClusterName, str] = field(default_factory=dict)
     findings: tuple[str, ...] = ()
-    gateways: tuple[str, ...] = ()
+    gateway_spiffe_ids: tuple[str, ...] = ()
     """The SPIFFE IDs of all clusters' gateways."""
 
 
@@ -77,14 +77,18 @@ def read_gateway_trust_bundles(world: World) -> GatewayTrustBundles:
     }
     gateways = tuple(names.gateway_id(domain, name) for name, domain in domains.items())
     return GatewayTrustBundles(
-        pem=pem, federated=federated, domains=domains, findings=tuple(findings), gateways=gateways
+        fleet_pem_by_domain=pem,
+        partner_pem_by_domain=federated,
+        trust_domains=domains,
+        findings=tuple(findings),
+        gateway_spiffe_ids=gateways,
     )
 
 
-def _federated_domains(trust: Mapping[str, str]) -> frozenset[str]:
+def _federated_domains(bundles_by_domain: Mapping[str, str]) -> frozenset[str]:
     """Return the trust domains whose stored bundle is federated. Unreadable ones are reported elsewhere."""
     domains = set()
-    for domain, text in trust.items():
+    for domain, text in bundles_by_domain.items():
         with suppress(WireError):
             if parse_stored_bundle(text, domain) is not None:
                 domains.add(domain)

@@ -33,8 +33,8 @@ def workload_validator(
     document: WorkloadIdentity, trust_bundles: GatewayTrustBundles, cluster: ClusterName
 ) -> Resource:
     """Trust the cluster's own CA and its meshes, but no other cluster."""
-    own_domain = trust_bundles.domains.get(cluster)
-    bundles = {own_domain: trust_bundles.pem[own_domain]} if own_domain else {}
+    own_domain = trust_bundles.trust_domains.get(cluster)
+    bundles = {own_domain: trust_bundles.fleet_pem_by_domain[own_domain]} if own_domain else {}
     for mesh in document.spec.meshes:
         if mesh.covers(cluster):
             bundles[mesh.trust_domain] = f"{bundles.get(mesh.trust_domain, '')}{mesh.trust_bundle.strip()}\n"

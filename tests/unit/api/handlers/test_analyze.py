@@ -62,7 +62,7 @@ def _world(text: str = SERVICE + SUBSETS, **reports: ServiceReport) -> World:
 
 
 def _found(world: World, text: str | None = None, *, connected: bool = True) -> list[FindingRow]:
-    findings = analysis_of(world, text, connected=connected).findings
+    findings = analysis_of(world, text, etcd_connected=connected).findings
     return [
         each for each in findings if each.rule in {*describe_rules(reported_state.RULES), "document-refused"}
     ]
@@ -135,7 +135,7 @@ def test_a_refusal_is_told_once_of_its_document_and_not_held_against_its_mending
     mended = patch.model_copy(update={"spec": patch.spec.model_copy(update={"priority": 77})})
     for document, severity in ((patch, "error"), (mended, "info")):
         findings = reported_state.reported_findings(
-            world, with_changes_applied(world, [document]), connected=True
+            world, with_changes_applied(world, [document]), etcd_connected=True
         )
         assert [each.severity for each in findings] == [severity]
 

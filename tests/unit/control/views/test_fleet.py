@@ -32,7 +32,7 @@ def world() -> World:
 
 
 def _alarms(world: World, **more: bool) -> list[str]:
-    return fleet.alarms(world, compute_plan(world)[0], NOW, **{"connected": True, **more})
+    return fleet.alarms(world, compute_plan(world)[0], NOW, **{"etcd_connected": True, **more})
 
 
 def test_all_views_are_json_and_deterministic(world: World) -> None:
@@ -172,7 +172,7 @@ def test_nothing_alarms_while_all_is_well(world: World) -> None:
 
 
 def test_alarms_name_what_and_the_remedy(world: World) -> None:
-    assert "Restore etcd" in _alarms(world, connected=False)[0]
+    assert "Restore etcd" in _alarms(world, etcd_connected=False)[0]
     assert "agents are waiting" in _alarms(World(), ready=False)[0]
     held = world.evolve(held=Map({"config/cluster/_/xx": 7}))
     assert "gtm confirm" in _alarms(held)[0]
@@ -215,7 +215,7 @@ def test_a_wrong_clock_and_an_identity_that_is_kept_are_told(world: World) -> No
     (alarm,) = _alarms(beats(wall_time_s=NOW + 3600))
     assert alarm.startswith("m1: its clock is 3600 s ahead of this process's")
     assert "behind" in _alarms(beats(wall_time_s=NOW - 3600))[0]
-    assert _alarms(beats(wall_time_s=NOW - 3600), connected=False)[1:] == []
+    assert _alarms(beats(wall_time_s=NOW - 3600), etcd_connected=False)[1:] == []
     (alarm,) = _alarms(beats(identity_fault="bundle.pem: expired"))
     assert "uses the previous one: bundle.pem: expired" in alarm
 
@@ -242,7 +242,7 @@ def test_an_agents_last_word_is_not_taken_for_the_present(world: World) -> None:
     status = GatewayStatus(connected=True, applied_digest="a", wanted_digest="a")
     told = world.evolve(gateways=Map({"eu": Map({"gw": status})}))
     frozen = told.evolve(cluster_ledgers=Map({"eu": ClusterLedger(silent=HeartbeatLoss(at=1.0))}))
-    rows = [*fleet.gateway_views(frozen, {}), *fleet.gateway_views(told, {}, connected=False)]
+    rows = [*fleet.gateway_views(frozen, {}), *fleet.gateway_views(told, {}, etcd_connected=False)]
     assert [(row["state"], row["why"]) for row in rows] == [
         ("UNKNOWN", "its agent is silent"),
         ("UNKNOWN", "this manager can't reach etcd"),

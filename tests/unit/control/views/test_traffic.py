@@ -72,7 +72,7 @@ def test_signals_that_are_not_current_are_no_data(lost):
     table, plan = TrafficTable(), compute_plan(world)[0]
     table.update(0, world, plan)
     after = world.evolve(heartbeats=world.heartbeats.delete("nyc")) if lost == "agent" else world
-    table.update(10, after, plan, connected=lost != "etcd")
+    table.update(10, after, plan, etcd_connected=lost != "etcd")
     found = table.service("shop/web", 20, 180)
     assert (found.summary.health, found.summary.error_ratio) == ("healthy", None)
     errors = found.history.series[-1].values["error_ratio"]

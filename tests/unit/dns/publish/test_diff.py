@@ -37,7 +37,7 @@ def wanted(*addresses: int, ttl: int = 60) -> DesiredName:
 def differ(
     want: dict[bytes, DesiredName], contents: Contents, owner: str = "prod", **options: bool
 ) -> PublicationDiff:
-    return compare(want, contents, owner=owner, registry_label="_gtm", **options)
+    return compare(want, contents, owner_id=owner, registry_label="_gtm", **options)
 
 
 def published(want: dict[bytes, DesiredName], owner: str = "prod") -> Contents:

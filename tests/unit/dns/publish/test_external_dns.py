@@ -35,7 +35,7 @@ def objects(inputs: PublicationInputs = INPUTS, **more: object) -> dict[str, End
 def test_a_host_has_one_endpoint_a_family_and_cluster_with_its_weight() -> None:
     made = objects()
     assert set(made) == {"corp.web.shop.example.com", "corp.down.shop.example.com"}
-    assert yaml.safe_load(made["corp.web.shop.example.com"].text) == {
+    assert yaml.safe_load(made["corp.web.shop.example.com"].manifest_text) == {
         "apiVersion": "externaldns.k8s.io/v1alpha1",
         "kind": "DNSEndpoint",
         "metadata": {
@@ -62,19 +62,19 @@ def test_a_host_has_one_endpoint_a_family_and_cluster_with_its_weight() -> None:
             ]
         },
     }
-    assert yaml.safe_load(made["corp.down.shop.example.com"].text)["spec"] == {"endpoints": []}
+    assert yaml.safe_load(made["corp.down.shop.example.com"].manifest_text)["spec"] == {"endpoints": []}
 
 
 def test_without_weights_a_host_has_one_endpoint_a_family() -> None:
     made = objects(weights="none", maxAnswers=2)["corp.web.shop.example.com"]
-    assert made.lines == ("A 20 203.0.113.1 203.0.113.11", "AAAA 20 2001:db8:1::1")
-    assert "setIdentifier" not in made.text
+    assert made.record_lines == ("A 20 203.0.113.1 203.0.113.11", "AAAA 20 2001:db8:1::1")
+    assert "setIdentifier" not in made.manifest_text
 
 
 def test_fallback_addresses_have_an_identifier_that_kubernetes_takes() -> None:
     down = service(route("east", Because(Reason.ALL_DOWN_FALLBACK)), fallback_addresses=("192.0.2.77",))
     made = objects(replace(INPUTS, plan=plan(web=down)))
-    assert made["corp.web.shop.example.com"].lines == (
+    assert made["corp.web.shop.example.com"].record_lines == (
         "A 20 eu:0 203.0.113.1 203.0.113.2",
         "A 20 fallback:100 192.0.2.77",
         "A 20 us:0 203.0.113.11",

@@ -62,7 +62,7 @@ def test_warnings_of_a_zone_and_a_table_are_told() -> None:
 
 def test_servers_that_differ_are_named() -> None:
     views = [
-        ServerView(server=name, soa=soa, servers=("ns1",), findings=())
+        ServerView(server=name, soa=soa, ns_targets=("ns1",), findings=())
         for name, soa in (("a", "1"), ("b", "2"), ("away", ""))
     ]
     assert [finding.message for finding in check_servers_agree("e.test", views)] == [
@@ -103,7 +103,7 @@ def test_data_that_has_no_faithful_text_is_written_in_the_generic_form() -> None
 def test_a_trace_says_by_which_rules() -> None:
     held = plan(web=service(route("east", eu=60, us=40), route("west", us=100), next_change_at=130.0))
     background = TraceInputs(
-        plan=held, client_map=CLIENT_MAP, ttls={"shop/web": TtlPart(min="20s", max="60s")}
+        plan=held, client_map=CLIENT_MAP, ttl_by_service={"shop/web": TtlPart(min="20s", max="60s")}
     )
     answers = table(held)
     found = trace(answers, "web.shop.example.com", "A", ip_address("10.1.1.1"), background)
@@ -117,7 +117,9 @@ def test_a_trace_says_by_which_rules() -> None:
     assert {share.cluster: share.because for share in found.shares} == {
         "eu": str(Because(Reason.WEIGHTED)), "us": str(Because(Reason.WEIGHTED)),
     }  # fmt: skip
-    calm = TraceInputs(plan=held, client_map=CLIENT_MAP, ttls={"shop/web": TtlPart(min="1s", max="20s")})
+    calm = TraceInputs(
+        plan=held, client_map=CLIENT_MAP, ttl_by_service={"shop/web": TtlPart(min="1s", max="20s")}
+    )
     far = trace(answers, "web.shop.example.com", "A", ip_address("192.0.2.1"), calm)
     assert far.rule == "no prefix covers it, and west is the map's default"
     assert "no change is expected" in far.ttl_reason

@@ -93,7 +93,7 @@ def test_a_node_without_etcd_renews_signatures_but_stays_behind_the_others():
     cut_off, connected = ZoneSerials(), ZoneSerials()
     last = assign(cut_off, table(zone=zone), NOW)
     for now in range(NOW + 3600, NOW + 5 * 3600, 3600):
-        before, last = last, assign(cut_off, table(zone=zone), now, is_outdated=True)
+        before, last = last, assign(cut_off, table(zone=zone), now, is_local_state_outdated=True)
         assert before < last < assign(connected, table(zone=zone), now)
 
 
@@ -158,7 +158,10 @@ def test_other_records_are_overtaken_and_a_lasting_conflict_is_an_alert():
 def test_a_node_without_etcd_reports_a_secondary_that_is_ahead_but_does_not_overrule_it():
     state = SecondaryState()
     for now in (0, GRACE_S):
-        assert state.observe(Poll(20, differing_name="www."), version(10), now, is_outdated=True) is None
+        assert (
+            state.observe(Poll(20, differing_name="www."), version(10), now, is_local_state_outdated=True)
+            is None
+        )
     assert state.problem.startswith("is ahead: it has serial 20 and other records for www.")
 
 

@@ -100,7 +100,10 @@ async def test_folders_are_filled_followed_and_kept(authority: Authority, tmp_pa
     names no more isn't used for anything new."""
     api, socket = WorkloadApi(), tmp_path / "api.sock"
     agent, gateway = tmp_path / "cluster", tmp_path / "gateway"
-    folders = {agent: match_kinds(AGENT, name="eu"), gateway: match_kinds(GATEWAY, name="eu")}
+    folders = {
+        agent: match_kinds(AGENT, identity_name="eu"),
+        gateway: match_kinds(GATEWAY, identity_name="eu"),
+    }
     api.give(*(issue(authority, *who) for who in ((AGENT, "us"), (AGENT, "eu"), (GATEWAY, "eu"))))
     async with serving(api, socket):
         # The same server serves the reference client: it is no lenient one of our own.

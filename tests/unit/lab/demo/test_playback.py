@@ -98,7 +98,7 @@ async def test_a_process_that_dies_ends_the_step(stage, tmp_path):
 async def test_only_a_failure_during_a_stall_is_repeated(stage, failed_calls, lag_s, repeatable, attempts):
     async def act(stage):
         result = await step_with(traffic(failed_calls=failed_calls))(stage)
-        stage.observations.worst_lag_s = lag_s
+        stage.observations.worst_event_loop_lag_s = lag_s
         return result
 
     result = await play(stage, act, is_repeatable=repeatable)

@@ -97,7 +97,7 @@ def test_a_flapping_gateway_does_not_change_health(healthy):
 
 @pytest.mark.parametrize(("lasted_s", "ends_at"), [(1, 2), (100, 110)])
 def test_own_results_apply_until_the_witnesses_had_time_to_vote(lasted_s, ends_at):
-    outage = QuorumOutage(settle_s=10)
+    outage = QuorumOutage(max_extension_s=10)
     assert not outage.update(0, has_quorum=True)
     assert outage.update(0, has_quorum=False)
     assert outage.update(lasted_s, has_quorum=False)

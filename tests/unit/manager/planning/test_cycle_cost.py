@@ -133,7 +133,7 @@ def test_a_reused_cost_matrix_equals_a_new_one() -> None:
     worlds = [world, moved, _without_cluster(world, "c003"), _without_cluster(world, "c011"), World()]
     for before, after in permutations(worlds, 2):
         reused, new = fleet_inputs_of(after, fleet_inputs_of(before)).costs, fleet_inputs_of(after).costs
-        assert (reused.rows, reused.columns) == (new.rows, new.columns)
+        assert (reused.row_by_source, reused.column_by_cluster) == (new.row_by_source, new.column_by_cluster)
         assert (reused.matrix.tolist(), reused.crosses_region.tolist()) == (
             new.matrix.tolist(),
             new.crosses_region.tolist(),

@@ -23,24 +23,24 @@ def _long() -> str:
 
 async def test_only_what_is_like_short_work_is_done_at_once() -> None:
     work, here = Offloader[str]("work"), _thread()
-    assert await work.run(_thread, is_like_previous=True) == "work_0"  # nothing is known of it yet
-    assert await work.run(_thread, is_like_previous=True) == here
-    assert await work.run(_thread, is_like_previous=False) == "work_0"
-    assert await work.run(_long, is_like_previous=True) == here  # somebody was wrong, once
-    assert await work.run(_thread, is_like_previous=True) == "work_0"
+    assert await work.run(_thread, may_run_inline=True) == "work_0"  # nothing is known of it yet
+    assert await work.run(_thread, may_run_inline=True) == here
+    assert await work.run(_thread, may_run_inline=False) == "work_0"
+    assert await work.run(_long, may_run_inline=True) == here  # somebody was wrong, once
+    assert await work.run(_thread, may_run_inline=True) == "work_0"
 
 
 async def test_what_fails_tells_as_much_about_its_kind() -> None:
     work = Offloader[float]("work")
     for like_last in (False, True):
         with pytest.raises(ZeroDivisionError):
-            await work.run(lambda: 1 / 0, is_like_previous=like_last)
+            await work.run(lambda: 1 / 0, may_run_inline=like_last)
 
 
 async def test_others_have_a_turn_between_two_short_works() -> None:
     work, turns = Offloader[None]("work"), list[int]()
-    await work.run(lambda: None, is_like_previous=False)
+    await work.run(lambda: None, may_run_inline=False)
     for turn in range(3):
         asyncio.get_running_loop().call_soon(turns.append, turn)
-        await work.run(lambda: None, is_like_previous=True)
+        await work.run(lambda: None, may_run_inline=True)
         assert turns[-1] == turn

@@ -60,7 +60,7 @@ def test_exports_make_a_service_of_all_their_ports() -> None:
 def test_an_implicit_service_is_listed_only_on_request() -> None:
     whole = next_cycle(Cycle(), world(web=Map({"eu": report("2026", HTTP)}))).world
     assert not document_views(whole, kind="GlobalService")
-    (shown,) = document_views(whole, kind="GlobalService", implied=True)
+    (shown,) = document_views(whole, kind="GlobalService", include_implied=True)
     assert shown["metadata"]["annotations"] == {IMPLIED_BY_ANNOTATION: "eu"}
 
 

@@ -40,8 +40,8 @@ def render(agent: str = "127.0.0.1:18000", admin: str = "unix:/run/gtm/admin.soc
         locality=Locality("eu-west", "a"),
         agent_address=agent,
         identity=PurePosixPath("/etc/gtm/gateway"),
-        admin=admin,
-        metrics=metrics,
+        admin_address=admin,
+        metrics_address=metrics,
     )
 
 
@@ -53,7 +53,7 @@ def test_an_older_envoy_can_go_without_load_reports() -> None:
         locality=Locality("eu-west", "a"),
         agent_address="127.0.0.1:18000",
         identity=PurePosixPath("/etc/gtm/gateway"),
-        admin="127.0.0.1:9901",
+        admin_address="127.0.0.1:9901",
         load_reports=False,
     )
     assert json.loads(render()).keys() - json.loads(text).keys() == {"stats_sinks", "stats_flush_interval"}
@@ -152,7 +152,7 @@ def test_an_unreadable_address_is_refused(text: str) -> None:
 def test_an_identity_may_be_a_mounted_secret() -> None:
     identity = PurePosixPath("/etc/gtm/gateway")
     files = render_file_secrets(
-        cluster="eu", trust_domain="eu.test", identity=identity, is_kubernetes_secret=True
+        cluster="eu", trust_domain="eu.test", identity_directory=identity, is_kubernetes_secret=True
     )
     whole = "".join(files.values())
     assert all(f'"{identity}/{name}"' in whole for name in ("tls.crt", "tls.key", "ca.crt"))
@@ -161,7 +161,7 @@ def test_an_identity_may_be_a_mounted_secret() -> None:
 
 def test_followed_identities_come_from_files_of_their_own() -> None:
     identity = PurePosixPath("/etc/gtm/gateway")
-    files = render_file_secrets(cluster="eu", trust_domain="eu.test", identity=identity)
+    files = render_file_secrets(cluster="eu", trust_domain="eu.test", identity_directory=identity)
     text = render_bootstrap(
         node_id="eu-1",
         cluster="eu",
@@ -169,8 +169,8 @@ def test_followed_identities_come_from_files_of_their_own() -> None:
         locality=Locality(),
         agent_address="127.0.0.1:1",
         identity=identity,
-        admin="127.0.0.1:2",
-        secrets=PurePosixPath("/run/secrets"),
+        admin_address="127.0.0.1:2",
+        secrets_directory=PurePosixPath("/run/secrets"),
     )
     for name, secret in files.items():
         assert f"/run/secrets/{name}" in text
@@ -187,7 +187,7 @@ def test_spire_is_asked_for_one_identity_and_one_trust_domain() -> None:
         locality=Locality(),
         agent_address="127.0.0.1:1",
         identity=SpireAgent(PurePosixPath("/run/spire/agent.sock")),
-        admin="127.0.0.1:2",
+        admin_address="127.0.0.1:2",
     )
     agent, spire, *_ = json_format.Parse(text, bootstrap_pb2.Bootstrap()).static_resources.clusters
     assert (

@@ -33,7 +33,9 @@ from gtm.xds.snapshot import build_snapshot, check_snapshot
 from tests.support.gateway_world import Fleet, service_document
 
 WEB = ServiceKey("shop", "web")
-GATEWAY = LocalGateway(name="eu-1", address="127.0.0.9", egress=8080, ingress=15443, public=8443)
+GATEWAY = LocalGateway(
+    name="eu-1", address="127.0.0.9", egress_port=8080, ingress_port=15443, public_port=8443
+)
 KEYS = GatewayKeys(certificate_chain=b"chain", private_key=b"secret-key")
 Endpoints = tuple[LocalEndpoint, ...]
 
@@ -99,7 +101,7 @@ def test_duplicate_and_unusable_addresses_are_dropped(fleet: Fleet) -> None:
 
 
 def test_sides_that_arent_offered_have_neither_listener_nor_routes(fleet: Fleet) -> None:
-    inward = LocalGateway(name="eu-1", address="127.0.0.9", egress=0, ingress=15443, public=0)
+    inward = LocalGateway(name="eu-1", address="127.0.0.9", egress_port=0, ingress_port=15443, public_port=0)
     found = filled(fleet, (endpoint(1),), inward)
     assert set(found.of(LISTENER)) == set(found.of(ROUTE)) == {"ingress"}
     listener = listener_pb2.Listener.FromString(found.of(LISTENER)["ingress"].body)
@@ -155,7 +157,7 @@ def test_shares_between_clusters_never_change(own: int, counts: list[tuple[int, 
         for health in [EndpointHealth.HEALTHY] * healthy + [EndpointHealth.UNHEALTHY] * unhealthy
     )
     whole = add_local_endpoints(make_snapshot(Position(1, 1), [resource]), {WEB: found})
-    message = endpoint_pb2.ClusterLoadAssignment.FromString(whole.endpoints["shop/web|egress"].body)
+    message = endpoint_pb2.ClusterLoadAssignment.FromString(whole.load_assignments["shop/web|egress"].body)
     any_healthy = any(one.health is EndpointHealth.HEALTHY for one in found)
     fit = [
         group.load_balancing_weight.value
@@ -174,7 +176,9 @@ def test_shares_between_clusters_never_change(own: int, counts: list[tuple[int, 
 
 
 def test_http3_is_the_public_side_over_udp_and_needs_a_key_pair(fleet: Fleet) -> None:
-    bound = LocalGateway(name="eu-1", address="127.0.0.9", egress=0, ingress=0, public=443, http3=True)
+    bound = LocalGateway(
+        name="eu-1", address="127.0.0.9", egress_port=0, ingress_port=0, public_port=443, http3=True
+    )
     keys = GatewayKeys(
         certificate_chain=b"c", private_key=b"k", public_certificate_chain=b"pc", public_private_key=b"pk"
     )
@@ -193,9 +197,9 @@ def test_http3_is_the_public_side_over_udp_and_needs_a_key_pair(fleet: Fleet) ->
     ("sides", "hosts", "bound"),
     [
         ({}, (), {"port:5432"}),
-        ({"egress": 0}, (), set()),
-        ({"egress": 0}, ("db.example.com",), {"port:5432"}),
-        ({"egress": 5432}, (), set()),
+        ({"egress_port": 0}, (), set()),
+        ({"egress_port": 0}, ("db.example.com",), {"port:5432"}),
+        ({"egress_port": 5432}, (), set()),
     ],
 )
 def test_a_port_of_a_service_opens_where_its_callers_come(

@@ -39,7 +39,9 @@ def hear(
     """From a gateway that has some version of everything."""
     held = {kind: dict.fromkeys(named, "0") for kind, named in published.resources.items()}
     return record_acks_and_nacks(
-        memory, published, ClientStatus(connected=True, acknowledged=held, synced_versions=whole, nacks=nacks)
+        memory,
+        published,
+        ClientStatus(connected=True, acked_versions_by_type=held, synced_versions=whole, nacks=nacks),
     )
 
 
@@ -120,9 +122,9 @@ async def test_a_reverted_resource_is_shown_with_the_nack_message(fleet: Fleet) 
     sent = board.get("gw")
     assert sent is not None
     assert sent.of(LISTENER)["public"] == plain.of(LISTENER)["public"]
-    rows = [ResourceStatus(type_url=LISTENER, name=name, state=SYNCED) for name in ("egress", "public")]
+    rows = [ResourceStatus(type_url=LISTENER, name=name, sync_state=SYNCED) for name in ("egress", "public")]
     shown = mark_rejected_rows(rows, gateway.rejected_resources("gw"))
-    assert [(row.state, row.error) for row in shown] == [(SYNCED, ""), (ERROR, "no")]
+    assert [(row.sync_state, row.nack_message) for row in shown] == [(SYNCED, ""), (ERROR, "no")]
     gateway.close()
 
 
@@ -161,7 +163,7 @@ class Gateway:
         sound = {name: one for name, one in sent.of(kind).items() if b"broken" not in one.body}
         self.held[kind] |= sound
         self.taken += sound.values()
-        status = ClientStatus(connected=True, acknowledged={kind: Versions(self.held[kind])})
+        status = ClientStatus(connected=True, acked_versions_by_type={kind: Versions(self.held[kind])})
         told = [
             replace(status, nacks=refusal(sent, kind, name)) for name in sent.of(kind) if name not in sound
         ]

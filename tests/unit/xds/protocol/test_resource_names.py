@@ -94,7 +94,7 @@ def test_point_37_names_are_opaque(variant: Variant) -> None:
 
 
 def states(client: Dialogue) -> dict[str, str]:
-    return {row.name: row.state for row in resource_statuses(client.state, client.view)}
+    return {row.name: row.sync_state for row in resource_statuses(client.state, client.view)}
 
 
 @both
@@ -110,7 +110,12 @@ def test_rows_follow_a_resource_from_asked_to_held_to_gone(variant: Variant) -> 
     assert states(client)["a"] == STALE
     client.nack(client.heard(), ("a", "b") if variant is Variant.SOTW else ())
     (row, _) = resource_statuses(client.state, client.view)
-    assert (row.state, row.version, row.wanted, row.error) == (ERROR, "2", "2", "refused")
+    assert (row.sync_state, row.sent_version, row.latest_version, row.nack_message) == (
+        ERROR,
+        "2",
+        "2",
+        "refused",
+    )
 
 
 def test_rows_never_hold_a_secret() -> None:
@@ -125,7 +130,9 @@ def test_rows_never_hold_a_secret() -> None:
 
 
 def row(kind: str = CLUSTER, *, state: str = SYNCED, wanted: str = "2", body: bytes = b"") -> ResourceStatus:
-    return ResourceStatus(type_url=kind, name="x", state=state, version=wanted, wanted=wanted, body=body)
+    return ResourceStatus(
+        type_url=kind, name="x", sync_state=state, sent_version=wanted, latest_version=wanted, body=body
+    )
 
 
 @pytest.mark.parametrize(
@@ -140,7 +147,7 @@ def row(kind: str = CLUSTER, *, state: str = SYNCED, wanted: str = "2", body: by
         (row(wanted=""), DumpedResource(version="1"), "should have been removed"),
         (
             row(ENDPOINT, body=endpoints("x", 1, 2).body),
-            DumpedResource(endpoints=frozenset({(0, "127.0.0.1:2"), (0, "127.0.0.1:3")})),
+            DumpedResource(priority_address_pairs=frozenset({(0, "127.0.0.1:2"), (0, "127.0.0.1:3")})),
             "lacks 127.0.0.1:1, has unexpected endpoint 127.0.0.1:3",
         ),
     ],

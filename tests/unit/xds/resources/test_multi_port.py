@@ -90,10 +90,10 @@ def test_a_port_that_no_cluster_has_is_told_until_one_has_it(fleet: Fleet) -> No
 
 
 def test_each_port_gets_the_endpoints_ports_for_it(fleet: Fleet) -> None:
-    both = LocalEndpoint(address="10.1.0.1", port=8080, ports={80: 8080, 9090: 9000, 5432: 5433})
-    one = LocalEndpoint(address="10.1.0.2", port=8080, ports={80: 8080})
+    both = LocalEndpoint(address="10.1.0.1", port=8080, target_ports={80: 8080, 9090: 9000, 5432: 5433})
+    one = LocalEndpoint(address="10.1.0.2", port=8080, target_ports={80: 8080})
     filled = add_local_endpoints(snapshot(with_ports(fleet, HTTP, RPC, SQL)), {KEY: (both, one)})
-    found = replace(filled.assignment, resources={ENDPOINT: filled.endpoints})
+    found = replace(filled.assignment, resources={ENDPOINT: filled.load_assignments})
     assert addresses(found, f"{WEB}|local") == {("10.1.0.1", 8080), ("10.1.0.2", 8080)}
     assert addresses(found, f"{WEB}@9090|local") == {("10.1.0.1", 9000)}
     assert addresses(found, "5432._.web.shop.tcp.gtm.internal|local") == {("10.1.0.1", 5433)}
@@ -106,19 +106,19 @@ def test_the_only_port_of_a_service_is_found_among_several_of_a_cluster(
 ) -> None:
     """A cluster may list its metrics first; where it has one port, that is it whatever its number."""
     told = replace(fleet, reports={(WEB, "eu"): report(*known)})
-    endpoint = LocalEndpoint(address="10.1.0.1", port=9000, ports={9100: 9000, 80: 8080})
+    endpoint = LocalEndpoint(address="10.1.0.1", port=9000, target_ports={9100: 9000, 80: 8080})
     filled = add_local_endpoints(snapshot(told), {KEY: (endpoint,)})
-    found = replace(filled.assignment, resources={ENDPOINT: filled.endpoints})
+    found = replace(filled.assignment, resources={ENDPOINT: filled.load_assignments})
     assert addresses(found, f"{WEB}|local") == {("10.1.0.1", port)}
 
 
 def test_a_change_of_an_endpoint_s_ports_reaches_every_port(fleet: Fleet) -> None:
     assignment = snapshot(with_ports(fleet, HTTP, RPC))
-    endpoint = LocalEndpoint(address="10.1.0.1", port=8080, ports={80: 8080, 9090: 9000})
+    endpoint = LocalEndpoint(address="10.1.0.1", port=8080, target_ports={80: 8080, 9090: 9000})
     before = add_local_endpoints(assignment, {KEY: (endpoint,)})
-    moved = replace(endpoint, ports={80: 8080, 9090: 9001})
+    moved = replace(endpoint, target_ports={80: 8080, 9090: 9001})
     after = add_local_endpoints(assignment, {KEY: (moved,)}, before, {KEY})
-    found = replace(after.assignment, resources={ENDPOINT: after.endpoints})
+    found = replace(after.assignment, resources={ENDPOINT: after.load_assignments})
     assert addresses(found, f"{WEB}@9090|local") == {("10.1.0.1", 9001)}
 
 

@@ -33,7 +33,7 @@ def wait(timeline, **limits):
 
     async def run():
         result = await RolloutWaiter(fetch, lines.append, **limits).wait()
-        return result.code, int(asyncio.get_running_loop().time()), lines
+        return result.exit_code, int(asyncio.get_running_loop().time()), lines
 
     return run_in_virtual_time(run())
 

@@ -29,7 +29,9 @@ from tests.support.gateway_world import Fleet, policy_document
 WEB, EGRESS, LOCAL = ServiceKey("shop", "web"), "shop/web|egress", "shop/web|local"
 V1, V1_LOCAL = "shop/web|v1|egress", "shop/web|v1|local"
 HTTP = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
-GATEWAY = LocalGateway(name="eu-1", address="127.0.0.9", egress=8080, ingress=15443, public=8443)
+GATEWAY = LocalGateway(
+    name="eu-1", address="127.0.0.9", egress_port=8080, ingress_port=15443, public_port=8443
+)
 
 
 def with_rule(fleet: Fleet, policy: str = "{}", subsets: str = "[]", name: str = "web") -> Fleet:
@@ -318,9 +320,9 @@ def test_a_subset_gets_own_endpoints_by_labels_and_other_clusters_by_reports(fle
         (1, "@ap", ["10.0.3.1"]),
     ]
     less = add_local_endpoints(assembly.snapshot, {WEB: services[WEB][1:]}, filled, [WEB])
-    assert own_endpoints(XdsSnapshot(position=found.position, resources={ENDPOINT: less.endpoints}), V1) == [
-        (0, "@ap", ["10.0.3.1"])
-    ]
+    assert own_endpoints(
+        XdsSnapshot(position=found.position, resources={ENDPOINT: less.load_assignments}), V1
+    ) == [(0, "@ap", ["10.0.3.1"])]
 
 
 def test_what_is_kept_of_an_edition_follows_reports_labels_and_subsets(fleet: Fleet) -> None:
@@ -343,7 +345,7 @@ def test_what_is_kept_of_an_edition_follows_reports_labels_and_subsets(fleet: Fl
         assert assembly.snapshot.digest() == afresh.snapshot.digest()
         assert assembly.findings == afresh.findings
         filled = add_local_endpoints(assembly.snapshot, services, filled)
-        assert filled.endpoints == add_local_endpoints(afresh.snapshot, services).endpoints
+        assert filled.load_assignments == add_local_endpoints(afresh.snapshot, services).load_assignments
         idle = [finding for finding in assembly.findings if "subset" in finding]
         assert idle == (
             ["shop/web: subset v1 has no healthy endpoint in any cluster"] if step is steps[2] else []

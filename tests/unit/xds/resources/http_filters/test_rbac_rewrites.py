@@ -45,8 +45,8 @@ def test_a_path_is_judged_as_it_will_be(instead: str, fold: bool) -> None:
     assert condition(change.for_original_request(security)) == Check(
         RequestAttribute.NEW_PATH, "exact", "/new/a"
     )
-    assert change.rewrite is not None
-    pattern, substitution = change.rewrite
+    assert change.path_regex_rewrite is not None
+    pattern, substitution = change.path_regex_rewrite
     flags = re.IGNORECASE if pattern.startswith("^(?i)") else re.NOFLAG
     for path, fits in (("/o.d/b/o.d", True), ("/O.d/b/o.d", fold), ("/old/b", False)):
         found = re.sub(pattern.replace("(?i)", ""), substitution, path, flags=flags)

@@ -39,7 +39,7 @@ def client_map(cidrs: dict[str, list[str]], **spec: Any) -> ClientMap:
 
 def owner(clients: CountedLocalities, address: IPv4Address | IPv6Address) -> str:
     """As Envoy finds it: the one tag of an address, else the last locality."""
-    found = [name for name, networks in clients.tags if any(address in each for each in networks)]
+    found = [name for name, networks in clients.ip_tags if any(address in each for each in networks)]
     assert len(found) <= 1, "Envoy would write both tags"
     return found[0] if found else clients.localities[-1]
 
@@ -75,8 +75,8 @@ def test_ipv6_prefixes_and_the_whole_space() -> None:
 def test_without_a_map_there_is_one_locality_and_an_unread_file_tells_none() -> None:
     assert read_client_localities(None) == CountedLocalities(localities=("default",))
     by_file = read_client_localities(client_map({"a": ["10.0.0.0/8"], "rest": []}, maxmind="/x.mmdb"))
-    assert (by_file.localities, by_file.tags) == ((), ())
-    assert "count as demand of the cluster that receives them" in by_file.finding
+    assert (by_file.localities, by_file.ip_tags) == ((), ())
+    assert "count as demand of the cluster that receives them" in by_file.disabled_reason
 
 
 def test_where_prefixes_are_too_many_borders_are_rounded_and_most_clients_stay_where_they_are() -> None:
@@ -86,8 +86,8 @@ def test_where_prefixes_are_too_many_borders_are_rounded_and_most_clients_stay_w
         client_map({"a": [*many, "11.0.0.0/12"], "b": ["11.16.0.0/12"], "rest": []})
     )
     assert clients.localities == ("a", "b", "rest")
-    assert 0 < sum(len(found) for _, found in clients.tags) <= MAX_TAGGED_PREFIXES
-    scattered = [each for each in dict(clients.tags)["a"] if str(each).startswith("10.")]
+    assert 0 < sum(len(found) for _, found in clients.ip_tags) <= MAX_TAGGED_PREFIXES
+    scattered = [each for each in dict(clients.ip_tags)["a"] if str(each).startswith("10.")]
     assert abs(sum(each.num_addresses for each in scattered) - len(many)) < 512, "its part stays what it was"
     assert owner(clients, IPv4Address("11.0.0.0")) == "a"
     assert owner(clients, IPv4Address("11.15.255.255")) == "a"
