@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Describes which losses a fleet's layout survives. It contacts no cluster."""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+
+from gtm.installer.fleet_file import FleetFile
+from gtm.installer.values import process_names
+
+
+def describe_layout(fleet: FleetFile) -> list[str]:
+    """Return the consequences of losing each cluster, and each region that has several clusters."""
+    if len(fleet.clusters) == 1:
+        lines = ["warning: this layout does not survive the loss of its only cluster."]
+    else:
+        lines = [*_describe_cluster_losses(fleet), *_describe_region_losses(fleet)]
+    if fleet.etcd:
+        lines.append("Failover also needs a quorum in your etcd, which this summary assumes.")
+    elif len(fleet.etcd_clusters) == 1:
+        lines.append(
+            "warning: etcd has one member, so losing its volume loses all resources. Run `gtm backup`."
+        )
+    return lines
+
+
+def _describe_cluster_losses(fleet: FleetFile) -> Iterator[str]:
+    names_by_consequences = defaultdict[str, list[str]](list)
+    for cluster in fleet.clusters:
+        names_by_consequences[_consequences(fleet, {cluster.name})].append(cluster.name)
+    for consequences, names in names_by_consequences.items():
+        subject = "any one cluster" if len(names) == len(fleet.clusters) else f"cluster {' or '.join(names)}"
+        yield _describe_loss(subject, consequences)
+
+
+def _describe_region_losses(fleet: FleetFile) -> Iterator[str]:
+    for region in sorted({cluster.region for cluster in fleet.clusters}):
+        names = {cluster.name for cluster in fleet.clusters if cluster.region == region}
+        if len(names) == len(fleet.clusters):
+            yield f"warning: this layout does not survive the loss of its only region, {region}."
+        elif len(names) > 1:
+            yield _describe_loss(f"region {region}", _consequences(fleet, names))
+
+
+def _describe_loss(subject: str, consequences: str) -> str:
+    if consequences:
+        return f"warning: if {subject} is lost, {consequences}"
+    return f"This layout survives the loss of {subject}, with automatic failover."
+
+
+def _consequences(fleet: FleetFile, lost: Collection[str]) -> str:
+    """Return the effects of losing these clusters, or '' if the fleet keeps working."""
+    dns_sites = {site.name for site in fleet.control_plane_clusters if process_names(fleet, site, "dns")}
+    obstacle = _failover_obstacle(fleet, lost)
+    if dns_sites and dns_sites.issubset(lost):
+        return f"{obstacle} No name server remains." if obstacle else "no name server remains."
+    if obstacle and dns_sites:
+        return f"{obstacle} DNS answers still move, except for services with `withoutQuorum: hold`."
+    return obstacle
+
+
+def _failover_obstacle(fleet: FleetFile, lost: Collection[str]) -> str:
+    survivors = [cluster for cluster in fleet.clusters if cluster.name not in lost]
+    members = [cluster for cluster in fleet.etcd_clusters if cluster.name not in lost]
+    if fleet.etcd_clusters and 2 * len(members) <= len(fleet.etcd_clusters):
+        return "etcd loses its quorum. The other gateways keep serving with their last routing plan."
+    if not any(cluster.control_plane for cluster in survivors):
+        return "no manager remains. The other gateways keep serving with their last routing plan."
+    if len(survivors) < 2:
+        return "it stays in the routing plan until you drain it: failover needs witnesses at 2 other sites."
+    has_several_regions = len({cluster.region for cluster in fleet.clusters}) > 1
+    if has_several_regions and len({cluster.region for cluster in survivors}) < 2:
+        return "it stays in the routing plan until you drain it: failover needs witnesses in 2 other regions."
+    return ""

@@ -1,0 +1,60 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Sends test requests from inside an agent's pod. It reads a JSON list of probes, and writes their results.
+
+The installer passes this file to `python -c`. It imports only the standard library, because the pod may
+run another version of gtm.
+"""
+
+import json
+import socket
+import ssl
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPException, HTTPResponse
+from pathlib import Path
+from typing import Any
+
+_TIMEOUT_S = 10
+
+
+def _request_gateway(probe: dict[str, Any]) -> str:
+    """Return the HTTP status of a request over mutual TLS."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False  # The SPIFFE ID identifies the peer.
+    context.load_verify_locations(cadata=probe["trust_bundle"])
+    identity = Path(probe["identity_dir"])
+    certificate, key = ("svid.pem", "key.pem") if (identity / "svid.pem").exists() else ("tls.crt", "tls.key")
+    context.load_cert_chain(identity / certificate, identity / key)
+    with (
+        socket.create_connection((probe["host"], probe["port"]), _TIMEOUT_S) as connection,
+        context.wrap_socket(connection, server_hostname=probe["server_name"]) as stream,
+    ):
+        peer: dict[str, Any] = stream.getpeercert() or {}
+        if ("URI", probe["spiffe_id"]) not in peer.get("subjectAltName", ()):
+            raise ConnectionError(f"the server is not {probe['spiffe_id']}")
+        stream.sendall(f"GET {probe['path']} HTTP/1.1\r\nHost: {probe['server_name']}\r\n\r\n".encode())
+        with HTTPResponse(stream) as response:
+            response.begin()
+            return str(response.status)
+
+
+def _query_name_server(probe: dict[str, Any]) -> str:
+    """Return the response to a DNS query over UDP. Both messages are hexadecimal."""
+    family, _, _, _, address = socket.getaddrinfo(probe["host"], probe["port"], type=socket.SOCK_DGRAM)[0]
+    with socket.socket(family, socket.SOCK_DGRAM) as connection:
+        connection.settimeout(_TIMEOUT_S)
+        connection.connect(address)
+        connection.send(bytes.fromhex(probe["query"]))
+        return connection.recv(65535).hex()
+
+
+def _run_probe(probe: dict[str, Any]) -> dict[str, str]:
+    try:
+        return {"response": _query_name_server(probe) if "query" in probe else _request_gateway(probe)}
+    except (OSError, HTTPException, ValueError) as error:
+        return {"error": str(error) or type(error).__name__}
+
+
+if __name__ == "__main__":
+    with ThreadPoolExecutor(32) as pool:
+        json.dump(list(pool.map(_run_probe, json.loads(sys.stdin.readline()))), sys.stdout)

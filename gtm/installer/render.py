@@ -1,0 +1,147 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Writes a fleet's charts, values and manifests for Argo CD or Flux. It reads no Secret."""
+
+import shutil
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import yaml
+
+from gtm.installer.access import check_each, server_version
+from gtm.installer.addresses import ClusterAddresses, FleetAddresses, read_addresses
+from gtm.installer.chart_manifests import preview_manifests
+from gtm.installer.cluster import ClusterClient, InstallError, Manifest, Progress, cluster_clients
+from gtm.installer.crds import crd_manifests
+from gtm.installer.delegation import describe_delegation
+from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
+from gtm.installer.releases import AGENT, MANAGER
+from gtm.installer.resources import fleet_resources
+from gtm.installer.values import release_values, with_initial_cluster
+from gtm.model.errors import ConfigError
+
+_PREPARE = "`gtm fleet apply --stop-after identities` creates the Services, and the Secrets with the keys"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _LiveCluster:
+    addresses: ClusterAddresses
+    has_all_addresses: bool
+    has_workloads: bool
+    etcd_flags: Mapping[str, str]
+    """The flags of the installed etcd member, if there is one."""
+
+
+async def render_fleet(fleet: FleetFile, directory: Path, progress: Progress) -> None:
+    """Write the files. Until the load balancers have addresses, the values create only the Services."""
+    live = await check_each(cluster_clients(fleet), partial(_read_cluster, fleet))
+    pending = ", ".join(name for name, cluster in live.items() if not cluster.has_all_addresses)
+    if pending and any(cluster.has_workloads for cluster in live.values()):
+        # Values with only the Services would make the GitOps controller delete the running pods.
+        raise InstallError(f"{pending}: a load balancer has no address, so nothing was written. {_PREPARE}.")
+    addresses = {} if pending else {name: cluster.addresses for name, cluster in live.items()}
+    documents = {"resources.yaml": fleet_resources(fleet, addresses) if addresses else []}
+    for spec in fleet.clusters:
+        documents |= _cluster_documents(fleet, spec, addresses, live, progress)
+    _write_files(directory, {name: yaml.safe_dump_all(content) for name, content in documents.items()})
+
+    progress(
+        f"Wrote {directory}. In each cluster, sync clusters/NAME/manifests.yaml and these Helm releases:"
+    )
+    for release in (MANAGER, AGENT):
+        progress(f"  {release.name}: charts/{release.chart}, clusters/NAME/{release.name}-values.yaml")
+    progress(f"The files contain no keys. Before the first sync, {_PREPARE}.")
+    for path in sorted((directory / "clusters").iterdir()):
+        if path.is_dir() and path.name not in live:
+            progress(
+                f"warning: {path} left the fleet file. Drain it, remove its etcd member, then delete it."
+            )
+    if pending:
+        progress(
+            f"warning: the values create only Services. Render again when {pending} have their addresses."
+        )
+        return
+    progress(f"When the managers are ready, run: gtm apply -f {directory / 'resources.yaml'}")
+    for line in describe_delegation(fleet, addresses):
+        progress(line)
+
+
+async def _read_cluster(fleet: FleetFile, cluster: ClusterClient) -> _LiveCluster:
+    await server_version(cluster)
+    manifests = await preview_manifests(fleet, cluster)
+    services = [manifest["metadata"]["name"] for manifest in manifests if manifest["kind"] == "Service"]
+    addresses = await read_addresses(cluster)
+    hosts = {
+        f"{MANAGER.name}-etcd": addresses.etcd,
+        f"{MANAGER.name}-manager": addresses.manager,
+        f"{MANAGER.name}-dns": addresses.dns,
+        f"{AGENT.name}-gateway": addresses.gateway,
+    }
+    workloads = await cluster.list_objects("statefulsets", "--selector=app.kubernetes.io/part-of=gtm")
+    etcd_arguments: list[str] = []
+    for workload in workloads:
+        if workload["metadata"]["name"] == f"{MANAGER.name}-etcd":
+            etcd_arguments = workload["spec"]["template"]["spec"]["containers"][0]["args"]
+    return _LiveCluster(
+        addresses=addresses,
+        has_all_addresses=all(hosts[name] for name in services if name in hosts),
+        has_workloads=bool(workloads),
+        etcd_flags=dict(argument.split("=", 1) for argument in etcd_arguments if "=" in argument),
+    )
+
+
+def _cluster_documents(
+    fleet: FleetFile,
+    spec: FleetCluster,
+    addresses: FleetAddresses,
+    live: Mapping[str, _LiveCluster],
+    progress: Progress,
+) -> dict[str, list[Manifest]]:
+    releases = release_values(fleet, spec, addresses)
+    if spec in fleet.etcd_clusters:
+        releases[MANAGER] = _with_live_membership(releases[MANAGER], spec.name, live, progress)
+    syncs_resources = MANAGER.with_defaults(releases.get(MANAGER, {}))["documents"]["enabled"]
+    namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": fleet.namespace}}
+    documents = {f"{release.name}-values.yaml": [values] for release, values in releases.items()}
+    documents["manifests.yaml"] = [namespace, *crd_manifests(with_gtm_kinds=syncs_resources)]
+    return {f"clusters/{spec.name}/{name}": content for name, content in documents.items()}
+
+
+def _with_live_membership(
+    values: HelmValues, name: str, live: Mapping[str, _LiveCluster], progress: Progress
+) -> HelmValues:
+    """Keep an installed member's flags, so that a new member does not restart all others at once."""
+    if flags := live[name].etcd_flags:
+        return with_initial_cluster(values, _initial_members(flags), flags["--initial-cluster-state"])
+    member = values["etcd"]["member"]
+    installed = [_initial_members(cluster.etcd_flags) for cluster in live.values() if cluster.etcd_flags]
+    if all(members == member["members"] for members in installed):
+        return values
+    progress(f"warning: {name} joins a running etcd. Run `etcdctl member add` before you sync it.")
+    return with_initial_cluster(values, member["members"], "existing")
+
+
+def _initial_members(etcd_flags: Mapping[str, str]) -> dict[str, str]:
+    peers = (peer.split("=", 1) for peer in etcd_flags["--initial-cluster"].split(","))
+    return {name: urlsplit(url).hostname or "" for name, url in peers}
+
+
+def _write_files(directory: Path, texts: Mapping[str, str]) -> None:
+    for name, text in texts.items():
+        if "PRIVATE KEY-----" in " ".join(text.split()):
+            raise ConfigError(
+                [f"{name} would contain a private key. Move it from the Helm values to a Secret."]
+            )
+    try:
+        for name, text in texts.items():
+            (directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (directory / name).write_text(text, encoding="utf-8")
+        for release in (MANAGER, AGENT):
+            chart = directory / "charts" / release.chart
+            if chart.exists():  # A template from an older version must not remain.
+                shutil.rmtree(chart)
+            shutil.copytree(release.chart_path, chart)
+    except OSError as error:
+        raise ConfigError([f"--render: cannot write {directory}: {error}"]) from None

@@ -1,0 +1,100 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Builds a first fleet file from the kubeconfig and the nodes' region labels."""
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+
+import yaml
+
+from gtm.installer.cluster import ClusterClient, CommandFailed, Progress, in_parallel, run_program
+from gtm.installer.fleet_file import FleetCluster, Images
+from gtm.model.errors import ConfigError
+
+_CONTROL_PLANE_SIZE = 3
+_MAX_NAME_LENGTH = 40
+"""Leaves room for suffixes such as `-gtm-manager-0` in a DNS label."""
+_REGION_TEMPLATE = r"--output=jsonpath={.items[*].metadata.labels.topology\.kubernetes\.io/region}"
+
+
+async def discover_clusters(contexts: Sequence[str], warn: Progress) -> list[FleetCluster]:
+    """Return a cluster for each context. The default is all contexts. Raises ConfigError."""
+    try:
+        config = json.loads(
+            await run_program(["kubectl", "config", "view", "--output=json"], "kubectl config")
+        )
+    except CommandFailed as error:
+        raise ConfigError([f"cannot read the kubeconfig: {error.stderr}"]) from None
+    known = [entry["name"] for entry in config.get("contexts") or ()]
+    if not known:
+        raise ConfigError(
+            ["the kubeconfig has no contexts. Set KUBECONFIG to your clusters' kubeconfig files."]
+        )
+    if unknown := ", ".join(context for context in contexts if context not in known):
+        raise ConfigError([f"the kubeconfig has no context {unknown}. Its contexts are: {', '.join(known)}"])
+
+    async def read_region(cluster: ClusterClient) -> str:
+        try:
+            regions = (await cluster.kubectl("get", "nodes", _REGION_TEMPLATE, timeout_s=60)).split()
+            cause = "its nodes have no region label"
+        except CommandFailed as error:
+            regions, cause = [], error.stderr.splitlines()[-1]
+        if not regions:
+            warn(f"warning: cluster {cluster.name}: set its region in the file ({cause})")
+        return regions[0] if regions else cluster.name
+
+    names = cluster_names(contexts or known)
+    specs = [FleetCluster(name=name, region=name, context=context) for context, name in names.items()]
+    regions = await in_parallel((ClusterClient(spec, "default") for spec in specs), read_region)
+    sites = choose_control_plane(regions)
+    return [
+        FleetCluster(name=name, region=regions[name], context=context, control_plane=name in sites)
+        for context, name in names.items()
+    ]
+
+
+def cluster_names(contexts: Sequence[str]) -> dict[str, str]:
+    """Return a unique name for each context, without the prefixes of EKS, GKE, kubeadm and kind."""
+    names: dict[str, str] = {}
+    for context in dict.fromkeys(contexts):
+        short = re.sub(r"^(arn:.*/|gke_.*_|.*@|kind-)|\.eksctl\.io$", "", context).lower()
+        name = base = re.sub("[^a-z0-9]+", "-", short)[:_MAX_NAME_LENGTH].strip("-") or "cluster"
+        number = 1
+        while name == "control" or name in names.values():
+            number += 1
+            name = f"{base}-{number}"
+        names[context] = name
+    return names
+
+
+def choose_control_plane(region_by_cluster: Mapping[str, str]) -> list[str]:
+    """Return up to three clusters, in as many regions as possible."""
+    first_by_region: dict[str, str] = {}
+    for name, region in region_by_cluster.items():
+        first_by_region.setdefault(region, name)
+    return list(dict.fromkeys([*first_by_region.values(), *region_by_cluster]))[:_CONTROL_PLANE_SIZE]
+
+
+def format_fleet_file(domain: str, registry: str, clusters: Sequence[FleetCluster]) -> str:
+    prefix = f"{registry.rstrip('/')}/" if registry else ""
+    images = Images()
+    sections = {
+        "The DNS zone that you delegate to gtm. Certificates contain it, so it cannot change later.": {
+            "domain": domain
+        },
+        "Every cluster must be able to pull these images. Change the tag to upgrade.": {
+            "images": {"manager": prefix + images.manager, "agent": prefix + images.agent, "tag": images.tag}
+        },
+        "Helm values for the charts gtm-manager and gtm-cluster-agent. A cluster can have its own.": {
+            "values": {"manager": {}, "agent": {}}
+        },
+        "Control plane clusters run etcd, managers and DNS nodes. Three of them survive the loss of one.": {
+            "clusters": [
+                spec.model_dump(include={"name", "region", "context", "control_plane"}) for spec in clusters
+            ]
+        },
+    }
+    return "\n".join(
+        f"# {comment}\n{yaml.safe_dump(fields, sort_keys=False, allow_unicode=True)}"
+        for comment, fields in sections.items()
+    )
