@@ -23,7 +23,7 @@ class WheelHook(BuildHookInterface):
         self._output = tempfile.TemporaryDirectory()
         if version == "editable":
             return
-        for source in (bundled.AGENT, *bundled.EXAMPLES.values()):
+        for source in (bundled.AGENT, bundled.CHARTS, bundled.CRDS, *bundled.EXAMPLES.values()):
             if Path(self.root, source).exists():  # the images are built without them
                 build_data["force_include"][source] = f"gtm/{bundled.DIRECTORY}/{source}"
         for library in (DNS_LOOP, FLOW):

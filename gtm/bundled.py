@@ -9,6 +9,10 @@ DIRECTORY = "share"
 AGENT = "cluster-agents/gtm_agent"
 """The lab's copy of the agent. It stays off `sys.path`, so it cannot conflict with `gtm-cluster-agent`."""
 
+CHARTS = "deploy/helm"
+CRDS = "deploy/crds"
+"""The Helm charts and CustomResourceDefinitions that `gtm fleet` installs."""
+
 EXAMPLES = {
     "scenarios": "multicluster-kind/scenarios",
     "systemd": "deploy/systemd",

@@ -13,6 +13,11 @@ _SECTIONS: dict[str, Verbs] = {
             "status",
             "Show incidents, activity, clusters and gateways. Exits with 1 if an incident is active.",
         ),
+        "dashboard": (
+            "commands.inspect.dashboard",
+            "dashboard",
+            "Serve the dashboard on this machine until Ctrl-C, and print a link that logs you in.",
+        ),
         "clusters": (
             "commands.inspect.status",
             "clusters",
@@ -155,6 +160,7 @@ _SECTIONS: dict[str, Verbs] = {
             "up",
             "Run DNS failover from one file: health checks, DNS server, API and dashboard, without etcd.",
         ),
+        "fleet": ("commands.fleet.group", "app", "Install, upgrade and uninstall gtm on Kubernetes."),
         "lab": ("commands.install.lab", "app", "Run a complete three-cluster fleet on this machine."),
         "examples": (
             "commands.install.examples",
@@ -191,7 +197,8 @@ app = typer.Typer(
     help="gtm: a multi-cluster global traffic manager. One plan drives DNS and the Envoy gateways.\n\n"
     "Start here: `gtm init && gtm up` runs DNS failover from one file, `gtm lab up` runs a three-cluster "
     "fleet on this machine, and `gtm status` shows the state of either. "
-    "To use your own fleet, set GTM_API and GTM_IDENTITY. `gtm COMMAND -h` shows options and examples.",
+    "`gtm fleet apply` installs gtm on Kubernetes. For any other fleet, set GTM_API and GTM_IDENTITY. "
+    "`gtm COMMAND -h` shows options and examples.",
     epilog="Exit codes: 0 success; 1 a check failed, there are findings, or an alert is active; "
     "2 usage error, or an invalid resource or file; 3 rejected by a safety check; "
     "4 a drill was aborted, or a rollout was rolled back; 5 a drill could not be undone; "

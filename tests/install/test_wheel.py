@@ -128,6 +128,16 @@ def test_examples_are_bundled_and_overwrite_nothing(installed):
     assert "isn't empty" in installed.run("gtm", "examples", "examples", status=2)
 
 
+def test_the_installer_finds_its_charts_and_crds(installed):
+    script = """
+from gtm.installer.crds import crd_manifests
+from gtm.installer.releases import AGENT, MANAGER
+assert len(crd_manifests()) == 2
+assert all((release.chart_path / "templates/_helpers.tpl").exists() for release in (AGENT, MANAGER))
+"""
+    installed.run("python", "-c", script)
+
+
 def test_lab_finds_the_bundled_agent_and_names_a_missing_etcd(installed):
     start_agent = """
 import subprocess, sys

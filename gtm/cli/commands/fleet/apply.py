@@ -1,0 +1,191 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`gtm fleet apply`: make the clusters match the fleet file."""
+
+from functools import partial
+from pathlib import Path
+from typing import Annotated
+
+import typer
+import yaml
+
+from gtm.cli.commands.fleet.options import (
+    DEFAULT_FLEET_FILE,
+    FleetFileOption,
+    YesOption,
+    confirm,
+    print_progress,
+)
+from gtm.cli.commands.traffic.drain_wait import DrainProgress
+from gtm.cli.output import command, duration_s, may_write
+from gtm.installer.connection import connect_fleet
+from gtm.installer.delegation import describe_delegation
+from gtm.installer.fleet_api import FleetApi
+from gtm.installer.fleet_file import ChartValues, FleetFile, load_fleet_file
+from gtm.installer.images import check_image_pulls
+from gtm.installer.installation import ApplyOptions, Installation, Stage, inspect_fleet
+from gtm.installer.layout import describe_layout
+from gtm.installer.plan import describe_plan
+from gtm.installer.releases import merge_values, parse_set_flag
+from gtm.installer.render import render_fleet
+from gtm.installer.resources import fleet_resources
+from gtm.installer.saved_fleet import save_fleet
+from gtm.installer.stages import run_stages
+from gtm.installer.verify import verify_fleet
+from gtm.model.errors import ConfigError
+
+_DryRunOption = Annotated[
+    bool, typer.Option("--dry-run", help="Run the checks and show the plan, then stop.")
+]
+_RenderOption = Annotated[
+    Path | None,
+    typer.Option("--render", metavar="DIR", help="Only write values and manifests for Argo CD or Flux."),
+]
+_SkipVerifyOption = Annotated[
+    bool, typer.Option("--skip-verify", help="Skip the final requests and DNS queries.")
+]
+_ImportKeysOption = Annotated[
+    Path | None,
+    typer.Option("--import-keys", metavar="DIR", help="Use the existing CAs in DIR/control and DIR/CLUSTER."),
+]
+_TimeoutOption = Annotated[
+    str, typer.Option("--timeout", metavar="DURATION", help="The limit for each wait.")
+]
+_StopAfterOption = Annotated[
+    Stage | None,
+    typer.Option("--stop-after", metavar="STAGE", help=f"Stop after a stage: {', '.join(Stage)}."),
+]
+_NoWaitOption = Annotated[
+    bool,
+    typer.Option(
+        "--no-wait", help="Change all clusters without waiting for pods, and apply no gtm resources."
+    ),
+]
+_ResourcesOutOption = Annotated[
+    Path | None,
+    typer.Option("--resources-out", metavar="FILE", help="Also write the gtm resources to a file."),
+]
+_ForceOption = Annotated[
+    bool,
+    typer.Option("--force", help="Upgrade despite new incidents, and remove clusters despite their traffic."),
+]
+_ForgetOption = Annotated[
+    list[str] | None,
+    typer.Option("--forget", metavar="CLUSTER", help="Remove a cluster that no longer exists. Repeatable."),
+]
+_ManagerSetOption = Annotated[
+    str, typer.Option("--manager-set", metavar="KEY=VALUE,…", help="Override `values.manager` for this run.")
+]
+_AgentSetOption = Annotated[
+    str, typer.Option("--agent-set", metavar="KEY=VALUE,…", help="Override `values.agent` for this run.")
+]
+
+
+@command
+async def apply(
+    file: FleetFileOption = DEFAULT_FLEET_FILE,
+    yes: YesOption = False,
+    dry_run: _DryRunOption = False,
+    render: _RenderOption = None,
+    import_keys: _ImportKeysOption = None,
+    timeout: _TimeoutOption = "15m",
+    stop_after: _StopAfterOption = None,
+    no_wait: _NoWaitOption = False,
+    skip_verify: _SkipVerifyOption = False,
+    resources_out: _ResourcesOutOption = None,
+    force: _ForceOption = False,
+    forget: _ForgetOption = None,
+    manager_set: _ManagerSetOption = "",
+    agent_set: _AgentSetOption = "",
+) -> None:
+    """Install or upgrade the fleet, and add or remove clusters, according to the fleet file.
+
+    The command checks the clusters and shows its plan before it changes anything. You can interrupt it and
+    run it again. It needs kubectl and helm.
+
+    An upgrade changes one cluster at a time, and stops at a new incident. A cluster that is no longer in the
+    file is drained and uninstalled, after you confirm.
+
+    Example: gtm fleet apply -f fleet.yaml
+    """
+    options = ApplyOptions(
+        timeout_s=duration_s("--timeout", timeout),
+        import_dir=import_keys,
+        stop_after=stop_after,
+        wait=not no_wait,
+        force=force,
+        forgotten=frozenset(forget or ()),
+    )
+    fleet = await _with_set_flags(load_fleet_file(file), manager_set, agent_set)
+    if render:
+        if dry_run:
+            raise ConfigError(["--render: cannot be combined with --dry-run; it changes no cluster"])
+        await render_fleet(fleet, render, print_progress)
+        return
+    if resources_out:
+        _check_output_path(resources_out, file)
+    installation = await _check_and_show_plan(fleet, options)
+    if dry_run:
+        return
+    if removed := ", ".join(member.name for member in installation.plan.removed):
+        confirm(f"Remove {removed} from the fleet?", yes)
+    if options.wait and stop_after not in (Stage.SERVICES, Stage.IDENTITIES):
+        await check_image_pulls(fleet, installation.clusters, print_progress, options.timeout_s)
+    save_fleet(fleet)  # `gtm status` must also find a fleet whose upgrade stops.
+    await run_stages(installation)
+    if resources_out and stop_after is not Stage.SERVICES:
+        _write_resources(installation, resources_out)
+    if stop_after or no_wait:
+        print_progress(
+            f"To finish, run the command again without {'--no-wait' if no_wait else '--stop-after'}."
+        )
+        return
+    await _verify(installation, skip=skip_verify)
+    print_progress(f"The fleet matches {file}. Try `gtm status` or `gtm dashboard`.")
+
+
+async def _verify(installation: Installation, *, skip: bool) -> None:
+    fleet, addresses = installation.fleet, installation.addresses
+    if skip:
+        for line in describe_delegation(fleet, addresses):
+            print_progress(line)
+        return
+    async with connect_fleet(fleet) as client:
+        await verify_fleet(
+            fleet, installation.clusters, addresses, client, print_progress, installation.options.timeout_s
+        )
+
+
+async def _check_and_show_plan(fleet: FleetFile, options: ApplyOptions) -> Installation:
+    api = FleetApi(
+        fleet=fleet,
+        connect=partial(connect_fleet, fleet),
+        track_drain=partial(DrainProgress, service="", quiet=False),
+        progress=print_progress,
+        timeout_s=options.timeout_s,
+    )
+    print_progress("Checking the clusters")
+    installation = await inspect_fleet(fleet, options, api, print_progress)
+    print_progress("Plan:")
+    for line in describe_plan(fleet, installation.states, installation.plan):
+        print_progress(f"  {line}")
+    for line in describe_layout(fleet):
+        print_progress(line)
+    return installation
+
+
+async def _with_set_flags(fleet: FleetFile, manager_set: str, agent_set: str) -> FleetFile:
+    values = ChartValues(
+        manager=merge_values(fleet.values.manager, await parse_set_flag("--manager-set", manager_set)),
+        agent=merge_values(fleet.values.agent, await parse_set_flag("--agent-set", agent_set)),
+    )
+    return fleet.model_copy(update={"values": values})
+
+
+def _check_output_path(path: Path, fleet_file: Path) -> None:
+    if not may_write(path) or path.resolve() == fleet_file.resolve():
+        raise ConfigError([f"--resources-out: {path} must be a writable file other than the fleet file"])
+
+
+def _write_resources(installation: Installation, path: Path) -> None:
+    resources = fleet_resources(installation.fleet, installation.addresses)
+    path.write_text(yaml.safe_dump_all(resources, sort_keys=False), encoding="utf-8")

@@ -1,0 +1,21 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The table of `gtm fleet` subcommands, in the order that the help lists them."""
+
+import typer
+
+from gtm.cli.lazy_commands import Verbs, group_of
+
+VERBS: Verbs = {
+    "init": ("commands.fleet.init", "init", "Write a fleet file from the kubeconfig."),
+    "apply": (
+        "commands.fleet.apply",
+        "apply",
+        "Install or upgrade the fleet, and add or remove clusters, according to the fleet file.",
+    ),
+    "uninstall": (
+        "commands.fleet.uninstall",
+        "uninstall",
+        "Remove gtm from every cluster in the fleet file.",
+    ),
+}
+app = typer.Typer(cls=group_of(VERBS), no_args_is_help=True)

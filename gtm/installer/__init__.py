@@ -1,0 +1,2 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Installs, changes and removes a fleet on Kubernetes clusters, with the `helm` and `kubectl` programs."""

@@ -1,0 +1,139 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs `kubectl` and `helm` against one cluster. Manifests and values travel on standard input only."""
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from gtm.installer.fleet_file import FleetCluster, FleetFile
+from gtm.model.errors import ConfigError, GtmError
+
+Manifest = dict[str, Any]
+Progress = Callable[[str], object]
+"""Receives one line of text for the operator."""
+_Result = TypeVar("_Result")
+
+MANAGED_BY_LABEL = {"app.kubernetes.io/managed-by": "gtm-fleet"}
+"""Marks the objects that the installer creates without Helm."""
+_MAX_PARALLEL_CLUSTERS = 8
+_INSTALL_URLS = {
+    "kubectl": "https://kubernetes.io/docs/tasks/tools/",
+    "helm": "https://helm.sh/docs/intro/install/",
+}
+
+
+class InstallError(GtmError):
+    """A step of the installer failed. The message names the cluster, the cause and the fix."""
+
+
+class CommandFailed(InstallError):
+    """`kubectl` or `helm` failed, or did not finish in time."""
+
+    def __init__(self, description: str, stderr: str) -> None:
+        super().__init__(f"{description} failed: {stderr}")
+        self.stderr = stderr
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterClient:
+    """Access to the fleet's namespace in one cluster. Every method raises CommandFailed."""
+
+    spec: FleetCluster
+    namespace: str
+
+    @property
+    def name(self) -> str:
+        return self.spec.name
+
+    def kubectl_command(self, *arguments: str) -> list[str]:
+        """Return a command line. A `--namespace` in `arguments` overrides the fleet's."""
+        return ["kubectl", *self._connection_flags("--context"), *arguments]
+
+    async def kubectl(self, *arguments: str, stdin: str = "", timeout_s: float = 120) -> str:
+        description = f"cluster {self.name}: kubectl {' '.join(arguments[:2])}"
+        return await run_program(self.kubectl_command(*arguments), description, stdin, timeout_s)
+
+    async def helm(self, *arguments: str, stdin: str = "", timeout_s: float = 600) -> str:
+        command = ["helm", *self._connection_flags("--kube-context"), *arguments]
+        description = f"cluster {self.name}: helm {' '.join(arguments[:2])}"
+        return await run_program(command, description, stdin, timeout_s)
+
+    async def get(self, kind: str, name: str) -> Manifest | None:
+        """Return an object, or None if it does not exist."""
+        output = await self.kubectl("get", kind, name, "--ignore-not-found", "--output=json")
+        return json.loads(output) if output.strip() else None
+
+    async def list_objects(self, kinds: str, *flags: str) -> list[Manifest]:
+        """Return the objects of comma-separated kinds."""
+        return list(json.loads(await self.kubectl("get", kinds, *flags, "--output=json"))["items"])
+
+    async def apply(self, *manifests: Manifest) -> None:
+        """Create or update objects. Server-side apply keeps their content out of annotations and errors."""
+        if manifests:
+            content = json.dumps({"apiVersion": "v1", "kind": "List", "items": manifests})
+            flags = ("--server-side", "--force-conflicts", "--field-manager=gtm-fleet", "--validate=false")
+            await self.kubectl("apply", *flags, "--filename=-", stdin=content)
+
+    def _connection_flags(self, context_flag: str) -> list[str]:
+        flags = [f"--namespace={self.namespace}"]
+        if self.spec.kubeconfig:
+            flags.append(f"--kubeconfig={self.spec.kubeconfig}")
+        if self.spec.context:
+            flags.append(f"{context_flag}={self.spec.context}")
+        return flags
+
+
+def cluster_clients(fleet: FleetFile) -> list[ClusterClient]:
+    return [ClusterClient(cluster, fleet.namespace) for cluster in fleet.clusters]
+
+
+async def in_parallel(
+    clusters: Iterable[ClusterClient], action: Callable[[ClusterClient], Awaitable[_Result]]
+) -> dict[str, _Result]:
+    """Return the action's results by cluster name. All actions end before the first error is raised."""
+    slots = asyncio.Semaphore(_MAX_PARALLEL_CLUSTERS)
+
+    async def run(cluster: ClusterClient) -> _Result:
+        async with slots:
+            return await action(cluster)
+
+    tasks = {cluster.name: asyncio.create_task(run(cluster)) for cluster in clusters}
+    await asyncio.gather(*tasks.values(), return_exceptions=True)
+    return {name: task.result() for name, task in tasks.items()}
+
+
+async def run_program(
+    command: Sequence[str], description: str, stdin: str = "", timeout_s: float = 120
+) -> str:
+    """Return the output of `kubectl` or `helm`. Raises CommandFailed, or ConfigError if it is missing."""
+    pipe = asyncio.subprocess.PIPE
+    try:
+        process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, stderr=pipe)
+    except FileNotFoundError:
+        raise ConfigError([f"no {command[0]} on the PATH: {_INSTALL_URLS[command[0]]}"]) from None
+    try:
+        async with asyncio.timeout(timeout_s):
+            stdout, stderr = await process.communicate(stdin.encode())
+    except TimeoutError:
+        raise CommandFailed(description, f"no result after {timeout_s:g} s") from None
+    finally:
+        if process.returncode is None:
+            await stop_process(process)
+    if process.returncode:
+        last_lines = stderr.decode(errors="replace").strip().splitlines()[-10:]
+        raise CommandFailed(description, "\n".join(last_lines) or f"exit code {process.returncode}")
+    return stdout.decode(errors="replace")
+
+
+async def stop_process(process: asyncio.subprocess.Process) -> None:
+    """End a process. SIGTERM comes first, so that Helm can unlock its release."""
+    for send_signal in (process.terminate, process.kill):
+        with suppress(ProcessLookupError):
+            send_signal()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(10):
+                await process.communicate()
+            return

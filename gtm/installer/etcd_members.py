@@ -1,0 +1,76 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Changes etcd's membership over a channel with the root identity. Every change can be repeated.
+
+A new member starts as a learner. It gets a vote only after it has caught up, so it cannot break the quorum.
+"""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from urllib.parse import urlsplit
+
+import grpc.aio
+from etcd3.etcdrpc import rpc_pb2, rpc_pb2_grpc
+
+from gtm.installer.addresses import host_port
+
+_PEER_PORT = 2380
+_REQUEST_TIMEOUT_S = 20.0
+# MemberAddRequest.isLearner = 2: true, in wire form, because the generated stubs are older than learners.
+_AS_LEARNER = b"\x10\x01"
+
+
+def peer_url(host: str) -> str:
+    return f"https://{host_port(host, _PEER_PORT)}"
+
+
+class EtcdMembers:
+    """The membership API of one etcd member. Every method raises grpc.aio.AioRpcError."""
+
+    def __init__(self, channel: grpc.aio.Channel) -> None:
+        self._stub = rpc_pb2_grpc.ClusterStub(channel)
+        self._promote = channel.unary_unary("/etcdserverpb.Cluster/MemberPromote")
+
+    async def add_learner(self, name: str, url: str) -> dict[str, str]:
+        """Add a member unless it exists. Return the hosts of all members by name, for its first start."""
+        if await self._member_id(url) is None:
+            request = rpc_pb2.MemberAddRequest(peerURLs=[url])
+            request.MergeFromString(_AS_LEARNER)
+            await self._stub.MemberAdd(request, timeout=_REQUEST_TIMEOUT_S)
+        hosts = {}
+        for member in await self._list():
+            # A member has no name until it has started.
+            member_name = name if url in member.peerURLs else member.name or f"member-{member.ID:x}"
+            hosts[member_name] = str(urlsplit(member.peerURLs[0]).hostname)
+        return hosts
+
+    async def promote(self, url: str) -> None:
+        """Give a learner its vote. Only the leader can, because followers do not forward a certificate."""
+        # MemberPromoteRequest has the same single field as MemberRemoveRequest.
+        request = rpc_pb2.MemberRemoveRequest(ID=await self._member_id(url))
+        try:
+            await self._promote(request.SerializeToString(), timeout=_REQUEST_TIMEOUT_S)
+        except grpc.aio.AioRpcError as error:
+            if not (error.details() or "").endswith("can only promote a learner member"):
+                raise
+
+    async def remove(self, url: str) -> None:
+        """Remove a member if it exists. etcd rejects a removal that leaves no healthy quorum."""
+        if (member_id := await self._member_id(url)) is not None:
+            await self._stub.MemberRemove(
+                rpc_pb2.MemberRemoveRequest(ID=member_id), timeout=_REQUEST_TIMEOUT_S
+            )
+
+    async def _member_id(self, url: str) -> int | None:
+        return next((member.ID for member in await self._list() if url in member.peerURLs), None)
+
+    async def _list(self) -> list[rpc_pb2.Member]:
+        response = await self._stub.MemberList(rpc_pb2.MemberListRequest(), timeout=_REQUEST_TIMEOUT_S)
+        return list(response.members)
+
+
+@asynccontextmanager
+async def connect_to_member(address: str, credentials: grpc.ChannelCredentials) -> AsyncIterator[EtcdMembers]:
+    """Connect to a member at a local address. Every member's certificate has the name `localhost`."""
+    options = (("grpc.ssl_target_name_override", "localhost"), ("grpc.enable_http_proxy", 0))
+    async with grpc.aio.secure_channel(address, credentials, options) as channel:
+        yield EtcdMembers(channel)

@@ -1,0 +1,216 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The installer's reads and writes through the managers' API. They are repeated while managers restart."""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Protocol, TypeVar
+
+import yaml
+
+from gtm.api.client import ApiClient, ApiThrottled, ApiUnreachable
+from gtm.installer.addresses import FleetAddresses
+from gtm.installer.cluster import CommandFailed, InstallError, Manifest, Progress
+from gtm.installer.fleet_file import FleetFile
+from gtm.installer.polling import wait_until_clear
+from gtm.installer.resources import (
+    cluster_resource,
+    find_resource,
+    fleet_resources,
+    name_servers,
+    obsolete_witnesses,
+    zone_resource,
+)
+from gtm.installer.state import Member
+from gtm.model.errors import GuardRefused, StaleWrite, StoreUnavailable
+from gtm.retry import Backoff
+
+_Result = TypeVar("_Result")
+_REASON = "gtm fleet apply"
+_TRANSIENT_ERRORS = (ApiUnreachable, ApiThrottled, StoreUnavailable, StaleWrite, CommandFailed)
+_MAX_INCIDENT_WAIT_S = 300.0
+
+
+class DrainTracker(Protocol):
+    """Follows the traffic of one cluster, as `gtm drain --wait` does."""
+
+    async def poll(self) -> int: ...
+
+    async def wait_until_drained(self) -> None: ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FleetApi:
+    """Operations on a running fleet. Each attempt opens its own connection."""
+
+    fleet: FleetFile
+    connect: Callable[[], AbstractAsyncContextManager[ApiClient]]
+    track_drain: Callable[[ApiClient, str], DrainTracker]
+    progress: Progress
+    timeout_s: float
+    quiet_s: float = 20.0
+    """How long the fleet must be free of new incidents after an upgrade. It exceeds a heartbeat's lease."""
+
+    async def register_clusters(self) -> None:
+        """Create the missing Clusters, which gateways need to start. A later cluster gets no traffic yet."""
+
+        async def register(client: ApiClient) -> None:
+            stored = await client.get("documents", kind="Cluster")
+            state = "joining" if stored else "active"
+            missing = [
+                spec for spec in self.fleet.clusters if not find_resource(stored, "Cluster", spec.name)
+            ]
+            await _apply(client, [cluster_resource(self.fleet, spec, state) for spec in missing])
+
+        await self._call(register)
+
+    async def activate_clusters(self, addresses: FleetAddresses) -> None:
+        """Apply the fleet's resources, and end the drains of removals that were abandoned."""
+        names = [spec.name for spec in self.fleet.clusters]
+
+        async def activate(client: ApiClient) -> None:
+            stored = await _stored_resources(client)
+            await _apply(client, fleet_resources(self.fleet, addresses, stored))
+            await _delete(client, "Witness", obsolete_witnesses(self.fleet, stored, names))
+            await _end_drains(client, names)
+
+        await self._call(activate)
+
+    async def known_incidents(self) -> frozenset[str]:
+        """Return the active incidents, and those that a lower replica count is about to cause."""
+
+        async def read(client: ApiClient) -> frozenset[str]:
+            names = [spec.name for spec in self.fleet.clusters]
+            retiring = obsolete_witnesses(self.fleet, await client.get("documents", kind="Witness"), names)
+            incidents = active_incidents(await client.get("status"))
+            return frozenset({*incidents, *(f"process-down/{name}" for name in retiring)})
+
+        return await self._call(read)
+
+    async def require_no_new_incident(self, cluster_name: str, known: Collection[str]) -> None:
+        """Return after `quiet_s` with only known incidents. Raises InstallError if a new one persists."""
+
+        async def observe(client: ApiClient) -> str:
+            quiet_until = time.monotonic() + self.quiet_s
+            while True:
+                incidents = active_incidents(await client.get("status"))
+                if summaries := [summary for key, summary in incidents.items() if key not in known]:
+                    return f"new incident after the upgrade of {cluster_name}: {'; '.join(summaries)}"
+                if time.monotonic() >= quiet_until:
+                    return ""
+                await asyncio.sleep(2)
+
+        fix = (
+            "No further cluster was upgraded. See `gtm status`. Fix the cause or restore the previous fleet "
+            "file, and run the command again. --force continues despite the incident."
+        )
+        timeout_s = min(self.timeout_s, _MAX_INCIDENT_WAIT_S)
+        await wait_until_clear(partial(self._call, observe), timeout_s, self.progress, fix)
+
+    async def check_drain(self, name: str) -> None:
+        """Raise GuardRefused if the safety checks would reject the cluster's drain."""
+
+        async def check(client: ApiClient) -> None:
+            if await _is_active(client, name):
+                response = await client.post("overrides", {**_drain_request(name), "dry_run": True})
+                if reasons := "; ".join(response["refused"]):
+                    raise GuardRefused(f"cluster {name} cannot be drained: {reasons}. Nothing was changed.")
+
+        await self._call(check)
+
+    async def drain(self, name: str, *, force: bool) -> None:
+        """Drain a cluster and wait until its traffic is gone. With `force`, a timeout is only a warning."""
+
+        async def drain(client: ApiClient) -> None:
+            if not await _is_active(client, name):
+                return
+            tracker = self.track_drain(client, name)
+            await tracker.poll()  # DNS answers from before the drain may still be cached.
+            if not await _drain_ids(client, [name]):
+                await client.post("overrides", {**_drain_request(name), "force": force})
+            async with asyncio.timeout(self.timeout_s):
+                await tracker.wait_until_drained()
+
+        try:
+            await self._call(drain)
+        except TimeoutError:
+            message = f"cluster {name} still gets traffic after {self.timeout_s:g} s"
+            if not force:
+                raise InstallError(
+                    f"{message}. It stays drained and installed. Stop the clients that use its address "
+                    "directly and run the command again, or pass --force."
+                ) from None
+            self.progress(f"warning: {message}")
+
+    async def deregister(self, member: Member, addresses: FleetAddresses) -> None:
+        """Delete a cluster's name server, Witnesses, drain and Cluster resource."""
+
+        async def deregister(client: ApiClient) -> None:
+            stored = await _stored_resources(client)
+            if name_servers(self.fleet, addresses):
+                removed = {member.name: member.addresses}
+                await _apply(client, [zone_resource(self.fleet, addresses, stored, removed)])
+            await _delete(client, "Witness", obsolete_witnesses(self.fleet, stored, [member.name]))
+            if find_resource(stored, "Cluster", member.name):
+                await _delete(client, "Cluster", [member.name])
+            await _end_drains(client, [member.name])
+
+        await self._call(deregister)
+
+    async def _call(self, operation: Callable[[ApiClient], Awaitable[_Result]]) -> _Result:
+        async def attempt() -> _Result:
+            try:
+                async with self.connect() as client:
+                    return await operation(client)
+            except _TRANSIENT_ERRORS as error:
+                self.progress(f"  waiting for the managers: {error}")
+                raise
+
+        return await Backoff(1.0, 15.0).call(attempt, retry_on=_TRANSIENT_ERRORS, timeout_s=self.timeout_s)
+
+
+def active_incidents(status: dict[str, Any]) -> dict[str, str]:
+    """Return the summaries of a status response's incidents by ID. Older managers send only text."""
+    if "incidents" not in status:
+        return {alert: alert for alert in status["alarms"]}
+    return {incident["id"]: incident["summary"] for incident in status["incidents"]}
+
+
+def _drain_request(name: str) -> dict[str, object]:
+    return {"cluster": name, "action": "drain", "reason": _REASON}
+
+
+async def _is_active(client: ApiClient, name: str) -> bool:
+    clusters = await client.get("documents", kind="Cluster", name=name)
+    return any(cluster["spec"].get("state") == "active" for cluster in clusters)
+
+
+async def _stored_resources(client: ApiClient) -> list[Manifest]:
+    resources = []
+    for kind in ("Cluster", "Witness", "DnsZone"):
+        resources += await client.get("documents", kind=kind)
+    return resources
+
+
+async def _apply(client: ApiClient, resources: Sequence[Manifest]) -> None:
+    if resources:
+        await client.post("documents", {"text": yaml.safe_dump_all(resources), "reason": _REASON})
+
+
+async def _delete(client: ApiClient, kind: str, names: Sequence[str]) -> None:
+    for name in names:  # In a small fleet, one request for all would count as a mass deletion.
+        await client.delete("documents", {"documents": [(kind, "", name)], "reason": _REASON})
+
+
+async def _drain_ids(client: ApiClient, clusters: Collection[str]) -> list[str]:
+    """Return the overrides that the installer set for these clusters."""
+    overrides = await client.get("overrides")
+    return [row["id"] for row in overrides if row["cluster"] in clusters and row["reason"] == _REASON]
+
+
+async def _end_drains(client: ApiClient, clusters: Collection[str]) -> None:
+    if ids := await _drain_ids(client, clusters):
+        await client.delete("overrides", {"ids": ids, "reason": _REASON})

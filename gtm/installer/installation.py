@@ -1,0 +1,192 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The state that the stages of one `gtm fleet apply` share, and the checks before its first change."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from pathlib import Path
+
+from gtm.installer.addresses import FleetAddresses
+from gtm.installer.cluster import ClusterClient, CommandFailed, Progress, cluster_clients, in_parallel
+from gtm.installer.fleet_api import FleetApi
+from gtm.installer.fleet_file import FleetFile, HelmValues
+from gtm.installer.identities import check_identities
+from gtm.installer.plan import FleetState, InstallPlan, desired_values, plan_changes
+from gtm.installer.preflight import check_clusters
+from gtm.installer.releases import InstalledRelease, Release, install_release
+from gtm.installer.state import ClusterState, FleetRecord, Member, UnverifiedUpgrade, read_state, write_record
+from gtm.installer.workloads import wait_for_workloads
+from gtm.model.errors import ConfigError
+
+
+class Stage(StrEnum):
+    """The stages of `gtm fleet apply`, in order."""
+
+    SERVICES = "services"
+    IDENTITIES = "identities"
+    CONTROL_PLANE = "control-plane"
+    AGENTS = "agents"
+    RESOURCES = "resources"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ApplyOptions:
+    """The flags of `gtm fleet apply`."""
+
+    timeout_s: float
+    import_dir: Path | None = None
+    stop_after: Stage | None = None
+    wait: bool = True
+    force: bool = False
+    forgotten: frozenset[str] = frozenset()
+
+
+@dataclass(slots=True, kw_only=True)
+class Installation:
+    """A fleet during a change. The stages keep `states` and `removals` up to date."""
+
+    fleet: FleetFile
+    options: ApplyOptions
+    api: FleetApi
+    progress: Progress
+    plan: InstallPlan
+    states: FleetState
+    removals: list[Member]
+    """The clusters that are still to be removed."""
+    removed_states: Mapping[str, ClusterState] = field(default_factory=dict)
+    known_incidents: frozenset[str] | None = None
+    """The incidents from before the first upgrade, or None until then."""
+
+    @property
+    def clusters(self) -> list[ClusterClient]:
+        return cluster_clients(self.fleet)
+
+    @property
+    def addresses(self) -> FleetAddresses:
+        return {name: state.addresses for name, state in self.states.items()}
+
+    def etcd_clusters(self) -> list[ClusterClient]:
+        """Return the clusters with an installed etcd member, including those still to be removed."""
+        leaving = [
+            member.client(self.fleet.namespace)
+            for member in self.removals
+            if member.name in self.removed_states and self.removed_states[member.name].etcd_member
+        ]
+        return [cluster for cluster in self.clusters if self.states[cluster.name].etcd_member] + leaving
+
+    def bootstrap_cluster(self) -> ClusterClient:
+        """Return the cluster that manages etcd's users: one that is installed already, if there is one."""
+        sites = [cluster for cluster in self.clusters if cluster.spec.control_plane]
+        return min(
+            sites, key=lambda site: (site.name in self.plan.joining_etcd, site.name in self.plan.added)
+        )
+
+    def values(self, cluster: ClusterClient, release: Release) -> HelmValues:
+        return desired_values(self.fleet, cluster.spec, self.states, self.addresses)[release]
+
+    def is_current(self, cluster: ClusterClient, release: Release) -> bool:
+        installed = self.states[cluster.name].releases.get(release)
+        return installed is not None and installed.matches(release, self.values(cluster, release))
+
+    async def install(
+        self, cluster: ClusterClient, release: Release, values: HelmValues | None = None
+    ) -> None:
+        """Install a release with the given or desired values, unless it has them already."""
+        values = values or self.values(cluster, release)
+        releases = self.states[cluster.name].releases
+        if release not in releases or not releases[release].matches(release, values):
+            await install_release(cluster, release, values)
+            releases[release] = InstalledRelease(values=values, description=release.description(values))
+
+    async def wait_until_ready(self, cluster: ClusterClient, release: Release) -> None:
+        if self.options.wait:
+            selector = f"app.kubernetes.io/instance={release.name}"
+            await wait_for_workloads(cluster, selector, self.options.timeout_s, self.progress)
+            self.progress(f"  {cluster.name}: {release.chart} is ready")
+
+    def unverified_upgrade(self, cluster: ClusterClient) -> UnverifiedUpgrade | None:
+        record = self.states[cluster.name].record
+        return record.unverified_upgrade if record else None
+
+    async def save_records(self) -> None:
+        await in_parallel(
+            self.clusters, lambda cluster: self.save_record(cluster, self.unverified_upgrade(cluster))
+        )
+
+    async def save_record(self, cluster: ClusterClient, unverified_upgrade: UnverifiedUpgrade | None) -> None:
+        record = FleetRecord(
+            domain=self.fleet.domain,
+            cluster=cluster.name,
+            members=(*self._members(), *self.removals) if cluster.spec.control_plane else (),
+            unverified_upgrade=unverified_upgrade,
+        )
+        if record != self.states[cluster.name].record:
+            await write_record(cluster, record)
+            self.states[cluster.name].record = record
+
+    def _members(self) -> list[Member]:
+        return [
+            Member(
+                name=spec.name,
+                region=spec.region,
+                uid=self.states[spec.name].uid,
+                context=spec.context,
+                kubeconfig=str(spec.kubeconfig) if spec.kubeconfig else None,
+                control_plane=spec.control_plane,
+                addresses=self.states[spec.name].addresses,
+            )
+            for spec in self.fleet.clusters
+        ]
+
+
+async def inspect_fleet(
+    fleet: FleetFile, options: ApplyOptions, api: FleetApi, progress: Progress
+) -> Installation:
+    """Run every check that is possible before a change. This function changes no cluster."""
+    clusters = cluster_clients(fleet)
+    for warning in await check_clusters(fleet, clusters):
+        progress(f"warning: {warning}")
+    states = await in_parallel(clusters, read_state)
+    plan = plan_changes(fleet, states, options.forgotten)
+    removed_states = {
+        member.name: await _read_removed_state(fleet, member, states)
+        for member in plan.removed
+        if member.name not in options.forgotten
+    }
+    if not options.wait and (plan.removed or plan.joining_etcd):
+        raise ConfigError(["--no-wait: removing a cluster or adding an etcd member requires waiting"])
+    await check_identities(fleet, clusters, import_dir=options.import_dir)
+    # An added cluster may take over the traffic, so the drain is then checked only when it starts.
+    if plan.is_live and not plan.added and not options.force:
+        for name in removed_states:
+            await api.check_drain(name)
+    return Installation(
+        fleet=fleet,
+        options=options,
+        api=api,
+        progress=progress,
+        plan=plan,
+        states=states,
+        removals=list(plan.removed),
+        removed_states=removed_states,
+    )
+
+
+async def _read_removed_state(fleet: FleetFile, member: Member, states: FleetState) -> ClusterState:
+    try:
+        state = await read_state(member.client(fleet.namespace))
+    except CommandFailed as error:
+        problem = f"is unreachable: {error.stderr}"
+    else:
+        is_reused = any(other.uid == state.uid for other in states.values())
+        if state.record and (state.record.cluster, state.record.domain) != (member.name, fleet.domain):
+            is_reused = True
+        if state.uid == member.uid and not is_reused:
+            return state
+        problem = "now points to another cluster or installation"
+    raise ConfigError(
+        [
+            f"cluster {member.name} has left the file, and its context {problem}",
+            f"Restore access to remove it cleanly. If it is gone for good, pass `--forget {member.name}`.",
+        ]
+    )

@@ -1,0 +1,119 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Adds a cluster's member to a running etcd, and removes a cluster from the fleet."""
+
+from base64 import b64decode
+from collections.abc import Awaitable, Callable, Sequence
+
+import grpc
+import grpc.aio
+
+from gtm.installer import etcd_users
+from gtm.installer.cluster import ClusterClient, CommandFailed, InstallError
+from gtm.installer.etcd_members import EtcdMembers, connect_to_member, peer_url
+from gtm.installer.installation import Installation
+from gtm.installer.polling import wait_until_clear
+from gtm.installer.releases import MANAGER
+from gtm.installer.state import Member
+from gtm.installer.tunnel import port_forward
+from gtm.installer.uninstall import uninstall_cluster
+from gtm.installer.values import ETCD_CLIENT_PORT, with_initial_cluster
+
+_ETCD_POD = f"{MANAGER.name}-etcd-0"
+
+
+async def join_etcd(installation: Installation, cluster: ClusterClient) -> None:
+    """Install a cluster's control plane, with a member that joins as a learner and is then promoted."""
+    installation.progress(f"  {cluster.name}: joining etcd")
+    state = installation.states[cluster.name]
+    url = peer_url(state.addresses.etcd)
+    voters = [voter for voter in installation.etcd_clusters() if voter != cluster]
+    values = installation.values(cluster, MANAGER)
+    if not state.etcd_member:
+        has_data = await cluster.get("persistentvolumeclaim", f"data-{_ETCD_POD}") is not None
+        if not has_data:  # A member that lost its volume cannot start again under its old ID.
+            await _change_members(installation, voters, lambda members: members.remove(url))
+        hosts: dict[str, str] = {}
+
+        async def add(members: EtcdMembers) -> None:
+            hosts.update(await members.add_learner(cluster.name, url))
+
+        await _change_members(installation, voters, add)
+        values = with_initial_cluster(values, hosts, "existing")
+    await installation.install(cluster, MANAGER, values)
+    await _change_members(installation, [*voters, cluster], lambda members: members.promote(url))
+
+
+async def remove_cluster(installation: Installation, member: Member) -> None:
+    """Drain and uninstall a cluster. It stays in the records until the end, so the next run can continue."""
+    options, progress = installation.options, installation.progress
+    is_reachable = member.name not in options.forgotten
+    if is_reachable:
+        progress(f"  {member.name}: draining")
+        await installation.api.drain(member.name, force=options.force)
+    await installation.api.deregister(member, installation.addresses)
+    await remove_etcd_member(installation, member)
+    if is_reachable:
+        progress(f"  {member.name}: uninstalling")
+        await uninstall_cluster(
+            member.client(installation.fleet.namespace), delete_data=True, delete_keys=True
+        )
+    site = installation.bootstrap_cluster()
+    job = await etcd_users.remove_agent_job(site, installation.values(site, MANAGER), member.name)
+    await etcd_users.start_job(site, job)
+    await etcd_users.finish_job(site, options.timeout_s, progress)
+    installation.removals.remove(member)
+    await installation.save_records()
+    progress(f"  {member.name}: removed")
+    if member.control_plane:
+        progress(
+            f"  If {member.name} is no longer trusted, replace the control plane's CA: gtm fleet rotate-ca"
+        )
+
+
+async def remove_etcd_member(installation: Installation, member: Member) -> None:
+    if member.addresses.etcd:
+        voters = [voter for voter in installation.etcd_clusters() if voter.name != member.name]
+        await _change_members(
+            installation, voters, lambda members: members.remove(peer_url(member.addresses.etcd))
+        )
+
+
+async def _change_members(
+    installation: Installation,
+    clusters: Sequence[ClusterClient],
+    change: Callable[[EtcdMembers], Awaitable[None]],
+) -> None:
+    """Send a change to each member in turn, until one accepts it."""
+    credentials = await _root_credentials(installation)
+
+    async def find_obstacle() -> str:
+        errors = []
+        for cluster in clusters:
+            try:
+                async with (
+                    port_forward(cluster, f"pod/{_ETCD_POD}", ETCD_CLIENT_PORT) as address,
+                    connect_to_member(address, credentials) as members,
+                ):
+                    await change(members)
+                return ""
+            except grpc.aio.AioRpcError as error:
+                errors.append(f"{cluster.name}: {error.details()}")
+            except CommandFailed as error:
+                errors.append(str(error))
+        return f"etcd has not accepted the membership change ({'; '.join(errors)})"
+
+    fix = f"Check that all {_ETCD_POD} pods run and reach each other on port 2380, and run the command again."
+    await wait_until_clear(find_obstacle, installation.options.timeout_s, installation.progress, fix)
+
+
+async def _root_credentials(installation: Installation) -> grpc.ChannelCredentials:
+    site = installation.bootstrap_cluster()
+    name = installation.values(site, MANAGER)["etcd"]["bootstrap"]["identitySecret"]
+    secret = await site.get("secret", name)
+    if secret is None:
+        raise InstallError(
+            f"cluster {site.name}: Secret {name} is missing. Create it with a `root` identity."
+        )
+    return grpc.ssl_channel_credentials(
+        *(b64decode(secret["data"][key]) for key in ("ca.crt", "tls.key", "tls.crt"))
+    )

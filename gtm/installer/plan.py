@@ -1,0 +1,204 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Compares the fleet file with the installed state, and rejects unsafe changes. It contacts no cluster."""
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+
+from gtm.installer.addresses import FleetAddresses
+from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
+from gtm.installer.releases import AGENT, MANAGER, Release
+from gtm.installer.state import ClusterState, Member
+from gtm.installer.values import release_values, with_initial_cluster
+from gtm.model.errors import ConfigError, GuardRefused
+
+FleetState = Mapping[str, ClusterState]
+"""The state of each cluster in the fleet file, by name."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InstallPlan:
+    """The membership changes that make the fleet match its file."""
+
+    is_live: bool
+    """Whether any agent is installed. A live fleet changes one cluster at a time."""
+    added: tuple[str, ...]
+    """The clusters whose installation is missing or incomplete."""
+    joining_etcd: tuple[str, ...]
+    """The clusters whose member joins a running etcd, instead of founding one."""
+    removed: tuple[Member, ...]
+
+
+def plan_changes(fleet: FleetFile, states: FleetState, forgotten: Collection[str] = ()) -> InstallPlan:
+    """Return the plan. `forgotten` names removed clusters that no longer exist.
+
+    Raises ConfigError if the file contradicts the installation, and GuardRefused if it endangers etcd.
+    """
+    members = {
+        member.name: member
+        for spec in fleet.control_plane_clusters
+        if (record := states[spec.name].record)
+        for member in record.members
+    }
+    errors = [
+        f"cluster {spec.name}: {error}"
+        for spec in fleet.clusters
+        for error in (
+            *_identity_errors(fleet, spec, states[spec.name], members.get(spec.name)),
+            *_role_errors(fleet, spec, states[spec.name]),
+        )
+    ]
+    errors += [
+        f"--forget {name}: remove it from the fleet file first" for name in forgotten if name in states
+    ]
+    if errors:
+        raise ConfigError(errors)
+    is_live = any(state.workload_values(AGENT) for state in states.values())
+    removed = tuple(member for name, member in members.items() if name not in states)
+    if is_live:
+        _check_quorum(states, removed, forgotten)
+    if not members:
+        _check_adoption(states)
+    added = tuple(
+        spec.name
+        for spec in fleet.clusters
+        if not all(states[spec.name].workload_values(release) for release in release_values(fleet, spec, {}))
+    )
+    joining_etcd = tuple(
+        spec.name
+        for spec in fleet.etcd_clusters
+        if spec.name in added and not _is_founder(spec.name, states, is_live=is_live)
+    )
+    return InstallPlan(is_live=is_live, added=added, joining_etcd=joining_etcd, removed=removed)
+
+
+def desired_values(
+    fleet: FleetFile, spec: FleetCluster, states: FleetState, addresses: FleetAddresses
+) -> dict[Release, HelmValues]:
+    """Return a cluster's values. The initial etcd cluster stays fixed, so new members restart no others."""
+    values = release_values(fleet, spec, addresses)
+    installed = states[spec.name].etcd_member or _first_founder(states)
+    if installed and spec in fleet.etcd_clusters:
+        values[MANAGER] = with_initial_cluster(values[MANAGER], installed["members"], installed["state"])
+    return values
+
+
+def describe_plan(fleet: FleetFile, states: FleetState, plan: InstallPlan) -> Iterator[str]:
+    """Yield the action for each cluster, and its warnings."""
+    addresses = {name: state.addresses for name, state in states.items()}
+    for spec in fleet.clusters:
+        if spec.name in plan.added:
+            parts = ["an etcd member"] if spec in fleet.etcd_clusters else []
+            parts += ["managers", "DNS nodes"] if spec.control_plane else []
+            yield f"{spec.name}: install {', '.join([*parts, 'the agent'])} and gateways"
+        else:
+            yield from _describe_upgrade(
+                spec.name, states[spec.name], desired_values(fleet, spec, states, addresses)
+            )
+    for member in plan.removed:
+        etcd_step = ", remove its etcd member" if member.addresses.etcd else ""
+        yield f"{member.name}: drain{etcd_step}, uninstall, and delete its volumes and keys"
+        if member.addresses.dns:
+            yield (
+                f"warning: the name server at {member.addresses.dns} will stop. "
+                f"Remove it from the delegation of {fleet.zone_origin} first."
+            )
+    if fleet.etcd and not plan.is_live:
+        yield "existing etcd: create gtm's users and enable authentication"
+
+
+def _describe_upgrade(name: str, state: ClusterState, desired: Mapping[Release, HelmValues]) -> Iterator[str]:
+    changed = {
+        release: values
+        for release, values in desired.items()
+        if not state.releases[release].matches(release, values)
+    }
+    if not changed:
+        yield f"{name}: up to date"
+    for release, values in changed.items():
+        action = "upgrade" if state.record else "adopt and upgrade"
+        yield f"{name}: {action} {release.chart} (image tag {values['image']['tag']})"
+        if dropped := ", ".join(_dropped_paths(state.releases[release].values, values)):
+            yield f"warning: {name}: these Helm values are not in the file, and will be reset: {dropped}"
+
+
+def _dropped_paths(installed: HelmValues, desired: HelmValues) -> Iterator[str]:
+    for key, value in installed.items():
+        if isinstance(value, dict) and isinstance(section := desired.get(key, {}), dict):
+            yield from (f"{key}.{path}" for path in _dropped_paths(value, section))
+        elif key not in desired:
+            yield key
+
+
+def _identity_errors(
+    fleet: FleetFile, spec: FleetCluster, state: ClusterState, member: Member | None
+) -> Iterator[str]:
+    installed = state.workload_values(AGENT).get("trustDomain")
+    if state.record:
+        installed = f"{state.record.cluster}.{state.record.domain}"
+    if installed and installed != fleet.trust_domain(spec.name):
+        yield (
+            f"its context points to the installation {installed}, not {fleet.trust_domain(spec.name)}. "
+            "Correct the context. The name and domain of an installed cluster cannot change."
+        )
+    elif member and member.uid != state.uid:
+        yield (
+            "its context points to another Kubernetes cluster than before. Correct the context. If the "
+            f"cluster was rebuilt, apply the file without it and with `--forget {spec.name}`, then add it."
+        )
+
+
+def _role_errors(fleet: FleetFile, spec: FleetCluster, state: ClusterState) -> Iterator[str]:
+    fix = "Remove the cluster from the fleet, and then add it again."
+    if MANAGER in state.releases and not spec.control_plane:
+        yield f"`control_plane` cannot be turned off in an installed cluster. {fix}"
+    elif state.workload_values(MANAGER) and bool(state.etcd_member) != (spec in fleet.etcd_clusters):
+        yield f"an installed cluster cannot gain or lose its vote in etcd's quorum. {fix}"
+    elif state.etcd_member and state.addresses.etcd not in ("", state.etcd_member["address"]):
+        yield (
+            f"its etcd member advertises {state.etcd_member['address'] or 'no external address'}, "
+            f"but Service gtm-etcd has the address {state.addresses.etcd}. {fix}"
+        )
+
+
+def _check_quorum(states: FleetState, removed: Collection[Member], forgotten: Collection[str]) -> None:
+    if not any(state.workload_values(MANAGER) for state in states.values()):
+        raise GuardRefused(
+            "the file keeps none of the installed control plane clusters, which would break etcd's quorum. "
+            "Nothing was changed. Add the new clusters first, then remove the old ones one at a time."
+        )
+    leaving = sorted(member.name for member in removed if member.addresses.etcd)
+    staying = sum(1 for state in states.values() if state.etcd_member)
+    if not leaving or staying > len(leaving):
+        return
+    if staying == len(leaving) == 1 and leaving[0] not in forgotten:
+        return  # Both members are present to agree on the removal.
+    raise GuardRefused(
+        f"the file removes {len(leaving)} of {staying + len(leaving)} etcd members ({', '.join(leaving)}), "
+        "which would break etcd's quorum. Nothing was changed. Add new members first, or remove running "
+        "members one at a time. If the quorum is already lost, see docs/operations/etcd-outage.md."
+    )
+
+
+def _check_adoption(states: FleetState) -> None:
+    """An installation without a record does not say how to reach the clusters that the file omits."""
+    installed = set[str]()
+    for state in states.values():
+        etcd = MANAGER.with_defaults(state.workload_values(MANAGER))["etcd"]
+        installed.update(etcd["bootstrap"]["clusters"], etcd["member"]["members"])
+    if missing := ", ".join(sorted(installed - set(states))):
+        raise GuardRefused(
+            f"the installation also includes {missing}, and omitting a cluster could break etcd's quorum. "
+            "Nothing was changed. Apply a file with all clusters first, and remove clusters afterwards."
+        )
+
+
+def _first_founder(states: FleetState) -> HelmValues:
+    members = (state.etcd_member for state in states.values())
+    return next((member for member in members if member.get("state") == "new"), {})
+
+
+def _is_founder(name: str, states: FleetState, *, is_live: bool) -> bool:
+    if member := states[name].etcd_member:
+        return bool(member["state"] == "new")
+    founder = _first_founder(states)
+    return not is_live and (not founder or name in founder["members"])

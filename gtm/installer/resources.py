@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Computes a fleet's Cluster, Witness and DnsZone resources, and keeps the operators' additions to them."""
+
+import re
+from collections.abc import Collection, Sequence
+
+from gtm.installer.addresses import FleetAddresses, host_port
+from gtm.installer.cluster import Manifest
+from gtm.installer.fleet_file import FleetCluster, FleetFile
+from gtm.installer.releases import MANAGER, merge_values
+from gtm.installer.values import MANAGER_API_PORT, process_names
+from gtm.model.syntax.ip_prefix import is_address
+
+_DNS_API_PORT = 8082
+_WITNESS_NAME = re.compile(rf"(?P<cluster>.+)-{MANAGER.name}-(manager|dns)-\d+")
+
+
+def fleet_resources(
+    fleet: FleetFile, addresses: FleetAddresses, stored: Sequence[Manifest] = ()
+) -> list[Manifest]:
+    """Return the fleet's resources. Fields that the installer does not set keep their values in `stored`."""
+    resources = [cluster_resource(fleet, spec, "active") for spec in fleet.clusters]
+    for spec in fleet.control_plane_clusters:
+        resources += _witnesses(fleet, spec, addresses)
+    resources = [
+        merge_values(find_resource(stored, resource["kind"], resource["metadata"]["name"]) or {}, resource)
+        for resource in resources
+    ]
+    if name_servers(fleet, addresses):
+        resources.append(zone_resource(fleet, addresses, stored))
+    return resources
+
+
+def find_resource(resources: Sequence[Manifest], kind: str, name: str) -> Manifest | None:
+    for resource in resources:
+        if (resource["kind"], resource["metadata"]["name"]) == (kind, name):
+            return resource
+    return None
+
+
+def cluster_resource(fleet: FleetFile, spec: FleetCluster, state: str) -> Manifest:
+    fields: Manifest = {
+        "locality": {"region": spec.region},
+        "trustDomain": fleet.trust_domain(spec.name),
+        "state": state,
+    }
+    if spec.coordinates:
+        fields["coordinates"] = spec.coordinates.model_dump(mode="json", by_alias=True)
+    return _resource("Cluster", spec.name, fields)
+
+
+def name_servers(fleet: FleetFile, addresses: FleetAddresses) -> dict[str, str]:
+    """Return each name server's glue address by its name. A load balancer with a host name has no glue."""
+    servers = {}
+    for spec in fleet.control_plane_clusters:
+        if host := addresses[spec.name].dns:
+            servers[_name_server(fleet, spec.name, host)] = host if is_address(host) else ""
+    return servers
+
+
+def zone_resource(
+    fleet: FleetFile,
+    addresses: FleetAddresses,
+    stored: Sequence[Manifest],
+    removed: FleetAddresses | None = None,
+) -> Manifest:
+    """Return the zone with the fleet's name servers, and without those of the `removed` clusters."""
+    origin = fleet.zone_origin
+    servers = name_servers(fleet, addresses)
+    retired = {_name_server(fleet, name, hosts.dns) for name, hosts in (removed or {}).items()}
+    replaced = {*servers, *retired}
+    zone = _resource("DnsZone", origin.partition(".")[0], {"origin": origin})
+    if find_resource(stored, "DnsZone", zone["metadata"]["name"]):
+        zone["metadata"]["name"] = origin.replace(".", "-")
+    for resource in stored:
+        if resource["kind"] == "DnsZone" and resource["spec"]["origin"].rstrip(".") == origin:
+            zone = merge_values(resource)
+    spec = zone["spec"]
+    spec["ns"] = [*servers, *(name for name in spec.get("ns", ()) if name.rstrip(".") not in replaced)]
+    glue = {
+        (name.removesuffix(f".{origin}"), "AAAA" if ":" in address else "A"): address
+        for name, address in servers.items()
+        if address
+    }
+    other_records = [
+        record
+        for record in spec.get("records", ())
+        if (record["name"], record["type"]) not in glue and f"{record['name']}.{origin}" not in retired
+    ]
+    spec["records"] = [
+        *(
+            {"name": name, "type": record_type, "values": [glue[name, record_type]]}
+            for name, record_type in glue
+        ),
+        *other_records,
+    ]
+    if not spec.get("soa") and not spec.get("zoneFile"):
+        spec["soa"] = {"mname": spec["ns"][0], "rname": f"hostmaster.{fleet.domain}"}
+    elif spec.get("soa") and spec["soa"]["mname"].rstrip(".") in retired:
+        spec["soa"]["mname"] = spec["ns"][0]
+    return zone
+
+
+def obsolete_witnesses(fleet: FleetFile, stored: Sequence[Manifest], clusters: Collection[str]) -> list[str]:
+    """Return the stored Witnesses of `clusters` whose pods are no longer part of the fleet."""
+    desired = {
+        name
+        for spec in fleet.control_plane_clusters
+        for role in ("manager", "dns")
+        for name in process_names(fleet, spec, role)
+    }
+    names = {resource["metadata"]["name"] for resource in stored if resource["kind"] == "Witness"}
+    matches = (_WITNESS_NAME.fullmatch(name) for name in sorted(names - desired))
+    return [match[0] for match in matches if match and match["cluster"] in clusters]
+
+
+def _witnesses(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddresses) -> list[Manifest]:
+    endpoints = {
+        "manager": host_port(addresses[spec.name].manager, MANAGER_API_PORT),
+        "dns": host_port(addresses[spec.name].dns, _DNS_API_PORT),
+    }
+    return [
+        _resource("Witness", name, {"site": spec.name, "region": spec.region, "ready": endpoint})
+        for role, endpoint in endpoints.items()
+        for name in process_names(fleet, spec, role)
+    ]
+
+
+def _name_server(fleet: FleetFile, cluster_name: str, host: str) -> str:
+    """An NS record must not point to an alias (RFC 2181, section 10.3), so a host name is used directly."""
+    return f"ns-{cluster_name}.{fleet.zone_origin}" if is_address(host) else host
+
+
+def _resource(kind: str, name: str, spec: Manifest) -> Manifest:
+    return {"apiVersion": "gtm.internal/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec}

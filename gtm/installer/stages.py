@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The stages of `gtm fleet apply`. Each starts from the clusters' state, so a run can stop at any point."""
+
+from collections.abc import Awaitable, Callable
+
+from gtm.installer import etcd_users
+from gtm.installer.addresses import wait_for_addresses
+from gtm.installer.cluster import MANAGED_BY_LABEL, ClusterClient, in_parallel
+from gtm.installer.crds import ensure_crds
+from gtm.installer.identities import ensure_identities
+from gtm.installer.installation import Installation, Stage
+from gtm.installer.membership import join_etcd, remove_cluster, remove_etcd_member
+from gtm.installer.releases import AGENT, MANAGER
+from gtm.installer.upgrade import resume_upgrade, upgrade_release
+from gtm.installer.values import release_process_names, release_values
+
+
+async def run_stages(installation: Installation) -> None:
+    for number, (stage, (title, run)) in enumerate(_STAGES.items(), 1):
+        installation.progress(f"[{number}/{len(_STAGES)}] {title}")
+        await run(installation)
+        if stage is installation.options.stop_after:
+            return
+
+
+async def _create_services(installation: Installation) -> None:
+    """Services come first, because certificates and settings contain their load balancers' addresses."""
+
+    async def create(cluster: ClusterClient) -> None:
+        state = installation.states[cluster.name]
+        if not state.has_namespace:
+            metadata = {"name": cluster.namespace, "labels": MANAGED_BY_LABEL}
+            await cluster.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
+        await installation.save_record(cluster, installation.unverified_upgrade(cluster))
+        releases = release_values(installation.fleet, cluster.spec, {})
+        syncs_resources = MANAGER.with_defaults(releases.get(MANAGER, {}))["documents"]["enabled"]
+        await ensure_crds(cluster, with_gtm_kinds=syncs_resources)
+        for release, values in releases.items():
+            if not state.workload_values(release):  # These values would delete an installed release's pods.
+                await installation.install(cluster, release, values)
+
+    await in_parallel(installation.clusters, create)
+
+
+async def _update_addresses(installation: Installation) -> None:
+    options = installation.options
+
+    async def read_addresses(cluster: ClusterClient) -> None:
+        addresses = await wait_for_addresses(cluster, options.timeout_s, installation.progress)
+        installation.states[cluster.name].addresses = addresses
+
+    await in_parallel(installation.clusters, read_addresses)
+    await installation.save_records()
+
+
+async def _issue_identities(installation: Installation) -> None:
+    await _update_addresses(installation)
+    await ensure_identities(
+        installation.fleet,
+        installation.clusters,
+        installation.addresses,
+        import_dir=installation.options.import_dir,
+    )
+
+
+async def _install_control_plane(installation: Installation) -> None:
+    plan = installation.plan
+    sites = [cluster for cluster in installation.clusters if cluster.spec.control_plane]
+    new_sites = [site for site in sites if site.name in plan.added or not plan.is_live]
+    await resume_upgrade(installation)
+    # Founding members need each other for a quorum, so none is awaited before all are installed.
+    await in_parallel(
+        (site for site in new_sites if site.name not in plan.joining_etcd),
+        lambda site: installation.install(site, MANAGER),
+    )
+    await _create_etcd_users(installation)
+    for member in installation.removals:
+        if member.name in installation.options.forgotten:  # etcd accepts no new member while one is down.
+            await remove_etcd_member(installation, member)
+    for site in new_sites:
+        if site.name in plan.joining_etcd:
+            await join_etcd(installation, site)
+    await in_parallel(new_sites, lambda site: installation.wait_until_ready(site, MANAGER))
+    for site in sites:
+        if site not in new_sites:
+            await upgrade_release(installation, site, MANAGER)
+
+
+async def _create_etcd_users(installation: Installation) -> None:
+    running_dns_nodes = [
+        node
+        for name, state in {**installation.states, **installation.removed_states}.items()
+        if (values := state.workload_values(MANAGER))
+        for node in release_process_names(name, values, "dns")
+    ]
+    site = installation.bootstrap_cluster()
+    job = await etcd_users.bootstrap_job(site, installation.values(site, MANAGER), running_dns_nodes)
+    await etcd_users.start_job(site, job)
+    if installation.options.wait:
+        await etcd_users.finish_job(site, installation.options.timeout_s, installation.progress)
+        installation.progress("  etcd has a quorum, and its users are up to date")
+
+
+async def _install_agents(installation: Installation) -> None:
+    if installation.options.wait:
+        await installation.api.register_clusters()
+    new_clusters = [
+        cluster
+        for cluster in installation.clusters
+        if not installation.states[cluster.name].workload_values(AGENT)
+    ]
+    await in_parallel(new_clusters, lambda cluster: installation.install(cluster, AGENT))
+    await in_parallel(new_clusters, lambda cluster: installation.wait_until_ready(cluster, AGENT))
+    for cluster in installation.clusters:
+        if cluster not in new_clusters:
+            await upgrade_release(installation, cluster, AGENT)
+
+
+async def _apply_resources(installation: Installation) -> None:
+    if not installation.options.wait:
+        installation.progress("  skipped, because the managers may not be ready")
+        return
+    await _update_addresses(installation)  # An upgrade may have added a Service.
+    await installation.api.activate_clusters(installation.addresses)
+    for member in installation.plan.removed:
+        await remove_cluster(installation, member)
+
+
+_STAGES: dict[Stage, tuple[str, Callable[[Installation], Awaitable[None]]]] = {
+    Stage.SERVICES: ("Creating Services", _create_services),
+    Stage.IDENTITIES: ("Waiting for load balancers, and issuing certificates", _issue_identities),
+    Stage.CONTROL_PLANE: ("Installing etcd, managers and DNS nodes", _install_control_plane),
+    Stage.AGENTS: ("Installing agents and gateways", _install_agents),
+    Stage.RESOURCES: ("Updating the fleet's clusters, witnesses and DNS zone", _apply_resources),
+}

@@ -1,0 +1,117 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Reads a cluster's installation, and stores the installer's record in it. The record contains no secret."""
+
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import msgspec
+
+from gtm.installer.addresses import ClusterAddresses, read_addresses
+from gtm.installer.cluster import MANAGED_BY_LABEL, ClusterClient, InstallError
+from gtm.installer.fleet_file import FleetCluster, HelmValues
+from gtm.installer.releases import AGENT, MANAGER, InstalledRelease, Release, read_release
+
+RECORD_NAME = "gtm-fleet"
+_RECORD_KEY = "record.json"
+
+
+class Member(msgspec.Struct, frozen=True, kw_only=True):
+    """The facts that are needed to remove a cluster after it has left the fleet file."""
+
+    name: str
+    region: str
+    uid: str
+    """The UID of the namespace kube-system, which identifies a Kubernetes cluster."""
+    context: str | None = None
+    kubeconfig: str | None = None
+    control_plane: bool = True
+    addresses: ClusterAddresses = ClusterAddresses()
+
+    def client(self, namespace: str) -> ClusterClient:
+        spec = FleetCluster(
+            name=self.name,
+            region=self.region,
+            context=self.context,
+            kubeconfig=Path(self.kubeconfig) if self.kubeconfig else None,
+            control_plane=self.control_plane,
+        )
+        return ClusterClient(spec, namespace)
+
+
+class UnverifiedUpgrade(msgspec.Struct, frozen=True, kw_only=True):
+    """An upgrade that has not passed the incident check. The next run starts with it."""
+
+    release: str
+    known_incidents: frozenset[str]
+    """The incidents that were active before the upgrade."""
+
+
+class FleetRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """The content of the ConfigMap `gtm-fleet`."""
+
+    domain: str
+    cluster: str
+    members: tuple[Member, ...] = ()
+    """All clusters of the fleet. Only control plane clusters have this list."""
+    unverified_upgrade: UnverifiedUpgrade | None = None
+
+
+@dataclass(slots=True, kw_only=True)
+class ClusterState:
+    """The installation in one cluster."""
+
+    uid: str
+    has_namespace: bool = True
+    record: FleetRecord | None = None
+    releases: dict[Release, InstalledRelease] = field(default_factory=dict)
+    addresses: ClusterAddresses = ClusterAddresses()
+
+    def workload_values(self, release: Release) -> HelmValues:
+        """Return a release's installed values, or nothing if it is missing or has only Services."""
+        installed = self.releases.get(release)
+        return installed.values if installed and not installed.values.get("onlyServices") else {}
+
+    @property
+    def etcd_member(self) -> HelmValues:
+        """The values of the installed etcd member, or nothing."""
+        member: HelmValues = MANAGER.with_defaults(self.workload_values(MANAGER))["etcd"]["member"]
+        return member if member["enabled"] else {}
+
+
+async def read_state(cluster: ClusterClient) -> ClusterState:
+    namespaces = await cluster.list_objects(
+        "namespaces", "kube-system", cluster.namespace, "--ignore-not-found"
+    )
+    uids = {namespace["metadata"]["name"]: namespace["metadata"]["uid"] for namespace in namespaces}
+    state = ClusterState(uid=uids["kube-system"], has_namespace=cluster.namespace in uids)
+    if state.has_namespace:
+        state.record = await _read_record(cluster)
+        state.addresses = await read_addresses(cluster)
+        for release in (MANAGER, AGENT):
+            if installed := await read_release(cluster, release):
+                state.releases[release] = installed
+    return state
+
+
+async def write_record(cluster: ClusterClient, record: FleetRecord) -> None:
+    await cluster.apply(
+        {
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": {"name": RECORD_NAME, "labels": MANAGED_BY_LABEL},
+            "data": {_RECORD_KEY: msgspec.json.encode(record).decode()},
+        }
+    )
+
+
+async def _read_record(cluster: ClusterClient) -> FleetRecord | None:
+    config_map = await cluster.get("configmap", RECORD_NAME)
+    if config_map is None:
+        return None
+    try:
+        return msgspec.json.decode(config_map.get("data", {}).get(_RECORD_KEY, ""), type=FleetRecord)
+    except msgspec.DecodeError as error:
+        raise InstallError(
+            f"cluster {cluster.name}: ConfigMap {RECORD_NAME} is invalid: {error}. "
+            "Delete it, and run the command again."
+        ) from None

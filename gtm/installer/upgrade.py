@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Upgrades one release of a live fleet, and lets the run continue only if no new incident follows."""
+
+from gtm.installer.cluster import ClusterClient
+from gtm.installer.installation import Installation
+from gtm.installer.releases import AGENT, MANAGER, Release
+from gtm.installer.state import UnverifiedUpgrade
+from gtm.installer.workloads import wait_for_workloads
+
+_ETCD_SELECTOR = f"app.kubernetes.io/instance={MANAGER.name},app.kubernetes.io/component=etcd"
+
+
+async def resume_upgrade(installation: Installation) -> None:
+    """Finish the upgrade at which an earlier run stopped. Its incident still counts as new."""
+    for cluster in installation.clusters:
+        if unverified := installation.unverified_upgrade(cluster):
+            installation.known_incidents = unverified.known_incidents
+            await upgrade_release(
+                installation, cluster, MANAGER if unverified.release == MANAGER.name else AGENT
+            )
+
+
+async def upgrade_release(installation: Installation, cluster: ClusterClient, release: Release) -> None:
+    """Raises InstallError if the pods do not become ready, or a new incident persists."""
+    if installation.is_current(cluster, release) and not installation.unverified_upgrade(cluster):
+        await installation.wait_until_ready(cluster, release)
+        return
+    installation.progress(f"  {cluster.name}: upgrading {release.chart}")
+    is_checked = installation.options.wait and not installation.options.force
+    if is_checked:
+        await _prepare(installation, cluster, release)
+    await installation.install(cluster, release)
+    await installation.wait_until_ready(cluster, release)
+    if is_checked:
+        await installation.api.require_no_new_incident(cluster.name, installation.known_incidents or ())
+    await installation.save_record(cluster, None)
+
+
+async def _prepare(installation: Installation, cluster: ClusterClient, release: Release) -> None:
+    if release == MANAGER and installation.states[cluster.name].etcd_member:
+        # The upgrade may restart this member, so the quorum needs the others.
+        for other in installation.etcd_clusters():
+            if other != cluster and other.name in installation.states:
+                await wait_for_workloads(
+                    other, _ETCD_SELECTOR, installation.options.timeout_s, installation.progress
+                )
+    if installation.known_incidents is None:
+        installation.known_incidents = await installation.api.known_incidents()
+    unverified = UnverifiedUpgrade(release=release.name, known_incidents=installation.known_incidents)
+    await installation.save_record(cluster, unverified)

@@ -1,0 +1,127 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Computes the Helm values of each cluster. Without addresses, the values create only the Services."""
+
+from gtm.installer.addresses import FleetAddresses, host_port
+from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
+from gtm.installer.releases import AGENT, MANAGER, Release, merge_values
+from gtm.model.syntax.ip_prefix import is_address
+
+ROOT_SECRET_NAME = f"{MANAGER.name}-root"
+ETCD_CLIENT_PORT = 2379
+MANAGER_API_PORT = 8080
+_XDS_PORT = 18000
+
+
+def release_values(
+    fleet: FleetFile, spec: FleetCluster, addresses: FleetAddresses
+) -> dict[Release, HelmValues]:
+    """Return the values of the cluster's releases, in the order of installation."""
+    values = {MANAGER: manager_values(fleet, spec, addresses)} if spec.control_plane else {}
+    return values | {AGENT: agent_values(fleet, spec, addresses)}
+
+
+def manager_values(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddresses) -> HelmValues:
+    overrides = merge_values(fleet.values.manager, spec.values.manager)
+    provider = _identity_provider(overrides)
+    values: HelmValues = {
+        "site": spec.name,
+        "onlyServices": not addresses,
+        "image": {"repository": fleet.images.manager, "tag": fleet.images.tag},
+        "dns": {"zones": [fleet.zone_origin]},
+        "identity": {"trustDomain": fleet.control_trust_domain},
+        "etcd": {
+            "endpoints": _etcd_endpoints(fleet, addresses),
+            "bootstrap": {
+                "enabled": spec == fleet.control_plane_clusters[0],
+                "identitySecret": ROOT_SECRET_NAME,
+                "clusters": sorted(cluster.name for cluster in fleet.clusters),
+                "dnsNodes": sorted(
+                    name
+                    for site in fleet.control_plane_clusters
+                    for name in process_names(fleet, site, "dns")
+                ),
+            },
+        },
+    }
+    if provider == "secret":
+        values["identity"]["renewal"] = {"enabled": True, "extraSecrets": ["gtm-operator-identity"]}
+    if spec in fleet.etcd_clusters:
+        members = _etcd_members(fleet, addresses)
+        values["etcd"]["member"] = {
+            "enabled": True,
+            "name": spec.name,
+            "address": members.get(spec.name, ""),
+            "members": members,
+            "state": "new",
+            "identitySecret": "" if provider == "cert-manager" else "gtm-etcd-identity",
+            "service": {"type": "LoadBalancer"},
+        }
+    return merge_values(values, overrides)
+
+
+def agent_values(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddresses) -> HelmValues:
+    overrides = merge_values(fleet.values.agent, spec.values.agent)
+    values: HelmValues = {
+        "cluster": spec.name,
+        "region": spec.region,
+        "trustDomain": fleet.trust_domain(spec.name),
+        "onlyServices": not addresses,
+        "image": {"repository": fleet.images.agent, "tag": fleet.images.tag},
+        "etcd": {"endpoints": _etcd_endpoints(fleet, addresses)},
+        "identity": {
+            "renewal": {"enabled": _needs_agent_renewal(fleet, overrides)},
+            "certManager": {"controlTrustDomain": fleet.control_trust_domain},
+        },
+    }
+    if addresses:
+        sites = sorted(site.name for site in fleet.control_plane_clusters)
+        values["managers"] = [host_port(addresses[site].manager, _XDS_PORT) for site in sites]
+        # Without an address, the agent watches the Service and resolves its host name.
+        gateway = addresses[spec.name].gateway
+        values["gateway"] = {"address": gateway if is_address(gateway) else ""}
+    return merge_values(values, overrides)
+
+
+def with_initial_cluster(values: HelmValues, members: dict[str, str], state: str) -> HelmValues:
+    """Return the values with another initial etcd cluster, which etcd reads only at its first start."""
+    changed = merge_values(values)
+    changed["etcd"]["member"].update(members=members, state=state)
+    return changed
+
+
+def process_names(fleet: FleetFile, spec: FleetCluster, role: str) -> list[str]:
+    """Return the names of a control plane cluster's processes with the role `manager` or `dns`."""
+    return release_process_names(spec.name, merge_values(fleet.values.manager, spec.values.manager), role)
+
+
+def release_process_names(site: str, values: HelmValues, role: str) -> list[str]:
+    section = MANAGER.with_defaults(values)[role]
+    # The chart's schema rejects values of other types, with a better message than a failure here.
+    if not isinstance(section, dict) or not isinstance(section["replicas"], int):
+        return []
+    replicas = section["replicas"] if section.get("enabled", True) else 0
+    return [f"{site}-{MANAGER.name}-{role}-{ordinal}" for ordinal in range(replicas)]
+
+
+def _identity_provider(overrides: HelmValues) -> str:
+    identity = overrides.get("identity")
+    return str(identity.get("provider", "secret")) if isinstance(identity, dict) else "secret"
+
+
+def _needs_agent_renewal(fleet: FleetFile, overrides: HelmValues) -> bool:
+    """With SPIRE, the agent's control plane identity may still come from the installer."""
+    if _identity_provider(overrides) != "spire":
+        return _identity_provider(overrides) == "secret"
+    control_driver = (overrides["identity"].get("spire") or {}).get("controlCsiDriver")
+    return not control_driver and _identity_provider(fleet.values.manager) == "secret"
+
+
+def _etcd_members(fleet: FleetFile, addresses: FleetAddresses) -> dict[str, str]:
+    names = sorted(cluster.name for cluster in fleet.etcd_clusters)
+    return {name: addresses[name].etcd for name in names} if addresses else {}
+
+
+def _etcd_endpoints(fleet: FleetFile, addresses: FleetAddresses) -> list[str]:
+    if fleet.etcd:
+        return [str(endpoint) for endpoint in fleet.etcd.endpoints]
+    return [host_port(host, ETCD_CLIENT_PORT) for host in _etcd_members(fleet, addresses).values()]

@@ -1,0 +1,74 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Waits until a release's pods are up to date and ready, and explains why they are not."""
+
+from collections.abc import Iterator, Sequence
+
+from gtm.installer.cluster import ClusterClient, Manifest, Progress
+from gtm.installer.polling import wait_until_clear
+
+
+async def wait_for_workloads(
+    cluster: ClusterClient, selector: str, timeout_s: float, progress: Progress
+) -> None:
+    """Wait for the StatefulSets and Deployments that match a label selector. Raises InstallError."""
+
+    async def find_obstacle() -> str:
+        objects = await cluster.list_objects("statefulsets,deployments,pods", f"--selector={selector}")
+        pods = [manifest for manifest in objects if manifest["kind"] == "Pod"]
+        pending = [
+            manifest for manifest in objects if manifest["kind"] != "Pod" and not is_rolled_out(manifest)
+        ]
+        if not pending:
+            return ""
+        if stuck := [name for workload in pending for name in superseded_pods(workload, pods)]:
+            await cluster.kubectl("delete", "pods", *stuck, "--ignore-not-found", "--wait=false")
+        names = ", ".join(workload["metadata"]["name"] for workload in pending)
+        return "; ".join([f"cluster {cluster.name}: not ready: {names}", *pod_problems(pods)])
+
+    fix = f"See `kubectl describe pods -n {cluster.namespace}`, fix the cause, and run the command again."
+    await wait_until_clear(find_obstacle, timeout_s, progress, fix)
+
+
+def is_rolled_out(workload: Manifest) -> bool:
+    """Return whether all pods of a StatefulSet or Deployment have its current template and are available."""
+    status = workload.get("status", {})
+    if status.get("observedGeneration", 0) < workload["metadata"]["generation"]:
+        return False
+    counts = {status.get(field, 0) for field in ("replicas", "updatedReplicas", "availableReplicas")}
+    return counts == {workload["spec"]["replicas"]}
+
+
+def superseded_pods(workload: Manifest, pods: Sequence[Manifest]) -> Iterator[str]:
+    """Yield the unready pods of a failed upgrade that was corrected. A StatefulSet waits for them forever."""
+    status = workload.get("status", {})
+    if (
+        status.get("observedGeneration") != workload["metadata"]["generation"]
+        or "updateRevision" not in status
+    ):
+        return
+    for pod in pods:
+        metadata = pod["metadata"]
+        if (
+            metadata.get("generateName") != f"{workload['metadata']['name']}-"
+            or "deletionTimestamp" in metadata
+        ):
+            continue
+        containers = pod.get("status", {}).get("containerStatuses", ())
+        is_running = any("running" in container["state"] for container in containers)
+        if not is_running and metadata["labels"]["controller-revision-hash"] != status["updateRevision"]:
+            yield metadata["name"]
+
+
+def pod_problems(pods: Sequence[Manifest]) -> Iterator[str]:
+    """Yield the reasons why pods are unscheduled or their containers do not run."""
+    for pod in pods:
+        status = pod.get("status", {})
+        causes = [container["state"].get("waiting") for container in status.get("containerStatuses", ())]
+        causes += [
+            condition
+            for condition in status.get("conditions", ())
+            if condition.get("reason") == "Unschedulable"
+        ]
+        for cause in filter(None, causes):
+            details = ": ".join(cause[field] for field in ("reason", "message") if field in cause)
+            yield f"pod {pod['metadata']['name']}: {details}"

@@ -1,0 +1,180 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The installer's decisions: etcd founders and joiners, rejected files, and the fleet's resources."""
+
+import pytest
+import yaml
+
+from gtm.installer.addresses import ClusterAddresses
+from gtm.installer.fleet_file import FleetFile, load_fleet_file
+from gtm.installer.plan import describe_plan, desired_values, plan_changes
+from gtm.installer.releases import AGENT, MANAGER, InstalledRelease
+from gtm.installer.resources import fleet_resources, obsolete_witnesses, zone_resource
+from gtm.installer.state import ClusterState, FleetRecord, Member
+from gtm.installer.values import release_values
+from gtm.installer.workloads import is_rolled_out, pod_problems, superseded_pods
+from gtm.model.errors import ConfigError, GuardRefused
+from gtm.policy.load import load_documents
+
+HOSTS = {"eu": "192.0.2.1", "us": "2001:db8::2", "ap": "ap.lb.test", "sa": "192.0.2.4"}
+ADDRESSES = {name: ClusterAddresses(host, host, host, host) for name, host in HOSTS.items()}
+
+
+def fleet_of(names, **fields):
+    clusters = [{"name": name, "region": name, "context": name} for name in names.split()]
+    return FleetFile.model_validate({"domain": "gtm.test", "clusters": clusters, **fields})
+
+
+def states_of(names, *, installed, has_record=True, **fields):
+    """Return the states of the clusters `names`, after a fleet of the clusters `installed` was applied."""
+    fleet = fleet_of(installed, **fields)
+    members = tuple(
+        Member(name=name, region=name, uid=name, addresses=ADDRESSES[name]) for name in installed.split()
+    )
+    states = {name: ClusterState(uid=name, addresses=ADDRESSES[name]) for name in HOSTS}
+    for spec in fleet.clusters:
+        if has_record:
+            states[spec.name].record = FleetRecord(domain="gtm.test", cluster=spec.name, members=members)
+        for release, values in release_values(fleet, spec, ADDRESSES).items():
+            states[spec.name].releases[release] = InstalledRelease(
+                values=values, description=release.description(values)
+            )
+    return {name: states[name] for name in names.split()}
+
+
+def described(fleet, states):
+    return list(describe_plan(fleet, states, plan_changes(fleet, states)))
+
+
+def test_an_unchanged_file_changes_nothing():
+    assert described(fleet_of("eu us"), states_of("eu us", installed="eu us")) == [
+        "eu: up to date",
+        "us: up to date",
+    ]
+
+
+def test_an_added_member_joins_and_restarts_no_other_member():
+    fleet, states = fleet_of("eu us ap"), states_of("eu us ap", installed="eu us")
+    assert plan_changes(fleet, states).joining_etcd == ("ap",)
+    etcd = desired_values(fleet, fleet.clusters[0], states, ADDRESSES)[MANAGER]["etcd"]
+    assert etcd["member"] == states["eu"].releases[MANAGER].values["etcd"]["member"]
+    assert etcd["endpoints"] == ["ap.lb.test:2379", "192.0.2.1:2379", "[2001:db8::2]:2379"]
+
+
+def test_a_missing_founder_joins_only_if_the_fleet_is_live():
+    fleet, states = fleet_of("eu us"), states_of("eu us", installed="eu us")
+    states["us"].releases.clear()
+    assert plan_changes(fleet, states).joining_etcd == ("us",)
+    del states["eu"].releases[AGENT]
+    assert plan_changes(fleet, states).joining_etcd == ()
+
+
+@pytest.mark.parametrize(
+    ("installed", "names", "forgotten"),
+    [("eu us ap", "eu", ""), ("eu us ap", "eu sa", ""), ("eu us ap sa", "eu us", ""), ("eu us", "eu", "us")],
+)
+def test_a_removal_that_breaks_the_quorum_is_rejected(installed, names, forgotten):
+    with pytest.raises(GuardRefused, match="would break etcd's quorum"):
+        plan_changes(fleet_of(names), states_of(names, installed=installed), forgotten.split())
+
+
+@pytest.mark.parametrize(("names", "forgotten"), [("eu us", ""), ("eu us", "ap"), ("eu", "")])
+def test_one_member_can_be_removed(names, forgotten):
+    plan = plan_changes(fleet_of(names), states_of(names, installed=f"{names} ap"), forgotten.split())
+    assert [member.name for member in plan.removed] == ["ap"]
+
+
+def test_wrong_contexts_are_rejected():
+    states = states_of("eu us ap", installed="eu us ap")
+    with pytest.raises(ConfigError, match=r"cluster eu: .* installation us\.gtm\.test"):
+        plan_changes(fleet_of("eu us ap"), {**states, "eu": states["us"], "us": states["eu"]})
+    with pytest.raises(ConfigError, match=r"cluster eu: .* another Kubernetes cluster"):
+        plan_changes(fleet_of("eu us ap"), {**states, "eu": ClusterState(uid="other")})
+
+
+def test_an_installed_fleet_cannot_switch_to_an_existing_etcd():
+    with pytest.raises(ConfigError, match="cannot gain or lose its vote"):
+        plan_changes(fleet_of("eu", etcd={"endpoints": ["etcd.test:2379"]}), states_of("eu", installed="eu"))
+
+
+def test_an_adoption_needs_all_clusters_and_reports_lost_values():
+    states = states_of(
+        "eu us", installed="eu us", has_record=False, values={"agent": {"agent": {"replicas": 2}}}
+    )
+    with pytest.raises(GuardRefused, match="also includes us"):
+        plan_changes(fleet_of("eu"), {"eu": states["eu"]})
+    action, warning, *_ = described(fleet_of("eu us"), states)
+    assert action.startswith("eu: adopt and upgrade gtm-cluster-agent")
+    assert warning.endswith("will be reset: agent.replicas")
+
+
+def stored_form(resources):
+    documents, findings = load_documents(yaml.safe_dump_all(resources))
+    assert not findings
+    return [document.model_dump(mode="json", by_alias=True) for document in documents]
+
+
+def test_resources_keep_an_operators_additions():
+    fleet = fleet_of("eu us ap")
+    resources = fleet_resources(fleet, ADDRESSES)
+    resources[0]["spec"]["limits"] = {"requestsPerSecond": 5}
+    resources[-1]["spec"]["records"].append({"name": "mail", "type": "A", "values": ["192.0.2.9"]})
+    stored = stored_form(resources)
+    assert stored_form(fleet_resources(fleet, ADDRESSES, stored)) == stored
+
+    smaller = fleet_of("us", values={"manager": {"dns": {"replicas": 1}}})
+    (zone,) = stored_form(
+        [zone_resource(smaller, ADDRESSES, stored, {name: ADDRESSES[name] for name in ("eu", "ap")})]
+    )
+    assert zone["spec"]["ns"] == [zone["spec"]["soa"]["mname"]] == ["ns-us.gtm.test"]
+    assert [(record["name"], record["type"]) for record in zone["spec"]["records"]] == [
+        ("ns-us", "AAAA"),
+        ("mail", "A"),
+    ]
+    assert obsolete_witnesses(smaller, stored, ["us"]) == ["us-gtm-dns-1"]
+
+
+def test_a_fleet_file_with_a_bom_and_crlf(tmp_path):
+    path = tmp_path / "fleet.yaml"
+    path.write_bytes(
+        b"\xef\xbb\xbfdomain: GTM.test.\r\nclusters:\r\n- {name: no, region: no, kubeconfig: a b}\r\n"
+    )
+    fleet = load_fleet_file(path)
+    assert (fleet.domain, fleet.clusters[0].name, fleet.clusters[0].kubeconfig) == (
+        "gtm.test",
+        "no",
+        tmp_path / "a b",
+    )
+
+
+@pytest.mark.parametrize(
+    ("clusters", "message"),
+    [
+        ("{name: eu, region: eu}", "context: is required"),
+        ("{name: control, region: eu, context: a}", "control plane's trust domain"),
+        ("{name: eu, region: eu, context: a}, {name: eu, region: eu, context: b}", "2 clusters are named eu"),
+        ("{name: eu, region: eu, context: a, control_plane: false}", "no cluster runs the managers"),
+        ("{name: eu, region: eu, context: a, etcd_member: false}", "no cluster runs etcd"),
+    ],
+)
+def test_invalid_fleet_files(tmp_path, clusters, message):
+    path = tmp_path / "fleet.yaml"
+    path.write_text(f"domain: gtm.test\nclusters: [{clusters}]\n")
+    with pytest.raises(ConfigError, match=f"fleet.yaml:2: .*{message}"):
+        load_fleet_file(path)
+
+
+def test_a_pod_of_a_corrected_upgrade_is_replaced_unless_it_runs():
+    status = {"observedGeneration": 3, "updateRevision": "corrected", "replicas": 1}
+    workload = {"metadata": {"name": "gtm-etcd", "generation": 3}, "spec": {"replicas": 1}, "status": status}
+    container = {"state": {"waiting": {"reason": "ImagePullBackOff"}}}
+    metadata = {
+        "name": "gtm-etcd-0",
+        "generateName": "gtm-etcd-",
+        "labels": {"controller-revision-hash": "old"},
+    }
+    pods = [{"metadata": metadata, "status": {"containerStatuses": [container]}}]
+    assert not is_rolled_out(workload)
+    assert list(pod_problems(pods)) == ["pod gtm-etcd-0: ImagePullBackOff"]
+    assert list(superseded_pods(workload, pods)) == ["gtm-etcd-0"]
+    container["state"] = {"running": {}}
+    assert list(superseded_pods(workload, pods)) == []
