@@ -58,7 +58,7 @@ spec:
             {{- with $agent.sidecarsPort }}
             - {name: sidecars, containerPort: {{ . }}}
             {{- end }}
-          startupProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 2, failureThreshold: 60}
+          startupProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
           livenessProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /readyz, port: health}, periodSeconds: 3, timeoutSeconds: 2}
           resources: {{- toYaml $agent.resources | nindent 12 }}

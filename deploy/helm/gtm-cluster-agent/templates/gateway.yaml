@@ -26,6 +26,8 @@ spec:
   {{- if not $gateway.autoscaling.enabled }}
   replicas: {{ $gateway.replicas }}
   {{- end }}
+  # An old gateway stays until load balancers have had time to notice its replacement.
+  minReadySeconds: 15
   strategy: {rollingUpdate: {maxUnavailable: 0, maxSurge: 1}}
   selector:
     matchLabels: {{- include "gtm.selector" $role | nindent 6 }}
@@ -85,6 +87,7 @@ spec:
           readinessProbe:
             tcpSocket: {port: {{ $gateway.ports.ingress | default $gateway.ports.public | default $gateway.ports.egress }}}
             periodSeconds: 2
+            timeoutSeconds: 3
             failureThreshold: 2
           lifecycle:
             preStop:
