@@ -5,6 +5,7 @@ import os
 import sys
 from pathlib import Path
 
+import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.support.effort import tries
@@ -17,3 +18,9 @@ settings.register_profile(
     "gtm", deadline=None, max_examples=tries(100), suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("gtm")
+
+
+@pytest.fixture(autouse=True)
+def _isolate_saved_fleet(tmp_path_factory):
+    """Keep commands away from the developer's own fleet, and from fleets that other tests saved."""
+    os.environ["XDG_STATE_HOME"] = str(tmp_path_factory.getbasetemp() / f"state-{os.urandom(8).hex()}")

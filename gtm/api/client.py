@@ -9,7 +9,7 @@ that got 429 changed nothing, and is retried after its `Retry-After`.
 import io
 import ssl
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -52,7 +52,7 @@ class ApiThrottled(GtmError):
         self.retry_after_s = retry_after_s
 
 
-class _NotProcessed(StoreUnavailable):
+class NotProcessed(StoreUnavailable):
     """A 503 with `Retry-After`: the manager rejected the request before it changed anything."""
 
 
@@ -156,6 +156,32 @@ class ApiClient:
                 return
         raise ApiUnreachable("no manager is reachable: " + "; ".join(reasons))
 
+    async def forward(
+        self, method: str, target: str, body: bytes, headers: Mapping[str, str]
+    ) -> aiohttp.ClientResponse:
+        """Send a proxy's request for `target` (path and query). The caller reads and closes the response."""
+        assert self._session is not None
+        timeout = aiohttp.ClientTimeout(total=None, sock_connect=self.connect_s, sock_read=REQUEST_TIMEOUT_S)
+        reasons = []
+        unavailable: NotProcessed | None = None
+        for address in self._addresses:
+            url = f"{self.scheme}://{address}{target}"
+            try:
+                response = await self._session.request(
+                    method, url, data=io.BytesIO(body) if body else None, headers=headers, timeout=timeout
+                )
+                if response.status == 503 and "Retry-After" in response.headers:
+                    _decode_or_raise(response.status, await response.read(), response.headers["Retry-After"])
+            except NotProcessed as error:
+                unavailable = error
+            except (aiohttp.ClientError, TimeoutError, OSError) as error:
+                reasons.append(f"{address}: {_describe_connection_error(error)}")
+                if method != "GET" and not isinstance(error, _NEVER_CONNECTED):
+                    raise ResponseLost(f"lost contact with the manager at {reasons[-1]}") from error
+            else:
+                return response
+        raise unavailable or ApiUnreachable("no manager is reachable: " + "; ".join(reasons))
+
     async def _request(
         self,
         method: str,
@@ -186,9 +212,9 @@ class ApiClient:
                     timeout_s=timeout_s,
                 )
             except StoreUnavailable as error:
-                if not (is_read or isinstance(error, _NotProcessed)):
+                if not (is_read or isinstance(error, NotProcessed)):
                     raise
-                unavailable = unavailable or StoreUnavailable(str(error))
+                unavailable = unavailable or error
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
                 reasons[address] = f"{address}: {_describe_connection_error(error)}"
                 if method != "GET" and not isinstance(error, _NEVER_CONNECTED):
@@ -297,7 +323,7 @@ def _decode_or_raise(status: int, body: bytes, retry_after: str | None = None) -
         case 412:
             raise StaleWrite("; ".join(messages))
         case 503:
-            raise (StoreUnavailable if retry_after is None else _NotProcessed)("; ".join(messages))
+            raise (StoreUnavailable if retry_after is None else NotProcessed)("; ".join(messages))
         case 401:
             raise ConfigError([f"authentication failed: {message}" for message in messages])
         case 403:

@@ -70,7 +70,7 @@ ApiOption = Annotated[
         metavar="HOST:PORT",
         help=(
             "The manager's API address. Repeat the option or use commas to list fallbacks. The "
-            "default is the running `gtm up` or lab."
+            "default is the running `gtm up` or lab, or else the fleet of the last `gtm fleet apply`."
         ),
     ),
 ]
@@ -114,7 +114,7 @@ def api_client(
     *,
     break_glass: bool = False,
 ) -> "ApiClient":
-    """Return an API client configured from flags, the environment, or the running `gtm up` or lab.
+    """Return an API client from flags, the environment, the running `gtm up` or lab, or the saved fleet.
 
     Raises ConfigError. With `break_glass`, the API runs in this process against the etcd that GTM_ETCD names.
     """
@@ -134,6 +134,8 @@ def api_client(
         state_dir = os.environ.get("GTM_STATE_DIR")
         if orphans := describe_orphans(Path(state_dir).resolve() if state_dir else None):
             raise ConfigError(orphans)
+        if not state_dir and (fleet_client := _saved_fleet_client(identity_dir, token_file)):
+            return fleet_client
         errors.append(
             "--api: no manager address is set, and no `gtm up` or lab is running as this user; start one, "
             "pass HOST:PORT or set GTM_API"
@@ -145,6 +147,18 @@ def api_client(
     if errors or directory is None:
         raise ConfigError(errors)
     return ApiClient(addresses, directory, token_file)
+
+
+def _saved_fleet_client(identity_dir: Path | None, token_file: Path | None) -> "ApiClient | None":
+    from gtm.installer.connection import FleetClient  # lazy: commands with --api need no installer
+    from gtm.installer.saved_fleet import load_saved_fleet
+
+    fleet = load_saved_fleet()
+    if fleet is None:
+        return None
+    if sys.stdout.isatty():  # The user may have meant a lab that has stopped.
+        print_stderr(f"using the fleet {fleet.domain}")
+    return FleetClient(fleet, identity_dir, token_file)
 
 
 def local_instance(addresses: Sequence[str] = ()) -> Instance | None:

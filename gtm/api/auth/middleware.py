@@ -147,21 +147,28 @@ class Authenticator:
 
 
 class OwnerAuthenticator(Authenticator):
-    """Accepts only `token`, which authenticates the owner as an admin. For `gtm up`."""
+    """Accepts only `token`, which authenticates the owner as an admin. For `gtm up` and `gtm dashboard`."""
 
-    def __init__(self, token: str, owner_name: str) -> None:
+    def __init__(
+        self,
+        token: str,
+        owner_name: str,
+        *,
+        login_hint: str = "the content of `token` in the state directory",
+    ) -> None:
         super().__init__("")
+        self._login_hint = login_hint
         self._token = token.encode()
         self._owner = Caller(name=owner_name, role=Role.ADMIN, proof=Proof.BEARER)
 
     async def _identify(self, request: web.Request) -> tuple[Caller, str]:
         if "Authorization" not in request.headers and not request.cookies.get(_cookie_name(request)):
-            raise Unauthenticated("send the content of `token` in the state directory as a bearer token")
+            raise Unauthenticated(f"send {self._login_hint} as a bearer token")
         return await super()._identify(request)
 
     async def _by_token(self, token: str) -> Caller:
         if not hmac.compare_digest(token.encode(errors="replace"), self._token):
-            raise Unauthenticated("wrong token; use the content of `token` in the state directory")
+            raise Unauthenticated(f"wrong token; use {self._login_hint}")
         return self._owner
 
 

@@ -8,6 +8,7 @@ from typing import Annotated
 import typer
 from rich.console import Console
 
+from gtm.cli.completion import complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, duration_s, make_grid, show
 from gtm.cli.watch import Row
@@ -17,7 +18,12 @@ from gtm.model.errors import ConfigError, GtmError
 @api_command
 async def events(
     access: ApiAccess,
-    service: Annotated[str, typer.Argument(help="Show only the events that affect this service.")] = "",
+    service: Annotated[
+        str,
+        typer.Argument(
+            autocompletion=complete_service, help="Show only the events that affect this service."
+        ),
+    ] = "",
     since: Annotated[
         str, typer.Option("--since", metavar="DURATION", help="How far to look back, such as 30m or 7d.")
     ] = "24h",

@@ -9,6 +9,7 @@ from rich.console import Console
 from rich.text import Text
 
 from gtm.api.client import ApiClient
+from gtm.cli.completion import complete_cluster, complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, invalid_value, make_grid, show
 from gtm.model.errors import ConfigError
@@ -24,6 +25,7 @@ async def explain(
         str,
         typer.Argument(
             metavar="[NAMESPACE/]NAME",
+            autocompletion=complete_service,
             help="The service, or one of its hosts. The namespace is optional if the name is unique.",
         ),
     ],
@@ -32,6 +34,7 @@ async def explain(
         typer.Option(
             "--from",
             metavar="SOURCE",
+            autocompletion=complete_cluster,
             help=(
                 "Show only this source: a cluster or client locality, as NAME, cluster:NAME or clients:NAME."
             ),

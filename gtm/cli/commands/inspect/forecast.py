@@ -7,13 +7,16 @@ import msgspec
 import typer
 from rich.console import Console
 
+from gtm.cli.completion import complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, invalid_value, make_table, show
 from gtm.forecast.results import DemandForecast, ForecastPoint
 from gtm.forecast.steps import DAY, HOUR, STEP_S, utc
 from gtm.model.syntax.quantity import parse_duration
 
-ServiceArgument = Annotated[str, typer.Argument(metavar="[NAMESPACE/]NAME", help="The service.")]
+ServiceArgument = Annotated[
+    str, typer.Argument(metavar="[NAMESPACE/]NAME", autocompletion=complete_service, help="The service.")
+]
 _SHOWN_STEPS = (0, HOUR // 2, HOUR, 2 * HOUR, 3 * HOUR, 6 * HOUR, 12 * HOUR, *range(DAY, 7 * DAY, DAY))
 
 

@@ -14,6 +14,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 
 from gtm.api.client import ApiClient
+from gtm.cli.completion import complete_cluster
 from gtm.cli.names import resolve_service
 from gtm.cli.output import (
     EXIT_FAILED,
@@ -35,10 +36,19 @@ from gtm.settings.yaml_parser import read_text
 EXTRA_TIMEOUT_S = 120.0
 """Extra time for the baseline plan and the last simulation."""
 WithoutOption = Annotated[
-    list[str] | None, typer.Option("--without", metavar="CLUSTER", help="Simulate the loss of this cluster.")
+    list[str] | None,
+    typer.Option(
+        "--without",
+        metavar="CLUSTER",
+        autocompletion=complete_cluster,
+        help="Simulate the loss of this cluster.",
+    ),
 ]
 DrainOption = Annotated[
-    list[str] | None, typer.Option("--drain", metavar="CLUSTER", help="Simulate draining this cluster.")
+    list[str] | None,
+    typer.Option(
+        "--drain", metavar="CLUSTER", autocompletion=complete_cluster, help="Simulate draining this cluster."
+    ),
 ]
 CutOption = Annotated[
     list[str] | None,

@@ -12,6 +12,7 @@ from rich.text import Text
 from gtm.api.client import ApiClient
 from gtm.cli.commands.inspect.status import overrides_table
 from gtm.cli.commands.traffic.drain_wait import AddressDrainProgress, DrainProgress
+from gtm.cli.completion import complete_cluster, complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import (
     ApiAccess,
@@ -47,14 +48,27 @@ ForOption = Annotated[
     str | None, typer.Option("--for", metavar="DURATION", help=("Expire after this long, such as 30m."))
 ]
 ServiceOption = Annotated[
-    str, typer.Option("--service", metavar="[NAMESPACE/]NAME", help="Affect only this service.")
+    str,
+    typer.Option(
+        "--service",
+        metavar="[NAMESPACE/]NAME",
+        autocompletion=complete_service,
+        help="Affect only this service.",
+    ),
 ]
 ForceOption = Annotated[
     bool, typer.Option("--force", help=("Override the safety checks. Requires --reason and is audited."))
 ]
-ClusterArgument = Annotated[str, typer.Argument(metavar="CLUSTER", help="A cluster's name.")]
+ClusterArgument = Annotated[
+    str, typer.Argument(metavar="CLUSTER", autocompletion=complete_cluster, help="A cluster's name.")
+]
 DrainedArgument = Annotated[
-    str, typer.Argument(metavar="CLUSTER|ADDRESS", help="A cluster, or a target's IP address or host name.")
+    str,
+    typer.Argument(
+        metavar="CLUSTER|ADDRESS",
+        autocompletion=complete_cluster,
+        help="A cluster, or a target's IP address or host name.",
+    ),
 ]
 
 
@@ -306,10 +320,14 @@ async def switch(
     reason: RequiredReasonOption = "",
     dry_run: DryRunOption = False,
     on: Annotated[
-        list[str] | None, typer.Option("--on", metavar="CLUSTER", help="End its drains and force-downs.")
+        list[str] | None,
+        typer.Option(
+            "--on", metavar="CLUSTER", autocompletion=complete_cluster, help="End its drains and force-downs."
+        ),
     ] = None,
     off: Annotated[
-        list[str] | None, typer.Option("--off", metavar="CLUSTER", help="Drain this cluster.")
+        list[str] | None,
+        typer.Option("--off", metavar="CLUSTER", autocompletion=complete_cluster, help="Drain this cluster."),
     ] = None,
     step: Annotated[str, typer.Option("--step", help="Traffic to move per step. 100% is all.")] = "100%",
     every: Annotated[str, typer.Option("--every", help="Time between steps.")] = "5s",

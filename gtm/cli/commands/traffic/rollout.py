@@ -12,6 +12,7 @@ from rich.console import Console
 
 from gtm.api.client import ApiClient, ResponseLost
 from gtm.cli.commands.traffic.rollout_wait import EXIT_CODES, RolloutWaiter, Row
+from gtm.cli.completion import complete_rollout
 from gtm.cli.names import NamespaceOption, split_name, unique_namespace
 from gtm.cli.output import (
     ApiAccess,
@@ -33,7 +34,9 @@ from gtm.model.syntax.quantity import humanize_duration
 from gtm.retry import Backoff
 
 app = typer.Typer(no_args_is_help=True)
-_NAME = typer.Argument(metavar="[NAMESPACE/]NAME", help="The name of a Rollout.")
+_NAME = typer.Argument(
+    metavar="[NAMESPACE/]NAME", autocompletion=complete_rollout, help="The name of a Rollout."
+)
 NameArgument = Annotated[str, _NAME]
 ReasonOption = Annotated[str, typer.Option("--reason", help="The reason. It is audited and shown in status.")]
 ForceOption = Annotated[

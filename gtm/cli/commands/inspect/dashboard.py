@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`gtm dashboard`: serves a fleet's dashboard on a loopback port."""
+
+import asyncio
+import secrets
+import signal
+from typing import Annotated
+
+import typer
+from aiohttp import web
+
+from gtm.api.dashboard.proxy import proxy_application
+from gtm.cli.output import ApiAccess, api_command, emit
+
+
+@api_command
+async def dashboard(
+    access: ApiAccess,
+    port: Annotated[
+        int, typer.Option("--port", min=0, max=65535, help="The port on 127.0.0.1. 0 selects a free port.")
+    ] = 0,
+) -> None:
+    """Serve the dashboard on this machine until Ctrl-C, and print a link that logs you in.
+
+    The dashboard has your permissions. If a manager or its cluster fails, it uses another one.
+
+    Example: gtm dashboard --port 8083
+    """
+    token = secrets.token_urlsafe(32)
+    async with access.connect() as client:
+        session = await client.get("session")
+        application = proxy_application(client, token, session["name"])
+        runner = web.AppRunner(application, access_log=None, shutdown_timeout=0.5)
+        await runner.setup()
+        try:
+            await web.TCPSite(runner, "127.0.0.1", port).start()
+            stopped = asyncio.Event()
+            for stop_signal in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+                asyncio.get_running_loop().add_signal_handler(stop_signal, stopped.set)
+            emit(f"Dashboard: http://127.0.0.1:{runner.addresses[0][1]}/#token={token}\n")
+            emit("Press Ctrl-C to stop.\n")
+            await stopped.wait()
+        finally:
+            await runner.cleanup()

@@ -1,0 +1,205 @@
+# SPDX-License-Identifier: Apache-2.0
+"""An API client that reaches a fleet's managers through the Kubernetes API servers.
+
+Each new tunnel reads the operator's identity from its Secret, so the client follows renewals and root
+rotations. As with `ApiClient`, a request that may have changed something is never repeated.
+"""
+
+import asyncio
+import base64
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Self, TypeVar
+
+import aiohttp
+
+from gtm.api.client import REQUEST_TIMEOUT_S, ApiClient, ApiUnreachable, NotProcessed, ResponseLost
+from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.federation.svid import SECRET_NAMES, SVID_FILE_NAMES
+from gtm.files.atomic import write_file
+from gtm.installer.cluster import ClusterClient, InstallError
+from gtm.installer.fleet_file import FleetFile
+from gtm.installer.tunnel import port_forward
+from gtm.model.errors import ConfigError, StoreUnavailable
+
+_Result = TypeVar("_Result")
+_OPERATOR_IDENTITY = "gtm-operator-identity"
+_API_PORT = 8080
+_HEAD_START_S = 3.0
+"""How long a cluster may take to connect before the next one is tried in parallel."""
+_CONNECT_TIMEOUT_S = 60.0
+_HANDSHAKE_TIMEOUT_S = 10.0
+
+
+def connect_fleet(fleet: FleetFile) -> ApiClient:
+    """Return a client that connects at its first request. GTM_IDENTITY replaces a missing Secret."""
+    identity = os.environ.get("GTM_IDENTITY")
+    return FleetClient(fleet, fallback_identity=Path(identity) if identity else None)
+
+
+@dataclass(frozen=True, slots=True)
+class _Connection:
+    cluster_name: str
+    client: ApiClient
+    resources: AsyncExitStack
+
+
+class FleetClient(ApiClient):
+    """Keeps one tunnel to a manager, and replaces it when it fails."""
+
+    def __init__(
+        self,
+        fleet: FleetFile,
+        identity: Path | None = None,
+        token_file: Path | None = None,
+        *,
+        fallback_identity: Path | None = None,
+    ) -> None:
+        super().__init__([spec.name for spec in fleet.control_plane_clusters], None)
+        self._fleet = fleet
+        self._identity = identity
+        self._fallback_identity = fallback_identity
+        self._token_file = token_file
+        self._connection: _Connection | None = None
+        self._connecting = asyncio.Lock()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        if self._connection:
+            await self._close(self._connection)
+
+    async def events(self) -> AsyncIterator[dict[str, Any]]:
+        async def subscribe(client: ApiClient) -> tuple[dict[str, Any], AsyncIterator[dict[str, Any]]]:
+            stream = client.events()
+            return await anext(stream), stream
+
+        first_event, stream = await self._with_failover(subscribe, is_read=True)
+        yield first_event
+        async for event in stream:
+            yield event
+
+    async def forward(
+        self, method: str, target: str, body: bytes, headers: Mapping[str, str]
+    ) -> aiohttp.ClientResponse:
+        return await self._with_failover(
+            lambda client: client.forward(method, target, body, headers), is_read=method == "GET"
+        )
+
+    async def _request(
+        self,
+        method: str,
+        path: str,
+        body: object,
+        query: dict[str, str],
+        timeout_s: float = REQUEST_TIMEOUT_S,
+        on_lines: Callable[[int], None] = lambda _lines: None,
+    ) -> object:
+        def send(client: ApiClient) -> Awaitable[object]:
+            if method == "GET":
+                return client.get(path, timeout_s, **query)
+            if method == "DELETE":
+                return client.delete(path, body)
+            return client.post(path, body, within_s=timeout_s, heard=on_lines)
+
+        is_dry_run = isinstance(body, dict) and body.get("dry_run") is True
+        return await self._with_failover(send, is_read=method == "GET" or is_dry_run)
+
+    async def _with_failover(
+        self, send: Callable[[ApiClient], Awaitable[_Result]], *, is_read: bool
+    ) -> _Result:
+        failures: dict[str, str] = {}
+        unavailable: StoreUnavailable | None = None
+        reused = self._connection
+        while connection := await self._connect(failures):
+            name = connection.cluster_name
+            try:
+                return await send(connection.client)
+            except StoreUnavailable as error:
+                if not (is_read or isinstance(error, NotProcessed)) or name in failures:
+                    raise
+                unavailable = error
+                failures[name] = str(error)
+                await self._close(connection)
+            except RuntimeError:  # aiohttp sent nothing, if a concurrent request has closed the session.
+                if connection is self._connection or not is_read:
+                    raise
+            except ApiUnreachable as error:
+                await self._close(connection)
+                if (isinstance(error, ResponseLost) and not is_read) or name in failures:
+                    raise
+                if connection is not reused:  # An old tunnel also fails if its pod was merely replaced.
+                    failures[name] = f"cluster {name}: {error}"
+        summary = f"no manager of the fleet {self._fleet.domain} is reachable"
+        raise unavailable or ApiUnreachable("\n".join([summary, *failures.values()]))
+
+    async def _close(self, connection: _Connection) -> None:
+        if self._connection is connection:
+            self._connection = None
+            await connection.resources.aclose()
+
+    async def _connect(self, failures: dict[str, str]) -> _Connection | None:
+        """Return the current connection, or open one to a cluster that is not in `failures`."""
+        waiting = [spec for spec in self._fleet.control_plane_clusters if spec.name not in failures]
+        attempts = set[asyncio.Task[None]]()
+        async with self._connecting:
+            try:
+                while self._connection is None and (waiting or attempts):
+                    if waiting:
+                        cluster = ClusterClient(waiting.pop(0), self._fleet.namespace)
+                        attempts.add(asyncio.create_task(self._try_cluster(cluster, failures)))
+                    finished, attempts = await asyncio.wait(
+                        attempts, timeout=_HEAD_START_S, return_when=asyncio.FIRST_COMPLETED
+                    )
+                    await asyncio.gather(*finished)
+            finally:
+                for attempt in attempts:
+                    attempt.cancel()
+                await asyncio.gather(*attempts, return_exceptions=True)
+            return self._connection
+
+    async def _try_cluster(self, cluster: ClusterClient, failures: dict[str, str]) -> None:
+        """Set the connection unless another cluster was faster, or add the reason to `failures`."""
+        async with AsyncExitStack() as resources:
+            try:
+                async with asyncio.timeout(_CONNECT_TIMEOUT_S):
+                    identity = self._identity or await self._fetch_identity(cluster, resources)
+                    tunnel = port_forward(cluster, "service/gtm-manager", _API_PORT)
+                    address = await resources.enter_async_context(tunnel)
+            except InstallError as error:
+                failures[cluster.name] = str(error)
+                return
+            except TimeoutError:
+                failures[cluster.name] = f"cluster {cluster.name}: its API server does not respond"
+                return
+            client = ApiClient([address], identity, self._token_file)
+            client.connect_s = _HANDSHAKE_TIMEOUT_S
+            await resources.enter_async_context(client)
+            if self._connection is None:
+                self._connection = _Connection(cluster.name, client, resources.pop_all())
+
+    async def _fetch_identity(self, cluster: ClusterClient, resources: AsyncExitStack) -> Path:
+        """Copy the operator's identity to a private directory that lasts as long as `resources`."""
+        source = f"cluster {cluster.name}: Secret {_OPERATOR_IDENTITY}"
+        secret = await cluster.get("secret", _OPERATOR_IDENTITY)
+        if secret is None:
+            if self._fallback_identity:
+                return self._fallback_identity
+            raise InstallError(f"{source} does not exist; run `gtm fleet apply`, or set GTM_IDENTITY")
+        directory = Path(resources.enter_context(TemporaryDirectory(prefix="gtm-operator-")))
+        for key, file_name in zip(SECRET_NAMES, SVID_FILE_NAMES, strict=True):
+            content = base64.b64decode(secret.get("data", {}).get(key, ""))
+            write_file(directory / file_name, content, 0o600, sync=False)
+        try:
+            trust_domain = IdentityFiles(directory).load().bundle.trust_domain
+        except ConfigError as error:
+            cause = "; ".join(error.faults).replace(f"{directory}/", "")
+            raise InstallError(f"{source} is unusable ({cause}); run `gtm fleet apply`") from error
+        if trust_domain != self._fleet.control_trust_domain:
+            raise InstallError(f"{source} belongs to another fleet ({trust_domain}); check the context")
+        return directory

@@ -1,0 +1,55 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Remembers the fleet that this user applied last, for commands without --api. It saves no credentials."""
+
+import json
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from gtm.files.atomic import replace_file
+from gtm.installer.fleet_file import FleetCluster, FleetFile, load_fleet_file
+from gtm.model.errors import ConfigError
+
+
+def saved_fleet_path() -> Path:
+    state_home = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
+    return Path(state_home) / "gtm" / "current-fleet.json"
+
+
+def save_fleet(fleet: FleetFile) -> None:
+    """Save how to reach the clusters that run managers."""
+    clusters = [
+        {"name": spec.name, "region": spec.region, "context": spec.context, "kubeconfig": _kubeconfig(spec)}
+        for spec in fleet.control_plane_clusters
+    ]
+    content = {"domain": fleet.domain, "namespace": fleet.namespace, "clusters": clusters}
+    path = saved_fleet_path()
+    path.parent.mkdir(parents=True, exist_ok=True)
+    replace_file(path, json.dumps(content, indent=2, ensure_ascii=False).encode(), 0o600)
+
+
+def load_saved_fleet() -> FleetFile | None:
+    """Return the saved fleet, or None if there is none. Raises ConfigError if its file is damaged."""
+    try:
+        path = saved_fleet_path()
+        return load_fleet_file(path.resolve()) if path.exists() else None
+    except (PermissionError, RuntimeError):  # A service's user may have no home directory.
+        return None
+    except ConfigError as error:
+        raise ConfigError([*error.faults, "run `gtm fleet apply` to save the fleet again"]) from error
+
+
+def forget_fleet(fleet: FleetFile) -> None:
+    """Delete the saved fleet, unless it is another one."""
+    with suppress(ConfigError):
+        saved = load_saved_fleet()
+        if saved and (saved.domain, saved.namespace) == (fleet.domain, fleet.namespace):
+            saved_fleet_path().unlink(missing_ok=True)
+
+
+def _kubeconfig(spec: FleetCluster) -> str | None:
+    """Return a path that works in any directory and shell. kubectl accepts a list only in KUBECONFIG."""
+    if spec.kubeconfig:
+        return str(spec.kubeconfig.absolute())
+    variable = os.environ.get("KUBECONFIG", "")
+    return str(Path(variable).absolute()) if variable and os.pathsep not in variable else None
