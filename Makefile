@@ -13,7 +13,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and the lab start hundreds of processes. Without cached bytecode, each would compile its imports again.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help setup demo demo-full test test-all test-quick coverage soak soak-store soak-retries check format reference golden test-upgrade test-install pictures bench-tools bench bench-all test-sanitizers fuzz fuzz-api endurance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties simulate bystander lock clean
+.PHONY: help setup demo demo-full test test-all test-quick coverage soak soak-store soak-retries soak-certificates check format reference golden test-upgrade test-install pictures bench-tools bench bench-all test-sanitizers fuzz fuzz-api endurance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties simulate bystander lock clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -116,7 +116,7 @@ test-kubernetes: setup kubernetes-tools ## Run the tests that need a Kubernetes 
 test-etcd: setup ## Run the store's tests against each newer etcd version (needs Go)
 	@.ci/etcd-versions test
 
-test-kind: setup ## Run the multicluster-kind scripts on real kind clusters (30 minutes; needs Docker, or root on Debian)
+test-kind: setup ## Test the installer and the demo on real kind clusters (slow; needs Docker, or root on Debian)
 	@tests/kind/run.sh
 
 drills: setup ## Run every bundled drill scenario TIMES times in a lab (default 2; 15 minutes)
@@ -128,13 +128,16 @@ soak-store: setup ## Write 90 days of a fleet's data and 10,000 changes to etcd,
 soak-retries: setup ## Drive every retry loop through 100,000 failures in virtual time (a few minutes)
 	@OUTAGE_FAILURES=100000 $(BIN)/python -m pytest tests/unit/retry/test_long_outage.py
 
+soak-certificates: setup ## Run a lab through ten certificate lifetimes and a root rotation, under load (15 minutes)
+	@$(BIN)/python -m tests.endurance.certificates
+
 test-upgrade: setup ## Upgrade a fleet from each earlier release process by process, under load (about 8 minutes each)
 	@.ci/test upgrade
 
 test-install: setup ## Install gtm from the directory, a wheel and a git URL, and run each (needs PyPI and a C compiler)
 	@$(BIN)/python -m tests.install.routes
 
-soak: test-upgrade soak-store soak-retries endurance drills ## Run all long tests that CI leaves out (more than an hour)
+soak: test-upgrade soak-store soak-retries soak-certificates endurance drills ## Run all long tests that CI leaves out (more than an hour)
 
 older-envoy: setup ## Run the gateway tests with the oldest supported Envoy (1.36)
 	@.ci/setup older-envoy

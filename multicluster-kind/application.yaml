@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The demo's service `shop/web`, exported, and a caller. install.sh fills in CLUSTER and IMAGE.
+# The demo's service `shop/web`, exported, and a caller. fleet.sh fills in CLUSTER and IMAGE.
 apiVersion: v1
 kind: Namespace
 metadata: {name: shop}
@@ -8,21 +8,21 @@ apiVersion: apps/v1
 kind: Deployment
 metadata: {namespace: shop, name: web}
 spec:
-  replicas: 2
+  replicas: 1
   selector: {matchLabels: {app: web}}
   template:
     metadata: {labels: {app: web}}
     spec:
       securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
-      terminationGracePeriodSeconds: 10
+      terminationGracePeriodSeconds: 20
       containers:
         - name: web
           image: IMAGE
           command: [python, -m, gtm.lab.backend, --cluster, CLUSTER, --zone, "", "0.0.0.0:8080"]
           ports: [{name: http, containerPort: 8080}]
-          readinessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 1, failureThreshold: 1}
-          # Requests that were sent before everybody knew are still answered.
-          lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
+          readinessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 2, timeoutSeconds: 5}
+          # Keep serving until the gateways know that this pod is stopping.
+          lifecycle: {preStop: {exec: {command: [sleep, "15"]}}}
           resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
 ---

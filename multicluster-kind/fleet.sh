@@ -3,11 +3,13 @@
 # Shared variables and functions for the three clusters eu, us and ap. Sourcing this file changes no cluster.
 
 sites=(eu us ap)
-configs=()
+configs=() callers=() stop_files=()
+image=${GTM_IMAGE:-gtm-manager} agent_image=${GTM_AGENT_IMAGE:-gtm-cluster-agent}
 work=${GTM_WORK:-$here/.fleet}
 
 # Prints the image tag that the charts use by default.
 chart_version() { sed -n 's/^appVersion: //p' "$here/../deploy/helm/gtm-manager/Chart.yaml"; }
+image_tag() { echo "${GTM_TAG:-$(chart_version)}"; }
 
 say() { printf '\n== %s\n' "$*"; }
 fail() { printf 'error: %s\n' "$*" >&2; exit 1; }
@@ -17,7 +19,7 @@ fail() { printf 'error: %s\n' "$*" >&2; exit 1; }
 # need PROGRAM INSTALL-HINT
 need() { command -v "$1" >/dev/null || fail "no $1 on the PATH: $2"; }
 
-# Parses `--kubeconfig A B C` at the start of the arguments. Sets `taken` to the number of arguments consumed.
+# Parses `--kubeconfig A B C` at the start of the arguments.
 take_kubeconfigs() {
     [[ ${1:-} = --kubeconfig && $# -ge 4 ]] || fail "name three clusters: --kubeconfig EU US AP (one file each)"
     configs=("$2" "$3" "$4")
@@ -35,7 +37,8 @@ on() {
     kubectl --kubeconfig "${configs[index]}" --namespace gtm --request-timeout 30s "$@"
 }
 
-# fleet INDEX ARGS…: runs the gtm CLI as an operator, through that cluster's managers.
+# fleet INDEX ARGS…: runs the gtm CLI as an operator, through that cluster's managers. A plain `gtm` would use the
+# fleet that was applied last, which need not be the demo's.
 fleet() {
     local index=$1 forward line
     shift
@@ -52,4 +55,116 @@ fleet() {
     kill "$forward" 2>/dev/null || true
     wait "$forward" 2>/dev/null || true
     return "$status"
+}
+
+shop() { on "$1" --namespace shop --request-timeout 0 "${@:2}"; }
+
+# call INDEX SECONDS: sends requests from that cluster, and prints the response counts by serving cluster as JSON.
+call() { shop "$1" exec -i deployment/caller -- python - "${@:2}" <"$here/caller.py"; }
+
+# start_calls INDEX: sends requests in the background. stop_calls INDEX leaves their counts in $work/calls-INDEX.
+start_calls() {
+    stop_files[$1]=/tmp/stop-$$-$RANDOM
+    : >"$work/calls-$1.log"
+    call "$1" 7200 "${stop_files[$1]}" >"$work/calls-$1" 2>>"$work/calls-$1.log" &
+    callers[$1]=$!
+    wait_for "the caller in ${sites[$1]} to start" prints started cat "$work/calls-$1.log"
+}
+
+stop_calls() {
+    wait_for "the caller in ${sites[$1]} to stop" shop "$1" exec deployment/caller -- touch "${stop_files[$1]}"
+    wait "${callers[$1]}" || true
+    unset "callers[$1]"
+    sed -n '2,21p' "$work/calls-$1.log" >&2
+}
+
+stop_all_calls() {
+    local index
+    for index in "${!callers[@]}"; do (GTM_WAIT_SECONDS=0 stop_calls "$index") 2>/dev/null || true; done
+}
+
+# wait_for DESCRIPTION COMMAND…: repeats the command until it succeeds. At the deadline, shows its last output and exits.
+wait_for() {
+    local description=$1 output deadline=$((SECONDS + ${GTM_WAIT_SECONDS:-600}))
+    shift
+    echo "  waiting for $description"
+    until output=$("$@" 2>&1); do
+        [ $SECONDS -lt $deadline ] || fail "timed out waiting for $description. The last output was:"$'\n'"$output"
+        sleep 5
+    done
+}
+
+# prints PATTERN COMMAND…: succeeds if the command's output matches, whatever its exit code.
+prints() {
+    local output
+    output=$("${@:2}" 2>&1) || true
+    echo "$output"
+    grep -Eq "$1" <<<"$output"
+}
+
+# served_by PATTERN: prints the pattern for counts with no failure and only these clusters.
+served_by() { echo "^\{\"failed\": 0(, \"($1)\": [0-9]+)+\}$"; }
+
+wait_for_local_traffic() {
+    local index
+    for index in "$@"; do
+        wait_for "${sites[index]} to serve its own callers" prints "$(served_by "${sites[index]}")" call "$index" 5
+    done
+}
+
+# address INDEX SERVICE: prints the IP address or host name of the Service's load balancer.
+address() { on "$1" get service "$2" -o 'go-template={{with index .status.loadBalancer.ingress 0}}{{or .ip .hostname}}{{end}}'; }
+
+# print_fleet_file VALUES INDEX…: prints a fleet file with these Helm values and clusters.
+print_fleet_file() {
+    local index path coordinates=("50.1 8.7" "39 -77.5" "1.4 103.8")
+    cat <<EOF
+domain: gtm.test
+zone: shop.gtm.test
+images: {manager: "$image", agent: "$agent_image", tag: "$(image_tag)"}
+$1
+clusters:
+EOF
+    for index in "${@:2}"; do
+        path=${configs[index]}
+        [[ $path = /* ]] || path=$PWD/$path
+        path=${path//\'/\'\'}
+        cat <<EOF
+  - name: ${sites[index]}
+    region: ${sites[index]}
+    kubeconfig: '$path'
+    coordinates: {latitude: ${coordinates[index]% *}, longitude: ${coordinates[index]#* }}
+EOF
+    done
+}
+
+# Copies the operator's current identity to $work/operator. An installation of gtm 0.1 has it only there.
+export_operator_identity() (
+    umask 077
+    mkdir -p "$work/operator"
+    for names in tls.crt:svid.pem tls.key:key.pem ca.crt:bundle.pem; do
+        content=$(on 0 get secret gtm-operator-identity --ignore-not-found \
+            -o "go-template={{index .data \"${names%:*}\" | base64decode}}")
+        [ -z "$content" ] || echo "$content" >"$work/operator/${names#*:}"
+    done
+)
+
+deploy_application() {
+    local index
+    for index in 0 1 2; do
+        sed "s|CLUSTER|${sites[index]}|; s|IMAGE|$image:$(image_tag)|" "$here/application.yaml" |
+            shop "$index" apply -f - >/dev/null
+    done
+}
+
+publish_application() {
+    wait_for "the managers to accept the demo service" fleet 0 apply -f "$here/service.yaml" --reason "demo service"
+    wait_for_local_traffic 0 1 2
+    say "Done. Try these commands:"
+    cat <<EOF
+  gtm status; gtm explain shop/web; gtm dashboard
+  dig @$(address 0 gtm-dns) web.shop.gtm.test
+  curl -H 'Host: web.shop.gtm.test' http://$(address 0 edge-gateway)/
+  $here/demo.sh --kubeconfig ${configs[*]}
+EOF
 }

@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs multicluster-kind from up.sh to down.sh on real kind. If Docker is not running, the script starts its own engine
+# Runs every stage of stages.sh on real kind. If Docker is not running, the script starts its own engine
 # and builds the images. That needs root and the build tools. Without them, the test is skipped.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-scripts=$here/../../multicluster-kind
 work=${XDG_CACHE_HOME:-$HOME/.cache}/gtm/kind
-export GTM_WORK=$work/fleet PATH=$here/../../.venv/bin:$work/kubernetes/bin:$PATH
+export PATH=$here/../../.venv/bin:$work/kubernetes/bin:$PATH
 
 if ! docker info >/dev/null 2>&1; then
     if [ "$(id -u)" != 0 ] || ! command -v dockerd debootstrap micromamba go jq | awk 'END {exit NR != 5}'; then
@@ -14,7 +13,7 @@ if ! docker info >/dev/null 2>&1; then
         exit
     fi
     mkdir -p "$work"
-    export DOCKER_HOST=unix://$work/docker.sock GTM_NODE_IMAGE=kindest/node:gtm GTM_ZONES=a
+    export DOCKER_HOST=unix://$work/docker.sock GTM_NODE_IMAGE=kindest/node:gtm
     dockerd --data-root "$work/data" --exec-root "$work/exec" --pidfile "$work/pid" --host "$DOCKER_HOST" \
         --add-runtime here="$here/runc" --default-runtime here >"$work/dockerd.log" 2>&1 &
     engine=$!
@@ -27,12 +26,4 @@ if [ -n "$(docker ps --quiet --all --filter name=^gtm-)" ]; then
     echo "error: the clusters from up.sh already exist. Remove them with multicluster-kind/down.sh" >&2
     exit 1
 fi
-fleet=(--kubeconfig "$GTM_WORK"/{eu,us,ap}.kubeconfig)
-# shellcheck disable=SC2016  # expanded later, by the shell that runs each command
-nodes='$(docker ps --quiet --all --filter name=^gtm-eu-)'
-"$scripts/up.sh"
-"$scripts/demo.sh" "${fleet[@]}"
-"$scripts/demo.sh" "${fleet[@]}" --lose "docker pause $nodes" --return "docker unpause $nodes"
-"$scripts/up.sh"
-"$scripts/down.sh"
-[ -z "$(docker ps --quiet --all --filter name=^gtm-)" ]
+"$here/stages.sh" up demo demo demo commands rejoin rotate-ca up uninstall purge install-old adopt down

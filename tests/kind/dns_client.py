@@ -1,0 +1,59 @@
+# SPDX-License-Identifier: Apache-2.0
+"""An external client of the kind demo: dns_client.py NAME-SERVER… It prints its response counts at SIGTERM.
+
+Like a resolver, it caches an answer for its TTL and asks the next name server if one is silent. It never
+retries a GET.
+"""
+
+import json
+import random
+import signal
+import sys
+import time
+from collections import Counter
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException
+
+from dnslib import DNSRecord
+
+HOST = "web.shop.gtm.test"
+MAX_DURATION_S = 7200
+
+
+def resolve(name_servers):
+    """Return the host's addresses and the time at which they expire."""
+    for server in random.sample(name_servers, len(name_servers)):
+        with suppress(OSError):
+            if records := DNSRecord.parse(DNSRecord.question(HOST).send(server, timeout=3)).rr:
+                return [str(record.rdata) for record in records], time.monotonic() + records[0].ttl
+    raise OSError("no name server gave an address")
+
+
+def serving_cluster(address):
+    with closing(HTTPConnection(address, timeout=10)) as connection:
+        connection.request("GET", "/", headers={"Host": HOST})
+        response = connection.getresponse()
+        if response.status != 200:
+            raise OSError(f"HTTP {response.status}: {response.read(200)!r}")
+        return json.load(response)["cluster"]
+
+
+def main(name_servers):
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+    deadline = time.monotonic() + MAX_DURATION_S
+    counts = Counter(failed=0)
+    addresses, expires_at = [], 0
+    while signal.SIGTERM not in signal.sigpending() and time.monotonic() < deadline:
+        try:
+            if time.monotonic() >= expires_at:
+                addresses, expires_at = resolve(name_servers)
+            counts[serving_cluster(random.choice(addresses))] += 1
+        except (OSError, HTTPException) as error:
+            counts["failed"] += 1
+            sys.stderr.write(f"{time.strftime('%H:%M:%S')} external GET to {addresses} failed: {error}\n")
+        time.sleep(0.1)
+    sys.stdout.write(json.dumps(counts) + "\n")
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

@@ -1,0 +1,196 @@
+#!/usr/bin/env bash
+# SPDX-License-Identifier: Apache-2.0
+# Tests the installer on real kind clusters: stages.sh STAGE… Each stage is a function below, and starts from the clusters
+# that the previous stage left. run.sh lists the stages in order.
+# shellcheck source-path=SCRIPTDIR/../../multicluster-kind
+set -euo pipefail
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/gtm/kind
+export GTM_WORK=$cache/fleet XDG_STATE_HOME=$cache/state PATH=$root/.venv/bin:$cache/kubernetes/bin:$PATH
+# A separate TMPDIR hides a running lab, which commands would prefer to the fleet.
+export TMPDIR=$cache/tmp
+mkdir -p "$TMPDIR"
+unset GTM_API GTM_IDENTITY
+# shellcheck source=../../multicluster-kind/kind.sh
+. "$root/multicluster-kind/kind.sh"
+
+old_commit=3fc537d8 old_tag=0.1.0
+eu_nodes="docker ps --quiet --all --filter name=^gtm-eu-"
+background_pid="" is_paused=false
+
+clean_up() {
+    if $is_paused; then $eu_nodes | xargs docker unpause; fi
+    [ -z "$background_pid" ] || kill "$background_pid" 2>/dev/null || true
+    stop_all_calls
+}
+trap clean_up EXIT
+
+# start_load INDEX…: starts callers in these clusters, and an external client that follows DNS.
+start_load() {
+    local index name_servers=()
+    for index in 0 1 2; do name_servers+=("$(address "$index" gtm-dns)"); done
+    python "$root/tests/kind/dns_client.py" "${name_servers[@]}" >"$work/calls-external" &
+    background_pid=$!
+    for index in "$@"; do start_calls "$index"; done
+}
+
+require_no_failed_request() {
+    local index failed=false indexes=("${!callers[@]}")
+    kill "$background_pid" && wait "$background_pid"
+    background_pid=""
+    for index in "${indexes[@]}"; do stop_calls "$index"; done
+    for index in "${indexes[@]}" external; do
+        printf 'caller %s: ' "$index"
+        prints "$(served_by 'eu|us|ap')" cat "$work/calls-$index" || failed=true
+    done
+    if $failed; then fail "requests failed"; fi
+}
+
+# Runs a command under load. ap has no backends meanwhile, so that its callers' requests cross clusters.
+with_east_west_load() {
+    shop 2 scale deployment/web --replicas 0
+    wait_for "other clusters to serve ap's callers" prints "$(served_by 'eu|us')" call 2 20
+    start_load 0 1 2
+    "$@"
+    require_no_failed_request
+    shop 2 scale deployment/web --replicas 1
+    wait_for_local_traffic 2
+}
+
+# only_left INDEX PATTERN: succeeds if all of gtm's remaining objects match the pattern, and prints the others.
+only_left() {
+    local objects kinds=all,configmaps,secrets,pvc,serviceaccounts,roles,rolebindings,networkpolicies,pdb,leases
+    local built_in='configmap/kube-root-ca.crt|serviceaccount/default'
+    objects=$(on "$1" get "$kinds" -o name &&
+        shop "$1" get clusterroles,clusterrolebindings,services,endpointslices -o name | sed -n /gtm/p) || return
+    ! grep -Ev "^($built_in|$2)?$" <<<"$objects"
+}
+
+stage_up() { "$here/up.sh"; }
+
+# The two halves of up.sh, for repeating only one of them.
+stage_clusters() {
+    build_images "$root" "$(image_tag)"
+    create_clusters
+    load_images "$(image_tag)"
+}
+
+stage_install() {
+    apply_fleet 0 1 2
+    deploy_application
+    publish_application
+}
+
+stage_demo() {
+    "$here/demo.sh" --kubeconfig "${configs[@]}" \
+        --lose "$eu_nodes | xargs docker pause" --return "$eu_nodes | xargs docker unpause"
+}
+
+# Commands find the fleet without flags or variables, also while its first cluster is down.
+stage_commands() {
+    local link request
+    prints FRESH gtm status
+    prints '^shop/web$' env _GTM_COMPLETE=complete_bash COMP_WORDS="gtm explain s" COMP_CWORD=2 gtm
+    gtm dashboard >"$work/dashboard" &
+    background_pid=$!
+    wait_for "the dashboard's link" grep token= "$work/dashboard"
+    link=$(grep -o 'http://.*' "$work/dashboard")
+    request=(curl -fsS --noproxy '*' --max-time 180 -H "Authorization: Bearer ${link#*=}" "${link%#*}api/v1/clusters")
+    "${request[@]}" >/dev/null
+    is_paused=true
+    $eu_nodes | xargs docker pause
+    prints FRESH gtm status
+    "${request[@]}" >/dev/null
+    clean_up
+    background_pid="" is_paused=false
+    wait_for "eu to return" gtm status
+}
+
+stage_rejoin() {
+    wait_for_local_traffic 0 1 2
+    start_load 0 1
+    apply_fleet 0 1
+    wait_for "ap to be empty" only_left 2 nothing
+    fleet 0 clusters | tee "$work/remaining"
+    if grep -q '^ap' "$work/remaining"; then fail "ap is still in the fleet"; fi
+    apply_fleet 0 1 2
+    wait_for_local_traffic 2
+    require_no_failed_request
+}
+
+stage_rotate_ca() {
+    local old_bundle
+    export_operator_identity
+    old_bundle=$(<"$work/operator/bundle.pem")
+    with_east_west_load gtm fleet rotate-ca -f "$work/clusters.yaml" --yes
+    export_operator_identity
+    [[ $(<"$work/operator/bundle.pem") != *"$old_bundle"* ]] || fail "the old root is still trusted"
+    prints FRESH gtm status
+}
+
+stage_uninstall() {
+    local index keys='secret/(gtm-(ca|root|[a-z]+-identity)|edge-(ca|control-ca|control|cluster|gateway))'
+    gtm fleet uninstall -f "$work/clusters.yaml" --yes
+    for index in 0 1 2; do
+        wait_for "only data and keys to be left in ${sites[index]}" \
+            only_left "$index" "$keys|persistentvolumeclaim/data-gtm-etcd-0"
+        on "$index" get pvc/data-gtm-etcd-0 secret/gtm-ca secret/edge-ca -o name
+    done
+}
+
+stage_purge() {
+    local index
+    for index in 0 1 2; do shop "$index" delete namespace shop --ignore-not-found --wait=false; done
+    gtm fleet uninstall -f "$work/clusters.yaml" --yes --delete-data --delete-keys
+    for index in 0 1 2; do
+        wait_for "${sites[index]} to be empty" only_left "$index" nothing
+        wait_for "the demo application to be deleted" prints NotFound on "$index" get namespace shop
+    done
+    find "$work" -mindepth 1 -maxdepth 1 -type d -exec rm -r {} +
+}
+
+stage_build_old() {
+    mkdir -p "$cache/$old_commit"
+    git -C "$root" archive "$old_commit" | tar -x -C "$cache/$old_commit"
+    build_images "$cache/$old_commit" "$old_tag"
+}
+
+# Installs the old release in empty clusters, with its own script, program, charts and images.
+stage_install_old() {
+    local old=$cache/$old_commit cpu=resources.requests.cpu=100m policy=service.externalTrafficPolicy=Cluster
+    stage_build_old
+    load_images "$old_tag"
+    cp "$here/application.yaml" "$old/multicluster-kind/"
+    rm -rf "$work/operator"
+    assign_addresses 0 1 2 &
+    PYTHONPATH=$old GTM_TAG=$old_tag "$old/multicluster-kind/install.sh" --kubeconfig "${configs[@]}" \
+        --manager-set "manager.replicas=1,manager.$cpu,dns.replicas=1,dns.workers=1,dns.$cpu,dns.$policy" \
+        --agent-set "gateway.replicas=1,gateway.autoscaling.enabled=false,gateway.$cpu,gateway.$policy"
+    # The script declares two replicas as witnesses, whatever the values say.
+    PYTHONPATH=$old fleet 0 delete Witness {eu,us,ap}-gtm-{manager,dns}-1 --force --reason "one replica"
+    wait_for_local_traffic 0 1 2
+}
+
+stage_adopt() {
+    local index workloads
+    with_east_west_load apply_fleet 0 1 2
+    for index in 0 1 2; do
+        workloads=$(on "$index" get statefulsets,deployments,cronjobs -o wide)
+        [[ $workloads != *":$old_tag"* && $workloads = *cronjob* ]] || fail "${sites[index]} is not upgraded: $workloads"
+    done
+}
+
+stage_down() {
+    "$here/down.sh"
+    [ -z "$(docker ps --quiet --all --filter name=^gtm-)" ]
+}
+
+for stage in "${@:-}"; do
+    declare -F "stage_${stage//-/_}" >/dev/null ||
+        fail "name one or more stages: $(compgen -A function stage_ | cut -c7- | tr '_\n' '- ')"
+done
+for stage in "$@"; do
+    started=$SECONDS
+    "stage_${stage//-/_}"
+    say "Stage $stage passed in $((SECONDS - started)) s"
+done
