@@ -15,25 +15,19 @@ import structlog
 
 from gtm.kubernetes.client import KubernetesApi
 from gtm.model.errors import ConfigError
-from gtm.model.syntax.quantity import parse_duration
 from gtm.renewal.connections import KubernetesSecrets, open_etcd
-from gtm.renewal.identity_secret import DEFAULT_LIFETIME
+from gtm.renewal.identity_secret import DEFAULT_LIFETIME, parse_lifetime
 from gtm.renewal.job import RenewalSettings, run_renewal
 from gtm.store.etcd.channel import EtcdOptions
 from gtm.store.keys import DEFAULT_PREFIX
 from gtm.telemetry.log import configure_logging
 
-MIN_LIFETIME = timedelta(minutes=1)
-
 
 def _lifetime(text: str) -> timedelta:
     try:
-        lifetime = timedelta(seconds=parse_duration(text))
-    except (ValueError, OverflowError) as error:
+        return parse_lifetime(text)
+    except ValueError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
-    if lifetime < MIN_LIFETIME:
-        raise argparse.ArgumentTypeError("must be at least 1m")
-    return lifetime
 
 
 def _parse_arguments() -> argparse.Namespace:

@@ -20,11 +20,13 @@ from gtm.federation.ca.operations import identity_request
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.federation.svid import SECRET_NAMES, chains_to_anchor, check_authority, check_leaf, load_pem_chain
 from gtm.model.errors import WireError
+from gtm.model.syntax.quantity import parse_duration
 from gtm.renewal.ca_secret import CaSecret, key_pem, load_key
 
 CHAIN, KEY, BUNDLE = SECRET_NAMES
 PENDING_KEY = "pending.key"
 DEFAULT_LIFETIME = timedelta(days=30)
+MIN_LIFETIME = timedelta(minutes=1)
 RENEW_AFTER = 1 / 3
 """The share of its lifetime after which a certificate is renewed. The rest is the margin for outages."""
 
@@ -133,6 +135,17 @@ class IdentitySecret:
         names = previous.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         leaf = new_leaf(previous.subject, names, ca.signer(now), *_validity(ca, now, lifetime))
         return replace(identity, chain=(leaf.certificate,), key=leaf.key, pending_key=None)
+
+
+def parse_lifetime(text: str) -> timedelta:
+    """Parse a certificate lifetime, such as 30d. Raises ValueError."""
+    try:
+        lifetime = timedelta(seconds=parse_duration(text))
+    except OverflowError as error:
+        raise ValueError(str(error)) from error
+    if lifetime < MIN_LIFETIME:
+        raise ValueError("must be at least 1m")
+    return lifetime
 
 
 def _validity(ca: CaSecret, now: datetime, lifetime: timedelta) -> tuple[datetime, datetime]:

@@ -1,0 +1,2 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The CAs and identities of an installed fleet, and the rotation of their roots (ADR 0042)."""

@@ -1,0 +1,191 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Lists the CA and identity Secrets that a fleet's Helm values refer to. Contacts no cluster."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from datetime import timedelta
+
+from gtm.installer.addresses import FleetAddresses
+from gtm.installer.fleet_file import FleetFile, HelmValues
+from gtm.installer.releases import AGENT, MANAGER
+from gtm.installer.values import agent_values, manager_values
+from gtm.model.errors import ConfigError
+from gtm.renewal.identity_secret import parse_lifetime
+
+CONTROL = "control"
+OPERATOR_IDENTITY = f"{MANAGER.name}-operator-identity"
+
+
+@dataclass(frozen=True, slots=True)
+class SecretRef:
+    """A Secret in the fleet's namespace."""
+
+    cluster: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"cluster {self.cluster}: Secret {self.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class IdentitySpec:
+    """The names in an identity's certificate."""
+
+    kind: str
+    """A kind of `gtm ca issue`."""
+    hosts: tuple[str, ...] = ()
+    """Host names and IP addresses, in addition to the kind's defaults."""
+
+
+@dataclass(slots=True, kw_only=True)
+class TrustDomain:
+    """The Secrets of a trust domain whose CA the installer manages."""
+
+    name: str
+    owner: str
+    """`control`, or the name of a cluster."""
+    lifetime: timedelta
+    ca_secrets: list[SecretRef]
+    """The copies of the CA that have its key."""
+    bundle_secrets: list[SecretRef] = field(default_factory=list)
+    """The copies of the CA without its key."""
+    identities: dict[SecretRef, IdentitySpec] = field(default_factory=dict)
+    extra_identities: list[SecretRef] = field(default_factory=list)
+    """Identities that an operator issued. The installer renews them, but never creates them."""
+
+    @property
+    def secrets(self) -> list[SecretRef]:
+        return [*self.ca_secrets, *self.bundle_secrets, *self.identities, *self.extra_identities]
+
+
+def managed_trust_domains(fleet: FleetFile, addresses: FleetAddresses) -> list[TrustDomain]:
+    """Return the trust domains that neither cert-manager nor SPIRE serves. Raises ConfigError."""
+    managers, agents = _chart_values(fleet, addresses)
+    domains = []
+    if _is_control_ca_managed(managers, agents):
+        domains.append(_control_domain(fleet, managers, agents))
+    for cluster, values in agents.items():
+        has_gateways = values["gateway"]["enabled"] or values["agent"]["settings"].get("gateways")
+        if has_gateways and values["identity"]["provider"] == "secret":
+            domains.append(_cluster_domain(cluster, values))
+    return domains
+
+
+def operator_supplied_secrets(fleet: FleetFile) -> Iterator[SecretRef]:
+    """Yield the identities that neither the installer nor a chart creates. Raises ConfigError."""
+    managers, agents = _chart_values(fleet, {})
+    if _is_control_ca_managed(managers, agents):
+        return
+    for cluster, values in managers.items():
+        etcd = values["etcd"]
+        yield SecretRef(cluster, etcd["bootstrap"]["identitySecret"])
+        if not values["documents"]["enabled"] or values["identity"]["secrets"]["operator"]:
+            yield SecretRef(cluster, OPERATOR_IDENTITY)
+        if etcd["member"]["enabled"] and etcd["member"]["identitySecret"]:
+            yield SecretRef(cluster, etcd["member"]["identitySecret"])
+    for cluster, values in agents.items():
+        if _needs_control_secret(values):
+            yield _agent_secret(cluster, values, "control")
+
+
+def clusters_with_sidecars(fleet: FleetFile) -> list[str]:
+    _, agents = _chart_values(fleet, {})
+    return [cluster for cluster, values in agents.items() if values["agent"]["sidecarsPort"]]
+
+
+def _chart_values(
+    fleet: FleetFile, addresses: FleetAddresses
+) -> tuple[dict[str, HelmValues], dict[str, HelmValues]]:
+    """Return the complete values of the managers' and the agents' releases, by cluster."""
+    managers = {
+        spec.name: MANAGER.with_defaults(manager_values(fleet, spec, addresses))
+        for spec in fleet.control_plane_clusters
+    }
+    agents = {spec.name: AGENT.with_defaults(agent_values(fleet, spec, addresses)) for spec in fleet.clusters}
+    return managers, agents
+
+
+def _is_control_ca_managed(managers: dict[str, HelmValues], agents: dict[str, HelmValues]) -> bool:
+    """Raises ConfigError if the control plane's certificates would come from two CAs, or would expire."""
+    is_managed = any(values["identity"]["provider"] == "secret" for values in managers.values())
+    if is_managed:
+        conflicts = {name for name, values in managers.items() if values["identity"]["provider"] != "secret"}
+        conflicts |= {name for name, values in agents.items() if not _needs_control_secret(values)}
+    else:
+        conflicts = {name for name, values in agents.items() if values["identity"]["renewal"]["enabled"]}
+    if conflicts:
+        error = (
+            f"identity.provider: the control plane identities in {', '.join(sorted(conflicts))} would come "
+            "from another CA than the managers'; set the same provider in values.manager and values.agent"
+        )
+        raise ConfigError([error])
+    return is_managed
+
+
+def _needs_control_secret(agent: HelmValues) -> bool:
+    identity = agent["identity"]
+    if identity["provider"] == "spire":
+        return not identity["spire"]["controlCsiDriver"]
+    return bool(identity["provider"] == "secret")
+
+
+def _control_domain(
+    fleet: FleetFile, managers: dict[str, HelmValues], agents: dict[str, HelmValues]
+) -> TrustDomain:
+    lifetime = min(_lifetime(values) for values in managers.values())
+    domain = TrustDomain(name=fleet.control_trust_domain, owner=CONTROL, lifetime=lifetime, ca_secrets=[])
+    for cluster, values in managers.items():
+        renewal = values["identity"]["renewal"]
+        identities = _site_identities(fleet, values)
+        domain.ca_secrets.append(SecretRef(cluster, renewal["caSecret"] or f"{MANAGER.name}-ca"))
+        domain.identities |= {SecretRef(cluster, name): spec for name, spec in identities.items()}
+        domain.extra_identities += [
+            SecretRef(cluster, name) for name in renewal["extraSecrets"] if name not in identities
+        ]
+    for cluster, values in agents.items():
+        bundle_name = values["identity"]["renewal"]["controlCaSecret"] or f"{AGENT.name}-control-ca"
+        domain.bundle_secrets.append(SecretRef(cluster, bundle_name))
+        domain.identities[_agent_secret(cluster, values, "control")] = IdentitySpec("agent")
+    return domain
+
+
+def _site_identities(fleet: FleetFile, manager: HelmValues) -> dict[str, IdentitySpec]:
+    """Return the identities of a manager's release, by Secret name."""
+    identities = {
+        OPERATOR_IDENTITY: IdentitySpec("operator"),
+        manager["etcd"]["bootstrap"]["identitySecret"]: IdentitySpec("root"),
+    }
+    kinds = ["manager", "operator", "dns"] if manager["dns"]["enabled"] else ["manager", "operator"]
+    for kind in kinds:
+        name = manager["identity"]["secrets"][kind] or f"{MANAGER.name}-{kind}-identity"
+        identities[name] = IdentitySpec(kind)
+    member = manager["etcd"]["member"]
+    if member["enabled"]:
+        hosts = (member["address"], f"{MANAGER.name}-etcd.{fleet.namespace}.svc", "127.0.0.1")
+        name = member["identitySecret"] or f"{MANAGER.name}-etcd-identity"
+        identities[name] = IdentitySpec("etcd", tuple(filter(None, hosts)))
+    return identities
+
+
+def _cluster_domain(cluster: str, agent: HelmValues) -> TrustDomain:
+    return TrustDomain(
+        name=agent["trustDomain"],
+        owner=cluster,
+        lifetime=_lifetime(agent),
+        ca_secrets=[SecretRef(cluster, agent["identity"]["renewal"]["caSecret"] or f"{AGENT.name}-ca")],
+        identities={
+            _agent_secret(cluster, agent, "cluster"): IdentitySpec("cluster-agent"),
+            _agent_secret(cluster, agent, "gateway"): IdentitySpec("gateway"),
+        },
+    )
+
+
+def _agent_secret(cluster: str, agent: HelmValues, role: str) -> SecretRef:
+    return SecretRef(cluster, agent["identity"]["secrets"][role] or f"{AGENT.name}-{role}")
+
+
+def _lifetime(values: HelmValues) -> timedelta:
+    try:
+        return parse_lifetime(str(values["identity"]["renewal"]["lifetime"]))
+    except ValueError as error:
+        raise ConfigError([f"identity.renewal.lifetime: {error}"]) from error

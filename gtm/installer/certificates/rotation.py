@@ -1,0 +1,136 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Replaces a fleet's root CAs in three stages. The CA Secrets record the stage, so a rotation can resume."""
+
+from collections.abc import Callable, Mapping, Sequence
+from datetime import UTC, datetime
+from functools import partial
+from typing import Protocol
+
+from gtm.installer.certificates.desired import (
+    CaVersion,
+    FleetSecrets,
+    SecretData,
+    Stage,
+    VersionedCa,
+    desired_secrets,
+    stored_ca,
+)
+from gtm.installer.certificates.inventory import CONTROL, SecretRef, TrustDomain
+from gtm.installer.cluster import Progress
+from gtm.installer.polling import wait_until_clear
+from gtm.model.errors import ConfigError
+from gtm.renewal.ca_secret import CaSecret, RotationStage
+
+_STAGE_TITLES = {
+    Stage.TRUST_NEW_ROOT: "stage 1 of 3: trust the new roots",
+    Stage.SIGN_WITH_NEW_ROOT: "stage 2 of 3: issue all certificates from the new roots",
+    Stage.REMOVE_OLD_ROOT: "stage 3 of 3: remove the old roots",
+}
+_FIX = "The rotation can stay at this stage. Fix the cause, and run the command again to continue."
+
+
+class Secrets(Protocol):
+    """The Secrets of all clusters."""
+
+    async def read(self) -> FleetSecrets:
+        """Return the Secrets that exist."""
+
+    async def update(self, compute: Callable[[FleetSecrets], FleetSecrets]) -> None:
+        """Write the Secrets that `compute` derives from the stored Secrets."""
+
+
+class Consumers(Protocol):
+    """The processes that use the certificates."""
+
+    async def find_outdated(self, issuers: Mapping[SecretRef, CaSecret]) -> str:
+        """Describe a process that lacks its CA's bundle or a certificate from its first root, or return ''."""
+
+    async def restart_etcd(self, ca: CaSecret) -> None:
+        """Restart the etcd members that started with another bundle, one at a time."""
+
+
+def describe_roots(domains: Sequence[TrustDomain], stored: FleetSecrets) -> list[str]:
+    """Return one line for each trust domain. Raises ConfigError if a CA cannot be rotated."""
+    lines = []
+    for domain in domains:
+        authority = _require_ca(domain, stored)
+        stage = _STAGE_TITLES.get(authority.version.stage, "no rotation in progress")
+        lines.append(f"{domain.name}: the signing root expires on {authority.ca.not_after:%Y-%m-%d}; {stage}")
+    return lines
+
+
+async def rotate_roots(
+    domains: Sequence[TrustDomain],
+    secrets: Secrets,
+    consumers: Consumers,
+    progress: Progress,
+    timeout_s: float,
+    last_stage: Stage = Stage.REMOVE_OLD_ROOT,
+) -> None:
+    """Continue the rotation in progress, or start a rotation. Raises ConfigError or InstallError."""
+    stored = await secrets.read()
+    versions = [_require_ca(domain, stored).version for domain in domains]
+    rotation = max(versions).rotation
+    if all(version.stage is Stage.COMPLETE for version in versions):
+        rotation += 1
+    for stage, title in _STAGE_TITLES.items():
+        version = CaVersion(rotation, stage)
+        if stage > last_stage:
+            progress(f"Stopped before {title}. Run the command again to continue.")
+            return
+        if version >= min(versions):
+            progress(title.capitalize())
+            await _run_stage(domains, version, secrets, consumers, progress, timeout_s)
+    await secrets.update(partial(_secrets_at, domains, CaVersion(rotation, Stage.COMPLETE)))
+    progress("The rotation is complete.")
+
+
+async def _run_stage(
+    domains: Sequence[TrustDomain],
+    version: CaVersion,
+    secrets: Secrets,
+    consumers: Consumers,
+    progress: Progress,
+    timeout_s: float,
+) -> None:
+    write_secrets = partial(secrets.update, partial(_secrets_at, domains, version))
+    await write_secrets()
+    stored = await secrets.read()
+    cas = {domain.owner: _require_ca(domain, stored).ca for domain in domains}
+    issuers = {
+        secret: cas[domain.owner]
+        for domain in domains
+        for secret in (*domain.identities, *domain.extra_identities)
+    }
+
+    async def find_obstacle() -> str:
+        # A renewal job that read the CA before this stage can write the previous bundle back.
+        await write_secrets()
+        return await consumers.find_outdated(issuers)
+
+    await wait_until_clear(find_obstacle, timeout_s, progress, _FIX)
+    if CONTROL in cas:
+        await consumers.restart_etcd(cas[CONTROL])
+        await wait_until_clear(find_obstacle, timeout_s, progress, _FIX)
+
+
+def _secrets_at(domains: Sequence[TrustDomain], version: CaVersion, stored: FleetSecrets) -> FleetSecrets:
+    """Return all Secrets, after advancing the CAs that are one stage before `version`."""
+    now = datetime.now(UTC)
+    desired: dict[SecretRef, SecretData] = {}
+    for domain in domains:
+        authority = _require_ca(domain, stored)
+        if authority.version < version:
+            ca = authority.ca if version.stage is Stage.COMPLETE else authority.ca.next_stage(now)
+            authority = VersionedCa(ca, version)
+        desired |= desired_secrets(domain, authority, stored, now)
+    return desired
+
+
+def _require_ca(domain: TrustDomain, stored: FleetSecrets) -> VersionedCa:
+    authority = stored_ca(domain, stored)
+    if authority is None:
+        raise ConfigError([f"{domain.ca_secrets[0]} is missing; run `gtm fleet apply` first"])
+    if authority.version.stage is Stage.COMPLETE and authority.ca.stage is not RotationStage.STABLE:
+        raise ConfigError([f"{domain.ca_secrets[0]} has several roots; finish the manual rotation first"])
+    return authority

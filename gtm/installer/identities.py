@@ -1,0 +1,97 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Creates, imports or reuses a fleet's CAs, and issues the identities that are missing or due."""
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+
+from gtm.federation.ca.key_store import CaKeyStore
+from gtm.installer.addresses import FleetAddresses
+from gtm.installer.certificates.desired import (
+    FleetSecrets,
+    SecretData,
+    VersionedCa,
+    check_ca,
+    desired_secrets,
+    stored_ca,
+)
+from gtm.installer.certificates.inventory import (
+    CONTROL,
+    SecretRef,
+    TrustDomain,
+    managed_trust_domains,
+    operator_supplied_secrets,
+)
+from gtm.installer.certificates.secret_store import SecretStore
+from gtm.installer.cluster import ClusterClient
+from gtm.installer.fleet_file import FleetFile
+from gtm.model.errors import ConfigError, WireError
+from gtm.renewal.ca_secret import CaSecret
+
+
+async def check_identities(
+    fleet: FleetFile, clusters: Sequence[ClusterClient], *, import_dir: Path | None
+) -> None:
+    """Raise ConfigError if `ensure_identities` would fail or a required Secret is missing. Writes nothing."""
+    domains = managed_trust_domains(fleet, {})
+    required = list(operator_supplied_secrets(fleet))
+    managed = [secret for domain in domains for secret in domain.secrets]
+    stored = await SecretStore(clusters, required + managed).read()
+    if missing := [secret for secret in required if secret not in stored]:
+        fix = "with this identity.provider, create it first (see docs/operations/certificates.md)"
+        raise ConfigError([f"{secret} is missing; {fix}" for secret in missing])
+    plan_secrets(fleet, domains, stored, import_dir=import_dir)
+
+
+async def ensure_identities(
+    fleet: FleetFile, clusters: Sequence[ClusterClient], addresses: FleetAddresses, *, import_dir: Path | None
+) -> None:
+    """Write all CA and identity Secrets. Raises ConfigError or CommandFailed."""
+    domains = managed_trust_domains(fleet, addresses)
+    store = SecretStore(clusters, [secret for domain in domains for secret in domain.secrets])
+    await store.update(partial(plan_secrets, fleet, domains, import_dir=import_dir))
+
+
+def plan_secrets(
+    fleet: FleetFile, domains: Sequence[TrustDomain], stored: FleetSecrets, *, import_dir: Path | None = None
+) -> dict[SecretRef, SecretData]:
+    """Return all Secrets. A stored CA takes precedence over `import_dir`, because it may have been rotated."""
+    if import_dir and not import_dir.is_dir():
+        raise ConfigError([f"--import-keys: {import_dir} is not a directory"])
+    now = datetime.now(UTC)
+    desired: dict[SecretRef, SecretData] = {}
+    for domain in domains:
+        authority = stored_ca(domain, stored) or _import_ca(domain, import_dir)
+        if authority is None:
+            _check_unused(fleet, domain, stored)
+            authority = VersionedCa(CaSecret.create(domain.name, now))
+        desired |= desired_secrets(domain, authority, stored, now)
+    return desired
+
+
+def _import_ca(domain: TrustDomain, import_dir: Path | None) -> VersionedCa | None:
+    if import_dir is None or not (import_dir / domain.owner).is_dir():
+        return None
+    key_store = CaKeyStore.open(import_dir / domain.owner)
+    if len(key_store.bundle.x509_authorities) > 1:
+        raise ConfigError([f"{key_store.directory}: a root rotation is in progress; let it finish first"])
+    ca = CaSecret((key_store.root.certificate,), key_store.root.key)
+    try:
+        check_ca(domain, ca)
+    except WireError as error:
+        raise ConfigError([f"{key_store.directory}: {error}"]) from error
+    return VersionedCa(ca)
+
+
+def _check_unused(fleet: FleetFile, domain: TrustDomain, stored: FleetSecrets) -> None:
+    """Raise ConfigError if existing processes would not trust a new CA."""
+    fix = f"pass --import-keys DIR, where DIR/{domain.owner} is that CA's directory"
+    for secret in domain.secrets:
+        if secret in stored:
+            cause = f"{secret} exists, but no cluster has the key of the CA of {domain.name}"
+            raise ConfigError([f"{cause}; {fix} (for install.sh, DIR is its GTM_WORK)"])
+    if fleet.etcd and domain.owner == CONTROL:
+        raise ConfigError(
+            [f"etcd: an existing etcd must have certificates from the CA of {domain.name}; {fix}"]
+        )
