@@ -56,7 +56,7 @@ async def ensure_identities(
 def plan_secrets(
     fleet: FleetFile, domains: Sequence[TrustDomain], stored: FleetSecrets, *, import_dir: Path | None = None
 ) -> dict[SecretRef, SecretData]:
-    """Return all Secrets. A stored CA takes precedence over `import_dir`, because it may have been rotated."""
+    """Return all Secrets. A stored CA overrides `import_dir`, because it may have been rotated."""
     if import_dir and not import_dir.is_dir():
         raise ConfigError([f"--import-keys: {import_dir} is not a directory"])
     now = datetime.now(UTC)

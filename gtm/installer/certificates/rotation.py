@@ -43,7 +43,7 @@ class Consumers(Protocol):
     """The processes that use the certificates."""
 
     async def find_outdated(self, issuers: Mapping[SecretRef, CaSecret]) -> str:
-        """Describe a process that lacks its CA's bundle or a certificate from its first root, or return ''."""
+        """Describe a process without its CA's bundle or a certificate from its first root, or return ''."""
 
     async def restart_etcd(self, ca: CaSecret) -> None:
         """Restart the etcd members that started with another bundle, one at a time."""

@@ -12,6 +12,11 @@ VERBS: Verbs = {
         "apply",
         "Install or upgrade the fleet, and add or remove clusters, according to the fleet file.",
     ),
+    "rotate-ca": (
+        "commands.fleet.rotate_ca",
+        "rotate_ca",
+        "Replace the fleet's root CAs in three stages, or continue an interrupted rotation.",
+    ),
     "uninstall": (
         "commands.fleet.uninstall",
         "uninstall",
