@@ -48,9 +48,8 @@ async def _delete_shared_objects(cluster: ClusterClient) -> list[str]:
     ):
         return crds
     if await cluster.get("customresourcedefinition", _SERVICE_IMPORTS):
-        await _delete(
-            cluster, f"{_SERVICE_IMPORTS},services,endpointslices", "--all-namespaces", _IMPORTED_OBJECTS
-        )
+        everywhere = ("--namespace=", "--all-namespaces")  # `kubectl delete` enforces the fleet's namespace.
+        await _delete(cluster, f"{_SERVICE_IMPORTS},services,endpointslices", *everywhere, _IMPORTED_OBJECTS)
     # Deleting a CRD would delete the users' objects, such as their ServiceExports.
     in_use = [crd for crd in crds if await _names(cluster, crd.partition("/")[2], "--all-namespaces")]
     if unused := [crd for crd in crds if crd not in in_use]:

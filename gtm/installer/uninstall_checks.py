@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The checks and warnings before `gtm fleet uninstall`. They only read."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 
@@ -57,6 +57,11 @@ async def traffic_warnings(connect: Callable[[], AbstractAsyncContextManager[Api
             rates = {row["service"]: row.get("requests_per_s") for row in await api.get("traffic")}
     except GtmError as error:
         return [f"cannot check whether traffic still flows: {error}"]
+    return describe_traffic(rates)
+
+
+def describe_traffic(rates: Mapping[str, float | None]) -> list[str]:
+    """Return the warnings for each service's requests per second. None means not measured."""
     warnings = []
     if busy := [f"{service} ({rate:g} requests/s)" for service, rate in rates.items() if rate]:
         warnings.append(f"traffic still flows to {_abbreviate(busy)}. These requests will fail.")

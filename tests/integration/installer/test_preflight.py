@@ -114,7 +114,7 @@ async def test_unmet_requirements_are_reported_together(test_fleet):
     error = await rejection(test_fleet, values={"agent": values}, images={"agent": "agent:1", "tag": "2"})
     assert "edge-agent needs a volume, but there is no StorageClass fast" in error
     assert "gtm-etcd needs a volume" not in error
-    assert "the kind ServiceMonitor" in error
+    assert "the kind PodMonitor" in error
     assert "pull Secret registry is missing" in error
     assert "agent:1:2 is not a valid image name" in error
 

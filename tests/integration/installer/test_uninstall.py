@@ -27,13 +27,13 @@ async def test_data_keys_and_foreign_objects_are_kept_until_they_are_released(te
         assert result.code == code, result.out + result.err
         return result.out + result.err
 
-    await kubectl(
-        "delete", "statefulsets", "--all", "--all-namespaces"
-    )  # Other tests' agents share the CRDs.
+    # The agents of other tests would keep the CRDs in use.
+    await test_fleet.planes["ap"].kubectl("delete", "statefulsets", "--all", "--all-namespaces")
     await gtm("apply", "--stop-after=services")
     await test_fleet.assign_addresses(["ap"])
     await gtm("apply", "--no-wait")
     await _create_runtime_objects(test_fleet)
+    await kubectl("delete", "service", "gtm-manager")  # Otherwise, the tunnel waits for a pod.
     keys = {f"secret/{name}" for name in await test_fleet.objects("ap", "secrets") if "sh.helm" not in name}
     assert "secret/gtm-ca" in keys
 

@@ -1,0 +1,17 @@
+# SPDX-License-Identifier: Apache-2.0
+from gtm.installer.state import ClusterState, FleetRecord, Member
+from gtm.installer.uninstall_checks import describe_traffic, omitted_cluster_warnings
+
+
+def test_only_services_that_are_known_to_be_idle_cause_no_warning():
+    assert describe_traffic({"shop/idle": 0.0, "shop/web": 2.5, "shop/dns": None}) == [
+        "traffic still flows to shop/web (2.5 requests/s). These requests will fail.",
+        "traffic may still flow to shop/dns: there are no measurements.",
+    ]
+
+
+def test_a_file_that_omits_a_cluster_causes_a_warning():
+    members = tuple(Member(name=name, region=name, uid=name) for name in ("eu", "us"))
+    eu = ClusterState(uid="eu", record=FleetRecord(domain="gtm.test", cluster="eu", members=members))
+    assert "also includes us" in omitted_cluster_warnings({"eu": eu})[0]
+    assert omitted_cluster_warnings({"eu": eu, "us": ClusterState(uid="us")}) == []
