@@ -51,7 +51,7 @@ async def planes() -> AsyncIterator[Mapping[str, ControlPlane]]:
     """eu, us and ap."""
     async with AsyncExitStack() as stack:
         etcd = await stack.enter_async_context(EtcdCluster())
-        made = {site: ControlPlane(site, etcd.endpoints) for site in SITES}
+        made = {site: ControlPlane(site, etcd.endpoints, controllers=False) for site in SITES}
         await asyncio.gather(*(stack.enter_async_context(plane) for plane in made.values()))
         definitions = str(SCRIPTS.parent / "deploy" / "crds")
         await asyncio.gather(*(plane.kubectl("apply", "-f", definitions) for plane in made.values()))
@@ -88,7 +88,7 @@ async def test_a_fleet_is_installed_into_three_clusters(
     tools = {Path(tool(name) or "").parent for name in ("kubectl", "helm")}
     path = os.pathsep.join([str(Path(sys.executable).parent), *map(str, tools), os.environ["PATH"]])
     words = ("--kubeconfig", *(str(plane.kubeconfig()) for plane in planes.values()))
-    work = {"GTM_WORK": str(tmp_path)}
+    work = {"GTM_WORK": str(tmp_path), "XDG_STATE_HOME": str(tmp_path / "state")}
     issue_all(tmp_path)
     first = await run("install.sh", *words, "--only-services", path=path, **work)
     assert first.code == 0, first.err
