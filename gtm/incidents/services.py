@@ -22,7 +22,7 @@ from gtm.routing.impairments import detector_of
 _ALL_DOWN = {Reason.ALL_DOWN_FALLBACK: "its allDown fallback", Reason.ALL_DOWN_NO_DATA: "no addresses"}
 _SUSPECT_FOR_S = 30.0
 """The time that the gray failure detector gets to blame one cluster for a service's errors."""
-_ERROR_KINDS = ("service-errors", "client-errors", "impaired")
+_ERROR_KINDS = ("service-errors", "client-errors", "impaired", "service-down")
 """A service that has one of these gets no such time, so that it does not look healthy in between."""
 _MIN_ERRORS = 5
 _START_AT, _END_AT = 0.8, 0.5
@@ -33,6 +33,16 @@ def fail_open_clusters(service: ServicePlan) -> list[str]:
     """Return the unhealthy clusters that get a service's traffic because no cluster is in rotation."""
     routes = [route for route in service.routes if route.outcome and route.outcome.reason is Reason.FAIL_OPEN]
     return sorted({target.cluster for route in routes for target in route.targets})
+
+
+def _failed_clusters_in_panic(service: ServicePlan) -> list[str]:
+    """Return the clusters without a healthy endpoint, if panic mode sends traffic to any of them."""
+    routes = [route for route in service.routes if route.outcome and route.outcome.reason is Reason.PANIC]
+    if not routes:
+        return []
+    failed = {name for name, counts in service.clusters.items() if not (counts.healthy or counts.degraded)}
+    gets_traffic = any(target.cluster in failed for route in routes for target in route.targets)
+    return sorted(failed) if gets_traffic else []
 
 
 def all_down_answer(service: ServicePlan) -> str:
@@ -46,17 +56,27 @@ def all_down_answer(service: ServicePlan) -> str:
 
 
 def down_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
-    """Yield an incident for each service that has no cluster in rotation."""
+    """Yield an incident for each service that has no cluster in rotation, or has lost most at once."""
     for name, service in plan.services.items():
         next_step = f"Run `gtm explain {name}` to see why."
         ledger = world.service_ledgers.get(ServiceKey.parse(name))
         absences = ledger.out.values() if ledger else ()
         failures = [absence.at for absence in absences if absence.reason not in DELIBERATE_ABSENCES]
         reaction = "There is no healthy cluster to move the traffic to."
+        affected, effect = sorted(service.clusters), "Its requests probably fail."
         if clusters := fail_open_clusters(service):
             summary = f"{name} fails open: no cluster is in rotation"
             reaction = f"There is no healthy cluster, so traffic goes to {name_some(clusters)} anyway."
             next_step += " If the service works, fix its health check."
+        elif len(failed := _failed_clusters_in_panic(service)) > 1:
+            summary = f"{name} is in panic mode: it has no healthy endpoint in {name_some(failed)}"
+            reaction = (
+                "Too many clusters failed at once, so gtm distrusts the checks and sends traffic anyway."
+            )
+            next_step += " If the service works, fix its health check."
+            if failed != affected:
+                affected, effect = failed, "Requests that reach those clusters probably fail."
+                next_step += " Otherwise drain those clusters, if the rest can carry the traffic."
         elif answer := all_down_answer(service):
             summary = f"{name} is down: no cluster is in rotation, so DNS answers with {answer}"
         elif failures and service.clusters and not any(route.targets for route in service.routes):
@@ -70,8 +90,8 @@ def down_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             started_s=max(failures, default=None),
             summary=summary,
             services=(name,),
-            clusters=tuple(sorted(service.clusters)),
-            effect="Its requests probably fail.",
+            clusters=tuple(affected),
+            effect=effect,
             reaction=reaction,
             next_step=next_step,
         )
@@ -213,11 +233,17 @@ def _failures(signal: Signal, *, is_ongoing: bool, was_reported: bool) -> int:
     """Return the attempts that failed or hang. An attempt that times out is in both counts.
 
     A short window cannot tell hung attempts from slow ones, so they only prolong a reported problem.
+    A new subset has a shorter window than its service, so its failures are not diluted by earlier requests.
     """
     hung = signal.hung if was_reported or signal.window_s >= HANG_WINDOW_S else 0
     if is_ongoing:  # a short or slow sample is no sign of a recovery
         hung = signal.unanswered - signal.answered_late
-    return min(signal.attempts, max(signal.errors, hung))
+    failures = max(signal.errors, hung)
+    for subset in signal.subsets.values():
+        in_subset = _failures(subset, is_ongoing=is_ongoing, was_reported=was_reported)
+        if in_subset >= _MIN_ERRORS and HANG_WINDOW_S <= subset.window_s < signal.window_s:
+            failures = max(failures, round(in_subset * signal.window_s / subset.window_s))
+    return min(signal.attempts, failures)
 
 
 def _suspects(world: World, key: ServiceKey) -> set[str]:

@@ -123,7 +123,7 @@ class Fleet(ControlPlane):
         self._dns, self._xds = DnsCompiler(scenario), XdsCompiler()
         self._dns_inputs = self._xds_inputs = self._forbidden = None
         self._drained = frozenset()
-        self._incidents = []
+        self.incidents = []
         healthy = conditions_at(scenario, -1)
         for _ in range(_START_UP_S - 1):
             self.step(healthy)
@@ -136,9 +136,9 @@ class Fleet(ControlPlane):
 
     def read_incidents(self):
         """Return the incident list, as a manager computes it for `gtm status`."""
-        facts = ProcessFacts(previous_incidents=self._incidents)
-        self._incidents = compute_incidents(self.cycle.world, self.cycle.plan, facts)
-        return self._incidents
+        facts = ProcessFacts(previous_incidents=self.incidents)
+        self.incidents = compute_incidents(self.cycle.world, self.cycle.plan, facts)
+        return self.incidents
 
     def step(self, conditions, reports=None):
         has_manager = conditions.managers_up and self._is_planning(conditions)

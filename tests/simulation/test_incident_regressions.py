@@ -50,9 +50,58 @@ SCENARIOS = {
         incidents=(Incident("fast-4xx", 87, 300, "c1"), Incident("rollout", 233, 1, new="fast-4xx")),
         seed=901999,
     ),
+    "a canary hangs at a low request rate": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=10, ipv6=True),
+            Site(name="c2", region="us", latency_ms=10, ipv6=True),
+            Site(name="c3", region="ap", latency_ms=10, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="rollout", start_s=85, duration_s=1, new="hang"),
+            Incident(kind="flapping", start_s=91, duration_s=6, cluster="c3", period_s=4),
+        ),
+        strategy="failover",
+        order=("c1", "c2", "c3"),
+        rate=2.1,
+        public_share=1.0,
+        background_errors=0.005,
+        gray_action="shift",
+        forbidden=("c1",),
+        bake_s=60,
+        seed=901289,
+    ),
+    "errors in one cluster outlast an outage of all": Scenario(
+        sites=(
+            Site(name="c1", region="eu", capacity=0.16, ipv6=True),
+            Site(name="c2", region="us", capacity=0.64, weight=4, ipv6=True),
+            Site(name="c3", region="ap", capacity=0.16, ipv6=True),
+            Site(name="c4", region="sa", capacity=0.64, weight=4, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="5xx", start_s=76, duration_s=60, cluster="c1"),
+            Incident(kind="all-down", start_s=93, duration_s=12),
+            Incident(kind="drain", start_s=134, duration_s=20, cluster="c3"),
+        ),
+        strategy="weighted",
+        rate=13.0,
+        public_share=0.5,
+        gray_action="shift",
+        bake_s=60,
+        seed=1100080,
+    ),
 }
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_the_incident_list_matches_the_truth(name):
     assert list(incidents(simulate(SCENARIOS[name]))) == []
+
+
+@pytest.mark.parametrize("failed", [("c1", "c2"), ("c1", "c2", "c3")])
+def test_panic_mode_is_one_critical_incident(failed):
+    crashes = tuple(Incident("crash", 20, 30, cluster) for cluster in failed)
+
+    [incident] = simulate(Scenario(sites=EU_US_AP, incidents=crashes)).ticks[40].incidents
+
+    assert (incident.kind, incident.severity, incident.clusters) == ("service-down", "critical", failed)
+    assert "panic mode" in incident.summary

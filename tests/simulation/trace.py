@@ -52,5 +52,7 @@ def _facts(tick, fleet):
     ledger = world.service_ledgers.get(SERVICE)
     for name, record in ((ledger and ledger.impaired) or {}).items():
         yield f"impairment {name}", f"{record.state} at {record.percent} % {record.blocker or ''}".strip()
+    for incident in fleet.incidents:
+        yield f"incident {incident.id}", f"{incident.severity}: {incident.reaction}"
     if fleet.rollout:
         yield "rollout", f"{fleet.rollout.phase}: {fleet.rollout.message}"

@@ -65,6 +65,7 @@ def _grade(old: Signal | None, new: Signal | None) -> Grade:
         or (grew and _is_busy(new))
         or _rate_changed(old, new, 3.0)
         or _failing_callers_changed(old, new)
+        or _failure_began(old, new)
         or _failure_faded(old, new)
         or _recovery_progressed(old, new)
         or _hang_became_clear(old, new)
@@ -77,6 +78,14 @@ def _grade(old: Signal | None, new: Signal | None) -> Grade:
     # Errors that resume wait for drift, so a service that always has a few cannot use up the write budget.
     resumed = old.errors_subsided and not new.errors_subsided
     return Grade.DRIFT if drifted or resumed else Grade.SAME
+
+
+def _failure_began(old: Signal, new: Signal) -> bool:
+    """Return whether failures have passed the alert level. At a low rate, significance comes much later."""
+    was_failing, fails = (
+        is_failing(max(signal.errors, signal.hung), signal.attempts) for signal in (old, new)
+    )
+    return fails and not was_failing
 
 
 def _failure_faded(old: Signal, new: Signal) -> bool:
