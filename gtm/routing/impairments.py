@@ -250,8 +250,11 @@ class _ServiceView:
         gateways = sum(
             source.kind is SourceKind.CLUSTER and source.name in self.percent_by_cluster for source in sources
         )
-        if signal is not None and signal.attempts and gateways == 1:
-            public_fraction = signal.callers.get(CallerClass.PUBLIC, (0, 0))[0] / signal.attempts
+        if signal is not None and gateways == 1:
+            # No other gateway routes here now, so the sample's east-west attempts followed earlier routes.
+            public, _ = signal.callers.get(CallerClass.PUBLIC, (0, 0))
+            east_west, _ = signal.callers.get(CallerClass.EAST_WEST, (0, 0))
+            public_fraction = public / max(1, signal.attempts - east_west)
         for percent in range(1, 100):
             if (
                 percent * (1 - public_fraction + public_fraction * percent / 100)

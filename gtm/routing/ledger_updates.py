@@ -162,6 +162,8 @@ def _transition(draft: _LedgerDraft, candidate: CandidateCluster, candidates: Ca
         is_confirmed = not _failed_provisionally(draft.service, candidate)
         if candidate.because is not None and candidate.because.reason in RAMP_AFTER_REASONS and is_confirmed:
             _record_removal(draft, candidate, key, candidate.because.reason)
+        elif candidate.because is not None and candidate.because.reason is Reason.FORBIDDEN:
+            _forget_shared_outage(draft, candidate)
     elif key in draft.absences:
         _record_recovery(
             draft,
@@ -235,6 +237,14 @@ def _record_shared_outage(draft: _LedgerDraft, candidates: Sequence[CandidateClu
             penalized_at, points = draft.penalty.get(candidate.key, (None, 0.0))
             if penalized_at == absence.at:
                 draft.penalty[candidate.key] = (absence.at, max(0.0, points - PENALTY_PER_FAILURE))
+
+
+def _forget_shared_outage(draft: _LedgerDraft, candidate: CandidateCluster) -> None:
+    """A forbidden cluster cannot return with the others, so its absence would turn into a failover."""
+    absence = draft.absences.get(candidate.key)
+    if absence is not None and is_shared(absence, draft.service.spec, draft.service.now):
+        del draft.absences[candidate.key]
+        draft.note(candidate.cluster, f"{candidate.key} is now out only because the policy forbids it")
 
 
 def _record_ramp_progress(draft: _LedgerDraft, candidate: CandidateCluster, entry_key: str) -> None:

@@ -38,18 +38,31 @@ def _is_blind(scenario, now_s):
 def _is_measurable(run, now_s):
     """Gateways count requests. Without them, only health checks show a failure."""
     scenario = run.scenario
-    if _all_versions_reject(scenario, run.ticks[now_s]):
+    if _all_versions_reject(scenario, run.ticks[now_s]) or _has_cached_empty_answers(run, now_s):
         return False
     if scenario.has_agents:
         rejections = [fault for fault in scenario.incidents_of({"fast-4xx"}) if fault.is_active(now_s)]
         stand_out = len({fault.cluster for fault in rejections}) < 2 and all(
             _stands_out(fault, run.ticks[now_s].gtm.load) for fault in rejections
         )
+        if rejections and any(outage.end_s == now_s for outage in scenario.incidents_of({"all-down"})):
+            return False  # There were no 4xx responses during the outage, so their minute starts again.
         return scenario.rate >= limits.MEASURABLE_RATE and stand_out
     conditions = run.ticks[now_s].conditions
     return any(
         outage.is_active(now_s) and outage.cluster not in {*conditions.drained, *conditions.forbidden}
         for outage in scenario.incidents_of(OUTAGES | {"all-down"})
+    )
+
+
+def _has_cached_empty_answers(run, now_s):
+    """Return whether an edit has just ended an empty answer. Clients that cached it reach no gateway."""
+    scenario = run.scenario
+    return any(
+        not run.ticks[edit.end_s - 1].normal.answers[region, 4].shares
+        for edit in scenario.incidents_of({"forbid"})
+        if edit.end_s <= now_s < edit.end_s + limits.cache_s(scenario)
+        for region in scenario.regions
     )
 
 

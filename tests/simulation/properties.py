@@ -38,13 +38,18 @@ def never_worse(run):
         if difference > 1e-6:
             if now_s in trial_s or _was_unforeseeable(run, now_s) or _only_forwards(scenario, tick):
                 continue
-            if _skipped_ramp(scenario, now_s) or _still_fails_open(scenario, now_s):
+            if _skipped_ramp(scenario, now_s) or _still_fails_open(scenario, now_s) or _only_obeys(tick):
                 continue
             worse_s.append(now_s)
         excess += difference
     margin = limits.EXCESS_REQUESTS + limits.EXCESS_SHARE * scenario.rate * len(worse_s)
     if excess > margin:
         yield worse_s[0], f"gtm failed {excess:.0f} more requests than frozen routing (margin {margin:.0f})"
+
+
+def _only_obeys(tick):
+    """Return whether the policy forces these failures. Frozen routing may only obey an edit later."""
+    return bool(tick.conditions.forbidden) and tick.gtm.failed <= tick.ideal_failed + 1e-6
 
 
 def _only_forwards(scenario, tick):
@@ -67,9 +72,10 @@ def _skipped_ramp(scenario, now_s):
 
 
 def _still_fails_open(scenario, now_s):
-    """Return whether all backends have just recovered, and their reports have not yet changed the routes."""
+    """Return whether all backends have just recovered, and clients still follow the routes of the outage."""
+    cached_s = scenario.ttl_s[0] if scenario.public_share else 0
     return any(
-        outage.end_s <= now_s < outage.end_s + limits.PROPAGATION_S
+        outage.end_s <= now_s < outage.end_s + limits.PROPAGATION_S + cached_s
         for outage in scenario.incidents_of({"all-down"})
     )
 
@@ -121,6 +127,12 @@ def _was_unforeseeable(run, now_s):
             return True
         follows_another = any(
             other.cluster != fault.cluster and other.start_s <= fault.start_s for other in faults
+        )
+        # Checks can see a short outage of all clusters in only some of them.
+        follows_another |= any(
+            outage.start_s <= fault.start_s < outage.end_s + limits.rise_s(scenario)
+            for outage in scenario.incidents_of({"all-down"})
+            if outage.duration_s < limits.detection_s(scenario)
         )
         if follows_another and now_s < fault.start_s + _reaction_s(run, [fault]):
             return True

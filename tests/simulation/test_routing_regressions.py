@@ -35,6 +35,27 @@ SCENARIOS = {
     "listed fallbacks outrank other regions": Scenario(
         sites=NINE_SITES, order=("c1", "c2", "c3", "c4", "c5", "c6", "c7")
     ),
+    "a cluster is forbidden while all checks fail": Scenario(
+        sites=(
+            Site(name="c1", region="eu", capacity=0.8, ipv6=True),
+            Site(name="c2", region="us", capacity=0.8, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="checker-network", start_s=73, duration_s=20),
+            Incident(kind="checker-network", start_s=84, duration_s=60),
+            Incident(kind="forbid", start_s=101, duration_s=180, cluster="c1"),
+        ),
+        mode="standalone",
+        strategy="spray",
+        rate=85.0,
+        public_share=1.0,
+        failback=60,
+        ramp=(0.25, 2),
+        ttl_s=(5, 10),
+        partial_family="answer",
+        bake_s=60,
+        seed=940154,
+    ),
 }
 
 

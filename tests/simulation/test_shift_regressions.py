@@ -255,6 +255,22 @@ SCENARIOS = {
         bake_s=60,
         seed=903494,
     ),
+    "a shift resumes after the other cluster was forbidden": Scenario(
+        sites=(Site(name="c1", region="eu", ipv6=True), Site(name="c2", region="us", ipv6=True)),
+        incidents=(
+            Incident(kind="5xx", start_s=78, duration_s=300, cluster="c2"),
+            Incident(kind="forbid", start_s=161, duration_s=12, cluster="c1"),
+            Incident(kind="etcd-lost", start_s=176, duration_s=12),
+        ),
+        rate=80.0,
+        public_share=1.0,
+        background_errors=0.001,
+        gray_action="shift",
+        failback=600,
+        ramp=(0.25, 2),
+        bake_s=60,
+        seed=920108,
+    ),
 }
 
 NO_REASON_TO_SHIFT = {
