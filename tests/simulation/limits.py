@@ -26,6 +26,8 @@ CHECK_TIMEOUT_S = 2
 DRAIN_S = 50
 MEASURABLE_RATE, MEASURABLE_FRACTION = 2, 0.2
 """A gray failure must be detected from this many requests per second and this failing fraction on."""
+HANG_MS = 15_000
+"""Helps: responses that typically take this long look like hung requests."""
 LOAD_GROWTH = 2.7
 """Without a declared capacity, a shift may multiply the load of the other clusters by at most this."""
 ALERT_SHARE, ALERT_S = 0.05, 60

@@ -183,6 +183,8 @@ def _faults_to_avoid(run, now_s):
     if any(incident.kind in SHARED_FAILURES | CONTROL_FAILURES for incident in active):
         return []
     faults = [incident for incident in active if incident.kind in OUTAGES | GRAY_FAILURES]
+    if _peer_seems_to_hang(scenario, faults):
+        return []
     faults = [fault for fault in faults if fault.kind not in {"slow", "cold-cache"}] or faults
     if not faults or not all(_permits_move(run, fault) for fault in faults):
         return []
@@ -200,6 +202,17 @@ def _faults_to_avoid(run, now_s):
         if 0.8 * sum(site.capacity for site in scenario.sites if site.name in allowed) < 1:
             return []
     return faults
+
+
+def _peer_seems_to_hang(scenario, faults):
+    """Return whether one cluster has a gray failure while another is too slow to be told from a hang."""
+    latency_ms = {site.name: site.latency_ms for site in scenario.sites}
+    return any(
+        other.kind in GRAY_FAILURES and other.cluster != slow.cluster
+        for slow in faults
+        if slow.kind in {"slow", "cold-cache"} and slow.slowdown * latency_ms[slow.cluster] >= limits.HANG_MS
+        for other in faults
+    )
 
 
 def _permits_move(run, fault):
