@@ -204,7 +204,10 @@ def error_incidents(
         }
         attempts = sum(signal.attempts for signal in signals.values())
         errors = sum(signal.errors for signal in signals.values())
-        if settings.action == "ignore" or attempts < settings.min_requests or errors < _MIN_ERRORS:
+        # A window that has just restarted is small. If most of it still fails, the incident goes on.
+        still_fails = is_ongoing and any(signal.error_ratio > 0.5 for signal in signals.values())
+        has_sample = attempts >= settings.min_requests and errors >= _MIN_ERRORS
+        if settings.action == "ignore" or not (has_sample or still_fails):
             continue
         rate = sum(signal.requests_per_second for signal in signals.values())
         ratio = sum(signal.errors / signal.window_s for signal in signals.values()) / rate

@@ -89,6 +89,22 @@ SCENARIOS = {
         bake_s=60,
         seed=1100080,
     ),
+    "a hang lasts at a low request rate": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=10, ipv6=True),
+            Site(name="c2", region="us", latency_ms=10, ipv6=True),
+        ),
+        incidents=(Incident(kind="hang", start_s=94, duration_s=300, cluster="c1"),),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=2.5,
+        public_share=1.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        residency=(("us", ("us",)),),
+        seed=3100095,
+    ),
 }
 
 

@@ -252,7 +252,10 @@ class SignalWindow:
     def _latencies(self, split_index: int) -> tuple[list[int], list[int]]:
         """Return the histograms before and after `split_index`."""
         middle = self._totals[split_index]
-        return _latency_between(self._reference, middle), _latency_between(middle, self._totals[-1])
+        before, after = _latency_between(self._reference, middle), _latency_between(middle, self._totals[-1])
+        if self._totals[-1][_ANSWERED_LATE] > self._reference[_ANSWERED_LATE]:
+            return before, after  # Slow attempts do get responses, so their buckets show a latency.
+        return _merge_unanswered(before), _merge_unanswered(after)
 
     def _has_improved(self, split_index: int) -> bool:
         """Return whether a failure or a slowdown clearly eased at `split_index`."""
@@ -268,6 +271,15 @@ class SignalWindow:
             if old_ms and new_ms and old_ms > _RECOVERY_SPEED_UP * new_ms:
                 return True
         return False
+
+
+def _merge_unanswered(latency: Sequence[int]) -> list[int]:
+    """Put all unanswered attempts into one bucket.
+
+    Their buckets show how long they have waited so far. In a steady hang, that varies with the arrivals and
+    would look like a change of latency.
+    """
+    return [*latency[:UNANSWERED_BUCKET], sum(latency[UNANSWERED_BUCKET:])]
 
 
 def _failures_between(start_totals: Sequence[int], end_totals: Sequence[int]) -> tuple[int, int]:
