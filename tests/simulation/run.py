@@ -68,9 +68,19 @@ class Run:
             return math.inf
         if all(incident.kind in {"all-down", "checker-network"} for incident in scenario.incidents):
             scenario = replace(scenario, failback="auto")
+        scenario = replace(scenario, incidents=(*scenario.incidents, *self._uneven_slowdowns()))
         waits = [limits.return_s(scenario, name, load) for name, load in self.usual_load.items()]
         longest_s = max([limits.settling_s(scenario), *waits])
         return scenario.last_incident_end_s + longest_s + limits.overload_s(scenario, self.usual_load)
+
+    def _uneven_slowdowns(self):
+        """Yield a shared slowdown as the own fault of each cluster that is far slower than an idle one."""
+        sites = self.scenario.sites
+        idle_ms = min((site.latency_ms for site in sites if not self.usual_load[site.name]), default=math.inf)
+        for slowdown in self.scenario.incidents_of({"slow-dependency"}):
+            for site in sites:
+                if self.scenario.gray_action == "shift" and site.latency_ms > 3 * idle_ms:
+                    yield replace(slowdown, kind="slow", cluster=site.name)
 
 
 def is_normal(tick):
