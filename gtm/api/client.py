@@ -32,6 +32,7 @@ _EVENT_TIMEOUT_S = 15.0
 _MAX_EVENT_BYTES = 1 << 20
 _THROTTLED_ATTEMPTS = 4
 
+StateEvent = dict[str, Any]
 _Response = tuple[int, bytes, str | None]
 """Status, body and `Retry-After`."""
 
@@ -124,7 +125,7 @@ class ApiClient:
     async def delete(self, path: str, body: object) -> Any:
         return await self._request("DELETE", path, body, {})
 
-    async def events(self) -> AsyncIterator[dict[str, Any]]:
+    async def events(self) -> AsyncIterator[StateEvent]:
         """Yield the state after each planning cycle, from the first manager that responds, until it
         disconnects. Named events are skipped.
 

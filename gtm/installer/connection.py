@@ -13,11 +13,18 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Self, TypeVar
+from typing import Self, TypeVar
 
 import aiohttp
 
-from gtm.api.client import REQUEST_TIMEOUT_S, ApiClient, ApiUnreachable, NotProcessed, ResponseLost
+from gtm.api.client import (
+    REQUEST_TIMEOUT_S,
+    ApiClient,
+    ApiUnreachable,
+    NotProcessed,
+    ResponseLost,
+    StateEvent,
+)
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.svid import SECRET_NAMES, SVID_FILE_NAMES
 from gtm.files.atomic import write_file
@@ -74,8 +81,8 @@ class FleetClient(ApiClient):
         if self._connection:
             await self._close(self._connection)
 
-    async def events(self) -> AsyncIterator[dict[str, Any]]:
-        async def subscribe(client: ApiClient) -> tuple[dict[str, Any], AsyncIterator[dict[str, Any]]]:
+    async def events(self) -> AsyncIterator[StateEvent]:
+        async def subscribe(client: ApiClient) -> tuple[StateEvent, AsyncIterator[StateEvent]]:
             stream = client.events()
             return await anext(stream), stream
 

@@ -9,6 +9,7 @@ import json
 import random
 import signal
 import sys
+import threading
 import time
 from collections import Counter
 from contextlib import closing, suppress
@@ -39,11 +40,12 @@ def serving_cluster(address):
 
 
 def main(name_servers):
-    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+    stopped = threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: stopped.set())
     deadline = time.monotonic() + MAX_DURATION_S
     counts = Counter(failed=0)
     addresses, expires_at = [], 0
-    while signal.SIGTERM not in signal.sigpending() and time.monotonic() < deadline:
+    while not stopped.wait(0.1) and time.monotonic() < deadline:
         try:
             if time.monotonic() >= expires_at:
                 addresses, expires_at = resolve(name_servers)
@@ -51,7 +53,6 @@ def main(name_servers):
         except (OSError, HTTPException) as error:
             counts["failed"] += 1
             sys.stderr.write(f"{time.strftime('%H:%M:%S')} external GET to {addresses} failed: {error}\n")
-        time.sleep(0.1)
     sys.stdout.write(json.dumps(counts) + "\n")
 
 

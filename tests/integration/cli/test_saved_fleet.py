@@ -30,6 +30,7 @@ FLEET = FleetFile(
 KUBECTL = """#!/bin/sh
 cd "${0%/*}"
 echo $$ >>pids
+case $2 in --kubeconfig=*) shift ;; esac
 cluster=${2#--context=}
 [ ! -e $cluster.hangs ] || exec sleep 600
 [ -e $cluster.secret ] || { echo "connection refused" >&2; exit 1; }
@@ -40,12 +41,12 @@ exec sleep 600
 
 
 @pytest.fixture
-def expose(tmp_path, monkeypatch):
+def expose(tmp_path):
     """Return a function that gives a cluster a manager and an operator's Secret. Checks the clean-up."""
     (tmp_path / "kubectl").write_text(KUBECTL)
     (tmp_path / "kubectl").chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    monkeypatch.delenv("KUBECONFIG", raising=False)
+    original_path = os.environ["PATH"]
+    os.environ["PATH"] = f"{tmp_path}{os.pathsep}{original_path}"
     save_fleet(FLEET)
 
     def expose(cluster, address, identity):
@@ -55,6 +56,7 @@ def expose(tmp_path, monkeypatch):
         (tmp_path / f"{cluster}.address").write_text(address)
 
     yield expose
+    os.environ["PATH"] = original_path
     assert not list(tmp_path.glob("gtm-operator-*"))
     assert not [pid for pid in (tmp_path / "pids").read_text().split() if Path("/proc", pid).exists()]
 
