@@ -98,7 +98,7 @@ def _is_pulled(cluster: ClusterClient, pod: Manifest) -> bool:
 
 
 def _pull_pod(spec: Manifest, container: Manifest, fleet_namespace: str) -> Manifest:
-    check = {
+    check: Manifest = {
         "name": "check",
         "command": ["true"],
         "resources": {"requests": {"cpu": "1m", "memory": "16Mi"}, "limits": {"memory": "64Mi"}},
