@@ -52,7 +52,7 @@ async def run(cut_off_s: float, per_second: float, say: Say) -> Outcome:
     async with running_world() as world:
         say("both clusters serve; the load begins")
         records = world.root / "requests.jsonl"
-        loading = asyncio.create_task(_load(world, records, per_second))
+        loading = asyncio.create_task(send_load(world, records, per_second))
         outcome, began = Outcome(), time.monotonic()
         try:
             await _play(world, began, cut_off_s, outcome, say)
@@ -61,11 +61,11 @@ async def run(cut_off_s: float, per_second: float, say: Say) -> Outcome:
         finally:
             loading.cancel()
             await asyncio.gather(loading, return_exceptions=True)
-        _count(records, outcome, began)
+        count_requests(records, outcome, began)
     return outcome
 
 
-async def _load(world: World, records: Path, per_second: float) -> None:
+async def send_load(world: World, records: Path, per_second: float) -> None:
     """Callers inside eu, and at a quarter of their rate callers in us whose service only eu has."""
 
     def caller(source: str, service: str, rate: float) -> EgressCaller:
@@ -122,11 +122,6 @@ def _steps(world: World, outcome: Outcome) -> list[tuple[float, str, Callable[[]
         for zone in "ab":
             await world.replace_backend(HOME, zone)
 
-    async def restart_gateways() -> None:
-        for name in GATEWAYS[HOME]:
-            await world.restart_gateway(HOME, name)
-            await until_answered(partial(_none_ejected, world), 60)
-
     async def restart_agent() -> None:
         await world.processes.stop(f"agent-{HOME}")
         await world.start_agent(HOME)
@@ -143,13 +138,20 @@ def _steps(world: World, outcome: Outcome) -> list[tuple[float, str, Callable[[]
     return [
         (SILENT_SHARE, "connections are refused from now on", refuse),
         (0.15, "every backend was replaced", replace),
-        (0.30, "both gateways were restarted", restart_gateways),
+        (0.30, "both gateways were restarted", partial(restart_gateways, world)),
         (0.45, "an operator added a host", add_host),
         (0.50, "the agent was restarted", restart_agent),
         (0.65, "every backend was replaced again", replace),
-        (0.80, "both gateways were restarted again", restart_gateways),
+        (0.80, "both gateways were restarted again", partial(restart_gateways, world)),
         (1.00, "eu has its lines back", come_back),
     ]
+
+
+async def restart_gateways(world: World) -> None:
+    """Restart eu's gateways, one at a time."""
+    for name in GATEWAYS[HOME]:
+        await world.restart_gateway(HOME, name)
+        await until_answered(partial(_none_ejected, world), 60)
 
 
 async def _none_ejected(world: World) -> bool:
@@ -181,7 +183,7 @@ def _is_web(document: dict[str, dict[str, str]]) -> bool:
     return document["metadata"]["name"] == "web"
 
 
-def _count(records: Path, outcome: Outcome, began: float) -> None:
+def count_requests(records: Path, outcome: Outcome, began: float) -> None:
     requests, failed = Counter[str](), Counter[str]()
     reasons: dict[str, list[float]] = {}
     with records.open("rb") as lines:

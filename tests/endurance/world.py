@@ -67,6 +67,7 @@ class World:
     backends: dict[str, dict[str, str]] = field(default_factory=dict)
     agents: dict[str, str] = field(default_factory=dict)
     health: dict[str, str] = field(default_factory=dict)
+    etcd_tls: bool = False
     _started: int = 0
 
     def cut(self) -> None:
@@ -167,7 +168,7 @@ class World:
         """Write the manager's settings and start it."""
         content = {
             "name": "m1",
-            "etcd": {"endpoints": list(self.etcd.endpoints), "request_timeout": "2s"},
+            "etcd": self._etcd_settings(self.etcd.endpoints, self.pki.manager().directory),
             "api": {"listen": self.api},
             "xds": {"listen": self.xds},
             "state_dir": str(self.root / "state-m1"),
@@ -189,10 +190,10 @@ class World:
         cut_off = cluster == HOME
         settings = {
             "cluster": cluster,
-            "etcd": {
-                "endpoints": [self.line_to_etcd.endpoint] if cut_off else list(self.etcd.endpoints),
-                "request_timeout": "2s",
-            },
+            "etcd": self._etcd_settings(
+                [self.line_to_etcd.endpoint] if cut_off else self.etcd.endpoints,
+                self.pki.agent(cluster).directory,
+            ),
             "managers": [self.line_to_manager.endpoint if cut_off else self.xds],
             "xds": {"listen": self.agents[cluster]},
             "api": {"listen": self.health[cluster]},
@@ -211,6 +212,13 @@ class World:
             ],
         }
         (self.root / f"{cluster}.yaml").write_text(yaml.safe_dump(settings))
+
+    def _etcd_settings(self, endpoints: Sequence[str], identity: Path) -> dict[str, Any]:
+        settings: dict[str, Any] = {"endpoints": list(endpoints), "request_timeout": "2s"}
+        if self.etcd_tls:
+            files = {"ca": "bundle.pem", "certificate": "svid.pem", "key": "key.pem"}
+            settings["tls"] = {key: str(identity / name) for key, name in files.items()}
+        return settings
 
     def _write_services(self, cluster: str) -> None:
         endpoints = []
@@ -277,13 +285,13 @@ async def running_world() -> AsyncIterator[World]:
                 xds=xds,
                 processes=ProcessTable(token),
             )
-            await _start(world)
+            await start_world(world)
             yield world
     finally:
         await asyncio.to_thread(reaper.end)
 
 
-async def _start(world: World) -> None:
+async def start_world(world: World) -> None:
     await world.start_manager()
     documents = [cluster_document(name, cluster_trust_domain(name)) for name in GATEWAYS]
     services = [service_document("shop/web", ["web.example.com"]), service_document("shop/cart")]
