@@ -41,11 +41,12 @@ async def uninstall_cluster(cluster: ClusterClient, *, delete_data: bool, delete
 
 
 async def _delete_shared_objects(cluster: ClusterClient) -> list[str]:
-    """Delete the imports and the installer's unused CRDs, unless another agent runs. Return the kept CRDs."""
-    crds = await _names(cluster, "customresourcedefinitions", _INSTALLER_OBJECTS)
-    if await _names(
-        cluster, "statefulsets", "--all-namespaces", f"--selector=app.kubernetes.io/name={AGENT.chart}"
-    ):
+    """Delete the imports and the unused CRDs, unless another installation exists. Return the kept CRDs."""
+    labelled = await _names(cluster, "customresourcedefinitions", _INSTALLER_OBJECTS)
+    all_crds = await _names(cluster, "customresourcedefinitions")
+    # Helm creates gtm's own CRDs without the installer's label, and never deletes them.
+    crds = [crd for crd in all_crds if crd in labelled or crd.endswith(".gtm.internal")]
+    if await _names(cluster, "statefulsets", "--all-namespaces", "--selector=app.kubernetes.io/part-of=gtm"):
         return crds
     if await cluster.get("customresourcedefinition", _SERVICE_IMPORTS):
         everywhere = ("--namespace=", "--all-namespaces")  # `kubectl delete` enforces the fleet's namespace.
