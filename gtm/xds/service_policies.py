@@ -216,7 +216,9 @@ def _read_claims(documents: Sequence[GlobalService]) -> _Claims:
             requested if len(hosts) == len(requested) else tuple(hosts),
             (),
         )
-        for _, port, first in conflicting_ports(document, listening) if listening else ():
+        if not listening:
+            continue
+        for _, port, first in conflicting_ports(document, listening):
             claims.lost_ports[key] += (port,)
             claims.conflict_messages.append(
                 f"GlobalService/{key}: gateway port {port} is ignored; it belongs to {first}"

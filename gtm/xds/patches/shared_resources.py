@@ -98,12 +98,12 @@ def _validate_on_listeners(
     jwt_policies: Sequence[ServiceSecurity],
     public_jwt_policies: Sequence[ServiceSecurity],
 ) -> PatchResults:
-    tally, told = PatchResults(), FleetTelemetry()
+    tally, telemetry = PatchResults(), FleetTelemetry()
     for resource in (
-        listeners.build_egress_listener("cluster", jwt_policies, told),
-        listeners.build_public_listener("cluster", CountedLocalities(), public_jwt_policies, told),
+        listeners.build_egress_listener("cluster", jwt_policies, telemetry),
+        listeners.build_public_listener("cluster", CountedLocalities(), public_jwt_policies, telemetry),
         listeners.build_ingress_listener(
-            "cluster", ["spiffe://domain/gateway"], jwt_policies, told, plaintext=True
+            "cluster", ["spiffe://domain/gateway"], jwt_policies, telemetry, plaintext=True
         ),
     ):
         patch_listener(resource, patches, tally)
