@@ -11,6 +11,7 @@ from pathlib import Path
 import dns.rcode
 import pytest
 
+from gtm.api.client import NotProcessed
 from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.model.ids import Position
 from gtm.store import codec, keys
@@ -127,7 +128,7 @@ async def test_a_manager_without_state_reports_nothing_as_missing(stage: Stage) 
     async with running(node), stage.client(node) as client:
         reads = ("services", "services/shop/web", "doctor", "backup", "rollouts", "rollouts/shop/web-v2")
         errors = await asyncio.gather(*map(client.get, reads), return_exceptions=True)
-        assert [type(error) for error in errors] == [StoreUnavailable] * len(reads)
+        assert [type(error) for error in errors] == [NotProcessed] * len(reads)
         assert all("m1 has not loaded any state" in str(error) for error in errors)
         backup = {"format": 1, "position": "1.1", "taken_at": 0, "plan_time": 0, "records": {}}
         errors = await asyncio.gather(
