@@ -31,14 +31,19 @@ def merge_by_cause(incidents: Sequence[Incident]) -> list[Incident]:
     merged = []
     absorbed: set[str] = set()
     for incident in incidents:
-        if incident.kind == "grouped" or (incident.kind == "cluster-out" and shared >= {*incident.services}):
+        is_covered = incident.kind == "cluster-out" and all(
+            name in shared and incident.clusters[0] in down[name].clusters for name in incident.services
+        )
+        if incident.kind == "grouped" or is_covered:
             continue
         if incident.kind in (*_CLUSTER_FAILURES, "recovering", "awaiting-failback"):
             followers = grouped.get(incident.clusters[0], ())
             incident = replace(incident, services=tuple(sorted({*incident.services, *followers})))
         if incident.kind in _CLUSTER_FAILURES:
             single_cluster_outages = [
-                down[name] for name in incident.services if name in down and len(down[name].clusters) == 1
+                down[name]
+                for name in incident.services
+                if name in down and down[name].clusters == incident.clusters
             ]
             absorbed.update(service.id for service in single_cluster_outages)
             incident = (
@@ -55,6 +60,6 @@ def _without_failover(failure: Incident, down: Sequence[Incident]) -> Incident:
         failure,
         severity=IncidentSeverity.CRITICAL,
         may_be_intended=False,
-        effect=f"Requests for {names} probably fail, because there is no other cluster.",
+        effect=f"Requests for {names} probably fail, because there is no other cluster to use.",
         reaction=f"{down[0].summary}.{other_reactions}",
     )

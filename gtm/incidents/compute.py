@@ -20,15 +20,15 @@ from gtm.incidents.dns import dns_incidents, removed_name_incidents
 from gtm.incidents.facts import ProcessFacts
 from gtm.incidents.forced_up import forced_up_incidents
 from gtm.incidents.policy import policy_incidents
-from gtm.incidents.resources import resource_incidents, unknown_cluster_incidents
-from gtm.incidents.rollouts import rollout_incidents
-from gtm.incidents.rotation import return_activity, rotation_incidents
-from gtm.incidents.services import (
+from gtm.incidents.request_failures import (
     client_error_incidents,
-    down_incidents,
     error_incidents,
     impairment_incidents,
 )
+from gtm.incidents.resources import resource_incidents, unknown_cluster_incidents
+from gtm.incidents.rollouts import rollout_incidents
+from gtm.incidents.rotation import return_activity, rotation_incidents
+from gtm.incidents.services import down_incidents
 from gtm.incidents.wording import name_some
 from gtm.model.incident import Activity, Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan
@@ -101,7 +101,7 @@ def _traffic_incidents(world: World, plan: RoutingPlan, facts: ProcessFacts) -> 
         for service in incident.services
         for cluster in incident.clusters
     }
-    errors = error_incidents(world, explained, facts.previous_incidents)
+    errors = error_incidents(world, plan, explained, facts.previous_incidents)
     return [*merge_by_cause(incidents), *errors, *client_error_incidents(world, facts.previous_incidents)]
 
 

@@ -152,11 +152,11 @@ def _out_of_rotation(
         return _Absence("grouped", min(grouped), "") if grouped else None
     since = min(record.at for record in failures.values())
     counts = service.clusters[cluster]
+    is_standby = _is_standby(spec, service, cluster)
     if failures.keys() <= ledger.returned.keys():
         if spec.routing.failback == "manual":
-            return _Absence("awaiting-failback", since, "")
+            return _Absence("awaiting-failback", since, "", is_standby)
         return _Absence("recovering", since, "waiting for its failback delay or for flap damping")
-    is_standby = _is_standby(spec, service, cluster)
     if not counts.total:
         return _Absence("cluster-out", since, "it lists no endpoints", is_standby, is_empty=True)
     if not (counts.healthy or counts.degraded):
@@ -257,15 +257,16 @@ def _incident(
     next_step = f"Repair {cluster}. `gtm explain {first}` shows the failing checks."
     summary = f"{cluster} is out of rotation for {names}: {detail}"
     effect = f"{cluster} gets none of that traffic."
-    if kind in ("cluster-out", "listener-out") and all(
-        absence.is_standby for absence in absence_by_service.values()
-    ):
+    is_standby = all(absence.is_standby for absence in absence_by_service.values())
+    if kind in ("cluster-out", "listener-out") and is_standby:
         summary = f"the standby {summary}"
         effect = f"No request is affected, but traffic cannot fail over to {cluster}."
-        reaction = f"Nothing had to move. {reaction}"
+        reaction = f"A preferred cluster serves. {reaction}"
     elif kind == "awaiting-failback":
         summary = f"{cluster} is healthy again, but waits for a manual failback of {names}"
         effect = "The traffic stays on the standby until you fail back."
+        if is_standby:
+            effect = f"No request is affected, but {cluster} is only a last resort until you fail back."
         scope = f" --service {first}" if len(services) == 1 else ""
         next_step = (
             f"To fail back, run `gtm override set {cluster} force-up{scope} --for {FAILBACK_OVERRIDE_S}s "

@@ -3,12 +3,8 @@
 
 from collections.abc import Iterable, Iterator
 
-from gtm.incidents.services import (
-    client_error_incidents,
-    down_incidents,
-    fail_open_clusters,
-    impairment_incidents,
-)
+from gtm.incidents.request_failures import client_error_incidents, impairment_incidents
+from gtm.incidents.services import down_incidents, fail_open_clusters
 from gtm.model.incident import Incident
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World

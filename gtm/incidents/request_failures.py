@@ -1,0 +1,229 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Incidents of a service whose real requests fail or are slow, although its health checks pass."""
+
+from collections.abc import Collection, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from gtm.health.gray_failure import LENIENT_Z, pool, wilson_interval
+from gtm.health.shift_harm import FAR_MORE, client_error_outliers
+from gtm.incidents.advice import advise_move
+from gtm.incidents.figures import TrafficSplit
+from gtm.incidents.wording import name_some, where_traffic_goes
+from gtm.model.ids import ServiceKey
+from gtm.model.impairment import Impairment, ImpairmentState, ShiftBlocker, Symptom
+from gtm.model.incident import Incident, IncidentSeverity
+from gtm.model.plan import Liveness, RoutingPlan
+from gtm.model.rollout import RolloutPhase
+from gtm.model.signals import HANG_WINDOW_S, Signal
+from gtm.model.world import World
+from gtm.routing.impairments import detector_of
+
+_SUSPECT_FOR_S = 30.0
+"""The time that the gray failure detector gets to blame one cluster for a service's errors."""
+_ERROR_KINDS = ("service-errors", "client-errors", "impaired", "service-down")
+"""A service that has one of these gets no such time, so that it does not look healthy in between."""
+_MIN_ERRORS = 5
+_SAMPLE_LIFETIME_S = 330.0
+"""The longest window of a signal, and the time until its successor is written."""
+_START_AT, _END_AT = 0.8, 0.5
+"""Fractions of the error limit. A signal is a sample, so a rate just above the limit can read lower."""
+
+
+def impairment_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
+    """Yield an incident for each cluster that has a gray failure, with all its impaired services."""
+    by_cluster: dict[str, dict[str, Impairment]] = {}
+    for name, service in plan.services.items():
+        for cluster, record in (service.impaired or {}).items():
+            if record.state is ImpairmentState.IMPAIRED:
+                by_cluster.setdefault(cluster, {})[name] = record
+    for key, ledger in world.service_ledgers.items():
+        for cluster, record in (ledger.impaired or {}).items():
+            if record.state is ImpairmentState.COMPARING and str(key) in plan.services:
+                by_cluster.setdefault(cluster, {})[str(key)] = record
+    split = TrafficSplit(world, plan)
+    for cluster, records in by_cluster.items():
+        if cluster in plan.clusters and plan.clusters[cluster].liveness is Liveness.LOST:
+            continue
+        services = sorted(records)
+        first = records[services[0]]
+        if first.state is ImpairmentState.COMPARING:
+            verb = "may be"
+        elif len(services) > 1:
+            verb = "are"
+        else:
+            verb = "is"
+        subject = f"{name_some(services)} {verb} impaired in {cluster}"
+        example = "" if len(services) == 1 else f"for {services[0]}, "
+        failing = [
+            record for name, record in records.items() if _loses_requests(world, name, cluster, record)
+        ]
+        next_step = f"Run `gtm explain {services[0]}`."
+        if first.blocker is ShiftBlocker.ALERT_ONLY:
+            next_step = f"{next_step} {advise_move(world, plan, services[0], cluster)}".rstrip()
+        yield Incident(
+            id=f"impaired/{cluster}",
+            kind="impaired",
+            severity=IncidentSeverity.CRITICAL
+            if any(record.percent > 50 for record in failing)
+            else IncidentSeverity.WARNING,
+            started_s=min(record.since for record in records.values()),
+            summary=f"{subject}: {example}{first.evidence}",
+            services=tuple(services),
+            clusters=(cluster,),
+            effect=f"Requests that reach {cluster} {'fail' if failing else 'are slow'}, although its health "
+            "checks pass.",
+            reaction=f"In {cluster}, {first.effect}. {where_traffic_goes(split, services)}",
+            next_step=next_step,
+        )
+
+
+def _loses_requests(world: World, service_name: str, cluster: str, record: Impairment) -> bool:
+    """A hang or an overload is detected by its latency, so the current sample counts beside the evidence."""
+    if record.evidence.symptom is Symptom.ERRORS:
+        return True
+    key = ServiceKey.parse(service_name)
+    signal, service = world.current_signals(key).get(cluster), world.global_services().get(key)
+    if signal is None or service is None:
+        return False
+    failures = _failures(signal, is_ongoing=False, was_reported=False)
+    error_limit = detector_of(service.spec).settings.error_rate
+    return wilson_interval(failures, signal.attempts, LENIENT_Z)[0] > error_limit
+
+
+def client_error_incidents(world: World, previous: Collection[Incident] = ()) -> Iterator[Incident]:
+    """Yield an incident for each service and cluster that answers far more 4xx than the other clusters."""
+    ongoing = {incident.id for incident in previous}
+    for key, service in world.global_services().items():
+        samples = world.signals.get(key, {}).values()
+        if not any(sum(sample.statuses.values()) > FAR_MORE * sample.attempts for sample in samples):
+            continue
+        detector = detector_of(service.spec)
+        if detector.settings.action == "ignore":
+            continue
+        signals = world.current_signals(key)
+        known = [cluster for cluster in signals if f"client-errors/{key}/{cluster}" in ongoing]
+        for cluster, peers in client_error_outliers(detector, signals, known):
+            signal = signals[cluster]
+            yield Incident(
+                id=f"client-errors/{key}/{cluster}",
+                kind="client-errors",
+                severity=IncidentSeverity.WARNING,
+                summary=f"{key} answers 4xx in {cluster}: {100 * signal.client_error_ratio:.1f} % of "
+                f"{signal.attempts} requests, against {100 * peers.client_error_ratio:.1f} % "
+                "in the other clusters",
+                services=(str(key),),
+                clusters=(cluster,),
+                effect=f"{cluster} rejects those requests.",
+                reaction="Its traffic stays, because callers can cause this.",
+                next_step=f"Run `gtm explain {key}`. If {cluster} is at fault, drain it.",
+            )
+
+
+def error_incidents(
+    world: World,
+    plan: RoutingPlan,
+    explained_service_clusters: Collection[tuple[str, str]],
+    previous: Collection[Incident],
+) -> Iterator[Incident]:
+    """Yield an incident for each service whose requests fail, if no single cluster is to blame.
+
+    `explained_service_clusters` has the (service, cluster) pairs of other incidents, and `previous` is the
+    last list.
+    """
+    ongoing = {incident.id for incident in previous}
+    reported = {
+        service for incident in previous if incident.kind in _ERROR_KINDS for service in incident.services
+    }
+    for key, service in world.global_services().items():
+        settings = detector_of(service.spec).settings
+        floor = _END_AT * settings.error_rate
+        samples = world.signals.get(key, {}).values()
+        if not any(max(signal.errors, signal.unanswered) > floor * signal.attempts for signal in samples):
+            continue
+        name = str(key)
+        is_ongoing, was_reported = f"service-errors/{name}" in ongoing, name in reported
+        suspects = set() if was_reported else _suspects(world, key)
+        signals = {
+            cluster: replace(
+                signal, errors=_failures(signal, is_ongoing=is_ongoing, was_reported=was_reported)
+            )
+            for cluster, signal in _live_signals(world, key).items()
+            if signal.attempts
+            and (name, cluster) not in explained_service_clusters
+            and cluster not in suspects
+        }
+        attempts = sum(signal.attempts for signal in signals.values())
+        errors = sum(signal.errors for signal in signals.values())
+        # A window that has just restarted is small. If most of it still fails, the incident goes on.
+        still_fails = is_ongoing and any(signal.error_ratio > 0.5 for signal in signals.values())
+        has_sample = attempts >= settings.min_requests and errors >= _MIN_ERRORS
+        if settings.action == "ignore" or not (has_sample or still_fails):
+            continue
+        rate = sum(signal.requests_per_second for signal in signals.values())
+        ratio = sum(signal.errors / signal.window_s for signal in signals.values()) / rate
+        lower_bound = wilson_interval(ratio * attempts, attempts, LENIENT_Z)[0]
+        is_starting = ratio > _START_AT * settings.error_rate and lower_bound > floor
+        if not (is_starting or (is_ongoing and ratio > floor)):
+            continue
+        failing = [cluster for cluster, signal in signals.items() if signal.error_ratio > floor]
+        is_everywhere = len(failing) > 1 and set(failing) >= set(world.services.get(key, ()))
+        location = f"all {len(failing)} clusters" if is_everywhere else name_some(failing)
+        advice = advise_move(world, plan, name, failing[0]) if len(failing) == 1 else ""
+        window_s = max(signal.window_s for signal in signals.values())
+        yield Incident(
+            id=f"service-errors/{name}",
+            kind="service-errors",
+            severity=IncidentSeverity.CRITICAL,
+            summary=f"{name} fails {100 * ratio:.0f} % of its requests, in {location}",
+            services=(name,),
+            clusters=tuple(failing),
+            effect=f"About {ratio * rate:.1f} of {rate:.1f} requests/s failed in the last {window_s:.0f} s. "
+            "Health checks pass.",
+            reaction="No traffic moves for this, because no other cluster is known to do clearly better.",
+            next_step=f"Check the service's last release and its dependencies. `gtm explain {name}` has each "
+            f"cluster's numbers. {advice}".rstrip(),
+        )
+
+
+def _live_signals(world: World, key: ServiceKey) -> Mapping[str, Signal]:
+    """Return the signals by cluster, without the requests of a version that was just rolled back."""
+    signals, rollout = dict(world.current_signals(key)), world.rollouts.get(key)
+    if rollout is None or rollout.phase is not RolloutPhase.ROLLED_BACK:
+        return signals
+    if world.clock - (rollout.finished_at or 0.0) > _SAMPLE_LIFETIME_S:
+        return signals
+    for cluster, signal in signals.items():
+        if rollout.new_subset in signal.subsets:
+            signals[cluster] = pool(
+                sample for name, sample in signal.subsets.items() if name != rollout.new_subset
+            )
+    return signals
+
+
+def _failures(signal: Signal, *, is_ongoing: bool, was_reported: bool) -> int:
+    """Return the attempts that failed or hang. An attempt that times out is in both counts.
+
+    A short window cannot tell hung attempts from slow ones, so they only prolong a reported problem.
+    A new subset has a shorter window than its service, so its failures are not diluted by earlier requests.
+    """
+    hung = signal.hung if was_reported or signal.window_s >= HANG_WINDOW_S else 0
+    if is_ongoing:  # a short or slow sample is no sign of a recovery
+        hung = signal.unanswered - signal.answered_late
+    failures = max(signal.errors, hung)
+    for subset in signal.subsets.values():
+        in_subset = _failures(subset, is_ongoing=is_ongoing, was_reported=was_reported)
+        if in_subset >= _MIN_ERRORS and HANG_WINDOW_S <= subset.window_s < signal.window_s:
+            failures = max(failures, round(in_subset * signal.window_s / subset.window_s))
+    return min(signal.attempts, failures)
+
+
+def _suspects(world: World, key: ServiceKey) -> set[str]:
+    ledger = world.service_ledgers.get(key)
+    if ledger is None or not ledger.impaired:
+        return set()
+    return {
+        cluster
+        for cluster, record in ledger.impaired.items()
+        if record.state is ImpairmentState.SUSPECT and world.clock - record.since < _SUSPECT_FOR_S
+    }
