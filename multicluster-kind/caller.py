@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Calls the demo service through the local gateways, and prints the response counts by cluster as JSON.
+"""Calls the demo service, and prints the response counts by cluster as JSON.
 
 It runs in a pod: python - SECONDS [STOP-FILE] < caller.py. It never retries a request.
+SERVICE_HOST is the ordinary Service name to call. Without it, requests go to the local gateways.
 """
 
 import json
+import os
 import socket
 import sys
 import time
@@ -14,19 +16,21 @@ from pathlib import Path
 from urllib.request import Request, urlopen
 
 
-def egress_address() -> str:
-    """Resolve the gateways' Service once, so that the counts do not measure the cluster's own DNS."""
+def resolve(name: str) -> str:
+    """Resolve a Service once, so that the counts do not measure the cluster's own DNS."""
     for _ in range(30):
         try:
-            address = str(socket.getaddrinfo("edge-egress.gtm", 80)[0][4][0])
+            address = str(socket.getaddrinfo(name, 80)[0][4][0])
         except socket.gaierror:
             time.sleep(1)
         else:
             return f"[{address}]" if ":" in address else address
-    sys.exit("the name edge-egress.gtm does not resolve")
+    sys.exit(f"the name {name} does not resolve")
 
 
-gateway = egress_address()
+service_host = os.environ.get("SERVICE_HOST")
+cluster_ip = resolve(service_host or "edge-egress.gtm")
+headers = {"Host": service_host or "web.shop.global"}
 deadline = time.monotonic() + float(sys.argv[1])
 stop_file = Path(sys.argv[2]) if len(sys.argv) > 2 else None
 if stop_file:
@@ -34,9 +38,7 @@ if stop_file:
 counts: Counter[str] = Counter(failed=0)
 while time.monotonic() < deadline and not (stop_file and stop_file.exists()):
     try:
-        with urlopen(
-            Request(f"http://{gateway}/", headers={"Host": "web.shop.global"}), timeout=10
-        ) as response:
+        with urlopen(Request(f"http://{cluster_ip}/", headers=headers), timeout=10) as response:
             counts[json.load(response)["cluster"]] += 1
     except (OSError, HTTPException) as error:
         counts["failed"] += 1

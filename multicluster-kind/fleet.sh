@@ -60,7 +60,7 @@ fleet() {
 shop() { on "$1" --namespace shop --request-timeout 0 "${@:2}"; }
 
 # call INDEX SECONDS: sends requests from that cluster, and prints the response counts by serving cluster as JSON.
-call() { shop "$1" exec -i deployment/caller -- python - "${@:2}" <"$here/caller.py"; }
+call() { shop "$1" exec -i deployment/caller -c caller -- python - "${@:2}" <"$here/caller.py"; }
 
 # start_calls INDEX: sends requests in the background. stop_calls INDEX leaves their counts in $work/calls-INDEX.
 start_calls() {

@@ -5,6 +5,8 @@
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=fleet.sh
 . "$here/fleet.sh"
+# shellcheck source=sidecars.sh
+. "$here/sidecars.sh"
 configs=("$work"/{eu,us,ap}.kubeconfig)
 read -ra zones <<<"${GTM_ZONES:-}"
 
@@ -78,6 +80,10 @@ values:
       resources: {requests: {cpu: 100m}}
       service: {externalTrafficPolicy: Cluster}
 EOF
+    if injects; then
+        echo "    agent: {sidecarsPort: 18003, sidecarsCaSecret: sidecars-ca}"
+        echo "    injection: {enabled: true, resources: {requests: {cpu: 10m}}}"
+    fi
 }
 
 # kind has no load balancers. A node's address replaces one, because kube-proxy handles the traffic sent to it.
@@ -100,6 +106,7 @@ assign_addresses() {
 
 # apply_fleet INDEX…: makes these clusters the fleet.
 apply_fleet() {
+    if injects; then create_sidecars_ca "$@"; fi
     print_fleet_file "$(print_kind_values)" "$@" >"$work/clusters.yaml"
     assign_addresses "$@" &
     gtm fleet apply -f "$work/clusters.yaml" --import-keys "$work" --yes

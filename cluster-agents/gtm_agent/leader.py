@@ -63,6 +63,7 @@ class Leader:
         heartbeat = self._witness.heartbeat_lease
         heartbeat.unserved_since_s = unserved_since_s
         heartbeat.task_alerts = lambda: [*local.alerts(), *supervisor.heartbeat_alerts()]
+        heartbeat.pods_without_sidecar = local.pods_without_sidecar
         heartbeat.empty_signals = local.gateway_server.signals.empty_signals
         self._publisher = ReportPublisher(settings.cluster, store, heartbeat, registry)
         self._reporter = Reporter(

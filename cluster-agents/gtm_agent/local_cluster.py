@@ -24,6 +24,8 @@ from gtm_agent.gateways.last_accepted import LastAcceptedStore
 from gtm_agent.gateways.self_probe import SelfProbe
 from gtm_agent.health.observer import HealthObserver
 from gtm_agent.identities import Identities
+from gtm_agent.injection.missed_pods import MissedPodScanner
+from gtm_agent.injection.webhook import InjectionWebhook
 from gtm_agent.local_endpoints import local_endpoints
 from gtm_agent.probes.prometheus import Prometheus
 from gtm_agent.reporting.reporter import Reporter
@@ -83,11 +85,33 @@ class LocalCluster:
         egress = partial(egress_addresses, settings.gateways, ready_addresses)
         self._grpc_clients = GrpcClientXdsServer(egress, self.gateway_server.egress_hosts, registry)
         self._sidecars = settings.sidecars and SidecarXdsServer(
-            settings.sidecars, settings.cluster, identities, self.kubernetes, egress, registry
+            settings.sidecars,
+            settings.cluster,
+            identities,
+            self.kubernetes,
+            egress,
+            registry,
+            cluster_services=source.cluster_services if isinstance(source, KubernetesSource) else tuple,
         )
+        self._webhook: InjectionWebhook | None = None
+        self._missed_pods: MissedPodScanner | None = None
+        self._set_up_injection(identities)
         self._subset_clusters: object = None
         if self.merger.assignment is not None:  # loaded from disk
             self._pass_to_clients(self.merger.assignment)
+
+    def _set_up_injection(self, identities: Identities) -> None:
+        sidecars = self._settings.sidecars
+        if sidecars and sidecars.injection and self.kubernetes and isinstance(self.source, KubernetesSource):
+            self.source.require_labels()
+            self._webhook = InjectionWebhook(
+                sidecars.injection,
+                self._settings.cluster,
+                sidecars.ca,
+                identities.cluster.current,
+                self.kubernetes,
+            )
+            self._missed_pods = MissedPodScanner(self.kubernetes, sidecars.injection.namespace)
 
     def tasks(self) -> Iterator[Task]:
         merger, updates = self.merger, self.report_updates
@@ -107,6 +131,13 @@ class LocalCluster:
             yield Task(
                 "sidecars", partial(self._sidecars.run, lambda: merger.assignment, self.observer.settled)
             )
+        if self._webhook:
+            yield Task("sidecar injection", self._webhook.run)
+        if self._missed_pods:
+            yield Task("pods without sidecars", self._missed_pods.run)
+
+    def pods_without_sidecar(self) -> tuple[str, ...]:
+        return self._missed_pods.pod_names if self._missed_pods else ()
 
     def alerts(self) -> list[str]:
         file_alerts = self.source.alerts() if isinstance(self.source, StaticSource) else []

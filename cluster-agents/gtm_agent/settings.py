@@ -308,6 +308,7 @@ class AgentSettings(SettingsPart):
                 f"{name}: needs a Kubernetes source"
                 for name, value in (
                     ("lease", self.lease),
+                    ("sidecars.injection", self.sidecars and self.sidecars.injection),
                     *((f"drills.allow: {fault}", fault) for fault in self.drills.allow if "kill" in fault),
                     *(
                         (f"gateways[{index}].service", gateway.service)

@@ -3,7 +3,7 @@
 
 from typing import Annotated, Self
 
-from pydantic import Field, model_validator
+from pydantic import Field, IPvAnyNetwork, model_validator
 
 from gtm.model.document_base import Label
 from gtm.model.syntax.quantity import Duration
@@ -23,6 +23,27 @@ class WorkloadTokenSettings(SettingsPart):
     """SHA-256 of the token, in hexadecimal. Use a token with at least 128 random bits."""
 
 
+class InjectionSettings(SettingsPart):
+    """The admission webhook that adds the sidecar to pods. The chart's `injection` values set it."""
+
+    listen: ListenAddress
+    """Address of the webhook's HTTPS listener."""
+    webhook_configuration: str
+    """Name of the MutatingWebhookConfiguration in which the agent publishes its CA bundle."""
+    agent_address: Annotated[str, Field(pattern=r"^[a-z0-9.-]+:[0-9]+$")]
+    """`host:port` at which pods reach `sidecars.listen`. The webhook's certificate names this host."""
+    namespace: Label
+    """gtm's own namespace, whose pods never get a sidecar."""
+    init_image: str
+    """The agent's image, for the init container."""
+    envoy_image: str
+    """The sidecar's image. It must contain `envoy` and `bash`."""
+    resources: dict[str, dict[str, str | int | float]] = Field(default_factory=dict)
+    """Requests and limits of both containers, in pod spec format."""
+    service_networks: tuple[IPvAnyNetwork, ...] = ()
+    """The cluster's Service CIDRs. If set, connections to other addresses bypass the sidecar."""
+
+
 class SidecarSettings(SettingsPart):
     """Serves configuration and certificates to sidecars. See docs/guides/sidecars.md."""
 
@@ -40,6 +61,8 @@ class SidecarSettings(SettingsPart):
     """Workloads with static tokens. With a Kubernetes source, the agent also accepts service account tokens
     for the audience `gtm-sidecar`.
     """
+    injection: InjectionSettings | None = None
+    """Adds the sidecar to labelled pods. It needs a Kubernetes source, and is disabled by default."""
 
     @model_validator(mode="after")
     def _unique(self) -> Self:

@@ -18,6 +18,9 @@ RUN pip wheel --no-cache-dir --no-deps --no-build-isolation --wheel-dir /wheels 
     && /opt/gtm/bin/pip uninstall --yes pip setuptools
 
 FROM ${PYTHON}
+# The init container of injected pods runs nft.
+# hadolint ignore=DL3008
+RUN apt-get update && apt-get install -y --no-install-recommends nftables && rm -rf /var/lib/apt/lists/*
 COPY --from=build /opt/gtm /opt/gtm
 ENV PATH=/opt/gtm/bin:$PATH PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 USER 65532:65532

@@ -161,6 +161,11 @@ _SECTIONS: dict[str, Verbs] = {
             "Run DNS failover from one file: health checks, DNS server, API and dashboard, without etcd.",
         ),
         "fleet": ("commands.fleet.group", "app", "Install, upgrade and uninstall gtm on Kubernetes."),
+        "inject": (
+            "commands.install.inject",
+            "inject",
+            "Print Kubernetes manifests with the sidecar added to each workload.",
+        ),
         "lab": ("commands.install.lab", "app", "Run a complete three-cluster fleet on this machine."),
         "examples": (
             "commands.install.examples",

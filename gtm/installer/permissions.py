@@ -14,6 +14,7 @@ _CLUSTER_SCOPED = frozenset(
         "clusterrolebindings",
         "clusterroles",
         "customresourcedefinitions",
+        "mutatingwebhookconfigurations",
         "namespaces",
         "nodes",
         "storageclasses",

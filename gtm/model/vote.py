@@ -47,6 +47,8 @@ class Heartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """Up to 50 clusters whose assignments a manager cannot build."""
     secondary_alerts: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
     """A DNS node's alert for each failing secondary, by address."""
+    pods_without_sidecar: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    """Up to 20 pods in an agent's cluster that are labelled for injection but have no sidecar."""
     task_alerts: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """Up to 50 background tasks that failed in the last minute or have unusable input."""
     empty_signals: dict[str, str] | msgspec.UnsetType = msgspec.UNSET

@@ -60,6 +60,8 @@ class HeartbeatLease:
         """Returns the queries for each name that this DNS node has stopped answering."""
         self.empty_signals: Callable[[], dict[str, str]] = dict
         """Returns why an agent's signal queries keep giving no data, by service."""
+        self.pods_without_sidecar: Callable[[], tuple[str, ...]] = tuple
+        """Returns the pods that injection missed in an agent's cluster."""
         self.check_error = ""
         """Why some health checks of targets cannot run."""
         self.secondary_alerts: dict[str, str] = {}
@@ -173,6 +175,7 @@ class HeartbeatLease:
             task_alerts=tuple(self.task_alerts()[:_MAX_LISTED]) or UNSET,
             removed_names=self.removed_names() or UNSET,
             empty_signals=self.empty_signals() or UNSET,
+            pods_without_sidecar=self.pods_without_sidecar() or UNSET,
             check_error=self.check_error or UNSET,
             withheld_assignments=tuple(self.withheld_assignments()[:_MAX_LISTED]) or UNSET,
         )

@@ -26,4 +26,5 @@ if [ -n "$(docker ps --quiet --all --filter name=^gtm-)" ]; then
     echo "error: the clusters from up.sh already exist. Remove them with multicluster-kind/down.sh" >&2
     exit 1
 fi
-"$here/stages.sh" up demo demo demo commands rejoin rotate-ca up uninstall purge install-old adopt down
+"$here/stages.sh" up demo demo demo commands rejoin rotate-ca up \
+    inject demo sidecar-{failover,policy,job,restart,outage} uninstall purge install-old adopt down

@@ -11,8 +11,12 @@ export GTM_WORK=$cache/fleet XDG_STATE_HOME=$cache/state PATH=$root/.venv/bin:$c
 export TMPDIR=$cache/tmp
 mkdir -p "$TMPDIR"
 unset GTM_API GTM_IDENTITY
+# Only the stage `inject` adds sidecars, because they rule out an unattended CA rotation.
+export GTM_INJECT=false
 # shellcheck source=../../multicluster-kind/kind.sh
 . "$root/multicluster-kind/kind.sh"
+# shellcheck source=../../tests/kind/sidecar_stages.sh
+. "$root/tests/kind/sidecar_stages.sh"
 
 old_commit=3fc537d8 old_tag=0.1.0
 eu_nodes="docker ps --quiet --all --filter name=^gtm-eu-"
@@ -129,7 +133,7 @@ stage_rotate_ca() {
 }
 
 stage_uninstall() {
-    local index keys='secret/(gtm-(ca|root|[a-z]+-identity)|edge-(ca|control-ca|control|cluster|gateway))'
+    local index keys='secret/(gtm-(ca|root|[a-z]+-identity)|edge-(ca|control-ca|control|cluster|gateway)|sidecars-ca)'
     gtm fleet uninstall -f "$work/clusters.yaml" --yes
     for index in 0 1 2; do
         wait_for "only data and keys to be left in ${sites[index]}" \
@@ -140,7 +144,10 @@ stage_uninstall() {
 
 stage_purge() {
     local index
-    for index in 0 1 2; do shop "$index" delete namespace shop --ignore-not-found --wait=false; done
+    for index in 0 1 2; do
+        shop "$index" delete namespace shop --ignore-not-found --wait=false
+        on "$index" delete secret sidecars-ca --ignore-not-found
+    done
     gtm fleet uninstall -f "$work/clusters.yaml" --yes --delete-data --delete-keys
     for index in 0 1 2; do
         wait_for "${sites[index]} to be empty" only_left "$index" nothing

@@ -28,6 +28,7 @@ Found = tuple[str, object, str]
 
 CHOICES: Mapping[str, Mapping[str, object]] = {
     "identity.provider": {"enum": ["secret", "cert-manager", "spire"]},
+    "injection.failurePolicy": {"enum": ["Ignore", "Fail"]},
     "etcd.member.state": {"enum": ["new", "existing"]},
     "image.pullPolicy": {"enum": ["Always", "IfNotPresent", "Never"]},
     "manager.service.type": {"enum": ["LoadBalancer", "NodePort", "ClusterIP"]},

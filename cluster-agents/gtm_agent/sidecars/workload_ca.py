@@ -4,7 +4,7 @@
 Gateways, managers and etcd do not accept this CA for gtm's own identities, so it cannot impersonate them.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -35,7 +35,12 @@ from gtm_agent.sidecars.tokens import Workload
 
 
 def issue_workload(
-    ca_directory: Path, workload: Workload, ttl_s: float, agent_identities: Iterable[Identity]
+    ca_directory: Path,
+    workload: Workload,
+    ttl_s: float,
+    agent_identities: Iterable[Identity],
+    *,
+    dns_names: Sequence[str] = (),
 ) -> IssuedSvid:
     """Issue a workload's key and certificate from the CA in `ca_directory`, which is read again each time.
 
@@ -44,10 +49,10 @@ def issue_workload(
     path = f"/ns/{workload.namespace}/sa/{workload.service_account}"
     try:
         if (ca_directory / SECRET_NAMES[0]).exists():
-            issued = _issue_from_secret(ca_directory, path, ttl_s)
+            issued = _issue_from_secret(ca_directory, path, ttl_s, dns_names)
         else:
             authority = Authority.open(ca_directory)
-            issued = authority.issue(SpiffeId(authority.trust_domain, path), ttl_s=ttl_s)
+            issued = authority.issue(SpiffeId(authority.trust_domain, path), ttl_s=ttl_s, dns_names=dns_names)
         for identity in agent_identities:
             _check_separate(issued, identity)
     except (OSError, ValueError, TypeError, WireError) as error:
@@ -66,7 +71,9 @@ def _check_separate(issued: IssuedSvid, identity: Identity) -> None:
         raise ConfigError([f"sidecars.ca: could issue gtm's own identities in {domain}; {advice}"])
 
 
-def _issue_from_secret(ca_directory: Path, spiffe_path: str, ttl_s: float) -> IssuedSvid:
+def _issue_from_secret(
+    ca_directory: Path, spiffe_path: str, ttl_s: float, dns_names: Sequence[str]
+) -> IssuedSvid:
     data_directory = resolve_data_directory(ca_directory, SECRET_NAMES)
     now = datetime.now(UTC)
     require_private(data_directory / SECRET_NAMES[1], 0o600)
@@ -87,7 +94,7 @@ def _issue_from_secret(ca_directory: Path, spiffe_path: str, ttl_s: float) -> Is
     spiffe_id = SpiffeId(min(domains), spiffe_path)
     leaf = new_leaf(
         build_subject(""),
-        alternative_names(spiffe_id, (), ()),
+        alternative_names(spiffe_id, dns_names, ()),
         CertificateKeyPair(signer, key),
         now - timedelta(seconds=min(BACKDATE_S, ttl_s / 4)),
         min(now + timedelta(seconds=ttl_s), signer.not_valid_after_utc),

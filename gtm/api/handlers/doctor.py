@@ -16,7 +16,18 @@ from gtm.model.errors import StoreUnavailable
 from gtm.store.protocol import Member
 
 _FLEET_RULES = frozenset(
-    {"trial", "gateways", "balancers", "processes", "store", "identities", "bundles", "clocks", "versions"}
+    {
+        "trial",
+        "gateways",
+        "balancers",
+        "processes",
+        "store",
+        "identities",
+        "bundles",
+        "clocks",
+        "versions",
+        "sidecars",
+    }
 )
 """The rules that do not apply to `gtm up`, which is one process by design."""
 

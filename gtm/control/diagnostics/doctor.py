@@ -398,6 +398,20 @@ def records(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
         yield problem, "write them again; running processes use the last known good values"
 
 
+def sidecars(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """Every pod that is labelled for injection has the sidecar."""
+    for cluster, heartbeat in sorted(fleet.world.heartbeats.items()):
+        if heartbeat.pods_without_sidecar:
+            pods = ", ".join(heartbeat.pods_without_sidecar)
+            yield (
+                f"pods in {cluster} lack their sidecar, so they have no failover and bypass policies: {pods}",
+                (
+                    "recreate them with `kubectl rollout restart`; they started before the label was set, "
+                    "or while the agent's webhook was unreachable"
+                ),
+            )
+
+
 RULES: tuple[Callable[[DoctorInput], Iterator[ProblemAndFix]], ...] = (
     trial,
     capacity,
@@ -413,6 +427,7 @@ RULES: tuple[Callable[[DoctorInput], Iterator[ProblemAndFix]], ...] = (
     clocks,
     versions,
     records,
+    sidecars,
 )
 """All rules, in the order in which findings are reported."""
 

@@ -105,6 +105,11 @@ capabilities: {drop: [ALL]}
 {{ toJson $found }}
 {{- end }}
 
+{{/* The API server calls webhooks in name order. This one comes last, so that it sees the proxies of other meshes. */}}
+{{- define "gtm.webhookName" -}}
+zz-{{ .Release.Namespace }}-{{ .Release.Name }}-injection
+{{- end }}
+
 {{/* agent.yaml: this chart's settings, overridden by agent.settings. */}}
 {{- define "gtm.settings" -}}
 {{- $values := .Values -}}
@@ -189,6 +194,20 @@ capabilities: {drop: [ALL]}
     {{- fail "agent.sidecarsPort cannot be combined with agent.services: the agent needs Kubernetes to verify tokens and find gateway pods. Remove one of the two" -}}
   {{- end -}}
   {{- $_ := set $settings "sidecars" (dict "listen" (printf "%s:%d" $values.listenAddress (int .)) "ca" "/sidecars-ca") -}}
+{{- end -}}
+{{- if ($values.injection).enabled -}}
+  {{- if not $values.agent.sidecarsPort -}}
+    {{- fail "injection.enabled needs agent.sidecarsPort and agent.sidecarsCaSecret: see docs/guides/sidecars.md" -}}
+  {{- end -}}
+  {{- $_ := set $settings.sidecars "injection" (dict
+    "listen" (printf "%s:9443" $values.listenAddress)
+    "webhook_configuration" (include "gtm.webhookName" .)
+    "agent_address" (printf "%s-agent.%s.svc:%d" .Release.Name .Release.Namespace (int $values.agent.sidecarsPort))
+    "namespace" .Release.Namespace
+    "init_image" (include "gtm.image" .)
+    "envoy_image" $gateway.image
+    "resources" ($values.injection.resources | default dict)
+    "service_networks" $values.injection.serviceNetworks) -}}
 {{- end -}}
 {{- $settings = mustMergeOverwrite $settings (deepCopy $values.agent.settings) -}}
 {{- if not $settings.etcd.endpoints -}}

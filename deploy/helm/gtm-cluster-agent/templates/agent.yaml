@@ -58,6 +58,9 @@ spec:
             {{- with $agent.sidecarsPort }}
             - {name: sidecars, containerPort: {{ . }}}
             {{- end }}
+            {{- if (.Values.injection).enabled }}
+            - {name: webhook, containerPort: 9443}
+            {{- end }}
           startupProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
           livenessProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /readyz, port: health}, periodSeconds: 3, timeoutSeconds: 2}

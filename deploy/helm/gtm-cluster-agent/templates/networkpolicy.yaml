@@ -28,6 +28,9 @@ spec:
     {{- if .Values.agent.sidecarsPort }}
     - ports: [{port: sidecars}]
     {{- end }}
+    {{- if (.Values.injection).enabled }}
+    - ports: [{port: webhook}]
+    {{- end }}
 {{- if .Values.gateway.enabled }}
 ---
 apiVersion: networking.k8s.io/v1

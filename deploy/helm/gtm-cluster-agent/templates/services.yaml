@@ -20,6 +20,9 @@ spec:
     {{- with .Values.agent.sidecarsPort }}
     - {name: sidecars, port: {{ . }}, targetPort: sidecars, appProtocol: grpc}
     {{- end }}
+    {{- if (.Values.injection).enabled }}
+    - {name: webhook, port: 9443, targetPort: webhook, appProtocol: https}
+    {{- end }}
 {{- if $gateway.enabled }}
 {{- $role := dict "root" $ "role" "gateway" }}
 {{- if eq (include "gtm.hasVisitors" .) "true" }}

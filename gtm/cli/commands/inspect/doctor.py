@@ -18,7 +18,8 @@ async def doctor(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
 
     The checks cover losses that would leave a service unserved or go undetected; gateways, managers and DNS
     nodes without redundancy; etcd members that share a host; etcd space; expiring certificates and trust
-    bundles; clock and version skew; and pending deletions. For current failures, use `gtm status`.
+    bundles; clock and version skew; pending deletions; and pods that lack their sidecar. For current
+    failures, use `gtm status`.
 
     Examples:
 

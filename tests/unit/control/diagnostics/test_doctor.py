@@ -176,3 +176,11 @@ def test_what_ends_soon_and_what_differs(world: World) -> None:
 def test_deletions_that_are_held(world: World) -> None:
     held = world.evolve(held=Map({"config/cluster/eu": 7}), rejected=Map({"config/cluster/us": "no JSON"}))
     assert [rule for rule, _ in told(held)] == ["records", "records"]
+
+
+def test_pods_without_their_sidecar_are_listed(world):
+    heartbeat = replace(world.heartbeats["eu"], pods_without_sidecar=("shop/web-0", "shop/web-1"))
+    (risk,) = risks(world.evolve(heartbeats=world.heartbeats.set("eu", heartbeat)))
+    assert risk.rule == "sidecars"
+    assert risk.what.startswith("pods in eu")
+    assert risk.what.endswith("shop/web-0, shop/web-1")

@@ -1,0 +1,25 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Turns an AdmissionReview request for a new pod into its response. Pure."""
+
+import json
+from base64 import b64encode
+
+from gtm.injection.config import Manifest, SidecarTemplate
+from gtm.injection.pod import inject_sidecar
+from gtm.injection.selection import skip_reason
+from gtm.model.errors import ConfigError
+
+
+def review_pod(request: Manifest, template: SidecarTemplate) -> Manifest:
+    response = {"uid": request["uid"], "allowed": True}
+    if not skip_reason(request["object"], request["namespace"], template.gtm_namespace):
+        try:
+            pod = inject_sidecar(request["object"], template)
+        except ConfigError as error:
+            response |= {"allowed": False, "status": {"code": 400, "message": "; ".join(error.faults)}}
+        else:
+            patch = [
+                {"op": "add", "path": f"/{field}", "value": pod[field]} for field in ("metadata", "spec")
+            ]
+            response |= {"patchType": "JSONPatch", "patch": b64encode(json.dumps(patch).encode()).decode()}
+    return {"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response}

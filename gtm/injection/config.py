@@ -1,0 +1,60 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The data that passes from the agent to the injector, and from the injector to a pod's init container."""
+
+from typing import Any, Literal
+
+from msgspec import Struct
+
+Manifest = dict[str, Any]
+
+TEMPLATE_ANNOTATION = "gtm.internal/sidecar-template"
+"""The agent publishes its SidecarTemplate in this annotation of the MutatingWebhookConfiguration."""
+INIT_CONTAINER = "gtm-init"
+SIDECAR_CONTAINER = "gtm-sidecar"
+CONFIG_DIRECTORY = "/etc/gtm-sidecar"
+POD_INFO_DIRECTORY = "/var/run/gtm"
+"""Holds the files `token` and `labels`."""
+ADMIN_PORT = 15000
+FIRST_PROBE_PORT = 15020
+
+ProbeKind = Literal["http", "https", "grpc", "tcp", "metrics"]
+
+
+class AgentConnection(Struct, frozen=True, kw_only=True):
+    """How a sidecar reaches and verifies its agent. Nothing here is secret."""
+
+    address: str
+    cluster: str
+    trust_domain: str
+    bundle_pem: str
+
+
+class SidecarTemplate(Struct, frozen=True, kw_only=True):
+    """The settings that all injected pods of a cluster share."""
+
+    agent: AgentConnection
+    gtm_namespace: str
+    init_image: str
+    envoy_image: str
+    resources: Manifest = {}
+    service_networks: tuple[str, ...] = ()
+
+
+class ProbeTarget(Struct, frozen=True):
+    """An endpoint of the application that the kubelet or Prometheus calls without an identity."""
+
+    kind: ProbeKind
+    port: int
+    path: str = ""
+
+
+class PodConfig(Struct, frozen=True, kw_only=True):
+    """The input of a pod's init container."""
+
+    agent: AgentConnection
+    named_ports: dict[str, int]
+    probes_by_listener_port: dict[int, ProbeTarget]
+    excluded_inbound_ports: tuple[int, ...]
+    excluded_outbound_ports: tuple[int, ...]
+    excluded_outbound_networks: tuple[str, ...]
+    service_networks: tuple[str, ...]

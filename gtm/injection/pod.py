@@ -1,0 +1,93 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Adds the sidecar to one pod or pod template."""
+
+import json
+from collections.abc import Iterable, Iterator, Mapping
+from ipaddress import ip_network
+
+from gtm.injection.config import ADMIN_PORT, Manifest, PodConfig, SidecarTemplate
+from gtm.injection.containers import PROXY_PORT, init_container, sidecar_container, sidecar_volumes
+from gtm.injection.probes import ProbeRewriter, named_ports, parse_port
+from gtm.injection.selection import INJECT_LABEL, all_containers
+from gtm.model.errors import ConfigError
+from gtm.model.interception import (
+    EXCLUDE_INBOUND_PORTS,
+    INBOUND_CAPTURE_PORT,
+    INJECTED_LABEL,
+    OUTBOUND_CAPTURE_PORT,
+    SIDECAR_UID,
+)
+
+EXCLUDE_OUTBOUND_PORTS = "gtm.internal/exclude-outbound-ports"
+EXCLUDE_OUTBOUND_NETWORKS = "gtm.internal/exclude-outbound-networks"
+
+
+def inject_sidecar(original: Manifest, template: SidecarTemplate) -> Manifest:
+    """Return a copy with the sidecar. Raises ConfigError for an invalid annotation or a conflict."""
+    # Unlike deepcopy, this separates probes that share a YAML anchor.
+    pod: Manifest = json.loads(json.dumps(original))
+    metadata = pod["metadata"] = pod.get("metadata") or {}
+    annotations = metadata.get("annotations") or {}
+    excluded_inbound_ports = _annotated_ports(annotations, EXCLUDE_INBOUND_PORTS)
+
+    probes = ProbeRewriter(excluded_inbound_ports)
+    probes.rewrite_scrape(annotations)
+    ports: dict[str, int] = {}
+    for container in all_containers(pod):
+        probes.rewrite_container(container)
+        ports = named_ports(container) | ports
+    if conflicts := list(_conflicts(pod, probes.listener_ports.values())):
+        fix = f"change it, or label the pod {INJECT_LABEL}: disabled"
+        raise ConfigError([f"{conflict}, which the sidecar needs; {fix}" for conflict in conflicts])
+
+    config = PodConfig(
+        agent=template.agent,
+        named_ports=ports,
+        probes_by_listener_port={port: target for target, port in probes.listener_ports.items()},
+        excluded_inbound_ports=excluded_inbound_ports,
+        excluded_outbound_ports=_annotated_ports(annotations, EXCLUDE_OUTBOUND_PORTS),
+        excluded_outbound_networks=_annotated_networks(annotations, EXCLUDE_OUTBOUND_NETWORKS),
+        service_networks=template.service_networks,
+    )
+    metadata["labels"] = (metadata.get("labels") or {}) | {INJECTED_LABEL: "true"}
+    spec = pod["spec"]
+    # These come first, so that the application's init containers also call with the pod's identity.
+    added = [init_container(template, config), sidecar_container(template)]
+    spec["initContainers"] = added + (spec.get("initContainers") or [])
+    spec["volumes"] = (spec.get("volumes") or []) + sidecar_volumes()
+    return pod
+
+
+def _conflicts(pod: Manifest, probe_ports: Iterable[int]) -> Iterator[str]:
+    reserved_ports = {ADMIN_PORT, PROXY_PORT, OUTBOUND_CAPTURE_PORT, INBOUND_CAPTURE_PORT, *probe_ports}
+    pod_user = (pod["spec"].get("securityContext") or {}).get("runAsUser")
+    for container in all_containers(pod):
+        if (container.get("securityContext") or {}).get("runAsUser", pod_user) == SIDECAR_UID:
+            yield f"container {container['name']} uses the user ID {SIDECAR_UID}"
+        for port in container.get("ports") or ():
+            if port["containerPort"] in reserved_ports and port.get("protocol", "TCP") == "TCP":
+                yield f"container {container['name']} uses the port {port['containerPort']}"
+
+
+def _annotated_items(annotations: Mapping[str, str], name: str) -> list[str]:
+    return [item.strip() for item in str(annotations.get(name) or "").split(",") if item.strip()]
+
+
+def _annotated_ports(annotations: Mapping[str, str], name: str) -> tuple[int, ...]:
+    ports = []
+    for item in _annotated_items(annotations, name):
+        if (port := parse_port(item)) is None:
+            raise ConfigError(
+                [f"annotation {name}: {item[:80]!r} is not a port; list numbers, as in 80,5432"]
+            )
+        ports.append(port)
+    return tuple(ports)
+
+
+def _annotated_networks(annotations: Mapping[str, str], name: str) -> tuple[str, ...]:
+    try:
+        return tuple(str(ip_network(item, strict=False)) for item in _annotated_items(annotations, name))
+    except ValueError as error:
+        raise ConfigError(
+            [f"annotation {name}: {error}; list networks, as in 10.0.0.0/8,fd00::/8"]
+        ) from error

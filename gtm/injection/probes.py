@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Points a pod's probes, HTTP hooks and Prometheus annotations at listeners that need no identity."""
+
+from collections.abc import Collection
+from urllib.parse import quote
+
+from gtm.injection.config import FIRST_PROBE_PORT, Manifest, ProbeKind, ProbeTarget
+
+_PROBES = ("startupProbe", "readinessProbe", "livenessProbe")
+_SCRAPE_PORT = "prometheus.io/port"
+_MAX_PORT = 65535
+
+
+def parse_port(value: object) -> int | None:
+    text = str(value)
+    is_number = text.isascii() and text.isdigit() and len(text) <= len(str(_MAX_PORT))
+    return int(text) if is_number and 0 < int(text) <= _MAX_PORT else None
+
+
+def named_ports(container: Manifest) -> dict[str, int]:
+    return {port["name"]: port["containerPort"] for port in container.get("ports") or () if port.get("name")}
+
+
+class ProbeRewriter:
+    """Changes the parts of one pod in place, and assigns a listener port to each distinct target."""
+
+    def __init__(self, excluded_ports: Collection[int]) -> None:
+        self._excluded_ports = excluded_ports
+        self.listener_ports: dict[ProbeTarget, int] = {}
+
+    def rewrite_container(self, container: Manifest) -> None:
+        lifecycle = container.get("lifecycle") or {}
+        handlers = [container.get(name) for name in _PROBES]
+        handlers += [lifecycle.get("postStart"), lifecycle.get("preStop")]
+        for handler in filter(None, handlers):
+            self._rewrite_handler(handler, named_ports(container))
+
+    def rewrite_scrape(self, annotations: dict[str, str]) -> None:
+        port = parse_port(annotations.get(_SCRAPE_PORT))
+        if port is None or port in self._excluded_ports or annotations.get("prometheus.io/scheme") == "https":
+            return
+        if annotations.get("prometheus.io/scrape") == "true":
+            path = _request_path(annotations.get("prometheus.io/path") or "/metrics")
+            annotations[_SCRAPE_PORT] = str(self._listener_port(ProbeTarget("metrics", port, path)))
+
+    def _rewrite_handler(self, handler: Manifest, ports: dict[str, int]) -> None:
+        action = handler.get("httpGet") or handler.get("grpc") or handler.get("tcpSocket")
+        if not action or action.get("host"):
+            return
+        port = parse_port(ports.get(action["port"], action["port"]))
+        if port is None or port in self._excluded_ports:
+            return
+        if handler.get("httpGet"):
+            kind: ProbeKind = "https" if action.get("scheme") == "HTTPS" else "http"
+            path = _request_path(action.get("path") or "/")
+            action.update(port=self._listener_port(ProbeTarget(kind, port, path)), path=path, scheme="HTTP")
+        elif handler.get("grpc"):
+            action["port"] = self._listener_port(ProbeTarget("grpc", port, "/grpc.health.v1.Health/Check"))
+        else:
+            # The sidecar accepts every connection, so a TCP probe would always pass.
+            del handler["tcpSocket"]
+            handler["httpGet"] = {"path": "/", "port": self._listener_port(ProbeTarget("tcp", port))}
+
+    def _listener_port(self, target: ProbeTarget) -> int:
+        return self.listener_ports.setdefault(target, FIRST_PROBE_PORT + len(self.listener_ports))
+
+
+def _request_path(path: str) -> str:
+    """Return the path and query in a form that the kubelet sends unchanged."""
+    return quote("/" + path.partition("#")[0].removeprefix("/"), safe="/?&=%:@!$'()*+,;[]")

@@ -1,0 +1,139 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The chart's webhook, settings and permissions with the agent's server, against a real API server."""
+
+import asyncio
+import json
+import os
+from pathlib import Path
+
+import pytest
+import pytest_asyncio
+import yaml
+from prometheus_client import CollectorRegistry
+
+from gtm.federation.ca.authority import Authority
+from gtm.kubernetes.client import KubernetesApi
+from gtm.settings.load import load_settings
+from gtm.waiting import cancel_and_wait
+from gtm_agent.identities import Identities
+from gtm_agent.injection.missed_pods import MissedPodScanner
+from gtm_agent.local_cluster import LocalCluster
+from gtm_agent.settings import AgentSettings
+from tests.integration.kubernetes.world import AGENT, NEEDS_PLANE
+from tests.support.command import Command
+from tests.support.helm import find, render
+from tests.support.injection import init_container_names, make_pod
+from tests.support.kubernetes import needs, tool
+from tests.support.pki import make_pki
+from tests.support.ports import free_port
+from tests.support.waiting import until_answered
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.asyncio(loop_scope="session"),
+    pytest.mark.kubernetes,
+    NEEDS_PLANE,
+    needs("helm"),
+]
+
+ENABLED = {"gtm.internal/inject": "enabled"}
+DISABLED = {"gtm.internal/inject": "disabled"}
+WEBHOOK = "zz-gtm-edge-injection"
+
+
+async def render_chart(plane, directory, port):
+    pki = make_pki(directory / "pki", ["eu"])
+    Authority.create(directory / "ca", "workloads.test")
+    injection = {"listen": f"127.0.0.1:{port}", "agent_address": "localhost:18003"}
+    settings = {
+        "state_dir": str(directory),
+        "identity": {"dir": str(pki.agent_folder("eu"))},
+        "sources": [{"kubernetes": {"kubeconfig": str(plane.kubeconfig(AGENT))}}],
+        "sidecars": {"ca": str(directory / "ca"), "injection": injection},
+    }
+    values = {
+        "cluster": "eu",
+        "region": "eu",
+        "trustDomain": "eu.test",
+        "etcd": {"endpoints": ["127.0.0.1:1"]},
+        "managers": ["127.0.0.1:1"],
+        "agent": {"sidecarsPort": 18003, "sidecarsCaSecret": "ca", "settings": settings},
+        "injection": {"enabled": True, "serviceNetworks": ["10.96.0.0/16"]},
+    }
+    return await render("gtm-cluster-agent", values, "edge", "--kube-version", await plane.version())
+
+
+@pytest_asyncio.fixture(loop_scope="session")
+async def webhook(cluster, tmp_path):
+    """The agent's webhook task. The API server reaches it by URL, because no node runs Services."""
+    plane, port = cluster.plane, free_port()
+    objects = await render_chart(plane, tmp_path, port)
+    configuration = find(objects, "MutatingWebhookConfiguration", WEBHOOK)
+    for entry in configuration["webhooks"]:
+        entry["clientConfig"] = {"url": f"https://localhost:{port}{entry['clientConfig']['service']['path']}"}
+        entry["timeoutSeconds"] = 30
+    role = find(objects, "ClusterRole", "gtm-edge-agent-injection")
+    binding = find(objects, "ClusterRoleBinding", "gtm-edge-agent-injection")
+    binding["subjects"] = [{"kind": "User", "name": AGENT}]
+    namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "meshed", "labels": ENABLED}}
+    await plane.apply(role, binding, namespace, configuration)
+    (tmp_path / "agent.yaml").write_text(find(objects, "ConfigMap", "edge-agent")["data"]["agent.yaml"])
+    settings = load_settings(AgentSettings, tmp_path / "agent.yaml", {})
+    local = LocalCluster(settings, Identities(settings), CollectorRegistry())
+    async with local.kubernetes:
+        (server,) = [
+            asyncio.create_task(task.run()) for task in local.tasks() if task.name == "sidecar injection"
+        ]
+        try:
+            await until_answered(lambda: is_injected(plane, "meshed", make_pod()), pause_s=0.3)
+            yield server
+        finally:
+            await cancel_and_wait(server)
+            await plane.kubectl("delete", "mutatingwebhookconfiguration", WEBHOOK)
+            await plane.kubectl("delete", "clusterrolebinding", binding["metadata"]["name"])
+
+
+async def create(plane, namespace, pod, dry_run="server"):
+    flags = ("-n", namespace, f"--dry-run={dry_run}", "--validate=false", "-o", "json")
+    return json.loads(await plane.kubectl("create", *flags, "-f", "-", stdin=json.dumps(pod)))
+
+
+async def is_injected(plane, namespace, pod):
+    return init_container_names(await create(plane, namespace, pod)) == ["gtm-init", "gtm-sidecar"]
+
+
+async def test_labels_select_pods_and_the_command_prints_the_same_change(cluster, webhook, tmp_path):
+    plane = cluster.plane
+    assert await is_injected(plane, "shop", make_pod({"labels": ENABLED}))
+    assert not await is_injected(plane, "shop", make_pod())
+    assert not await is_injected(plane, "kube-system", make_pod({"labels": ENABLED}))
+    assert not await is_injected(plane, "meshed", make_pod({"labels": DISABLED}))
+    assert not await is_injected(plane, "meshed", make_pod(spec={"hostNetwork": True}))
+    with pytest.raises(RuntimeError, match="'http' is not a port"):
+        await create(
+            plane, "meshed", make_pod({"annotations": {"gtm.internal/exclude-inbound-ports": "http"}})
+        )
+
+    pod = make_pod(readinessProbe={"httpGet": {"port": 80}}, livenessProbe={"tcpSocket": {"port": 80}})
+    path = tmp_path / "pod.yaml"
+    path.write_text(yaml.safe_dump(pod), encoding="utf-16", newline="\r\n")
+    search_path = f"{Path(tool('kubectl')).parent}:{os.environ['PATH']}"
+    gtm = Command(tmp_path, KUBECONFIG=str(plane.kubeconfig()), PATH=search_path, HOME=str(tmp_path))
+    result = await gtm("inject", "-f", str(path))
+    assert result.code == 0, result.err
+    await plane.kubectl("create", "--dry-run=server", "--validate=strict", "-f", "-", stdin=result.out)
+    from_command = await create(plane, "meshed", yaml.safe_load(result.out))
+    assert from_command["spec"] == (await create(plane, "meshed", pod))["spec"]
+
+
+async def test_a_pod_is_created_during_an_outage_and_reported(cluster, webhook):
+    plane = cluster.plane
+    await create(plane, "meshed", make_pod({"name": "injected"}), "none")
+    await cancel_and_wait(webhook)
+    await create(plane, "meshed", make_pod({"name": "missed"}), "none")
+    await create(plane, "meshed", make_pod({"name": "opted-out", "labels": DISABLED}), "none")
+    await create(plane, "default", make_pod({"name": "labelled", "labels": ENABLED}), "none")
+    async with KubernetesApi(plane.kubeconfig(AGENT)) as api:
+        scanner = MissedPodScanner(api, "gtm")
+        await scanner.scan()
+    assert scanner.pod_names == ("default/labelled", "meshed/missed")
