@@ -11,7 +11,18 @@ from gtm.cli.app import app
 _GROUPS = {
     "inspect": (
         "Commands that inspect the fleet",
-        ("status", "clusters", "services", "witnesses", "events", "explain", "doctor", "whatif", "forecast"),
+        (
+            "status",
+            "clusters",
+            "services",
+            "witnesses",
+            "events",
+            "explain",
+            "doctor",
+            "whatif",
+            "forecast",
+            "dashboard",
+        ),
     ),
     "resources": ("Resource commands", ("apply", "diff", "get", "delete", "analyze", "confirm", "sync")),
     "overrides": ("Drain and override commands", ("drain", "undrain", "override")),
@@ -21,6 +32,7 @@ _GROUPS = {
     "dns": ("DNS commands", ("dns",)),
     "xds": ("Gateway commands", ("xds",)),
     "identity": ("Identity and access commands", ("ca", "federation", "token", "whoami")),
+    "fleet": ("Commands that install gtm on Kubernetes", ("fleet", "inject")),
     "lab": ("Lab commands", ("lab",)),
     "run": (
         "Commands that install and run gtm",
@@ -34,8 +46,8 @@ _SHARED = """\
 | option | variable | description |
 |---|---|---|
 | `--output`, `-o` | `GTM_OUTPUT` | `table` (default), `json` or `yaml`. On commands that print data. |
-| `--api HOST:PORT` | `GTM_API` | Manager addresses, repeated or with commas. Default: the lab's. |
-| `--identity DIR` | `GTM_IDENTITY` | An operator's identity directory. Default: the lab's. |
+| `--api HOST:PORT` | `GTM_API` | Manager addresses, with commas. Default: the lab's or installed fleet's. |
+| `--identity DIR` | `GTM_IDENTITY` | An operator's identity directory. Default: as for `--api`. |
 """
 
 
