@@ -15,6 +15,20 @@ class InboundPort:
 
     port: int
     protocol: InboundProtocol
-    application_address: tuple[str, int]
+    application_address: tuple[str, int] | None
+    """None means the address that the client dialled."""
     security: ServiceSecurity
     accepts_plaintext: bool
+
+    @property
+    def has_policies(self) -> bool:
+        """Whether the port has any authentication or authorization policy."""
+        return self.security.has_any_policy or not self.accepts_plaintext
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InjectedPort:
+    """A service port's policies for injected sidecars, which proxy either its requests or its connections."""
+
+    as_http: InboundPort
+    as_tcp: InboundPort

@@ -38,6 +38,7 @@ from gtm.xds.resources.route import virtual_hosts
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts
 from gtm.xds.resources.telemetry import access_logs_metrics
 from gtm.xds.resources.tls.workloads import workload_validator
+from gtm.xds.sidecar.injected_service import GatewayUse
 from gtm.xds.translator.load_assignments import changed_load_assignments, load_assignments
 from gtm.xds.translator.scoping import ScopedCatalog, scope_catalog
 from gtm.xds.translator.shared_resources import Catalog, ServiceParts
@@ -328,9 +329,26 @@ def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> di
     domain = catalog.trust_bundles.trust_domains.get(cluster)
     if catalog.sidecars is None or domain is None:
         return {}
-    exported = (key for key, parts in catalog.services.items() if cluster in parts.exporters)
-    inbound = catalog.sidecars.resources(cluster, domain, exported, memo)
-    return {SIDECAR: inbound} if inbound else {}
+    exported = [
+        (parts.service, _gateway_use(catalog, parts, cluster))
+        for parts in catalog.services.values()
+        if cluster in parts.exporters
+    ]
+    resources = catalog.sidecars.resources(cluster, domain, exported, memo)
+    return {SIDECAR: resources} if resources else {}
+
+
+def _gateway_use(catalog: Catalog, parts: ServiceParts, cluster: ClusterName) -> GatewayUse:
+    key = parts.service.key
+    policy = catalog.routing[key].policy if key in catalog.routing else None
+    region = catalog.localities[cluster].region if cluster in catalog.localities else ""
+    if catalog.forbids(key, cluster) or (policy is not None and not policy.residency_allows(region, region)):
+        return GatewayUse.REQUIRED
+    if not parts.hosts.egress:
+        return GatewayUse.NEVER
+    if catalog.plugins.by_service.get(key) or parts.patches:
+        return GatewayUse.REQUIRED
+    return GatewayUse.PREFERRED
 
 
 def _findings(catalog: Catalog, cluster: ClusterName) -> tuple[str, ...]:

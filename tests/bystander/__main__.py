@@ -7,15 +7,17 @@ import logging
 import resource
 import sys
 import tempfile
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
 import structlog
 
 from gtm.lab.lab import LabStartError
+from tests.bystander.injected import intercepted_network
 from tests.bystander.runner import DISTURBANCES, SOAK_DISTURBANCES, Runner
 from tests.bystander.verdict import render_report, violations
+from tests.support import pods
 
 
 def main() -> int:
@@ -37,9 +39,12 @@ def main() -> int:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.WARNING))
     folder = Path(tempfile.mkdtemp(prefix="gtm-bystander-"))
-    runner = Runner(folder, partial(print, flush=True), is_soak=options.soak)
+    injects = not options.soak and not pods.SKIP_REASON
+    runner = Runner(folder, partial(print, flush=True), is_soak=options.soak, has_injected_caller=injects)
+    if pods.SKIP_REASON:
+        runner.observations.notes.append(f"the injected caller was skipped: {pods.SKIP_REASON}")
     try:
-        with suppress(KeyboardInterrupt):
+        with suppress(KeyboardInterrupt), intercepted_network() if injects else nullcontext():
             asyncio.run(runner.run(options.seed, options.minutes * 60, kinds))
     except LabStartError as error:
         runner.observations.errors.append(str(error))

@@ -26,6 +26,8 @@ class TrafficPath:
     """The gateway's port for the service's TCP port, or 0 if the path carries no TCP."""
     ca_file: Path | None = None
     """The trust bundle, if the listener uses TLS."""
+    grpc_port: int = 0
+    """The port for gRPC, if it differs from `port`."""
 
     def http_session(self) -> aiohttp.ClientSession:
         tls = ssl.create_default_context(cafile=self.ca_file) if self.ca_file else False
@@ -38,7 +40,7 @@ class TrafficPath:
         )
 
     def grpc_channel(self) -> grpc.aio.Channel:
-        target = f"ipv4:{self.address}:{self.port}"
+        target = f"ipv4:{self.address}:{self.grpc_port or self.port}"
         options = [
             ("grpc.default_authority", f"{self.host}:{GRPC_PORT}"),
             ("grpc.use_local_subchannel_pool", 1),

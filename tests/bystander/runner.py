@@ -13,6 +13,7 @@ from gtm.model.errors import GtmError
 from tests.bystander import bad_clients, operations, soak
 from tests.bystander.clients import CLIENT_ERRORS, describe_error
 from tests.bystander.fleet import Fleet
+from tests.bystander.injected import injected_caller
 from tests.bystander.manifests import adapt_cases
 from tests.bystander.monitor import Monitor
 from tests.bystander.scene import Scene
@@ -58,9 +59,17 @@ def read_golden_inputs() -> dict[str, str]:
 class Runner:
     """One run. `observations` stays readable if the run is interrupted."""
 
-    def __init__(self, folder: Path, progress: Callable[[str], None], *, is_soak: bool = False) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        progress: Callable[[str], None],
+        *,
+        is_soak: bool = False,
+        has_injected_caller: bool = False,
+    ) -> None:
         self.observations = Observations()
         self._progress = lambda text: progress(f"{self._clock():7.1f} s  {text}")
+        self._has_injected_caller = has_injected_caller
         self._is_soak = is_soak
         self._started = time.monotonic()
         self._fleet = Fleet(folder, self._progress)
@@ -96,6 +105,8 @@ class Runner:
                 await stack.enter_async_context(soak.closed_loop_callers(fleet, run))
             # Drains close connections by design, so in the soak the probes only set the pace.
             paths = fleet.bystander_paths()
+            if self._has_injected_caller:
+                paths.append(await stack.enter_async_context(injected_caller(fleet)))
             await stack.enter_async_context(self._traffic.on(paths, record_failures=not self._is_soak))
             first_step_at = self._clock()
             for step in generate_steps(seed, kinds, list(self._cases)):

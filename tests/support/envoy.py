@@ -78,17 +78,23 @@ class Envoy:
 
     @classmethod
     async def start(
-        cls, directory: Path, bootstrap: str, admin: str, *extra_arguments: str, ca_bundle: Path | None = None
+        cls,
+        directory: Path,
+        bootstrap: str,
+        admin: str,
+        *extra_arguments: str,
+        ca_bundle: Path | None = None,
+        wrapper: tuple[str, ...] = (),
     ) -> Self:
         """Start Envoy with this bootstrap, whose admin interface listens on `admin` (host:port).
 
-        `ca_bundle` replaces the system CA bundle.
+        `ca_bundle` replaces the system CA bundle. `wrapper` is a command that executes Envoy.
         """
         config, log = write_file(directory / "bootstrap.json", bootstrap), directory / "envoy.log"
         arguments = ["-c", str(config), "--disable-hot-restart", "--concurrency", "1"]
         arguments += ["--log-path", str(log), "-l", "warning", "--file-flush-interval-msec", "100"]
         stdout = OutputSocket()
-        wrapper = (*_WITH_CA_BUNDLE, str(ca_bundle), SYSTEM_CA_BUNDLE) if ca_bundle is not None else ()
+        wrapper += (*_WITH_CA_BUNDLE, str(ca_bundle), SYSTEM_CA_BUNDLE) if ca_bundle is not None else ()
         with log.open("ab") as errors:  # An abort in the allocator bypasses Envoy's logger.
             process = await asyncio.create_subprocess_exec(
                 *wrapper,

@@ -4,6 +4,7 @@
 Other fields are dropped during decoding, which keeps memory use low with 50,000 endpoints.
 """
 
+from collections.abc import Mapping
 from typing import TypeVar
 
 import msgspec
@@ -41,6 +42,8 @@ class ServiceSpec(msgspec.Struct, frozen=True, rename="camel"):
     session_affinity_config: AffinityConfig | None = None
     internal_traffic_policy: str = ""
     traffic_distribution: str = ""
+    cluster_ips: tuple[str, ...] = msgspec.field(default=(), name="clusterIPs")
+    selector: Mapping[str, str] | None = None
 
     @property
     def affinity_s(self) -> int:

@@ -8,7 +8,7 @@ configuration or key. Workload keys exist only in memory, while a sidecar is con
 import asyncio
 import json
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 
@@ -19,6 +19,7 @@ from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.kubernetes.client import KubernetesApi
 from gtm.model.errors import ConfigError
+from gtm.model.interception import ClusterService
 from gtm.xds.gateway.grpc_clients import GatewaySockets
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
@@ -26,6 +27,7 @@ from gtm.xds.resource import Resource, XdsSnapshot
 from gtm.xds.resources.tls.secrets import key_pair
 from gtm.xds.server.grpc_server import XdsServer
 from gtm.xds.server.snapshot_cache import SnapshotCache
+from gtm.xds.sidecar.interception import InterceptedServices, build_interception, intercepted_services
 from gtm.xds.sidecar.node import CREDENTIAL_HEADER, SidecarOptions
 from gtm.xds.sidecar.sidecar_snapshot import LocalCluster, build_sidecar_snapshot, inbound_resources
 from gtm.xds.sidecar.tls import WORKLOAD_CERTIFICATE
@@ -61,7 +63,7 @@ class _View:
 
 
 class SidecarXdsServer:
-    """The xDS server for sidecars. It polls the gateways' egress addresses.
+    """The xDS server for sidecars. It polls the gateways' egress addresses and the exported Services.
 
     Raises ConfigError if the CA is unusable.
     """
@@ -74,7 +76,11 @@ class SidecarXdsServer:
         kubernetes: KubernetesApi | None,
         egress_addresses: Callable[[], GatewaySockets],
         registry: CollectorRegistry,
+        *,
+        cluster_services: Callable[[], Iterable[ClusterService]] = tuple,
     ) -> None:
+        self._cluster_services = cluster_services
+        self._intercepted = InterceptedServices()
         self._settings = settings
         self._cluster = cluster
         self._identities = identities
@@ -167,13 +173,23 @@ class SidecarXdsServer:
             bundle_pem=identity.bundle_pem.decode(),
             gateway_addresses=tuple(sorted(self._egress_addresses())),
         )
+        if any(view.options.intercept for view in self._views.values()):
+            current = intercepted_services(assignment, self._cluster_services())
+            if current != self._intercepted:  # An unchanged object makes each view's comparison cheap.
+                self._intercepted = current
         for name, view in self._views.items():
             secret = self._certificates.get(view.workload, _Certificate()).secret
             inbound = inbound_resources(assignment, view.workload.namespace, view.options.service)
-            if secret is not None and view.last_snapshot_inputs != (local, secret, inbound):
-                snapshot = build_sidecar_snapshot(local, view.options, secret, inbound)
-                self._snapshots.publish(name, snapshot, wake_others=False)
-                view.last_snapshot_inputs = (local, secret, inbound)
+            intercepted = self._intercepted if view.options.intercept else None
+            inputs = (local, secret, inbound, intercepted)
+            if secret is None or view.last_snapshot_inputs == inputs:
+                continue
+            interception = []
+            if intercepted is not None:
+                interception = build_interception(intercepted, view.workload.namespace, view.options)
+            snapshot = build_sidecar_snapshot(local, view.options, secret, inbound, interception)
+            self._snapshots.publish(name, snapshot, wake_others=False)
+            view.last_snapshot_inputs = inputs
 
     async def _renew(self, workload: Workload, certificate: _Certificate) -> None:
         """Issue a new certificate. After a failure, the current one stays in effect."""

@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Translates and checks the `ingress` ports of Sidecar resources for each service. Pure.
+"""Translates the inbound ports of each service's sidecars, and checks Sidecar resources' `ingress`. Pure.
 
 A port whose policies cannot be determined gets no listener.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 
 from gtm.model.document import (
     AuthorizationPolicy,
@@ -16,10 +17,10 @@ from gtm.model.document import (
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
 from gtm.model.document.istio.sidecar import SidecarIngressPart
 from gtm.model.ids import ServiceKey
-from gtm.model.sidecar import InboundPort, InboundProtocol
+from gtm.model.sidecar import InboundPort, InboundProtocol, InjectedPort
 from gtm.policy.translate.authorization import by_target, security_of
 from gtm.policy.translate.authorization_tcp import connection_security
-from gtm.policy.translate.peer_authentication import effective_mtls
+from gtm.policy.translate.peer_authentication import effective_mtls, is_strict
 
 _PROTOCOLS: Mapping[str, InboundProtocol] = {
     "HTTP": "http1",
@@ -66,6 +67,31 @@ def inbound_ports(
             )
             ports[service.service] = (*ports.get(service.service, ()), port)
     return ports
+
+
+def injected_ports(
+    service: GlobalService,
+    policies: Sequence[AuthorizationPolicy],
+    request_authentications: Sequence[RequestAuthentication],
+    peer_authentications: Sequence[PeerAuthentication],
+) -> tuple[InjectedPort, ...]:
+    """Return all ports of a service with their policies. Injected sidecars need no Sidecar resource."""
+    if not service.spec.ports:
+        return ()
+    ports = []
+    for single_port in service.by_port():
+        number = single_port.spec.ports[0].port
+        as_http = InboundPort(
+            port=number,
+            protocol="http1",
+            application_address=None,
+            security=security_of(single_port, policies, request_authentications),
+            accepts_plaintext=not is_strict(service, number, peer_authentications),
+        )
+        # With `tls`, the sidecar leaves the application's own handshakes alone.
+        as_tcp = replace(as_http, protocol="tls", security=connection_security(single_port, policies))
+        ports.append(InjectedPort(as_http=as_http, as_tcp=as_tcp))
+    return tuple(ports)
 
 
 def _applied(

@@ -15,6 +15,7 @@ from envoy.config.endpoint.v3 import endpoint_components_pb2, endpoint_pb2
 from envoy.config.listener.v3 import listener_pb2
 
 from gtm.model.ids import ServiceKey
+from gtm.model.interception import is_port_intercepted
 from gtm.model.locality import Locality
 from gtm.xds.resource import (
     CLUSTER,
@@ -436,7 +437,13 @@ def _zone_group(
         locality=locality_message(zone.locality),
         load_balancing_weight=uint32(weight_multiplier * max(zone.weight, 1)),
         lb_endpoints=[
-            local_endpoint(endpoint.address, endpoint.port, endpoint.health, metadata)
+            local_endpoint(
+                endpoint.address,
+                endpoint.port,
+                endpoint.health,
+                metadata,
+                has_sidecar=is_port_intercepted(endpoint.labels, endpoint.port),
+            )
             for endpoint in zone.endpoints
         ],
     )

@@ -6,7 +6,6 @@ Envoy reloads the token and the trust bundle when their files are replaced. This
 """
 
 import json
-from dataclasses import asdict
 from pathlib import PurePath
 
 from gtm.model.ids import ClusterName
@@ -57,7 +56,7 @@ def render_sidecar_bootstrap(
     ]
     trust: Json = {"validation_context_sds_secret_config": file_secret_reference(secrets_directory, _TRUST)}
     document = {
-        "node": {"id": node_id, "cluster": cluster, "metadata": asdict(options)},
+        "node": {"id": node_id, "cluster": cluster, "metadata": options.to_metadata()},
         **admin_and_limits(admin_address, memory_limit_bytes),
         "dynamic_resources": DYNAMIC_RESOURCES,
         "static_resources": {"clusters": [agent_cluster(agent_address, trust, filters)]},

@@ -14,12 +14,17 @@ from envoy.extensions.filters.http.router.v3 import router_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import (
     http_connection_manager_pb2 as hcm_pb2,
 )
+from envoy.extensions.retry.host.previous_hosts.v3 import previous_hosts_pb2
 from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 
 from gtm.xds.resource import ROUTE, Resource, make_resource
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.proto import ads_config_source, boolean, pack, pack_into, seconds
 from gtm.xds.sidecar.tls import MAX_CONNECTION_S
+
+GATEWAYS = "gateways"
+"""The Envoy cluster of the local gateways."""
+GATEWAY_ATTEMPTS = 3
 
 
 def connection_manager(
@@ -55,6 +60,21 @@ def route_to(cluster: str) -> route_components_pb2.Route:
         match=route_components_pb2.RouteMatch(prefix="/"),
         route=route_components_pb2.RouteAction(cluster=cluster, timeout=seconds(0)),
     )
+
+
+def route_to_gateways() -> route_components_pb2.Route:
+    """Build a route that tries another gateway if one is unreachable."""
+    route = route_to(GATEWAYS)
+    retries = route.route.retry_policy
+    # Only requests that no gateway has received are retried, so every method is safe.
+    retries.retry_on = "connect-failure,refused-stream,reset-before-request"
+    retries.num_retries.value = GATEWAY_ATTEMPTS - 1
+    retries.host_selection_retry_max_attempts = 5
+    other_host = pack(previous_hosts_pb2.PreviousHostsPredicate())
+    retries.retry_host_predicate.add(
+        name="envoy.retry_host_predicates.previous_hosts", typed_config=other_host
+    )
+    return route
 
 
 def route_configuration(name: str, routes: Iterable[route_components_pb2.Route]) -> Resource:

@@ -5,7 +5,7 @@ HTTP policies are in the route configuration, so a change applies to the next re
 agent sets the listeners' IP address.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from envoy.config.cluster.v3 import cluster_pb2
 from envoy.config.core.v3 import base_pb2, protocol_pb2
@@ -35,14 +35,24 @@ _OVERWRITE = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
 
 def build_inbound(service: ServiceKey, ports: Sequence[InboundPort], trust: SidecarTrust) -> Resource:
     """Build a service's inbound resources, packed into one resource for the agent."""
-    packed = discovery_pb2.DeltaDiscoveryResponse()
     resources = list(jwt_authn_rbac.build_jwks_clusters(port.security for port in ports))
     for port in ports:
         resources.extend(_port_resources(port, trust))
+    return pack_resources(str(service), resources)
+
+
+def pack_resources(name: str, resources: Iterable[Resource]) -> Resource:
+    """Pack a sidecar's resources into one resource of an assignment."""
+    packed = discovery_pb2.DeltaDiscoveryResponse()
     for resource in resources:
         item = packed.resources.add(name=resource.name, version=resource.version)
         item.resource.type_url, item.resource.value = resource.type_url, resource.body
-    return make_resource(SIDECAR, str(service), packed)
+    return make_resource(SIDECAR, name, packed)
+
+
+def unpack_resources(packed: Resource) -> list[Resource]:
+    items = discovery_pb2.DeltaDiscoveryResponse.FromString(packed.body).resources
+    return [Resource(item.resource.type_url, item.name, item.version, item.resource.value) for item in items]
 
 
 def _port_resources(port: InboundPort, trust: SidecarTrust) -> Iterator[Resource]:
@@ -52,20 +62,36 @@ def _port_resources(port: InboundPort, trust: SidecarTrust) -> Iterator[Resource
     )
     cluster.per_connection_buffer_limit_bytes.value = http_limits.CONNECTION_BUFFER_BYTES
     cluster.load_assignment.cluster_name = name
-    endpoint = cluster.load_assignment.endpoints.add().lb_endpoints.add().endpoint
-    endpoint.address.CopyFrom(socket_address(*port.application_address))
-    protocols: Sequence[str] = ()
-    if port.protocol in {"tcp", "tls"}:
-        secure = _tcp_filters(name, authorization.for_connections(port, trust))
-        plain = _tcp_filters(name, port.security.for_clients())
-    else:
-        secure = plain = [_http_filter(name, port, trust)]
-        protocols = ("h2", "http/1.1")
+    if port.application_address is not None:
+        endpoint = cluster.load_assignment.endpoints.add().lb_endpoints.add().endpoint
+        endpoint.address.CopyFrom(socket_address(*port.application_address))
+    if port.protocol not in {"tcp", "tls"}:
         http.set_upstream_protocol(
             cluster, protocol_pb2.Http2ProtocolOptions() if port.protocol == "http2" else None
         )
-        yield _routes(name, port, trust)
+        yield build_routes(name, name, port, trust)
     yield make_resource(CLUSTER, name, cluster)
+    yield make_resource(LISTENER, name, build_listener(name, name, port, trust))
+
+
+def build_listener(
+    name: str,
+    envoy_cluster_name: str,
+    port: InboundPort,
+    trust: SidecarTrust,
+    tcp_idle_timeout_s: float | None = None,
+) -> listener_pb2.Listener:
+    """Build a port's listener, with the mutual TLS chain first. HTTP uses the route configuration `name`."""
+    protocols: Sequence[str] = ()
+    if port.protocol in {"tcp", "tls"}:
+        proxy = tcp_proxy_pb2.TcpProxy(stat_prefix=name, cluster=envoy_cluster_name)
+        if tcp_idle_timeout_s is not None:
+            proxy.idle_timeout.CopyFrom(seconds(tcp_idle_timeout_s))
+        secure = _tcp_filters(proxy, authorization.for_connections(port, trust))
+        plain = _tcp_filters(proxy, port.security.for_clients())
+    else:
+        secure = plain = [_http_filter(name, port, trust)]
+        protocols = ("h2", "http/1.1")
     listener = listener_pb2.Listener(name=name, address=socket_address(DEFAULT_INBOUND, port.port))
     listener.per_connection_buffer_limit_bytes.value = http_limits.CONNECTION_BUFFER_BYTES
     chain = listener.filter_chains.add(
@@ -76,7 +102,7 @@ def _port_resources(port: InboundPort, trust: SidecarTrust) -> Iterator[Resource
     if port.accepts_plaintext:
         _accept_plaintext(listener, port, chain)
         listener.filter_chains.add(filters=plain)
-    yield make_resource(LISTENER, name, listener)
+    return listener
 
 
 def _accept_plaintext(
@@ -95,13 +121,14 @@ def _accept_plaintext(
         mtls_chain.filter_chain_match.transport_protocol = "tls"
 
 
-def _tcp_filters(envoy_cluster_name: str, security: ServiceSecurity) -> list[listener_components_pb2.Filter]:
-    proxy = pack(tcp_proxy_pb2.TcpProxy(stat_prefix=envoy_cluster_name, cluster=envoy_cluster_name))
+def _tcp_filters(
+    proxy: tcp_proxy_pb2.TcpProxy, security: ServiceSecurity
+) -> list[listener_components_pb2.Filter]:
     return [
         listener_components_pb2.Filter(
             name="gtm.rbac", typed_config=pack(jwt_authn_rbac.build_network_rbac(security))
         ),
-        listener_components_pb2.Filter(name="envoy.filters.network.tcp_proxy", typed_config=proxy),
+        listener_components_pb2.Filter(name="envoy.filters.network.tcp_proxy", typed_config=pack(proxy)),
     ]
 
 
@@ -121,7 +148,7 @@ def _http_filter(
     return http.manager_filter(manager)
 
 
-def _routes(envoy_cluster_name: str, port: InboundPort, trust: SidecarTrust) -> Resource:
+def build_routes(name: str, envoy_cluster_name: str, port: InboundPort, trust: SidecarTrust) -> Resource:
     proxied, direct = http.route_to(envoy_cluster_name), http.route_to(envoy_cluster_name)
     peer = proxied.match.headers.add(name=PEER_HEADER)
     peer.string_match.exact = f"peer={trust.gateway_spiffe_id}"
@@ -133,4 +160,4 @@ def _routes(envoy_cluster_name: str, port: InboundPort, trust: SidecarTrust) -> 
         jwt_authn_rbac.apply_security(route, security)
         route.request_headers_to_remove.append(PEER_HEADER)
         route.request_headers_to_add.append(header_value_option(WORKLOAD_HEADER, caller, _OVERWRITE))
-    return http.route_configuration(envoy_cluster_name, [proxied, direct])
+    return http.route_configuration(name, [proxied, direct])

@@ -3,7 +3,7 @@
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, fields
 from ipaddress import ip_address
 from typing import Self
 
@@ -24,15 +24,27 @@ class SidecarOptions:
     - `inbound`: the IP address of the inbound listeners, unless the Sidecar resource sets `bind`.
     - `outbound`: `address:port` of the outbound listener. It must be a loopback address, because everyone who
       reaches the listener acts as the workload.
+    - `intercept`: the IP families of an injected sidecar: `ipv4`, `ipv6` or `ipv4,ipv6`. '' = not injected.
+    - `labels`, `named_ports`: an injected pod's labels and named container ports, as `name=value,...`.
     """
 
     service: str = ""
     inbound: str = DEFAULT_INBOUND
     outbound: str = DEFAULT_OUTBOUND
+    intercept: str = ""
+    labels: str = ""
+    named_ports: str = ""
 
     def __post_init__(self) -> None:
         if self.service and not re.fullmatch(LABEL, self.service):
             raise WireError(f"service {self.service[:80]!r} is not a service name; omit the namespace")
+        if self.intercept not in {"", "ipv4", "ipv6", "ipv4,ipv6"}:
+            raise WireError(f"intercept {self.intercept[:80]!r} must be 'ipv4', 'ipv6' or 'ipv4,ipv6'")
+        if self.intercept and self.service:
+            raise WireError("intercept excludes service, because the pod's labels select its services")
+        for name, number in _pairs(self.named_ports):
+            if not (re.fullmatch("[0-9]{1,5}", number) and 0 < int(number) <= _MAX_PORT):
+                raise WireError(f"named port {name[:80]!r} must have a number between 1 and {_MAX_PORT}")
         try:
             ip_address(self.inbound)
             address, port = self.outbound_socket
@@ -51,9 +63,29 @@ class SidecarOptions:
         address, _, port = self.outbound.rpartition(":")
         return address.strip("[]"), int(port)
 
+    @property
+    def ip_families(self) -> tuple[str, ...]:
+        return tuple(self.intercept.split(","))
+
+    @property
+    def pod_labels(self) -> frozenset[tuple[str, str]]:
+        return frozenset(_pairs(self.labels))
+
+    @property
+    def container_ports(self) -> dict[str, int]:
+        return {name: int(number) for name, number in _pairs(self.named_ports)}
+
+    def to_metadata(self) -> dict[str, str]:
+        """Return the node metadata. The options of injected sidecars are omitted unless they are set."""
+        return {name: value for name, value in asdict(self).items() if value or name == "service"}
+
     @classmethod
     def from_metadata(cls, metadata: Mapping[str, str]) -> Self:
         """Read the options from node metadata. Raises WireError if they are invalid."""
-        return cls(
-            **{name: metadata[name] for name in ("service", "inbound", "outbound") if name in metadata}
-        )
+        return cls(**{field.name: metadata[field.name] for field in fields(cls) if field.name in metadata})
+
+
+def _pairs(text: str) -> list[tuple[str, str]]:
+    """Parse `name=value,...`."""
+    items = (item.partition("=") for item in text.split(",") if item)
+    return [(name, value) for name, _, value in items]

@@ -5,7 +5,7 @@ All outbound requests go to the local gateways, which route them by host. From t
 only its own service's inbound resources and the public trust bundles.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 
@@ -13,8 +13,6 @@ from envoy.config.cluster.v3 import cluster_pb2
 from envoy.config.core.v3 import protocol_pb2
 from envoy.config.endpoint.v3 import endpoint_pb2
 from envoy.config.listener.v3 import listener_pb2
-from envoy.extensions.retry.host.previous_hosts.v3 import previous_hosts_pb2
-from envoy.service.discovery.v3 import discovery_pb2
 
 from gtm.model.ids import ClusterName, Position, ServiceKey
 from gtm.xds.resource import (
@@ -32,12 +30,13 @@ from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
 from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.names import WORKLOAD_TRUST, gateway_id
-from gtm.xds.resources.proto import ads_config_source, pack, seconds
+from gtm.xds.resources.proto import ads_config_source, seconds
 from gtm.xds.resources.tls.secrets import validator
 from gtm.xds.sidecar import http, tls
+from gtm.xds.sidecar.inbound import unpack_resources
 from gtm.xds.sidecar.node import SidecarOptions
 
-_OUTBOUND, _GATEWAYS = "outbound", "gateways"
+_OUTBOUND = "outbound"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,24 +66,25 @@ def build_sidecar_snapshot(
     options: SidecarOptions,
     key_pair: Resource,
     inbound: tuple[Resource, Resource] | None,
+    interception: Iterable[Resource] = (),
 ) -> XdsSnapshot:
     """Build a sidecar's snapshot. `inbound` is the result of `inbound_resources`."""
     resources = [key_pair, *_gateway_resources(local_cluster), _outbound_listener(*options.outbound_socket)]
     if inbound is not None:
         packed, trust = inbound
         resources += [trust, *_unpack_inbound(packed, options.inbound)]
-    return make_snapshot(Position(0, 0), resources)
+    return make_snapshot(Position(0, 0), [*resources, *interception])
 
 
 def _unpack_inbound(inbound: Resource, address: str) -> Iterator[Resource]:
     """Yield a service's inbound resources, with the listeners bound to `address`."""
-    for item in discovery_pb2.DeltaDiscoveryResponse.FromString(inbound.body).resources:
-        if item.resource.type_url == LISTENER:
-            listener = listener_pb2.Listener.FromString(item.resource.value)
+    for resource in unpack_resources(inbound):
+        if resource.type_url == LISTENER:
+            listener = listener_pb2.Listener.FromString(resource.body)
             listener.address.CopyFrom(socket_address(address, listener.address.socket_address.port_value))
-            yield make_resource(LISTENER, item.name, listener)
+            yield make_resource(LISTENER, resource.name, listener)
         else:
-            yield Resource(item.resource.type_url, item.name, item.version, item.resource.value)
+            yield resource
 
 
 def _outbound_listener(address: str, port: int) -> Resource:
@@ -97,32 +97,23 @@ def _outbound_listener(address: str, port: int) -> Resource:
 @lru_cache(maxsize=1)
 def _gateway_resources(local: LocalCluster) -> tuple[Resource, ...]:
     """Build the route, cluster, endpoints and validator that lead to the gateways."""
-    route = http.route_to(_GATEWAYS)
-    retries = route.route.retry_policy
-    # Only requests that no gateway has received are retried, so every method is safe.
-    retries.retry_on = "connect-failure,refused-stream,reset-before-request"
-    retries.num_retries.value = 2
-    retries.host_selection_retry_max_attempts = 5
-    other_host = pack(previous_hosts_pb2.PreviousHostsPredicate())
-    retries.retry_host_predicate.add(
-        name="envoy.retry_host_predicates.previous_hosts", typed_config=other_host
-    )
-    endpoints = endpoint_pb2.ClusterLoadAssignment(cluster_name=_GATEWAYS)
+    route = http.route_to_gateways()
+    endpoints = endpoint_pb2.ClusterLoadAssignment(cluster_name=http.GATEWAYS)
     group = endpoints.endpoints.add()
     for address, port in local.gateway_addresses:
         group.lb_endpoints.add().endpoint.address.CopyFrom(socket_address(address, port))
     identities = [gateway_id(local.trust_domain, local.name)]
     return (
         http.route_configuration(_OUTBOUND, [route]),
-        make_resource(CLUSTER, _GATEWAYS, _gateway_cluster(local.name)),
-        make_resource(ENDPOINT, _GATEWAYS, endpoints),
+        make_resource(CLUSTER, http.GATEWAYS, _gateway_cluster(local.name)),
+        make_resource(ENDPOINT, http.GATEWAYS, endpoints),
         validator(tls.OWN_GATEWAY_TRUST, {local.trust_domain: local.bundle_pem}, identities),
     )
 
 
 def _gateway_cluster(name: ClusterName) -> cluster_pb2.Cluster:
     cluster = cluster_pb2.Cluster(
-        name=_GATEWAYS,
+        name=http.GATEWAYS,
         type=cluster_pb2.Cluster.EDS,
         eds_cluster_config=cluster_pb2.Cluster.EdsClusterConfig(eds_config=ads_config_source()),
         connect_timeout=seconds(2),

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Builds the part of an assignment that configures the inbound side of the cluster's sidecars. Pure."""
+"""Builds the part of an assignment that configures the cluster's sidecars. Pure."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -13,16 +13,19 @@ from gtm.model.document import (
     WorkloadIdentity,
 )
 from gtm.model.ids import ClusterName, ServiceKey
-from gtm.model.sidecar import InboundPort
+from gtm.model.sidecar import InboundPort, InjectedPort
 from gtm.model.workload_identity import WorkloadTrust, read_workload_trust
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.by_kind import DocumentsByKind
-from gtm.policy.translate.sidecar_ingress import inbound_ports
+from gtm.policy.translate.authorization import by_target
+from gtm.policy.translate.sidecar_ingress import inbound_ports, injected_ports
+from gtm.xds.ir.service import Service
 from gtm.xds.resource import Resource
 from gtm.xds.resources.names import gateway_id
 from gtm.xds.sidecar.authorization import SidecarTrust
 from gtm.xds.sidecar.inbound import build_inbound
+from gtm.xds.sidecar.injected_service import GatewayUse, build_injected_service
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,11 +35,16 @@ class FleetSidecars:
     ports: Mapping[ServiceKey, tuple[InboundPort, ...]]
     identity: WorkloadIdentity
     trust: WorkloadTrust
+    injected_ports: Mapping[ServiceKey, tuple[InjectedPort, ...]]
 
     def resources(
-        self, cluster: ClusterName, trust_domain: str, exported: Iterable[ServiceKey], memo: Memo
+        self,
+        cluster: ClusterName,
+        trust_domain: str,
+        exported: Iterable[tuple[Service, GatewayUse]],
+        memo: Memo,
     ) -> dict[str, Resource]:
-        """Build the inbound resources of a cluster's exported services, by name."""
+        """Build the sidecar resources of a cluster's exported services, by name."""
         trust = SidecarTrust(
             trust_domain=trust_domain,
             gateway_spiffe_id=gateway_id(trust_domain, cluster),
@@ -45,22 +53,21 @@ class FleetSidecars:
             ),
             fleet_trust=self.trust,
         )
-        return {
-            str(key): memo.call(key, build_inbound, key, self.ports[key], trust)
-            for key in exported
-            if key in self.ports
-        }
+        resources = []
+        for service, gateway_use in exported:
+            key = service.key
+            if key in self.ports:
+                resources.append(memo.call(key, build_inbound, key, self.ports[key], trust))
+            if ports := self.injected_ports.get(key):
+                resources.append(memo.call(key, build_injected_service, service, ports, trust, gateway_use))
+        return {resource.name: resource for resource in resources}
 
 
 def read_sidecars(world: World, memo: Memo) -> FleetSidecars | None:
-    """Return the fleet's inbound ports, or None without a WorkloadIdentity or without any `ingress`."""
+    """Return the fleet's inbound ports, or None without a WorkloadIdentity."""
     identity, documents = world.workload_identity(), DocumentsByKind(world, memo)
     trust = read_workload_trust(identity, world.clusters().values())
-    if (
-        identity is None
-        or trust is None
-        or not any(sidecar.spec.ingress for sidecar in documents.of(Sidecar))
-    ):
+    if identity is None or trust is None:
         return None
     ports = memo.call(
         "",
@@ -71,4 +78,23 @@ def read_sidecars(world: World, memo: Memo) -> FleetSidecars | None:
         documents.of(RequestAuthentication),
         documents.of(PeerAuthentication),
     )
-    return FleetSidecars(ports, identity, trust)
+    return FleetSidecars(ports, identity, trust, _read_injected_ports(documents, memo))
+
+
+def _read_injected_ports(
+    documents: DocumentsByKind, memo: Memo
+) -> dict[ServiceKey, tuple[InjectedPort, ...]]:
+    policies = by_target(documents.of(AuthorizationPolicy))
+    jwt_rules = by_target(documents.of(RequestAuthentication))
+    peer_rules = by_target(documents.of(PeerAuthentication))
+    return {
+        service.service: memo.call(
+            service.service,
+            injected_ports,
+            service,
+            policies.of(service),
+            jwt_rules.of(service),
+            peer_rules.of(service),
+        )
+        for service in documents.of(GlobalService)
+    }

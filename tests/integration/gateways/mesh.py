@@ -96,6 +96,7 @@ class Site:
     faults: Settings = field(default_factory=dict)
     loads: list[GatewayLoad] = field(default_factory=list)
     modules: WasmModules | None = None
+    bind_address: str = ""
 
     def __post_init__(self) -> None:
         self.board = SnapshotCache()
@@ -222,7 +223,10 @@ class Site:
 
     def _bind(self) -> LocalGateway:
         return replace(
-            self.bound, address=self.address, http3=self.public_keys is not None, **port_fields(self.ports)
+            self.bound,
+            address=self.bind_address or self.address,
+            http3=self.public_keys is not None,
+            **port_fields(self.ports),
         )
 
     def _endpoints(self) -> dict[ServiceKey, tuple[LocalEndpoint, ...]]:
@@ -305,6 +309,7 @@ async def running_mesh(
     public_keys: Mapping[str, tuple[bytes, bytes]] | None = None,
     tls: ssl.SSLContext | None = None,
     arguments: tuple[str, ...] = (),
+    bind_address: str = "",
 ) -> AsyncIterator[Mesh]:
     """Start everything; every cluster exports every service with so many backends.
 
@@ -312,7 +317,10 @@ async def running_mesh(
     of services with that protocol speak, `arguments` are more of them for each Envoy.
     """
     names = list(names)
-    sites = {n: Site(n, f"127.0.61.{i + 1}", pki, root / n, arguments=arguments) for i, n in enumerate(names)}
+    sites = {
+        n: Site(n, f"127.0.61.{i + 1}", pki, root / n, arguments=arguments, bind_address=bind_address)
+        for i, n in enumerate(names)
+    }
     for name, pair in (public_keys or {}).items():
         sites[name].public_keys = pair
     protocols = {str(doc.service): doc.spec.ports[0].protocol for doc in services}

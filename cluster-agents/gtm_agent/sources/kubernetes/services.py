@@ -18,6 +18,7 @@ from typing import TypeVar
 
 from gtm.kubernetes.objects import Object, ObjectChange
 from gtm.model.ids import ServiceKey
+from gtm.model.interception import EXCLUDE_INBOUND_PORTS, INTERCEPT, ClusterService
 from gtm.model.locality import Locality
 from gtm.model.multicluster_service import Conflict, Export, ExportedPort
 from gtm.model.report import ServicePort
@@ -82,6 +83,14 @@ class Inventory:
     def service(self, key: ServiceKey) -> Service | None:
         """Return a Service, whether or not it is exported."""
         return self._services.get(key)
+
+    def cluster_services(self) -> list[ClusterService]:
+        """Return the exported Services as injected sidecars need them."""
+        return [
+            _cluster_service(self._services[key], options)
+            for key, options in self._export_options.items()
+            if key in self._services
+        ]
 
     def subject(self, key: ServiceKey) -> EventSubject | None:
         """Return the object that configures a service's export."""
@@ -173,9 +182,12 @@ class Inventory:
                     self._changed_nodes.add(change.key.name)
 
     def update_pods(self, changes: Iterable[ObjectChange[Object]]) -> None:
-        """Record pod labels, which subsets select by."""
+        """Record pod labels, which subsets select by, and the ports that bypass an injected sidecar."""
         for change in changes:
             labels = (change.object.metadata.labels if change.object else None) or _NO_LABELS
+            annotations = (change.object.metadata.annotations if change.object else None) or _NO_LABELS
+            if EXCLUDE_INBOUND_PORTS in annotations:
+                labels = {**labels, EXCLUDE_INBOUND_PORTS: annotations[EXCLUDE_INBOUND_PORTS]}
             if self._pods.get(change.key, _NO_LABELS) != labels:
                 _set_or_remove(self._pods, change.key, labels if change.object else None)
                 self._changed_pods.add(change.key)
@@ -312,6 +324,18 @@ class Inventory:
         if has_address_annotation(service) and not self._service_addresses:
             return (f"annotation {ADDRESS}: is ignored; add `service` to `hosts` in the agent's settings",)
         return address_errors(service)
+
+
+def _cluster_service(service: Service, options: ExportOptions) -> ClusterService:
+    spec = service.spec
+    opts_out = (service.metadata.annotations or _NO_LABELS).get(INTERCEPT, "").strip().lower() == "false"
+    others = [port for port in spec.ports if port.protocol == "TCP" and port.port != options.port.port]
+    return ClusterService(
+        key=service.metadata.key,
+        cluster_ips=() if opts_out or spec.cluster_ip == _HEADLESS else spec.cluster_ips,
+        selector=frozenset((spec.selector or _NO_LABELS).items()),
+        target_ports=tuple((port.port, port.target_port or port.port) for port in (options.port, *others)),
+    )
 
 
 def _load_balancers(service: Service, port: int) -> tuple[Balancer, ...] | None:

@@ -15,6 +15,7 @@ from gtm.kubernetes.client import KubernetesApi
 from gtm.kubernetes.informer import Informer, InformerMetrics, WatchedResource
 from gtm.kubernetes.objects import Object, ObjectChange
 from gtm.model.ids import ServiceKey
+from gtm.model.interception import ClusterService
 from gtm.model.multicluster_service import Conflict
 from gtm_agent.kubernetes.core_types import EndpointSlice, Kind, Service
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
@@ -97,6 +98,7 @@ class KubernetesSource:
         self._status_writer = ExportStatusWriter(api, inventory, lambda: self._exports.path)
         self._changed = asyncio.Event()
         self._labels_wanted = asyncio.Event()
+        self._requires_labels = False
         Gauge(
             "gtm_source_faults", "Services that cannot be exported as configured", registry=registry
         ).set_function(lambda: len(inventory.errors))
@@ -109,6 +111,10 @@ class KubernetesSource:
         """Return the addresses of a Service's ready endpoints, whether or not it is exported."""
         return self._inventory.addresses(key)
 
+    def cluster_services(self) -> list[ClusterService]:
+        """Return the exported Services as injected sidecars need them."""
+        return self._inventory.cluster_services()
+
     def set_conflicts(self, conflicts: Mapping[ServiceKey, Sequence[Conflict]]) -> None:
         """Set the export conflicts to show in each ServiceExport's status."""
         self._inventory.set_conflicts(conflicts)
@@ -117,6 +123,11 @@ class KubernetesSource:
     def want_labels(self) -> None:
         """Start watching pod metadata, to add the pod labels that subsets select by."""
         self._labels_wanted.set()
+
+    def require_labels(self) -> None:
+        """Report no endpoint before pods are listed, so that a restart never hides an injected sidecar."""
+        self._requires_labels = True
+        self.want_labels()
 
     def _host_informers(
         self, host_kinds: Collection[str]
@@ -134,7 +145,10 @@ class KubernetesSource:
         async with asyncio.TaskGroup() as group:
             for informer in self._informers:
                 group.create_task(informer.run())
-            group.create_task(self._follow_pods())
+            pods_listed = asyncio.Event()
+            group.create_task(self._follow_pods(pods_listed))
+            if self._requires_labels:
+                await pods_listed.wait()
             for informer in self._informers:
                 await informer.listed.wait()
             on_services(self._inventory.all_services())
@@ -148,9 +162,13 @@ class KubernetesSource:
                 if services is not None:
                     on_services(services)
 
-    async def _follow_pods(self) -> None:
+    async def _follow_pods(self, listed: asyncio.Event) -> None:
         await self._labels_wanted.wait()
-        await self._informer(PODS, self._inventory.update_pods).run()
+        pods = self._informer(PODS, self._inventory.update_pods)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(pods.run())
+            await pods.listed.wait()
+            listed.set()
 
     def _informer(
         self, resource: WatchedResource[Kind], apply_changes: Callable[[Iterable[ObjectChange[Kind]]], None]

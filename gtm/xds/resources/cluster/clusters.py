@@ -94,6 +94,7 @@ def _build_egress_cluster(
     # An HTTP request names its service. Other protocols name it in the SNI.
     protocols = ("h2",) if _uses_http2(port, subset) else ()
     host = "" if port.protocol == "http" else names.tcp_host(service.key, port.number, subset)
+    _add_sidecar_socket(cluster, service, port, subset)
     cluster.MergeFromString(_local_socket_match(*_endpoint_settings(service, port, subset)))
     # Concatenating serialised messages merges them, which avoids parsing.
     socket_matches = [_peer_socket_match(peer, protocols, host) for peer in peers]
@@ -113,6 +114,18 @@ def _local_socket_match(
         cluster, match_name, names.LOCAL_ZONE, _endpoint_socket(tls, alpn_protocols, spiffe_id_patterns)
     )
     return bytes(cluster.SerializeToString())
+
+
+def _add_sidecar_socket(cluster: cluster_pb2.Cluster, service: Service, port: Port, subset: str) -> None:
+    """Use mutual TLS to the HTTP ports of injected pods, unless a DestinationRule sets the TLS mode."""
+    if service.callers.workload_trust is None or service.is_external:
+        return
+    if port.protocol != "http" or _tls(port, subset) is not None:
+        return
+    ids = workloads.endpoint_id_patterns(ClientTlsPart(), service.key.namespace)
+    socket = transport_socket.workload_upstream_socket(ids, "", _protocols(port, subset))
+    _add_socket_match(cluster, names.SIDECAR_LABEL, names.LOCAL_ZONE, socket)
+    cluster.transport_socket_matches[-1].match.fields[names.SIDECAR_LABEL].bool_value = True
 
 
 def _endpoint_settings(
@@ -150,6 +163,7 @@ def _build_local_cluster(cluster: cluster_pb2.Cluster, service: Service, port: P
     """Build the cluster of local endpoints, which the ingress listener routes to."""
     name = local_cluster_name(service, port, subset)
     cluster.name = name
+    _add_sidecar_socket(cluster, service, port, subset)
     if _tls(port, subset) is not None:
         cluster.transport_socket.CopyFrom(_endpoint_socket(*_endpoint_settings(service, port, subset)))
     return make_resource(CLUSTER, name, cluster)

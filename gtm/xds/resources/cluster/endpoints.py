@@ -19,7 +19,7 @@ from gtm.model.reason import Reason
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.xds.resource import ENDPOINT, Resource, resource_from_bytes
 from gtm.xds.resources.cluster.clusters import PEER_LABEL
-from gtm.xds.resources.names import LOCAL_ZONE, REASON_METADATA, gateway_host
+from gtm.xds.resources.names import LOCAL_ZONE, REASON_METADATA, SIDECAR_LABEL, gateway_host
 from gtm.xds.resources.proto import uint32
 
 OVERPROVISIONING = 100_000
@@ -198,10 +198,17 @@ def empty_assignment(name: str) -> endpoint_pb2.ClusterLoadAssignment:
 
 
 def local_endpoint(
-    address: str, port: int, health: EndpointHealth, reason_metadata: base_pb2.Metadata | None = None
+    address: str,
+    port: int,
+    health: EndpointHealth,
+    reason_metadata: base_pb2.Metadata | None = None,
+    *,
+    has_sidecar: bool = False,
 ) -> endpoint_components_pb2.LbEndpoint:
     """Build a local endpoint with the agent's health and no active checks."""
     metadata = _socket_match_metadata(LOCAL_ZONE)
+    if has_sidecar:
+        metadata.filter_metadata[SOCKET_MATCH].fields[SIDECAR_LABEL].bool_value = True
     if reason_metadata is not None:
         metadata.MergeFrom(reason_metadata)
     return endpoint_components_pb2.LbEndpoint(

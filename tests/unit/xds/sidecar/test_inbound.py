@@ -39,7 +39,10 @@ def test_removing_the_sidecar_resource_changes_only_the_digest_that_old_agents_i
     (key,) = world.documents_of(Sidecar)
     without = replace(world, documents=world.documents.delete(key))
     second = assemble_assignment(prepare_translation(without, plan, first.translation), "eu", first)
-    assert [list(each.snapshot.of(SIDECAR)) for each in (first, second)] == [["shop/web"], []]
+    assert [list(each.snapshot.of(SIDECAR)) for each in (first, second)] == [
+        ["shop/web", "injected:shop/web"],
+        ["injected:shop/web"],
+    ]
     before, after = (each.snapshot.of(ASSIGNMENT)[MARKER] for each in (first, second))
     assert before.version != after.version
     assert read_marker(before).digest == read_marker(after).digest

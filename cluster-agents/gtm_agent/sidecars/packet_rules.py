@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Installs the nftables rules that redirect a pod's TCP connections to its sidecar, for IPv4 and IPv6.
+
+The rules replace their own table in one transaction, so the init container can run again.
+"""
+
+import socket
+import subprocess
+from collections.abc import Iterable, Iterator
+from ipaddress import ip_network
+
+from gtm.model.errors import ConfigError
+from gtm.model.interception import INBOUND_CAPTURE_PORT, OUTBOUND_CAPTURE_PORT, SIDECAR_UID, CaptureRules
+
+_MAX_PORT = 65535
+
+
+def install_rules(rules: CaptureRules) -> None:
+    """Install the rules in the current network namespace. Raises ConfigError if that fails."""
+    script = render_rules(rules)
+    try:
+        subprocess.run(["/usr/sbin/nft", "-f", "-"], input=script, text=True, capture_output=True, check=True)
+    except OSError as error:
+        raise ConfigError([f"Cannot run nft: {error}. The image needs the nftables package."]) from error
+    except subprocess.CalledProcessError as error:
+        fix = "The container needs NET_ADMIN, and the node needs Linux 5.2 or later with nftables."
+        raise ConfigError([f"Cannot install the packet rules. {fix}", error.stderr.strip()]) from error
+
+
+def ip_families() -> str:
+    """Return the IP families in which the sidecar can listen, as the value of its `intercept` option."""
+    try:
+        with socket.socket(socket.AF_INET6) as probe:
+            probe.bind(("::1", 0))
+    except OSError:
+        return "ipv4"
+    return "ipv4,ipv6"
+
+
+def render_rules(rules: CaptureRules) -> str:
+    """Return the script for `nft -f`. Raises ConfigError for an invalid port or network."""
+    redirect = f"meta l4proto tcp redirect to :{OUTBOUND_CAPTURE_PORT}"
+    capture_ports = f"{OUTBOUND_CAPTURE_PORT}, {INBOUND_CAPTURE_PORT}"
+    chains = {
+        "outbound": [
+            "type nat hook output priority -100",
+            f"meta skuid {SIDECAR_UID} return",
+            "fib daddr type local return",
+            *_skip_ports(rules.excluded_outbound_ports),
+            *_match_networks(rules.excluded_outbound_networks, "return"),
+            *_match_networks(rules.outbound_networks or ("0.0.0.0/0", "::/0"), redirect),
+        ],
+        "inbound": [
+            "type nat hook prerouting priority -100",
+            "fib daddr type != local return",
+            *_skip_ports(rules.excluded_inbound_ports),
+            f"meta l4proto tcp redirect to :{INBOUND_CAPTURE_PORT}",
+        ],
+        # The sidecar would forward a connection that is addressed to a capture port to itself, without end.
+        "loops": [
+            "type filter hook input priority 0",
+            "ct status dnat return",
+            f"ct state new tcp dport {{ {capture_ports} }} reject with tcp reset",
+        ],
+    }
+    lines = ["add table inet gtm", "delete table inet gtm", "table inet gtm {"]
+    for name, statements in chains.items():
+        lines += [f"  chain {name} {{", *(f"    {statement};" for statement in statements), "  }"]
+    return "\n".join([*lines, "}", ""])
+
+
+def _skip_ports(ports: Iterable[int]) -> Iterator[str]:
+    for port in ports:
+        if not 0 < port <= _MAX_PORT:
+            raise ConfigError([f"The excluded port {port} must be between 1 and {_MAX_PORT}."])
+        yield f"tcp dport {port} return"
+
+
+def _match_networks(networks: Iterable[str], action: str) -> Iterator[str]:
+    for text in networks:
+        try:
+            network = ip_network(text, strict=False)
+        except ValueError:
+            network = None
+        # Python accepts any text as an IPv6 zone, and nft would parse that text as rules.
+        if network is None or "%" in text:
+            raise ConfigError([f"{text!r} must be an IP address or a network such as 10.0.0.0/8."])
+        yield f"{'ip6' if ':' in text else 'ip'} daddr {network} {action}"

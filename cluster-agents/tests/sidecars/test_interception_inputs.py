@@ -1,0 +1,78 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The Kubernetes data and the packet rules' input for injected sidecars."""
+
+import msgspec
+import pytest
+
+from gtm.kubernetes.objects import Object, ObjectChange
+from gtm.model.errors import ConfigError
+from gtm.model.ids import ServiceKey
+from gtm.model.interception import (
+    EXCLUDE_INBOUND_PORTS,
+    INJECTED_LABEL,
+    INTERCEPT,
+    CaptureRules,
+    is_port_intercepted,
+)
+from gtm_agent.kubernetes.core_types import EndpointSlice, Service
+from gtm_agent.sidecars.packet_rules import render_rules
+from gtm_agent.sources.kubernetes.services import SERVICE_NAME, Inventory
+
+WEB = ServiceKey("shop", "web")
+
+
+def changes(kind, labels, annotations, **fields):
+    metadata = {"namespace": "shop", "name": "web", "labels": labels, "annotations": annotations}
+    return [ObjectChange(WEB, msgspec.convert({"metadata": metadata, **fields}, kind))]
+
+
+def inventory_with_service(cluster_ips, annotations):
+    ports = [
+        {"name": "http", "port": 80, "targetPort": "web"},
+        {"name": "dns", "port": 53, "protocol": "UDP"},
+    ]
+    spec = {
+        "clusterIP": cluster_ips[0],
+        "clusterIPs": cluster_ips,
+        "selector": {"app": "web"},
+        "ports": ports,
+    }
+    inventory = Inventory()
+    inventory.update_services(changes(Service, {"gtm.internal/export": "true"}, annotations, spec=spec))
+    inventory.services()
+    return inventory
+
+
+@pytest.mark.parametrize(
+    ("cluster_ips", "annotations", "expected"),
+    [
+        (["10.96.0.1", "fd00::1"], {}, ("10.96.0.1", "fd00::1")),
+        (["10.96.0.1"], {INTERCEPT: "false"}, ()),
+        (["None"], {}, ()),
+    ],
+)
+def test_headless_and_opted_out_services_keep_only_their_inbound_ports(cluster_ips, annotations, expected):
+    (service,) = inventory_with_service(cluster_ips, annotations).cluster_services()
+    assert service.cluster_ips == expected
+    assert (service.key, service.selector, service.target_ports) == (WEB, {("app", "web")}, ((80, "web"),))
+
+
+def test_gateways_expect_no_sidecar_on_an_excluded_port():
+    inventory = inventory_with_service(["10.96.0.1"], {})
+    endpoints = [{"addresses": ["10.0.0.1"], "targetRef": {"kind": "Pod", "name": "web"}}]
+    ports = [{"name": "http", "port": 8080}]
+    inventory.update_slices(
+        changes(EndpointSlice, {SERVICE_NAME: "web"}, {}, endpoints=endpoints, ports=ports)
+    )
+    inventory.update_pods(changes(Object, {INJECTED_LABEL: "true"}, {EXCLUDE_INBOUND_PORTS: "25, 9090"}))
+
+    (endpoint,) = inventory.services()[WEB].endpoints
+
+    assert is_port_intercepted(endpoint.labels, 8080)
+    assert not is_port_intercepted(endpoint.labels, 9090)
+
+
+@pytest.mark.parametrize("network", ["example.com", "10.0.0.0/33", "fe80::1%eth0", ""])
+def test_an_invalid_network_never_reaches_nft(network):
+    with pytest.raises(ConfigError, match="must be an IP address or a network"):
+        render_rules(CaptureRules(excluded_outbound_networks=(network,)))

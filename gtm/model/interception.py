@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The names, ports and types that injection, the packet rules and an injected sidecar's xDS share."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from gtm.model.ids import ServiceKey
+
+SIDECAR_UID = 1337
+"""The sidecar's user. Its connections are never captured."""
+OUTBOUND_CAPTURE_PORT = 15002
+INBOUND_CAPTURE_PORT = 15006
+
+INJECTED_LABEL = "gtm.internal/injected"
+"""The pod label whose value `true` marks a pod with an injected sidecar."""
+EXCLUDE_INBOUND_PORTS = "gtm.internal/exclude-inbound-ports"
+"""The pod annotation that lists the ports that bypass the sidecar, separated by commas."""
+INTERCEPT = "gtm.internal/intercept"
+"""The Service annotation whose value `false` keeps calls to its cluster IPs local."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CaptureRules:
+    """The TCP connections that a pod redirects to its sidecar. A network is a CIDR or an IP address."""
+
+    excluded_inbound_ports: tuple[int, ...] = ()
+    excluded_outbound_ports: tuple[int, ...] = ()
+    excluded_outbound_networks: tuple[str, ...] = ()
+    outbound_networks: tuple[str, ...] = ()
+    """The only destinations to capture, such as the Service CIDRs. Empty means all destinations."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterService:
+    """The fields of an exported Kubernetes Service that interception needs."""
+
+    key: ServiceKey
+    cluster_ips: tuple[str, ...]
+    """The addresses to intercept. A headless Service has none, nor has a Service that opts out."""
+    selector: frozenset[tuple[str, str]]
+    target_ports: tuple[tuple[int, int | str], ...]
+    """Each Service port with the number or name of its container port. The export's first port is first."""
+
+
+def is_port_intercepted(endpoint_labels: Mapping[str, str], port: int) -> bool:
+    """Return whether an injected sidecar receives the connections to an endpoint's port.
+
+    The labels include the pod's EXCLUDE_INBOUND_PORTS annotation.
+    """
+    if endpoint_labels.get(INJECTED_LABEL) != "true":
+        return False
+    excluded_ports = endpoint_labels.get(EXCLUDE_INBOUND_PORTS, "").split(",")
+    return str(port) not in {excluded.strip().lstrip("0") for excluded in excluded_ports}

@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Builds a service's resources for injected sidecars: its callers' routes and its pods' listeners. Pure.
+
+They hold only the GlobalService's port numbers. The agent adds the cluster IPs and the container ports.
+"""
+
+from collections.abc import Iterator, Sequence
+from enum import Enum, auto
+
+from envoy.config.core.v3 import base_pb2
+from envoy.config.listener.v3 import listener_pb2
+
+from gtm.model.ids import ServiceKey
+from gtm.model.sidecar import InjectedPort
+from gtm.xds.ir.port import Port
+from gtm.xds.ir.service import Service
+from gtm.xds.resource import LISTENER, Resource, make_resource
+from gtm.xds.resources.http_filters import jwt_authn_rbac
+from gtm.xds.resources.proto import seconds
+from gtm.xds.sidecar import http, inbound
+from gtm.xds.sidecar.authorization import SidecarTrust
+
+ORIGINAL_DESTINATION = "original-destination"
+"""The Envoy cluster that connects to the address that the client dialled."""
+GATEWAYS_THEN_DIRECT = "gateways-then-direct"
+"""The Envoy cluster that tries the gateways, and the original destination on the last attempt."""
+POLICY_METADATA = "gtm.has_policies"
+"""The metadata namespace that marks a listener with security policies."""
+
+
+class GatewayUse(Enum):
+    """Whether a cluster's sidecars send their calls to a service through the gateways."""
+
+    PREFERRED = auto()
+    """Calls go directly while no gateway is reachable, unless the port's own policies need a gateway."""
+    REQUIRED = auto()
+    NEVER = auto()
+    """The gateways do not offer the service to local callers."""
+
+
+def injected_resource_name(service: ServiceKey) -> str:
+    return f"injected:{service}"
+
+
+def outbound_name(service: ServiceKey, port: int) -> str:
+    return f"outbound|{service}|{port}"
+
+
+def build_injected_service(
+    service: Service, policies: Sequence[InjectedPort], trust: SidecarTrust, gateway_use: GatewayUse
+) -> Resource:
+    """Pack the resources of all ports, in the ports' order."""
+    resources = list(jwt_authn_rbac.build_jwks_clusters(policy.as_http.security for policy in policies))
+    policy_by_port = {policy.as_http.port: policy for policy in policies}
+    for port in service.ports:
+        policy = policy_by_port.get(port.number)
+        if policy is None:
+            continue
+        resources.extend(_inbound_resources(service.key, port, policy, trust))
+        if port.protocol == "http" and gateway_use is not GatewayUse.NEVER:
+            has_policies = _has_gateway_policies(service, port, policy)
+            may_call_directly = gateway_use is GatewayUse.PREFERRED and not has_policies
+            resources.append(_outbound_routes(service, port, may_call_directly=may_call_directly))
+    return inbound.pack_resources(injected_resource_name(service.key), resources)
+
+
+def _tls_modes(port: Port) -> set[str]:
+    """Return the TLS modes that DestinationRules set for the port and its subsets."""
+    policies = map(port.backend.endpoint_policy, ("", *port.backend.subset_names))
+    return {policy.tls.mode for policy in policies if policy.tls is not None}
+
+
+def _has_gateway_policies(service: Service, port: Port, policy: InjectedPort) -> bool:
+    """Return whether a plaintext call to the local Service would skip or violate a policy."""
+    return bool(
+        policy.as_http.has_policies
+        or service.rate_limits.limits
+        or service.http_rules
+        or _tls_modes(port) - {"DISABLE"}
+    )
+
+
+def _outbound_routes(service: Service, port: Port, *, may_call_directly: bool) -> Resource:
+    route = http.route_to_gateways()
+    # The cluster IP selects the service, whichever name the client used.
+    host = service.hosts.domains[0]
+    route.route.host_rewrite_literal = f"{host}:{port.number}" if port.is_additional else host
+    if may_call_directly:
+        route.route.cluster = GATEWAYS_THEN_DIRECT
+        route.route.retry_policy.num_retries.value = http.GATEWAY_ATTEMPTS
+        route.route.retry_policy.retry_back_off.base_interval.CopyFrom(seconds(0.002))
+    return http.route_configuration(outbound_name(service.key, port.number), [route])
+
+
+def _inbound_resources(
+    service: ServiceKey, port: Port, policy: InjectedPort, trust: SidecarTrust
+) -> Iterator[Resource]:
+    name = f"inbound|{service}|{port.number}"
+    tls_modes = _tls_modes(port)
+    application_terminates_tls = bool(tls_modes & {"SIMPLE", "MUTUAL"})
+    is_http = port.protocol == "http" and not application_terminates_tls
+    inbound_port = policy.as_http if is_http else policy.as_tcp
+    listener = inbound.build_listener(name, ORIGINAL_DESTINATION, inbound_port, trust, tcp_idle_timeout_s=0)
+    if is_http:
+        yield inbound.build_routes(name, ORIGINAL_DESTINATION, inbound_port, trust)
+    elif inbound_port.accepts_plaintext and "ISTIO_MUTUAL" not in tls_modes:
+        _keep_only_plaintext(listener)
+    listener.bind_to_port.value = False
+    listener.traffic_direction = base_pb2.INBOUND
+    if inbound_port.has_policies:
+        listener.metadata.filter_metadata.get_or_create(POLICY_METADATA)
+    yield make_resource(LISTENER, name, listener)
+
+
+def _keep_only_plaintext(listener: listener_pb2.Listener) -> None:
+    """Stop waiting for a TLS handshake, because the wait delays protocols in which the server is first."""
+    listener.ClearField("listener_filters")
+    del listener.filter_chains[0]

@@ -1,0 +1,244 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Builds the listeners that receive an injected pod's captured connections. Pure.
+
+Only a connection's original address and port decide where it goes. A connection that belongs to no exported
+service is forwarded to that address as a byte stream, without protocol detection.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cache, lru_cache
+from ipaddress import ip_address
+
+from envoy.config.cluster.v3 import cluster_pb2
+from envoy.config.core.v3 import address_pb2, base_pb2
+from envoy.config.listener.v3 import listener_components_pb2, listener_pb2
+from envoy.extensions.filters.listener.original_dst.v3 import original_dst_pb2
+from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
+from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
+from google.protobuf.wrappers_pb2 import StringValue
+
+from gtm.model.interception import INBOUND_CAPTURE_PORT, OUTBOUND_CAPTURE_PORT, ClusterService
+from gtm.xds.resource import CLUSTER, LISTENER, ROUTE, SECRET, SIDECAR, Resource, XdsSnapshot, make_resource
+from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
+from gtm.xds.resources.listener import http_limits
+from gtm.xds.resources.names import WORKLOAD_TRUST
+from gtm.xds.resources.proto import as_field, pack, pack_into, seconds
+from gtm.xds.sidecar import http
+from gtm.xds.sidecar.inbound import unpack_resources
+from gtm.xds.sidecar.injected_service import (
+    GATEWAYS_THEN_DIRECT,
+    ORIGINAL_DESTINATION,
+    POLICY_METADATA,
+    injected_resource_name,
+    outbound_name,
+)
+from gtm.xds.sidecar.node import DEFAULT_INBOUND, SidecarOptions
+
+_LOOPBACK = {"ipv4": "127.0.0.1", "ipv6": "::1"}
+_WILDCARD = {"ipv4": DEFAULT_INBOUND, "ipv6": "::"}
+_COMPOSITE_TYPE = "type.googleapis.com/envoy.extensions.clusters.composite.v3.ClusterConfig"
+_KEEPALIVE_S = 60
+
+
+@dataclass(frozen=True, slots=True)
+class InterceptedServices:
+    """The cluster's exported Services, each with its packed resources, and the workloads' trust bundles."""
+
+    services: tuple[tuple[ClusterService, Resource], ...] = ()
+    trust: Resource | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _ServicePort:
+    """A Kubernetes Service's port with its resources. Only HTTP ports have routes."""
+
+    number: int
+    target: int | str
+    listener: listener_pb2.Listener
+    listener_dependencies: Sequence[Resource]
+    outbound_routes: Resource | None
+
+
+def intercepted_services(assignment: XdsSnapshot, services: Iterable[ClusterService]) -> InterceptedServices:
+    """Pair the Services with their resources. A Service that the assignment lacks is not intercepted."""
+    pairs = []
+    for service in sorted(services, key=lambda service: service.key):
+        packed = assignment.of(SIDECAR).get(injected_resource_name(service.key))
+        if packed is not None:
+            pairs.append((service, packed))
+    return InterceptedServices(tuple(pairs), assignment.of(SECRET).get(WORKLOAD_TRUST))
+
+
+def build_interception(
+    intercepted: InterceptedServices, namespace: str, options: SidecarOptions
+) -> list[Resource]:
+    """Build an injected sidecar's additional resources. `namespace` must be the authenticated workload's."""
+    resources = [
+        _original_destination_cluster(),
+        _fallback_cluster(),
+        *_outbound_resources(intercepted, options.ip_families),
+        *_inbound_resources(intercepted, namespace, options),
+    ]
+    if intercepted.trust is not None:
+        resources.append(intercepted.trust)
+    # Several ports can use the same JWKS cluster.
+    return list({(resource.type_url, resource.name): resource for resource in resources}.values())
+
+
+def _service_ports(service: ClusterService, packed: Resource) -> Iterator[_ServicePort]:
+    resources = unpack_resources(packed)
+    routes = {resource.name: resource for resource in resources if resource.type_url == ROUTE}
+    jwks_clusters = [resource for resource in resources if resource.type_url == CLUSTER]
+    listeners = [
+        listener_pb2.Listener.FromString(resource.body)
+        for resource in resources
+        if resource.type_url == LISTENER
+    ]
+    listener_by_port = {listener.address.socket_address.port_value: listener for listener in listeners}
+    if listeners and next(iter(listener_by_port)) not in dict(service.target_ports):
+        # As on the gateways, the first ports correspond even if their numbers differ.
+        first_number, _ = service.target_ports[0]
+        listener_by_port.setdefault(first_number, listeners[0])
+    for number, target in service.target_ports:
+        if (listener := listener_by_port.get(number)) is None:
+            continue
+        global_port = listener.address.socket_address.port_value
+        inbound_routes = routes.get(listener.name)
+        yield _ServicePort(
+            number=number,
+            target=target,
+            listener=listener,
+            listener_dependencies=[inbound_routes, *jwks_clusters] if inbound_routes else [],
+            outbound_routes=routes.get(outbound_name(service.key, global_port)),
+        )
+
+
+@lru_cache(maxsize=4)
+def _outbound_resources(intercepted: InterceptedServices, families: tuple[str, ...]) -> tuple[Resource, ...]:
+    """Build the outbound listener and its routes, which all of the cluster's sidecars share."""
+    listener = _capture_listener("outbound-capture")
+    _set_addresses(listener, _LOOPBACK, families, OUTBOUND_CAPTURE_PORT)
+    listener.listener_filters.add(
+        name="envoy.filters.listener.original_dst", typed_config=pack(original_dst_pb2.OriginalDst())
+    )
+    # Envoy drains all connections when a listener loses its last filter chain, so this empty one stays.
+    placeholder = listener.filter_chains.add(name="placeholder").filter_chain_match
+    placeholder.destination_port.value = OUTBOUND_CAPTURE_PORT
+    placeholder.prefix_ranges.add(address_prefix=_LOOPBACK["ipv4"]).prefix_len.value = 32
+    routes = []
+    for service, packed in intercepted.services:
+        for port in _service_ports(service, packed):
+            if service.cluster_ips and port.outbound_routes is not None:
+                routes.append(port.outbound_routes)
+                listener.filter_chains.append(_http_chain(service, port.number, port.outbound_routes.name))
+    return (make_resource(LISTENER, listener.name, listener), *routes)
+
+
+def _http_chain(service: ClusterService, port: int, routes_name: str) -> listener_components_pb2.FilterChain:
+    manager = http.connection_manager(routes_name)
+    manager.stat_prefix = "intercepted"  # Separate statistics would cost memory for each service.
+    chain = listener_components_pb2.FilterChain(filters=[http.manager_filter(manager)])
+    chain.filter_chain_match.destination_port.value = port
+    for address in service.cluster_ips:
+        prefix = chain.filter_chain_match.prefix_ranges.add(address_prefix=address)
+        prefix.prefix_len.value = ip_address(address).max_prefixlen
+    return chain
+
+
+def _inbound_resources(
+    intercepted: InterceptedServices, namespace: str, options: SidecarOptions
+) -> Iterator[Resource]:
+    """Yield the inbound listener, and the listeners of container ports to which it hands connections."""
+    capture = _capture_listener("inbound-capture")
+    _set_addresses(capture, _WILDCARD, options.ip_families, INBOUND_CAPTURE_PORT)
+    capture.use_original_dst.value = True
+    capture.traffic_direction = base_pb2.INBOUND
+    yield make_resource(LISTENER, capture.name, capture)
+    for container_port, port in _served_ports(intercepted, namespace, options).items():
+        listener = port.listener
+        listener.ClearField("metadata")  # A change to it would drain the listener.
+        listener.name = f"inbound|{container_port}"
+        _set_addresses(listener, _WILDCARD, options.ip_families, container_port)
+        yield make_resource(LISTENER, listener.name, listener)
+        yield from port.listener_dependencies
+
+
+def _served_ports(
+    intercepted: InterceptedServices, namespace: str, options: SidecarOptions
+) -> dict[int, _ServicePort]:
+    """Map container ports to Service ports. If Services share a port, the first with policies applies."""
+    labels, named_ports = options.pod_labels, options.container_ports
+    ports: list[_ServicePort] = []
+    for service, packed in intercepted.services:
+        if service.key.namespace == namespace and service.selector and service.selector <= labels:
+            ports.extend(_service_ports(service, packed))
+    ports.sort(key=lambda port: POLICY_METADATA not in port.listener.metadata.filter_metadata)
+    served: dict[int, _ServicePort] = {}
+    for port in ports:
+        number = port.target if isinstance(port.target, int) else named_ports.get(port.target)
+        if number and number != INBOUND_CAPTURE_PORT:
+            served.setdefault(number, port)
+    return served
+
+
+def _capture_listener(name: str) -> listener_pb2.Listener:
+    """Build a listener that passes connections through by default, however long they are idle."""
+    proxy = tcp_proxy_pb2.TcpProxy(stat_prefix=name, cluster=ORIGINAL_DESTINATION, idle_timeout=seconds(0))
+    listener = listener_pb2.Listener(name=name)
+    listener.per_connection_buffer_limit_bytes.value = http_limits.CONNECTION_BUFFER_BYTES
+    listener.default_filter_chain.filters.add(
+        name="envoy.filters.network.tcp_proxy", typed_config=pack(proxy)
+    )
+    return listener
+
+
+def _set_addresses(
+    listener: listener_pb2.Listener, address_by_family: Mapping[str, str], families: Sequence[str], port: int
+) -> None:
+    first, *others = (
+        address_pb2.SocketAddress(address=address_by_family[family], port_value=port) for family in families
+    )
+    listener.address.socket_address.CopyFrom(first)
+    for address in others:
+        listener.additional_addresses.add().address.socket_address.CopyFrom(address)
+
+
+def _cluster(name: str) -> cluster_pb2.Cluster:
+    cluster = cluster_pb2.Cluster(
+        name=name,
+        lb_policy=cluster_pb2.Cluster.CLUSTER_PROVIDED,
+        connect_timeout=seconds(10),
+        circuit_breakers=default_circuit_breakers(),
+    )
+    cluster.per_connection_buffer_limit_bytes.value = http_limits.CONNECTION_BUFFER_BYTES
+    return cluster
+
+
+@cache
+def _original_destination_cluster() -> Resource:
+    cluster = _cluster(ORIGINAL_DESTINATION)
+    cluster.type = cluster_pb2.Cluster.ORIGINAL_DST
+    # The application's own keepalive probes end at the sidecar.
+    cluster.upstream_connection_options.tcp_keepalive.keepalive_time.value = _KEEPALIVE_S
+    options = http_protocol_options_pb2.HttpProtocolOptions()
+    options.common_http_protocol_options.max_headers_count.value = http_limits.MAX_HEADERS
+    protocols = options.use_downstream_protocol_config
+    protocols.http_protocol_options.SetInParent()
+    protocols.http2_protocol_options.allow_connect = True
+    http_limits.size_windows(protocols.http2_protocol_options, http_limits.LOCAL_WINDOW)
+    pack_into(cluster.typed_extension_protocol_options[options.DESCRIPTOR.full_name], options)
+    return make_resource(CLUSTER, cluster.name, cluster)
+
+
+@cache
+def _fallback_cluster() -> Resource:
+    """Build a composite cluster, which selects a cluster by attempt, so the fallback needs no agent."""
+    attempts = [http.GATEWAYS] * http.GATEWAY_ATTEMPTS + [ORIGINAL_DESTINATION]
+    cluster = _cluster(GATEWAYS_THEN_DIRECT)
+    cluster.cluster_type.name = "envoy.clusters.composite"
+    # xds-protos lacks this message. Its field 1 lists the entries, and an entry's field 1 is its name.
+    config = cluster.cluster_type.typed_config
+    config.type_url = _COMPOSITE_TYPE
+    config.value = b"".join(as_field(1, StringValue(value=name)) for name in attempts)
+    return make_resource(CLUSTER, cluster.name, cluster)

@@ -1,0 +1,253 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Unmodified clients and servers in injected pods, with real packet rules, sidecars and a gateway."""
+
+import asyncio
+import shutil
+import sys
+import tempfile
+from contextlib import asynccontextmanager, closing
+from dataclasses import replace
+from pathlib import Path
+
+import aiohttp
+import pytest
+import pytest_asyncio
+
+from gtm.model.interception import INBOUND_CAPTURE_PORT, OUTBOUND_CAPTURE_PORT
+from tests.integration.gateways.injected_cluster import (
+    CLUSTER_IP_OF,
+    CLUSTER_IPV4,
+    EXCLUDED_ADDRESS,
+    EXCLUDED_PORT,
+    GRPC_PORT,
+    NODE,
+    SMTP_PORT,
+    WEB,
+    WEB_PORT,
+    WEBSOCKET_PORT,
+    injected_cluster,
+)
+from tests.support.envoy import eventually
+from tests.support.pods import SKIP_REASON, as_user
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.asyncio(loop_scope="module"),
+    pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON),
+]
+
+POSTGRES = max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=None)
+REDIS = shutil.which("redis-check-rdb")
+"""Debian's redis-tools has the server under this name, and starts no system service."""
+ONLY_ORDERS = """---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {namespace: shop, name: web}
+spec: {rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/orders]}}]}]}
+"""
+STRICT = """---
+apiVersion: security.istio.io/v1
+kind: PeerAuthentication
+metadata: {namespace: shop, name: default}
+spec: {mtls: {mode: STRICT}}
+"""
+GRPC_CLIENT = """
+import grpc, sys
+with grpc.insecure_channel(sys.argv[1], [("grpc.enable_http_proxy", 0)]) as channel:
+    print(channel.unary_unary("/test/Echo")(b"hello").decode())
+"""
+DEAD_GATEWAY = (NODE, 1)
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def shared_cluster(tmp_path_factory, pki):
+    async with injected_cluster(tmp_path_factory.mktemp("interception"), pki) as cluster:
+        yield cluster
+        for sidecar in cluster.sidecars.values():
+            assert set((await sidecar.counters("update_rejected")).values()) == {0}
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def cluster(shared_cluster):
+    yield shared_cluster
+    await shared_cluster.configure()
+    await shared_cluster.wait_until_meshed()
+
+
+@asynccontextmanager
+async def server_process(pod, port, *command):
+    with pod.network():
+        process = await asyncio.create_subprocess_exec(*map(str, command), cwd=Path(__file__).parents[3])
+    try:
+        await eventually(lambda: can_connect(pod, pod.ipv4, port), f"a server on port {port}")
+        yield
+    finally:
+        process.terminate()
+        await process.wait()
+
+
+async def output_of(pod, *command):
+    with pod.network():
+        process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
+    return (await process.communicate())[0].decode().strip()
+
+
+async def can_connect(pod, address, port):
+    try:
+        with pod.network():
+            _, writer = await asyncio.open_connection(address, port)
+    except ConnectionError:
+        return False
+    writer.close()
+    return True
+
+
+async def greet_and_echo(reader, writer):
+    with closing(writer):
+        writer.write(b"220 ready\n")
+        writer.write(await reader.read())
+
+
+async def test_only_the_allowed_workload_passes_and_the_pod_ip_is_no_bypass(cluster):
+    server = cluster.pods["web"]
+    assert await cluster.call("catalog", server.ipv6, WEB_PORT) == (200, "")
+
+    await cluster.configure(ONLY_ORDERS)
+
+    await cluster.wait_for((403, ""), "catalog")
+    assert await cluster.call("orders") == (200, "orders")
+    assert await cluster.call("catalog", server.ipv6, WEB_PORT) == (403, "")
+    assert await cluster.call("orders", server.ipv4, WEB_PORT) == (403, "")
+
+
+async def test_strict_closes_plaintext_and_needs_no_destination_rule(cluster):
+    pod_socket = (cluster.pods["web"].ipv4, WEB_PORT)
+
+    await cluster.configure(STRICT)
+
+    await cluster.wait_for((0, ""), "orders", *pod_socket)
+    await cluster.wait_for((0, ""), "catalog", cluster.pods["web"].ipv6, WEB_PORT)
+    await cluster.wait_until_meshed()
+    await cluster.configure()
+    await cluster.wait_for((200, ""), "orders", *pod_socket)
+
+
+@pytest.mark.parametrize("gateways", [set(), {DEAD_GATEWAY}], ids=["none-listed", "unreachable"])
+async def test_calls_go_to_the_local_service_without_gateways(cluster, gateways):
+    cluster.gateways = gateways
+
+    for caller in CLUSTER_IP_OF:
+        await cluster.wait_for((200, ""), caller)
+        assert {await cluster.call(caller, method="POST") for _ in range(10)} == {(200, "")}
+
+
+async def test_a_policy_turns_the_direct_fallback_off(cluster):
+    await cluster.configure(ONLY_ORDERS)
+    cluster.gateways = {DEAD_GATEWAY}
+
+    for caller in CLUSTER_IP_OF:
+        await cluster.wait_for((503, ""), caller)
+
+
+async def test_grpc_and_websockets_work_with_and_without_gateways(cluster):
+    server, client = cluster.pods["web"], cluster.pods["orders"]
+
+    async def gateway_requests():
+        return sum((await cluster.sidecars["orders"].counters("cluster.gateways.upstream_rq_total")).values())
+
+    async def exchange():
+        assert (
+            await output_of(client, sys.executable, "-c", GRPC_CLIENT, f"ipv4:{CLUSTER_IPV4}:{GRPC_PORT}")
+            == "hello"
+        )
+        url = f"http://{CLUSTER_IPV4}:{WEBSOCKET_PORT}/websocket"
+        with client.network():
+            async with aiohttp.ClientSession() as session, session.ws_connect(url) as websocket:
+                await websocket.send_bytes(b"hello")
+                assert await websocket.receive_bytes() == b"hello"
+
+    backend = (sys.executable, "-m", "tests.bystander.backend", WEBSOCKET_PORT, GRPC_PORT, 0, server.ipv4)
+    async with server_process(server, WEBSOCKET_PORT, *backend):
+        before = await gateway_requests()
+        await exchange()
+        assert await gateway_requests() == before + 2
+        cluster.gateways = {DEAD_GATEWAY}
+        await cluster.wait_for((200, ""), "orders")
+        await exchange()
+
+
+@pytest.mark.parametrize("caller", CLUSTER_IP_OF)
+@pytest.mark.parametrize("port", [SMTP_PORT, 2525], ids=["exported", "unknown"])
+async def test_a_server_first_protocol_passes_through_with_a_half_close(cluster, caller, port):
+    with cluster.pods["web"].network():
+        server = await asyncio.start_server(greet_and_echo, port=port)
+    with cluster.pods[caller].network():
+        reader, writer = await asyncio.open_connection(CLUSTER_IP_OF[caller], port)
+    with closing(server), closing(writer):
+        assert await reader.readline() == b"220 ready\n"
+        writer.write(bytes(range(256)))
+        writer.write_eof()
+        assert await reader.read() == bytes(range(256))
+    assert set((await cluster.sidecars["web"].counters("downstream_pre_cx_timeout")).values()) == {0}
+
+
+async def test_a_service_that_opts_out_stays_local_and_other_connections_are_not_drained(cluster):
+    cluster.services = [replace(WEB, cluster_ips=())]
+
+    for caller in CLUSTER_IP_OF:
+        await cluster.wait_for((200, ""), caller)
+    assert set((await cluster.sidecars["orders"].counters("total_listeners_draining")).values()) == {0}
+
+
+@pytest.mark.skipif(REDIS is None, reason="redis-tools is not installed")
+async def test_redis_passes_through(cluster, tmp_path):
+    (tmp_path / "redis-server").symlink_to(REDIS)
+    command = (tmp_path / "redis-server", "--protected-mode", "no", "--dir", tmp_path)
+    async with server_process(cluster.pods["web"], 6379, *command):
+        replies = [
+            await output_of(cluster.pods[caller], "redis-cli", "-h", address, "incr", "calls")
+            for caller, address in CLUSTER_IP_OF.items()
+        ]
+    assert replies == ["1", "2"]
+
+
+@pytest.fixture
+def postgres_directory():
+    with tempfile.TemporaryDirectory() as directory:
+        shutil.chown(directory, "nobody")
+        yield Path(directory)
+
+
+@pytest.mark.skipif(POSTGRES is None, reason="PostgreSQL is not installed")
+async def test_postgresql_passes_through(cluster, postgres_directory):
+    server, nobody = cluster.pods["web"], as_user("nobody")
+    await output_of(
+        server, *nobody, POSTGRES.with_name("initdb"), "--no-sync", "--no-locale", postgres_directory
+    )
+    (postgres_directory / "pg_hba.conf").write_text("host all all all trust\n")
+
+    async def query(pod, address):
+        database = f"host={address} user=nobody dbname=postgres"
+        return await output_of(pod, POSTGRES.with_name("psql"), database, "-XAtc", "select 6 * 7")
+
+    async with server_process(
+        server, 5432, *nobody, POSTGRES, "-F", "-D", postgres_directory, "-h", "*", "-k", ""
+    ):
+        await eventually(lambda: query(server, "127.0.0.1"), "the end of PostgreSQL's startup")
+        for caller, address in CLUSTER_IP_OF.items():
+            assert await query(cluster.pods[caller], address) == "42"
+
+
+async def test_excluded_ports_and_networks_bypass_the_sidecars(cluster):
+    """Nothing listens at these addresses, so only a sidecar accepts a connection."""
+    client = cluster.pods["orders"]
+    await eventually(lambda: can_connect(client, CLUSTER_IPV4, 7001), "a captured connection")
+    assert not await can_connect(client, CLUSTER_IPV4, EXCLUDED_PORT)
+    assert not await can_connect(client, EXCLUDED_ADDRESS, 7001)
+
+
+async def test_a_connection_to_a_capture_port_is_rejected_and_does_not_loop(cluster):
+    server = cluster.pods["web"]
+    assert not await can_connect(server, "127.0.0.1", OUTBOUND_CAPTURE_PORT)
+    assert not await can_connect(server, server.ipv4, INBOUND_CAPTURE_PORT)
+    assert await cluster.call("orders", server.ipv4, INBOUND_CAPTURE_PORT) == (0, "")

@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Which ports an injected sidecar serves, and when it may call a Service directly."""
+
+from dataclasses import replace
+
+import pytest
+from envoy.config.route.v3.route_pb2 import RouteConfiguration
+
+from gtm.model.errors import WireError
+from gtm.model.ids import ServiceKey
+from gtm.model.interception import ClusterService
+from gtm.policy.load import load_documents
+from gtm.xds.resource import LISTENER
+from gtm.xds.sidecar.interception import build_interception, intercepted_services
+from gtm.xds.sidecar.node import SidecarOptions
+from gtm.xds.snapshot import build_snapshot
+from tests.support.gateway_world import Fleet, service_document
+from tests.support.pki import cluster_trust_domain, make_pki
+
+CLUSTERS = ("eu", "us", "ap")
+WEB = ClusterService(
+    key=ServiceKey("shop", "web"),
+    cluster_ips=("10.96.0.1",),
+    selector=frozenset({("app", "web")}),
+    target_ports=((80, "http"),),
+)
+POD = SidecarOptions(intercept="ipv4", labels="app=web,version=v1", named_ports="http=8080")
+IDENTITY = "{apiVersion: gtm.internal/v1alpha1, kind: WorkloadIdentity, metadata: {name: default}}"
+
+
+def manifest(group, kind, spec):
+    metadata = "{namespace: shop, name: a}"
+    return f"\n---\napiVersion: {group}.istio.io/v1\nkind: {kind}\nmetadata: {metadata}\nspec: {spec}"
+
+
+DENY_ALL = manifest("security", "AuthorizationPolicy", "{selector: {matchLabels: {app: web}}}")
+
+
+@pytest.fixture(scope="module")
+def build(tmp_path_factory):
+    bundles = make_pki(tmp_path_factory.mktemp("pki"), list(CLUSTERS)).bundles()
+
+    def resources(manifests="", *, spec=None, services=(WEB,), namespace="shop", clusters=CLUSTERS):
+        fleet = Fleet(
+            domains={name: cluster_trust_domain(name) for name in clusters},
+            bundles=bundles,
+            services=tuple(service_document(str(service.key), spec=spec) for service in services),
+            exports={str(service.key): clusters for service in services},
+            policies=tuple(load_documents(IDENTITY + manifests)[0]),
+        )
+        intercepted = intercepted_services(build_snapshot(fleet.world(), fleet.plan(), "eu"), services)
+        return {resource.name: resource for resource in build_interception(intercepted, namespace, POD)}
+
+    return resources
+
+
+@pytest.mark.parametrize(
+    ("manifests", "spec", "expected"),
+    [
+        ("", None, "gateways-then-direct"),
+        ("", {"routing": {"policy": {"forbiddenClusters": ["us"]}}}, "gateways-then-direct"),
+        ("", {"routing": {"policy": {"forbiddenClusters": ["eu"]}}}, "gateways"),
+        ("", {"routing": {"policy": {"residency": {"eu-region": ["us-region"]}}}}, "gateways"),
+        (DENY_ALL, None, "gateways"),
+        (manifest("security", "PeerAuthentication", "{mtls: {mode: STRICT}}"), None, "gateways"),
+        (
+            manifest("networking", "VirtualService", "{hosts: [web], http: [{redirect: {uri: /a}}]}"),
+            None,
+            "gateways",
+        ),
+    ],
+)
+def test_policies_decide_the_direct_fallback(build, manifests, spec, expected):
+    routes = RouteConfiguration.FromString(build(manifests, spec=spec)["outbound|shop/web|80"].body)
+    assert routes.virtual_hosts[0].routes[0].route.cluster == expected
+
+
+def test_the_configuration_does_not_depend_on_the_number_of_clusters(build):
+    assert build(clusters=("eu",)) == build()
+
+
+def test_a_pod_serves_only_the_services_of_its_namespace_that_select_it(build):
+    assert "inbound|8080" in build()
+    assert "inbound|8080" not in build(namespace="other")
+    for selector in (frozenset(), frozenset({("app", "web"), ("version", "v2")})):
+        assert "inbound|8080" not in build(services=[replace(WEB, selector=selector)])
+
+
+def test_the_first_ports_correspond_even_if_their_numbers_differ(build):
+    resources = build(services=[replace(WEB, target_ports=((81, 8081), (82, 8082)))])
+    assert resources.keys() & {"inbound|8081", "inbound|8082"} == {"inbound|8081"}
+
+
+def test_a_second_service_without_policies_does_not_open_a_port(build):
+    resources = build(DENY_ALL, services=[replace(WEB, key=ServiceKey("shop", "alias")), WEB])
+    assert b"inbound|shop/web|80" in resources["inbound|8080"].body
+
+
+def test_a_new_authorization_policy_replaces_no_listener(build):
+    before, after = (
+        [resource for resource in build(manifests).values() if resource.type_url == LISTENER]
+        for manifests in ("", DENY_ALL)
+    )
+    assert before == after
+
+
+@pytest.mark.parametrize(
+    "metadata",
+    [
+        {"intercept": "yes"},
+        {"named_ports": "http"},
+        {"named_ports": "http=70000"},
+        {"intercept": "ipv4", "service": "web"},
+    ],
+)
+def test_invalid_node_metadata_is_rejected(metadata):
+    with pytest.raises(WireError):
+        SidecarOptions.from_metadata(metadata)
