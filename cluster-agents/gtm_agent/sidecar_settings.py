@@ -3,8 +3,9 @@
 
 from typing import Annotated, Self
 
-from pydantic import Field, IPvAnyNetwork, model_validator
+from pydantic import Field, model_validator
 
+from gtm.checks.settings import Network
 from gtm.model.document_base import Label
 from gtm.model.syntax.quantity import Duration
 from gtm.settings.address import ListenAddress
@@ -40,7 +41,7 @@ class InjectionSettings(SettingsPart):
     """The sidecar's image. It must contain `envoy` and `bash`."""
     resources: dict[str, dict[str, str | int | float]] = Field(default_factory=dict)
     """Requests and limits of both containers, in pod spec format."""
-    service_networks: tuple[IPvAnyNetwork, ...] = ()
+    service_networks: tuple[Network, ...] = ()
     """The cluster's Service CIDRs. If set, connections to other addresses bypass the sidecar."""
 
 

@@ -89,7 +89,7 @@ class InjectionWebhook:
             init_image=settings.init_image,
             envoy_image=settings.envoy_image,
             resources=settings.resources,
-            service_networks=tuple(map(str, settings.service_networks)),
+            service_networks=settings.service_networks,
         )
 
     async def _renew_certificate(self) -> bytes:

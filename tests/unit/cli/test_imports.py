@@ -9,7 +9,7 @@ from gtm.cli import commands
 
 PLANNER = {"gtm.routing.compute", "numpy", "grpc", "google.protobuf"}
 NOT_API_CLIENTS = (
-    "install.bootstrap install.config install.lab_demo install.serve install.up "
+    "install.bootstrap install.config install.inject install.lab_demo install.serve install.up "
     "identity.ca resources.sync xds.envoy_config xds.sidecar drill.run "
     "dns.bench dns.fetch dns.keys dns.publish dns.serve dns.zones"
 )
