@@ -13,7 +13,7 @@ import aiohttp
 
 from gtm.xds.snapshot import build_snapshot
 from tests.integration.gateways.injected_cluster import CLUSTER_IPV4, EXCLUDED_PORT, WEB, injected_cluster
-from tests.support.envoy import Backend
+from tests.support.envoy import Backend, eventually
 from tests.support.gateway_world import service_document
 from tests.support.pki import cluster_trust_domain, make_pki
 
@@ -67,7 +67,11 @@ async def measure_memory(cluster, cluster_count, service_count):
         replace(WEB, key=service.service, cluster_ips=(f"10.97.{index // 256}.{index % 256}",))
         for index, service in enumerate(others)
     ]
-    await asyncio.sleep(2)  # The agent polls every second.
+
+    async def is_published():
+        return len(await cluster.sidecars["catalog"].counters("other/service.*config_reload$")) == len(others)
+
+    await eventually(is_published, "the routes of the new services")
     await cluster.start_sidecar("orders")
     await cluster.wait_until_meshed()
     status = await asyncio.to_thread(Path(f"/proc/{cluster.sidecars['orders'].pid}/status").read_text)

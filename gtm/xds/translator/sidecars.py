@@ -2,7 +2,7 @@
 """Builds the part of an assignment that configures the cluster's sidecars. Pure."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from gtm.model.document import (
     AuthorizationPolicy,
@@ -35,7 +35,7 @@ class FleetSidecars:
     ports: Mapping[ServiceKey, tuple[InboundPort, ...]]
     identity: WorkloadIdentity
     trust: WorkloadTrust
-    injected_ports: Mapping[ServiceKey, tuple[InjectedPort, ...]]
+    injected_ports: Mapping[ServiceKey, tuple[InjectedPort, ...]] = field(default_factory=dict)
 
     def resources(
         self,
