@@ -3,7 +3,7 @@
 
 from gtm.incidents.wording import name_some
 from gtm.model.ids import ServiceKey
-from gtm.model.plan import RoutingPlan
+from gtm.model.plan import Fallback, Route, RoutingPlan, Target
 from gtm.model.reason import Reason
 from gtm.model.world import World
 
@@ -17,7 +17,7 @@ def advise_move(world: World, plan: RoutingPlan, service_name: str, cluster: str
         entry.cluster: entry.because.reason
         for route in service.routes
         if cluster in route.weights
-        for entry in (*route.targets, *route.fallbacks)
+        for entry in _destinations(route)
         if entry.cluster != cluster and entry.cluster not in (service.impaired or ())
     }
     ledger = world.service_ledgers.get(ServiceKey.parse(service_name))
@@ -28,3 +28,7 @@ def advise_move(world: World, plan: RoutingPlan, service_name: str, cluster: str
     if drained := sorted(peer for peer, reason in reason_by_peer.items() if reason is Reason.DRAINED):
         return f"{drained[0]} is drained. If it can serve again, run `gtm undrain {drained[0]}`."
     return ""
+
+
+def _destinations(route: Route) -> tuple[Target | Fallback, ...]:
+    return (*route.targets, *route.fallbacks)

@@ -18,6 +18,7 @@ from gtm.store.follower import Follower
 from gtm.store.protocol import Batch, Compare, Listing, Put
 from tests.support.etcd import EtcdCluster, EtcdMember
 from tests.support.following import Seen
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -140,9 +141,7 @@ async def test_without_a_majority_nothing_is_known_and_afterwards_all_of_it() ->
             await member.kill()
         with pytest.raises(StoreUnavailable):
             await store.commit([], [Put("overrides/_revision", b"1")])
-        async with asyncio.timeout(90):
-            while follower.connected:  # noqa: ASYNC110 - it has no event: readers ask when they need it
-                await asyncio.sleep(0.05)
+        await until(lambda: not follower.connected)
         assert follower.world.position == before.position
         for member in etcd.members[1:]:
             await member.launch()

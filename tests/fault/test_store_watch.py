@@ -12,6 +12,7 @@ from gtm.store.etcd.store import EtcdOptions, EtcdStore
 from gtm.store.protocol import Batch, Listing, Put, Store
 from tests.support.etcd import EtcdCluster
 from tests.support.tcp_proxy import TcpProxy
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -97,8 +98,7 @@ async def test_a_frozen_etcd_is_noticed_and_nothing_is_lost() -> None:
             await _batches(items, first[-1])
             proxy.stall()
             waiting = asyncio.ensure_future(_batches(items, first[-1] + 5))
-            while stalled.reachable():  # noqa: ASYNC110 - it has no event: readers ask when they need it
-                await asyncio.sleep(0.05)
+            await until(lambda: not stalled.reachable())
             revisions = await _write(direct, 5)
             proxy.flow()
             assert [batch.revision for batch in await waiting] == revisions

@@ -8,7 +8,6 @@ import socket
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import yaml
@@ -263,11 +262,11 @@ def _issue(
     write_identity(directory, issued)
 
 
-def _write_yaml(path: Path, content: dict[str, Any]) -> None:
+def _write_yaml(path: Path, content: dict[str, object]) -> None:
     path.write_text(yaml.safe_dump(content, sort_keys=False))
 
 
-def _etcd_settings(topology: Topology, identity: Path) -> dict[str, Any]:
+def _etcd_settings(topology: Topology, identity: Path) -> dict[str, object]:
     files = {"ca": "bundle.pem", "certificate": "svid.pem", "key": "key.pem"}
     return {
         "endpoints": topology.etcd_endpoints,
@@ -276,9 +275,9 @@ def _etcd_settings(topology: Topology, identity: Path) -> dict[str, Any]:
     }
 
 
-def _manager_settings(paths: LabFolder, topology: Topology, node: ManagerSite) -> dict[str, Any]:
+def _manager_settings(paths: LabFolder, topology: Topology, node: ManagerSite) -> dict[str, object]:
     identity = paths.identity(node.name)
-    settings: dict[str, Any] = {
+    settings: dict[str, object] = {
         "name": node.name,
         "etcd": _etcd_settings(topology, identity),
         "api": {
@@ -298,7 +297,7 @@ def _manager_settings(paths: LabFolder, topology: Topology, node: ManagerSite) -
     return settings
 
 
-def _agent_settings(paths: LabFolder, topology: Topology, cluster: ClusterSite) -> dict[str, Any]:
+def _agent_settings(paths: LabFolder, topology: Topology, cluster: ClusterSite) -> dict[str, object]:
     name = f"agent-{cluster.name}"
     identity = paths.identity(name)
     return {
@@ -333,7 +332,7 @@ def _write_sidecars(paths: LabFolder, cluster: ClusterSite) -> dict[str, object]
     )
 
 
-def _gateway_settings(public_identity: Path, gateway: GatewaySite) -> dict[str, Any]:
+def _gateway_settings(public_identity: Path, gateway: GatewaySite) -> dict[str, object]:
     return {
         "name": gateway.name,
         "address": gateway.address,

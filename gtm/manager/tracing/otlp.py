@@ -7,7 +7,6 @@ Spans are not buffered or retried. If the receiver fails, they are dropped and o
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
 from urllib.parse import unquote
 
 import aiohttp
@@ -45,7 +44,7 @@ def headers(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
     return {name.strip(): unquote(value.strip()) for name, _, value in pairs if name.strip()}
 
 
-def render(instance: str, spans: Sequence[TraceSpan]) -> dict[str, Any]:
+def render(instance: str, spans: Sequence[TraceSpan]) -> dict[str, object]:
     """Return an ExportTraceServiceRequest."""
     resource = {"service.name": "gtm", "service.instance.id": instance}
     rendered = [
@@ -65,7 +64,7 @@ def render(instance: str, spans: Sequence[TraceSpan]) -> dict[str, Any]:
     return {"resourceSpans": [{"resource": {"attributes": _attributes(resource)}, "scopeSpans": scopes}]}
 
 
-def _attributes(values: Mapping[str, str]) -> list[dict[str, Any]]:
+def _attributes(values: Mapping[str, str]) -> list[dict[str, object]]:
     return [{"key": key, "value": {"stringValue": value}} for key, value in values.items()]
 
 

@@ -21,6 +21,7 @@ from gtm.dns.zone import ZoneError
 from gtm.model.errors import ConfigError
 from tests.support.dns import ZONE, addresses
 from tests.support.ports import free_port
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -62,13 +63,9 @@ def write_and_hang_up(path: Path, text: str) -> None:
 
 
 async def until_log(entries: Sequence[Mapping[str, object]], event: str) -> Mapping[str, object]:
-    """The first entry of this event; asked every 10 ms."""
-    async with asyncio.timeout(90):
-        while True:
-            for entry in entries:
-                if entry["event"] == event:
-                    return entry
-            await asyncio.sleep(0.01)
+    """Wait for the first entry of this event."""
+    await until(lambda: any(entry["event"] == event for entry in entries))
+    return next(entry for entry in entries if entry["event"] == event)
 
 
 async def test_a_bad_reload_keeps_the_zone_and_a_good_one_takes_over(port: int, zone_file: Path) -> None:

@@ -310,6 +310,8 @@ async def running_mesh(
     tls: ssl.SSLContext | None = None,
     arguments: tuple[str, ...] = (),
     bind_address: str = "",
+    *,
+    wait_for_acks: bool = True,
 ) -> AsyncIterator[Mesh]:
     """Start everything; every cluster exports every service with so many backends.
 
@@ -349,7 +351,8 @@ async def running_mesh(
         for site in sites.values():
             assert site.envoy is not None
             await site.envoy.wait_listening("egress", "ingress", "public")
-        await mesh.settle()
+        if wait_for_acks:
+            await mesh.settle()
         yield mesh
     finally:
         for site in sites.values():

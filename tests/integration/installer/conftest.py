@@ -2,6 +2,7 @@
 import asyncio
 import os
 import secrets
+from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -34,12 +35,16 @@ async def planes():
 
 
 @pytest.fixture
-def test_fleet(planes, tmp_path, monkeypatch) -> FleetUnderTest:
+def test_fleet(planes, tmp_path) -> Iterator[FleetUnderTest]:
     """A new namespace name, with kubectl and helm on the PATH, and none of the user's own settings."""
     directories = [str(Path(tool(name)).parent) for name in ("kubectl", "helm")]
-    monkeypatch.setenv("PATH", os.pathsep.join([*directories, os.environ["PATH"]]))
-    monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
-    monkeypatch.setenv("KUBECACHEDIR", str(planes["eu"].directory / "cache"))
-    for variable in ("XDG_CONFIG_HOME", "XDG_STATE_HOME"):
-        monkeypatch.setenv(variable, str(tmp_path / variable.lower()))
-    return FleetUnderTest(planes, f"gtm-{secrets.token_hex(4)}", tmp_path)
+    original_environment = dict(os.environ)
+    os.environ.update(
+        PATH=os.pathsep.join([*directories, os.environ["PATH"]]),
+        KUBECONFIG=str(tmp_path / "kubeconfig"),
+        KUBECACHEDIR=str(planes["eu"].directory / "cache"),
+        XDG_CONFIG_HOME=str(tmp_path / "xdg_config_home"),
+    )
+    yield FleetUnderTest(planes, f"gtm-{secrets.token_hex(4)}", tmp_path)
+    os.environ.clear()
+    os.environ.update(original_environment)

@@ -1,20 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
 """The final proof and the uninstall warnings, against real gateways, a manager and its DNS server."""
 
-import os
 import sys
+from dataclasses import dataclass
 from functools import partial
-from unittest.mock import AsyncMock
+from pathlib import Path
 
 import pytest
 
 from gtm.installer.addresses import ClusterAddresses
-from gtm.installer.cluster import InstallError, cluster_clients
+from gtm.installer.cluster import ClusterClient, InstallError
 from gtm.installer.delegation import delegation_warnings
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.uninstall_checks import traffic_warnings
 from gtm.installer.verify import verify_fleet
-from tests.integration.gateways.mesh import Mesh, running_mesh
+from tests.integration.gateways.mesh import running_mesh
 from tests.integration.manager.stage import open_stage, running
 
 pytestmark = pytest.mark.integration
@@ -26,6 +26,14 @@ while [ "$1" != python ]; do shift; done
 shift
 sed -e "s|/identity/|{identities}/$cluster/|g" -e 's|"port": 53}}|"port": {dns_port}}}|g' | {python} -S "$@"
 """
+
+
+@dataclass(frozen=True)
+class LocalCluster(ClusterClient):
+    kubectl_script: Path
+
+    def kubectl_command(self, *arguments):
+        return [str(self.kubectl_script), *super().kubectl_command(*arguments)[1:]]
 
 
 def fleet_file(mesh, zone="example.org"):
@@ -41,31 +49,33 @@ def fleet_file(mesh, zone="example.org"):
     return FleetFile.model_validate({"domain": "cluster.gtm.internal", "zone": zone, "clusters": clusters})
 
 
-async def test_a_fleet_without_services_is_verified(tmp_path, monkeypatch):
+async def test_a_fleet_without_services_is_verified(tmp_path):
     # Without services, Envoy never requests the peers' trust bundles, so it cannot acknowledge them.
-    monkeypatch.setattr(Mesh, "settle", AsyncMock())
-    async with open_stage(tmp_path) as stage, running_mesh(tmp_path, stage.pki, ["eu", "us"], (), {}) as mesh:
+    async with (
+        open_stage(tmp_path) as stage,
+        running_mesh(tmp_path, stage.pki, ["eu", "us"], (), {}, wait_for_acks=False) as mesh,
+    ):
         node, kubectl = stage.node("m1"), tmp_path / "kubectl"
         identities = stage.pki.agent_folder("eu").parent
         kubectl.write_text(_KUBECTL.format(identities=identities, dns_port=node.dns, python=sys.executable))
         kubectl.chmod(0o700)
-        monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
         async with running(node), stage.client(node) as api:
             await stage.until_resolved(node)
-            await _check_proof(mesh, api)
+            await _check_proof(mesh, api, kubectl)
             await _check_delegation_warnings(mesh, ("127.0.0.1", node.dns))
             (warning,) = await traffic_warnings(partial(stage.client, node))
             assert "shop/web" in warning
 
 
-async def _check_proof(mesh, api):
+async def _check_proof(mesh, api, kubectl):
     addresses = {
         name: ClusterAddresses(gateway=site.address, dns="127.0.0.1") for name, site in mesh.sites.items()
     }
 
     async def verify(fleet, timeout_s):
         lines = []
-        await verify_fleet(fleet, cluster_clients(fleet), addresses, api, lines.append, timeout_s)
+        clusters = [LocalCluster(spec, fleet.namespace, kubectl) for spec in fleet.clusters]
+        await verify_fleet(fleet, clusters, addresses, api, lines.append, timeout_s)
         return lines
 
     lines = await verify(fleet_file(mesh), 90)

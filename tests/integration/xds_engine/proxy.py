@@ -13,6 +13,7 @@ import aiohttp
 from tests.integration.xds_engine.config import own_stream
 from tests.support import exits
 from tests.support.envoy import get_envoy_path
+from tests.support.waiting import until
 
 DEADLINE_S = 90.0
 
@@ -129,11 +130,10 @@ async def run_proxy(
 
 
 async def _admin_address(path: Path, process: asyncio.subprocess.Process) -> str:
-    async with asyncio.timeout(DEADLINE_S):
-        while not (text := _read(path)):
-            assert process.returncode is None, f"Envoy ended: {_read(path.parent / 'envoy.log')}"
-            await asyncio.sleep(0.02)
-        return text
+    await until(lambda: bool(_read(path)) or process.returncode is not None, DEADLINE_S)
+    address = _read(path)
+    assert address, f"Envoy ended: {_read(path.parent / 'envoy.log')}"
+    return address
 
 
 def _read(path: Path) -> str:

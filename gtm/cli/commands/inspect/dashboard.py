@@ -7,9 +7,7 @@ import signal
 from typing import Annotated
 
 import typer
-from aiohttp import web
 
-from gtm.api.dashboard.proxy import proxy_application
 from gtm.cli.output import ApiAccess, api_command, emit
 
 
@@ -26,6 +24,10 @@ async def dashboard(
 
     Example: gtm dashboard --port 8083
     """
+    from aiohttp import web
+
+    from gtm.api.dashboard.proxy import proxy_application
+
     token = secrets.token_urlsafe(32)
     async with access.connect() as client:
         session = await client.get("session")

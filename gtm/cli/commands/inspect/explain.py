@@ -6,6 +6,7 @@ from typing import Annotated, Any
 
 import typer
 from rich.console import Console
+from rich.table import Table
 from rich.text import Text
 
 from gtm.api.client import ApiClient
@@ -105,5 +106,5 @@ def print_explanation(lines: list[Row], console: Console) -> None:
     console.print(_make_line_grid(timing))
 
 
-def _make_line_grid(lines: list[Row]) -> Any:
+def _make_line_grid(lines: list[Row]) -> Table:
     return make_grid(*((f"{line['step']:<11}", line["subject"], line["text"]) for line in lines))

@@ -2,10 +2,10 @@
 """`gtm status|clusters|services|witnesses`: tables of the state that a manager reports."""
 
 import time
-from typing import Any
 
 import typer
 from rich.console import Console
+from rich.table import Table
 from rich.text import Text
 
 from gtm.cli import watch as cli_watch
@@ -180,7 +180,7 @@ def _print_clusters(rows: list[Row], console: Console) -> None:
         )
 
 
-def gateways_table(rows: list[Row]) -> Any:
+def gateways_table(rows: list[Row]) -> Table:
     table = make_table("gateway", "cluster", "state", "behind for", "reason")
     for row in rows:
         # This compares the local clock with the agent's.
@@ -196,7 +196,7 @@ def gateways_table(rows: list[Row]) -> Any:
     return table
 
 
-def overrides_table(rows: list[Row]) -> Any:
+def overrides_table(rows: list[Row]) -> Table:
     table = make_table("override", "cluster", "service", "owner", "reason", "expires in")
     for row in rows:
         expires_in = "never" if row["remaining_s"] is None else _format_remaining(row["remaining_s"])

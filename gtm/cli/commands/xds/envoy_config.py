@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 import aiohttp
 import typer
+from rich.table import Table
 
 from gtm.api.client import ApiUnreachable
 from gtm.cli.commands.xds import sidecar as xds_sidecar
@@ -132,7 +133,7 @@ def _unsent_resource_row(type_url: str, name: str) -> dict[str, str]:
     return {"type": kind, "name": name, "state": "", "sent": "", "wanted": "", "differs": differs}
 
 
-def _resources_table(rows: list[dict[str, str]]) -> Any:
+def _resources_table(rows: list[dict[str, str]]) -> Table:
     table = make_table("type", "name", "state", "sent", "differs")
     for row in rows:
         table.add_row(row["type"], row["name"], row["state"], row["sent"], row["differs"] or "-")
