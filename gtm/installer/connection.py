@@ -30,7 +30,7 @@ from gtm.federation.svid import SECRET_NAMES, SVID_FILE_NAMES
 from gtm.files.atomic import write_file
 from gtm.installer.cluster import ClusterClient, InstallError
 from gtm.installer.fleet_file import FleetFile
-from gtm.installer.tunnel import port_forward
+from gtm.installer.tunnel import clean_up_on_sigterm, port_forward
 from gtm.model.errors import ConfigError, StoreUnavailable
 
 _Result = TypeVar("_Result")
@@ -75,6 +75,7 @@ class FleetClient(ApiClient):
         self._connecting = asyncio.Lock()
 
     async def __aenter__(self) -> Self:
+        clean_up_on_sigterm()  # The operator's key must not stay on disk.
         return self
 
     async def __aexit__(self, *_: object) -> None:

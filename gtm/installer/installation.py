@@ -11,10 +11,11 @@ from gtm.installer.cluster import ClusterClient, CommandFailed, Progress, cluste
 from gtm.installer.fleet_api import FleetApi
 from gtm.installer.fleet_file import FleetFile, HelmValues
 from gtm.installer.identities import check_identities
-from gtm.installer.plan import FleetState, InstallPlan, desired_values, plan_changes
+from gtm.installer.plan import FleetState, InstallPlan, check_helm_ownership, desired_values, plan_changes
 from gtm.installer.preflight import check_clusters
 from gtm.installer.releases import InstalledRelease, Release, install_release
 from gtm.installer.state import ClusterState, FleetRecord, Member, UnverifiedUpgrade, read_state, write_record
+from gtm.installer.uninstall_checks import injected_pod_warnings
 from gtm.installer.workloads import wait_for_workloads
 from gtm.model.errors import ConfigError
 
@@ -39,6 +40,10 @@ class ApplyOptions:
     wait: bool = True
     force: bool = False
     forgotten: frozenset[str] = frozenset()
+
+    @property
+    def changes_workloads(self) -> bool:
+        return self.stop_after not in (Stage.SERVICES, Stage.IDENTITIES)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -153,6 +158,8 @@ async def inspect_fleet(
         for member in plan.removed
         if member.name not in options.forgotten
     }
+    if options.changes_workloads:
+        check_helm_ownership({**states, **removed_states})
     if not options.wait and (plan.removed or plan.joining_etcd):
         raise ConfigError(["--no-wait: removing a cluster or adding an etcd member requires waiting"])
     await check_identities(fleet, clusters, import_dir=options.import_dir)
@@ -170,6 +177,20 @@ async def inspect_fleet(
         removals=list(plan.removed),
         removed_states=removed_states,
     )
+
+
+async def plan_warnings(installation: Installation) -> list[str]:
+    """Return the risks to traffic that the operator must see before the first change."""
+    warnings = []
+    if installation.plan.is_live and installation.options.changes_workloads and not installation.options.wait:
+        warnings.append(
+            "with --no-wait, an upgrade restarts pods in all clusters at once. etcd can lose its quorum, "
+            "and requests can fail. Omit the flag to upgrade one cluster at a time."
+        )
+    for member in installation.removals:
+        if member.name in installation.removed_states:
+            warnings += await injected_pod_warnings(member.client(installation.fleet.namespace))
+    return warnings
 
 
 async def _read_removed_state(fleet: FleetFile, member: Member, states: FleetState) -> ClusterState:

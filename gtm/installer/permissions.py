@@ -45,6 +45,7 @@ _UNINSTALL_VERBS = {
     "persistentvolumeclaims": "list delete",
     "pods": "list",
     "secrets": "get list update delete",
+    "statefulsets.apps": "list",
 }
 
 

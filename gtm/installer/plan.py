@@ -8,7 +8,7 @@ from gtm.installer.addresses import FleetAddresses
 from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
 from gtm.installer.releases import AGENT, MANAGER, Release
 from gtm.installer.state import ClusterState, Member
-from gtm.installer.values import release_values, with_initial_cluster
+from gtm.installer.values import override_errors, release_values, with_initial_cluster
 from gtm.model.errors import ConfigError, GuardRefused
 
 FleetState = Mapping[str, ClusterState]
@@ -45,8 +45,10 @@ def plan_changes(fleet: FleetFile, states: FleetState, forgotten: Collection[str
         for error in (
             *_identity_errors(fleet, spec, states[spec.name], members.get(spec.name)),
             *_role_errors(fleet, spec, states[spec.name]),
+            *_prefix_errors(fleet, spec, states),
         )
     ]
+    errors += override_errors(fleet)
     errors += [
         f"--forget {name}: remove it from the fleet file first" for name in forgotten if name in states
     ]
@@ -69,6 +71,18 @@ def plan_changes(fleet: FleetFile, states: FleetState, forgotten: Collection[str
         if spec.name in added and not _is_founder(spec.name, states, is_live=is_live)
     )
     return InstallPlan(is_live=is_live, added=added, joining_etcd=joining_etcd, removed=removed)
+
+
+def check_helm_ownership(states: FleetState) -> None:
+    """Raise GuardRefused if another tool deployed the pods. The quorum checks read only Helm's releases."""
+    for name, state in states.items():
+        for release in (MANAGER, AGENT):
+            if release.name in state.workload_instances and not state.workload_values(release):
+                raise GuardRefused(
+                    f"cluster {name}: another tool, such as Argo CD, deployed {release.chart}, so this "
+                    "command cannot protect etcd's quorum. Nothing was changed. "
+                    "Run it with `--stop-after identities`, and then with `--render`."
+                )
 
 
 def desired_values(
@@ -158,6 +172,18 @@ def _role_errors(fleet: FleetFile, spec: FleetCluster, state: ClusterState) -> I
             f"its etcd member advertises {state.etcd_member['address'] or 'no external address'}, "
             f"but Service gtm-etcd has the address {state.addresses.etcd}. {fix}"
         )
+
+
+def _prefix_errors(fleet: FleetFile, spec: FleetCluster, states: FleetState) -> Iterator[str]:
+    managers = (state.workload_values(MANAGER) for state in states.values())
+    installed = {MANAGER.with_defaults(values)["etcd"]["prefix"] for values in managers if values}
+    for release, values in release_values(fleet, spec, {}).items():
+        prefix = release.with_defaults(values)["etcd"]["prefix"]
+        if installed and prefix not in installed:
+            yield (
+                f"{release.chart} would not find the fleet's data under {prefix}. "
+                f"Set its Helm value etcd.prefix to the installed prefix, {min(installed)}."
+            )
 
 
 def _check_quorum(states: FleetState, removed: Collection[Member], forgotten: Collection[str]) -> None:

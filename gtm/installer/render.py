@@ -19,7 +19,8 @@ from gtm.installer.delegation import describe_delegation
 from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
 from gtm.installer.releases import AGENT, MANAGER
 from gtm.installer.resources import fleet_resources
-from gtm.installer.values import release_values, with_initial_cluster
+from gtm.installer.state import list_stateful_sets
+from gtm.installer.values import override_errors, release_values, with_initial_cluster
 from gtm.model.errors import ConfigError
 
 _PREPARE = "`gtm fleet apply --stop-after identities` creates the Services, and the Secrets with the keys"
@@ -37,6 +38,8 @@ class _LiveCluster:
 async def render_fleet(fleet: FleetFile, directory: Path, progress: Progress) -> None:
     """Write the files. Until the load balancers have addresses, the values create only the Services."""
     live = await check_each(cluster_clients(fleet), partial(_read_cluster, fleet))
+    if errors := list(override_errors(fleet)):
+        raise ConfigError(errors)
     pending = ", ".join(name for name, cluster in live.items() if not cluster.has_all_addresses)
     if pending and any(cluster.has_workloads for cluster in live.values()):
         # Values with only the Services would make the GitOps controller delete the running pods.
@@ -79,7 +82,7 @@ async def _read_cluster(fleet: FleetFile, cluster: ClusterClient) -> _LiveCluste
         f"{MANAGER.name}-dns": addresses.dns,
         f"{AGENT.name}-gateway": addresses.gateway,
     }
-    workloads = await cluster.list_objects("statefulsets", "--selector=app.kubernetes.io/part-of=gtm")
+    workloads = await list_stateful_sets(cluster)
     etcd_arguments: list[str] = []
     for workload in workloads:
         if workload["metadata"]["name"] == f"{MANAGER.name}-etcd":

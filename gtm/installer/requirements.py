@@ -73,6 +73,17 @@ def image_errors(manifests: Sequence[Manifest], secret_names: Collection[str]) -
             yield f"the image pull Secret {name} is missing. Create it in the fleet's namespace."
 
 
+def sidecar_ca_errors(manifests: Sequence[Manifest], secret_names: Collection[str]) -> Iterator[str]:
+    for pod in pod_specs(manifests):
+        for volume in pod.get("volumes") or ():
+            name = volume.get("secret", {}).get("secretName")
+            if volume["name"] == "sidecars-ca" and name and name not in secret_names:
+                yield (
+                    f"the Secret {name} (agent.sidecarsCaSecret) is missing, so the agent would not start. "
+                    "Create it in the fleet's namespace (see docs/guides/sidecars.md)."
+                )
+
+
 def load_balancer_warnings(manifests: Sequence[Manifest], services: Sequence[Manifest]) -> Iterator[str]:
     """Only the existing Services show whether a cluster has a load balancer controller."""
     balancers = _load_balancers(services)

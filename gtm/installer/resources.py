@@ -12,6 +12,8 @@ from gtm.installer.values import MANAGER_API_PORT, process_names
 from gtm.model.syntax.ip_prefix import is_address
 
 _DNS_API_PORT = 8082
+_PENDING_ANNOTATION = "gtm.internal/pending-activation"
+"""Marks a Cluster that the installer registered as `joining`, so that a later run can also activate it."""
 _WITNESS_NAME = re.compile(rf"(?P<cluster>.+)-{MANAGER.name}-(manager|dns)-\d+")
 
 
@@ -19,13 +21,12 @@ def fleet_resources(
     fleet: FleetFile, addresses: FleetAddresses, stored: Sequence[Manifest] = ()
 ) -> list[Manifest]:
     """Return the fleet's resources. Fields that the installer does not set keep their values in `stored`."""
-    resources = [cluster_resource(fleet, spec, "active") for spec in fleet.clusters]
+    resources = [_installed_cluster(fleet, spec, stored) for spec in fleet.clusters]
     for spec in fleet.control_plane_clusters:
-        resources += _witnesses(fleet, spec, addresses)
-    resources = [
-        merge_values(find_resource(stored, resource["kind"], resource["metadata"]["name"]) or {}, resource)
-        for resource in resources
-    ]
+        resources += [
+            merge_values(find_resource(stored, "Witness", witness["metadata"]["name"]) or {}, witness)
+            for witness in _witnesses(fleet, spec, addresses)
+        ]
     if name_servers(fleet, addresses):
         resources.append(zone_resource(fleet, addresses, stored))
     return resources
@@ -46,7 +47,21 @@ def cluster_resource(fleet: FleetFile, spec: FleetCluster, state: str) -> Manife
     }
     if spec.coordinates:
         fields["coordinates"] = spec.coordinates.model_dump(mode="json", by_alias=True)
-    return _resource("Cluster", spec.name, fields)
+    resource = _resource("Cluster", spec.name, fields)
+    if state == "joining":
+        resource["metadata"]["annotations"] = {_PENDING_ANNOTATION: "true"}
+    return resource
+
+
+def _installed_cluster(fleet: FleetFile, spec: FleetCluster, stored: Sequence[Manifest]) -> Manifest:
+    """Return an active Cluster, unless an operator has set another state."""
+    previous = find_resource(stored, "Cluster", spec.name)
+    resource = merge_values(previous or {}, cluster_resource(fleet, spec, "active"))
+    is_pending = resource["metadata"].get("annotations", {}).pop(_PENDING_ANNOTATION, None)
+    if previous:
+        state = previous["spec"].get("state", "joining")
+        resource["spec"]["state"] = "active" if is_pending and state == "joining" else state
+    return resource
 
 
 def name_servers(fleet: FleetFile, addresses: FleetAddresses) -> dict[str, str]:

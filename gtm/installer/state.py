@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 
 from gtm.installer.addresses import ClusterAddresses, read_addresses
-from gtm.installer.cluster import MANAGED_BY_LABEL, ClusterClient, InstallError
+from gtm.installer.cluster import MANAGED_BY_LABEL, ClusterClient, InstallError, Manifest
 from gtm.installer.fleet_file import FleetCluster, HelmValues
 from gtm.installer.releases import AGENT, MANAGER, InstalledRelease, Release, read_release
 
@@ -64,6 +64,8 @@ class ClusterState:
     has_namespace: bool = True
     record: FleetRecord | None = None
     releases: dict[Release, InstalledRelease] = field(default_factory=dict)
+    workload_instances: frozenset[str] = frozenset()
+    """The release names on gtm's StatefulSets, including those that Helm did not install."""
     addresses: ClusterAddresses = ClusterAddresses()
 
     def workload_values(self, release: Release) -> HelmValues:
@@ -87,10 +89,18 @@ async def read_state(cluster: ClusterClient) -> ClusterState:
     if state.has_namespace:
         state.record = await _read_record(cluster)
         state.addresses = await read_addresses(cluster)
+        state.workload_instances = frozenset(
+            workload["metadata"]["labels"].get("app.kubernetes.io/instance", "")
+            for workload in await list_stateful_sets(cluster)
+        )
         for release in (MANAGER, AGENT):
             if installed := await read_release(cluster, release):
                 state.releases[release] = installed
     return state
+
+
+async def list_stateful_sets(cluster: ClusterClient) -> list[Manifest]:
+    return await cluster.list_objects("statefulsets", "--selector=app.kubernetes.io/part-of=gtm")
 
 
 async def write_record(cluster: ClusterClient, record: FleetRecord) -> None:

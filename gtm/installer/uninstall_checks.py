@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The checks and warnings before `gtm fleet uninstall`. They only read."""
+"""The checks and warnings before gtm is uninstalled from a cluster. They only read."""
 
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
@@ -8,14 +8,15 @@ from functools import partial
 from gtm.api.client import ApiClient
 from gtm.installer.access import check_each, server_version
 from gtm.installer.chart_manifests import preview_manifests
-from gtm.installer.cluster import ClusterClient, cluster_clients
+from gtm.installer.cluster import ClusterClient, CommandFailed, cluster_clients
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.permissions import uninstall_permission_errors
 from gtm.installer.releases import AGENT
 from gtm.installer.state import ClusterState, read_state
 from gtm.model.errors import ConfigError, GtmError
+from gtm.model.interception import INJECTED_LABEL
 
-_LISTED_SERVICES = 5
+_LISTED_NAMES = 5
 
 
 async def read_installation(fleet: FleetFile) -> dict[str, ClusterState]:
@@ -70,10 +71,30 @@ def describe_traffic(rates: Mapping[str, float | None]) -> list[str]:
     return warnings
 
 
-def _abbreviate(services: list[str]) -> str:
-    listed = ", ".join(services[:_LISTED_SERVICES])
-    return (
-        f"{listed} and {len(services) - _LISTED_SERVICES} more"
-        if len(services) > _LISTED_SERVICES
-        else listed
+async def injected_pod_warnings(cluster: ClusterClient) -> list[str]:
+    try:
+        namespaces = await cluster.kubectl(
+            *("get", "pods", "--all-namespaces", f"--selector={INJECTED_LABEL}=true"),
+            "--field-selector=status.phase!=Succeeded,status.phase!=Failed",
+            "--output=jsonpath={.items[*].metadata.namespace}",
+        )
+    except CommandFailed as error:
+        return [f"cluster {cluster.name}: cannot check for pods with an injected sidecar: {error.stderr}"]
+    return describe_injected_pods(cluster.name, namespaces.split())
+
+
+def describe_injected_pods(cluster_name: str, namespaces: list[str]) -> list[str]:
+    if not namespaces:
+        return []
+    warning = (
+        f"cluster {cluster_name}: pods in these namespaces have an injected sidecar, and their requests will "
+        f"fail without gtm: {_abbreviate(sorted(set(namespaces)))}. First remove the label "
+        "gtm.internal/inject, or deploy the workloads without `gtm inject`, and restart the pods. "
+        f"`kubectl get pods -A -l {INJECTED_LABEL}` lists them."
     )
+    return [warning]
+
+
+def _abbreviate(names: list[str]) -> str:
+    listed = ", ".join(names[:_LISTED_NAMES])
+    return f"{listed} and {len(names) - _LISTED_NAMES} more" if len(names) > _LISTED_NAMES else listed

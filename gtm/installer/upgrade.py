@@ -26,6 +26,8 @@ async def upgrade_release(installation: Installation, cluster: ClusterClient, re
         await installation.wait_until_ready(cluster, release)
         return
     installation.progress(f"  {cluster.name}: upgrading {release.chart}")
+    for peer in etcd_peers_to_await(installation, cluster, release):
+        await wait_for_workloads(peer, _ETCD_SELECTOR, installation.options.timeout_s, installation.progress)
     is_checked = installation.options.wait and not installation.options.force
     if is_checked:
         await _prepare(installation, cluster, release)
@@ -36,14 +38,17 @@ async def upgrade_release(installation: Installation, cluster: ClusterClient, re
     await installation.save_record(cluster, None)
 
 
+def etcd_peers_to_await(
+    installation: Installation, cluster: ClusterClient, release: Release
+) -> list[ClusterClient]:
+    """An upgrade may restart the cluster's etcd member, so the quorum needs the others, even with --force."""
+    states = installation.states
+    if not installation.options.wait or release != MANAGER or not states[cluster.name].etcd_member:
+        return []
+    return [peer for peer in installation.etcd_clusters() if peer != cluster and peer.name in states]
+
+
 async def _prepare(installation: Installation, cluster: ClusterClient, release: Release) -> None:
-    if release == MANAGER and installation.states[cluster.name].etcd_member:
-        # The upgrade may restart this member, so the quorum needs the others.
-        for other in installation.etcd_clusters():
-            if other != cluster and other.name in installation.states:
-                await wait_for_workloads(
-                    other, _ETCD_SELECTOR, installation.options.timeout_s, installation.progress
-                )
     if installation.known_incidents is None:
         installation.known_incidents = await installation.api.known_incidents()
     unverified = UnverifiedUpgrade(release=release.name, known_incidents=installation.known_incidents)

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Computes the Helm values of each cluster. Without addresses, the values create only the Services."""
 
+from collections.abc import Iterator
+
 from gtm.installer.addresses import FleetAddresses, host_port
 from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
 from gtm.installer.releases import AGENT, MANAGER, Release, merge_values
@@ -80,6 +82,21 @@ def agent_values(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddresses
         gateway = addresses[spec.name].gateway
         values["gateway"] = {"address": gateway if is_address(gateway) else ""}
     return merge_values(values, overrides)
+
+
+def override_errors(fleet: FleetFile) -> Iterator[str]:
+    """Yield an error for each Helm value that would add or delete pods without the etcd safety checks."""
+    for spec in fleet.clusters:
+        prefix = f"cluster {spec.name}: remove the Helm value"
+        manager = merge_values(fleet.values.manager, spec.values.manager) if spec.control_plane else {}
+        if "onlyServices" in merge_values(manager, fleet.values.agent, spec.values.agent):
+            yield f"{prefix} onlyServices. To create only the Services, pass `--stop-after services`."
+        member = (manager.get("etcd") or {}).get("member") or {}
+        has_member = spec in fleet.etcd_clusters
+        if member.get("enabled", has_member) != has_member:
+            yield f"{prefix} etcd.member.enabled. The file's `etcd_member` and `etcd` select the members."
+        if has_member and member.get("name", spec.name) != spec.name:
+            yield f"{prefix} etcd.member.name. An etcd member has the name of its cluster."
 
 
 def with_initial_cluster(values: HelmValues, members: dict[str, str], state: str) -> HelmValues:

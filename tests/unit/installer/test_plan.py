@@ -6,10 +6,12 @@ import yaml
 
 from gtm.installer.addresses import ClusterAddresses
 from gtm.installer.fleet_file import FleetFile, load_fleet_file
-from gtm.installer.plan import describe_plan, desired_values, plan_changes
+from gtm.installer.installation import ApplyOptions, Installation, Stage, plan_warnings
+from gtm.installer.plan import check_helm_ownership, describe_plan, desired_values, plan_changes
 from gtm.installer.releases import AGENT, MANAGER, InstalledRelease
-from gtm.installer.resources import fleet_resources, obsolete_witnesses, zone_resource
+from gtm.installer.resources import cluster_resource, fleet_resources, obsolete_witnesses, zone_resource
 from gtm.installer.state import ClusterState, FleetRecord, Member
+from gtm.installer.upgrade import etcd_peers_to_await
 from gtm.installer.values import release_values
 from gtm.installer.workloads import is_rolled_out, pod_problems, superseded_pods
 from gtm.model.errors import ConfigError, GuardRefused
@@ -178,3 +180,72 @@ def test_a_pod_of_a_corrected_upgrade_is_replaced_unless_it_runs():
     assert list(superseded_pods(workload, pods)) == ["gtm-etcd-0"]
     container["state"] = {"running": {}}
     assert list(superseded_pods(workload, pods)) == []
+
+
+@pytest.mark.parametrize("state", ["joining", "leaving"])
+def test_a_registered_cluster_is_activated_once_and_then_keeps_an_operators_state(state):
+    fleet = fleet_of("eu")
+    registered = stored_form([cluster_resource(fleet, fleet.clusters[0], "joining")])
+    stored = stored_form(fleet_resources(fleet, ADDRESSES, registered))
+    assert stored[0]["spec"]["state"] == "active"
+    stored[0]["spec"]["state"] = state
+    assert fleet_resources(fleet, ADDRESSES, stored)[0]["spec"]["state"] == state
+
+
+@pytest.mark.parametrize(
+    ("values", "path"),
+    [
+        ({"manager": {"onlyServices": True}}, "onlyServices"),
+        ({"agent": {"onlyServices": True}}, "onlyServices"),
+        ({"manager": {"etcd": {"member": {"enabled": False}}}}, "etcd.member.enabled"),
+        ({"manager": {"etcd": {"member": {"name": "other"}}}}, "etcd.member.name"),
+        ({"manager": {"etcd": {"prefix": "/other/"}}}, "etcd.prefix"),
+        ({"agent": {"etcd": {"prefix": "/other/"}}}, "etcd.prefix"),
+    ],
+)
+def test_helm_values_cannot_bypass_the_etcd_checks(values, path):
+    with pytest.raises(ConfigError, match=f"cluster eu: .*Helm value {path}"):
+        plan_changes(fleet_of("eu", values=values), states_of("eu", installed="eu"))
+
+
+def test_helm_values_that_agree_with_the_file_and_the_installation_are_accepted():
+    etcd = {"prefix": "/other/"}
+    values = {
+        "manager": {"etcd": {**etcd, "member": {"enabled": True, "name": "eu"}}},
+        "agent": {"etcd": etcd},
+    }
+    fleet = fleet_of("eu", values=values)
+    assert plan_changes(fleet, {"eu": ClusterState(uid="eu")}).added == ("eu",)
+    assert described(fleet, states_of("eu", installed="eu", values=values)) == ["eu: up to date"]
+
+
+@pytest.mark.parametrize("release", [MANAGER, AGENT])
+def test_workloads_that_helm_did_not_install_are_rejected(release):
+    states = states_of("eu us", installed="eu")
+    states["eu"].workload_instances = frozenset({MANAGER.name, AGENT.name})
+    check_helm_ownership(states)
+    states["eu"].releases[release] = InstalledRelease(values={"onlyServices": True})
+    with pytest.raises(GuardRefused, match=r"cluster eu: .*--stop-after identities"):
+        check_helm_ownership(states)
+
+
+def live_installation(**flags):
+    fleet, states = fleet_of("eu us ap"), states_of("eu us ap", installed="eu us ap")
+    options, plan = ApplyOptions(timeout_s=0, **flags), plan_changes(fleet, states)
+    return Installation(
+        fleet=fleet, options=options, api=None, progress=print, plan=plan, states=states, removals=[]
+    )
+
+
+@pytest.mark.parametrize(("flags", "names"), [({"force": True}, ["us", "ap"]), ({"wait": False}, [])])
+def test_only_no_wait_skips_the_wait_for_other_etcd_members(flags, names):
+    installation = live_installation(**flags)
+    peers = etcd_peers_to_await(installation, installation.clusters[0], MANAGER)
+    assert [peer.name for peer in peers] == names
+
+
+async def test_no_wait_causes_a_warning_if_it_can_restart_pods():
+    (warning,) = await plan_warnings(live_installation(wait=False))
+    assert "--no-wait" in warning
+    assert await plan_warnings(live_installation(wait=False, stop_after=Stage.IDENTITIES)) == []
+    assert await plan_warnings(live_installation()) == []

@@ -1,7 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 import pytest
 
-from gtm.installer.requirements import image_errors, load_balancer_warnings, storage_errors, version_errors
+from gtm.installer.requirements import (
+    image_errors,
+    load_balancer_warnings,
+    sidecar_ca_errors,
+    storage_errors,
+    version_errors,
+)
 
 
 def stateful_set(image="etcd"):
@@ -43,3 +49,15 @@ def test_load_balancers_cause_a_warning_only_if_all_are_pending():
     assert any(load_balancer_warnings([pending], [pending]))
     assert not any(load_balancer_warnings([pending], [pending, ready]))
     assert not any(load_balancer_warnings([pending], []))
+
+
+def test_the_sidecars_ca_must_exist_unlike_the_secrets_that_the_installer_creates():
+    agent = stateful_set()
+    agent["spec"]["template"]["spec"]["volumes"] = [
+        {"name": "state", "emptyDir": {}},
+        {"name": "control", "secret": {"secretName": "edge-control"}},
+        {"name": "sidecars-ca", "secret": {"secretName": "workloads"}},
+    ]
+    (error,) = sidecar_ca_errors([agent], [])
+    assert "Secret workloads (agent.sidecarsCaSecret) is missing" in error
+    assert not any(sidecar_ca_errors([agent], ["workloads"]))

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 from gtm.installer.state import ClusterState, FleetRecord, Member
-from gtm.installer.uninstall_checks import describe_traffic, omitted_cluster_warnings
+from gtm.installer.uninstall_checks import describe_injected_pods, describe_traffic, omitted_cluster_warnings
 
 
 def test_only_services_that_are_known_to_be_idle_cause_no_warning():
@@ -15,3 +15,9 @@ def test_a_file_that_omits_a_cluster_causes_a_warning():
     eu = ClusterState(uid="eu", record=FleetRecord(domain="gtm.test", cluster="eu", members=members))
     assert "also includes us" in omitted_cluster_warnings({"eu": eu})[0]
     assert omitted_cluster_warnings({"eu": eu, "us": ClusterState(uid="us")}) == []
+
+
+def test_injected_pods_cause_a_warning_with_their_namespaces_and_the_fix():
+    (warning,) = describe_injected_pods("eu", ["shop", "billing", "shop"])
+    assert "without gtm: billing, shop. First remove the label gtm.internal/inject," in warning
+    assert describe_injected_pods("eu", []) == []

@@ -22,7 +22,7 @@ from gtm.installer.delegation import describe_delegation
 from gtm.installer.fleet_api import FleetApi
 from gtm.installer.fleet_file import ChartValues, FleetFile, load_fleet_file
 from gtm.installer.images import check_image_pulls
-from gtm.installer.installation import ApplyOptions, Installation, Stage, inspect_fleet
+from gtm.installer.installation import ApplyOptions, Installation, Stage, inspect_fleet, plan_warnings
 from gtm.installer.layout import describe_layout
 from gtm.installer.plan import describe_plan
 from gtm.installer.releases import merge_values, parse_set_flag
@@ -128,7 +128,7 @@ async def apply(
         return
     if removed := ", ".join(member.name for member in installation.plan.removed):
         confirm(f"Remove {removed} from the fleet?", yes)
-    if options.wait and stop_after not in (Stage.SERVICES, Stage.IDENTITIES):
+    if options.wait and options.changes_workloads:
         await check_image_pulls(fleet, installation.clusters, print_progress, options.timeout_s)
     save_fleet(fleet)  # `gtm status` must also find a fleet whose upgrade stops.
     await run_stages(installation)
@@ -170,6 +170,8 @@ async def _check_and_show_plan(fleet: FleetFile, options: ApplyOptions) -> Insta
         print_progress(f"  {line}")
     for line in describe_layout(fleet):
         print_progress(line)
+    for warning in await plan_warnings(installation):
+        print_progress(f"warning: {warning}")
     return installation
 
 

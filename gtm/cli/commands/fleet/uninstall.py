@@ -21,7 +21,12 @@ from gtm.installer.fleet_file import FleetFile, load_fleet_file
 from gtm.installer.releases import AGENT
 from gtm.installer.saved_fleet import forget_fleet
 from gtm.installer.uninstall import uninstall_cluster
-from gtm.installer.uninstall_checks import omitted_cluster_warnings, read_installation, traffic_warnings
+from gtm.installer.uninstall_checks import (
+    injected_pod_warnings,
+    omitted_cluster_warnings,
+    read_installation,
+    traffic_warnings,
+)
 from gtm.settings.address import DialAddress
 from gtm.standalone.ports import system_resolvers
 
@@ -87,4 +92,6 @@ async def _find_warnings(fleet: FleetFile, resolver: DialAddress | None) -> list
         warnings += await delegation_warnings(fleet, addresses, resolvers)
     if any(state.workload_values(AGENT) for state in states.values()):
         warnings += await traffic_warnings(partial(connect_fleet, fleet))
+    for cluster in cluster_clients(fleet):
+        warnings += await injected_pod_warnings(cluster)
     return warnings
