@@ -21,9 +21,18 @@ from gtm.checks.target import AddressHealth, CheckTarget, LocalCheckError
 from gtm.health.hysteresis import UNKNOWN, ProbeState, next_probe_state
 from gtm.model.document.health_check import CheckProtocol, HealthCheck
 from gtm.model.ids import ServiceKey
+from gtm.model.interception import is_port_intercepted
 from gtm_agent.probes.prometheus import Prometheus
 from gtm_agent.probes.prometheus_result import NoData, ProbeInconclusive, evaluate_query_response
-from gtm_agent.services import WHOLE_SERVICE, EndpointKey, EndpointProbeStatus, ProbeKind, ProbeSpec, Services
+from gtm_agent.services import (
+    WHOLE_SERVICE,
+    DesiredEndpoint,
+    EndpointKey,
+    EndpointProbeStatus,
+    ProbeKind,
+    ProbeSpec,
+    Services,
+)
 
 _log = structlog.get_logger()
 
@@ -123,6 +132,7 @@ class ProbeScheduler:
                 keys = (
                     EndpointKey(service.key, endpoint.address, endpoint.port)
                     for endpoint in service.endpoints
+                    if can_probe(service.probe, endpoint)
                 )
                 targets.update((key, check_target(service.probe, key)) for key in keys)
         self._checks.update(targets)
@@ -231,6 +241,14 @@ def _log_transition(key: EndpointKey, was_up: bool | None, status: EndpointProbe
         _log.info(
             "endpoint_turned", service=str(key.service), endpoint=endpoint, up=status.up, reason=status.reason
         )
+
+
+def can_probe(spec: ProbeSpec, endpoint: DesiredEndpoint) -> bool:
+    """Return whether the check bypasses any injected sidecar. If not, the pod's readiness decides.
+
+    A sidecar accepts every TCP connection, and its policies may reject the agent, which sends no identity.
+    """
+    return spec.kind is ProbeKind.ICMP or not is_port_intercepted(endpoint.labels, spec.port or endpoint.port)
 
 
 def check_target(spec: ProbeSpec, endpoint: EndpointKey) -> CheckTarget:

@@ -3,6 +3,7 @@
 
 import msgspec
 import pytest
+from prometheus_client import CollectorRegistry
 
 from gtm.kubernetes.objects import Object, ObjectChange
 from gtm.model.errors import ConfigError
@@ -14,7 +15,11 @@ from gtm.model.interception import (
     CaptureRules,
     is_port_intercepted,
 )
+from gtm_agent.health.summary import evaluate_endpoints
 from gtm_agent.kubernetes.core_types import EndpointSlice, Service
+from gtm_agent.probes.prometheus import Prometheus
+from gtm_agent.probes.scheduler import ProbeScheduler, can_probe
+from gtm_agent.services import DesiredEndpoint, DesiredService, ProbeKind, ProbeSpec
 from gtm_agent.sidecars.packet_rules import render_rules
 from gtm_agent.sources.kubernetes.services import SERVICE_NAME, Inventory
 
@@ -70,6 +75,33 @@ def test_gateways_expect_no_sidecar_on_an_excluded_port():
 
     assert is_port_intercepted(endpoint.labels, 8080)
     assert not is_port_intercepted(endpoint.labels, 9090)
+
+
+@pytest.mark.parametrize("kind", [ProbeKind.HTTP, ProbeKind.GRPC, ProbeKind.TCP])
+async def test_readiness_replaces_the_check_of_an_intercepted_port(kind):
+    endpoints = tuple(
+        DesiredEndpoint(address=address, port=8080, labels={INJECTED_LABEL: "true"}, ready=ready)
+        for address, ready in (("127.0.0.2", True), ("127.0.0.3", False))
+    )
+    service = DesiredService(key=WEB, ports=(), endpoints=endpoints, probe=ProbeSpec(kind=kind))
+
+    async with ProbeScheduler(lambda _: None, CollectorRegistry(), Prometheus(None)) as scheduler:
+        scheduler.update({WEB: service})
+        evaluated = evaluate_endpoints(service, scheduler.status)
+
+    assert [endpoint.condition for endpoint in evaluated] == ["healthy", "unhealthy"]
+
+
+@pytest.mark.parametrize(
+    ("probe", "labels"),
+    [
+        (ProbeSpec(kind=ProbeKind.HTTP), {}),
+        (ProbeSpec(kind=ProbeKind.HTTP, port=9090), {INJECTED_LABEL: "true", EXCLUDE_INBOUND_PORTS: "9090"}),
+        (ProbeSpec(kind=ProbeKind.ICMP), {INJECTED_LABEL: "true"}),
+    ],
+)
+def test_a_check_that_reaches_no_sidecar_still_runs(probe, labels):
+    assert can_probe(probe, DesiredEndpoint(address="127.0.0.2", port=8080, labels=labels))
 
 
 @pytest.mark.parametrize("network", ["example.com", "10.0.0.0/33", "fe80::1%eth0", ""])

@@ -24,6 +24,7 @@ from gtm.xds.resource import (
     LISTENER,
     ROUTE,
     SECRET,
+    SIDECAR,
     Resource,
     UpdatedResources,
     XdsSnapshot,
@@ -76,6 +77,8 @@ class LocalEndpoint:
     locality: Locality = Locality()
     health: EndpointHealth = EndpointHealth.HEALTHY
     labels: Mapping[str, str] = field(default_factory=dict)
+    has_sidecar: bool = False
+    """Whether an injected sidecar serves `port`. `add_local_endpoints` derives it from the labels."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -142,17 +145,22 @@ def add_local_endpoints(
     With `before`, only changed resources and the services in `changed` are merged again. Services that are
     not in the assignment are ignored, because no virtual host routes to them yet.
     """
+    intercepts = _enables_interception(assignment)
+    if before is not None and _enables_interception(before.assignment) != intercepts:
+        before = None
     old = before.assignment.of(ENDPOINT) if before else {}
     known = before.load_assignments if before else {}
     selected = before.selectors_by_cluster if before else {}
     same_clusters = before is not None and before.assignment.of(CLUSTER) is assignment.of(CLUSTER)
     selections = selected if same_clusters else _endpoint_selectors(assignment)
+
+    def endpoints_of(envoy_cluster_name: str) -> tuple[LocalEndpoint, ...]:
+        matching = _matching_endpoints(envoy_cluster_name, services, selections)
+        return tuple(map(_mark_sidecar, matching)) if intercepts else matching
+
     if same_clusters and not changed and not removed_names(old, assignment.of(ENDPOINT)):
         updates = changed_resources(old, assignment.of(ENDPOINT)).items()
-        filled = {
-            name: _fill_local_endpoints(resource, _matching_endpoints(name, services, selections))
-            for name, resource in updates
-        }
+        filled = {name: _fill_local_endpoints(resource, endpoints_of(name)) for name, resource in updates}
         updated = UpdatedResources(known, filled) if filled else known
         return LocalizedAssignment(
             assignment=assignment, load_assignments=updated, selectors_by_cluster=selections
@@ -169,14 +177,12 @@ def add_local_endpoints(
     endpoints = {
         name: known[name]
         if old.get(name) is resource and is_still_valid(name)
-        else _fill_local_endpoints(resource, _matching_endpoints(name, services, selections))
+        else _fill_local_endpoints(resource, endpoints_of(name))
         for name, resource in assignment.of(ENDPOINT).items()
     }
     local_clusters = [name for name in assignment.of(CLUSTER) if names.is_local_cluster(name)]
     endpoints |= {
-        name: known[name]
-        if is_still_valid(name)
-        else _build_local_assignment(name, _matching_endpoints(name, services, selections))
+        name: known[name] if is_still_valid(name) else _build_local_assignment(name, endpoints_of(name))
         for name in local_clusters
     }
     return LocalizedAssignment(
@@ -197,6 +203,17 @@ def read_subsets(assignment: XdsSnapshot) -> dict[ServiceKey, dict[str, Mapping[
 def has_labels(labels: Mapping[str, str], selector: Mapping[str, str]) -> bool:
     """Return whether an endpoint's labels match a subset's selector."""
     return all(labels.get(key) == value for key, value in selector.items())
+
+
+def _enables_interception(assignment: XdsSnapshot) -> bool:
+    """Return whether injected sidecars terminate mutual TLS. Otherwise they pass all traffic through."""
+    return any(name.startswith(names.INJECTED_PREFIX) for name in assignment.of(SIDECAR))
+
+
+def _mark_sidecar(endpoint: LocalEndpoint) -> LocalEndpoint:
+    if is_port_intercepted(endpoint.labels, endpoint.port):
+        return replace(endpoint, has_sidecar=True)
+    return endpoint
 
 
 def _endpoint_selectors(assignment: XdsSnapshot) -> dict[str, EndpointSelector]:
@@ -442,7 +459,7 @@ def _zone_group(
                 endpoint.port,
                 endpoint.health,
                 metadata,
-                has_sidecar=is_port_intercepted(endpoint.labels, endpoint.port),
+                has_sidecar=endpoint.has_sidecar,
             )
             for endpoint in zone.endpoints
         ],

@@ -126,6 +126,8 @@ MARKER = "assignment"
 GATEWAY_TRUST = "trust:gateways"
 """The validation context that accepts only the fleet's gateways."""
 
+INJECTED_PREFIX = "injected:"
+"""The name prefix of the SIDECAR resources that configure injected sidecars."""
 SIDECAR_LABEL = "sidecar"
 """The endpoint metadata key that selects mutual TLS to an injected sidecar."""
 WORKLOAD_TRUST = "trust:workloads:local"

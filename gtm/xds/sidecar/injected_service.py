@@ -16,6 +16,7 @@ from gtm.xds.ir.port import Port
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.http_filters import jwt_authn_rbac
+from gtm.xds.resources.names import INJECTED_PREFIX
 from gtm.xds.resources.proto import seconds
 from gtm.xds.sidecar import http, inbound
 from gtm.xds.sidecar.authorization import SidecarTrust
@@ -39,7 +40,7 @@ class GatewayUse(Enum):
 
 
 def injected_resource_name(service: ServiceKey) -> str:
-    return f"injected:{service}"
+    return f"{INJECTED_PREFIX}{service}"
 
 
 def outbound_name(service: ServiceKey, port: int) -> str:

@@ -58,7 +58,8 @@ class FleetSidecars:
             key = service.key
             if key in self.ports:
                 resources.append(memo.call(key, build_inbound, key, self.ports[key], trust))
-            if ports := self.injected_ports.get(key):
+            # Without a mesh, the gateways would reject the sidecars' certificates.
+            if trust.mesh_trust_domains and (ports := self.injected_ports.get(key)):
                 resources.append(memo.call(key, build_injected_service, service, ports, trust, gateway_use))
         return {resource.name: resource for resource in resources}
 

@@ -569,6 +569,29 @@ Secret:
                 -----END CERTIFICATE-----
 
                 '
+          - name: workloads.test
+            trust_bundle:
+              inline_string: '-----BEGIN CERTIFICATE-----
+
+                MIIBdTCCARugAwIBAgIUaShUeiHtojxdO9HijXHE8JHVhAYwCgYIKoZIzj0EAwIw
+
+                DzENMAsGA1UEAwwEbm9uZTAgFw0yNjEyMjYwNzIxMDBaGA8yMTI2MTIwMjA3MjEw
+
+                MFowDzENMAsGA1UEAwwEbm9uZTBZMBMGByqGSM49AgEGCCqGSM49AwEHA0IABOmT
+
+                9doWktpNbb6UXSP+r0RfDuNQW8GIEonpooQNA94T4qVi1NAU/wJdMwe0fjZAcgIN
+
+                DG26lgZS8+5aMY6NCK2jUzBRMB0GA1UdDgQWBBQNwJLGh6vffxMIWYn1O1HaXb0Z
+
+                RDAfBgNVHSMEGDAWgBQNwJLGh6vffxMIWYn1O1HaXb0ZRDAPBgNVHRMBAf8EBTAD
+
+                AQH/MAoGCCqGSM49BAMCA0gAMEUCIQCve1qhzWAs6LkuX7a91ulZGQzJZvU6Lwk/
+
+                InS/WV8EvQIgPerX2kerKcyo8Qpz6YlY9vBSG6oaZky9nkpwJ9YNz24=
+
+                -----END CERTIFICATE-----
+
+                '
 Sidecar injected:shop/web:
   Listener:
     inbound|shop/web|80:
@@ -1211,7 +1234,7 @@ Sidecar shop/web:
                           value_match:
                             safe_regex:
                               google_re2: {}
-                              regex: spiffe://(?:cluster\.local|eu\.cluster\.gtm\.internal)/ns/shop/sa/orders
+                              regex: spiffe://(?:cluster\.local|eu\.cluster\.gtm\.internal|workloads\.test)/ns/shop/sa/orders
               on_no_match:
                 action:
                   name: nothing-fits

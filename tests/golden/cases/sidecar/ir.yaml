@@ -6,6 +6,10 @@ shop/web:
         - - ap.cluster.gtm.internal
           - eu.cluster.gtm.internal
           - us.cluster.gtm.internal
+      - - workloads.test
+        - - ap.cluster.gtm.internal
+          - eu.cluster.gtm.internal
+          - us.cluster.gtm.internal
   ports:
     '[0]':
       security:

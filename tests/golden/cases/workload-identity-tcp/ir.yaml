@@ -6,6 +6,10 @@ shop/db:
         - - ap.cluster.gtm.internal
           - eu.cluster.gtm.internal
           - us.cluster.gtm.internal
+      - - workloads.test
+        - - ap.cluster.gtm.internal
+          - eu.cluster.gtm.internal
+          - us.cluster.gtm.internal
       enforce: true
   destinations:
     closed_ports:
@@ -33,6 +37,10 @@ shop/web:
     workload_trust:
       aliases:
       - - cluster.local
+        - - ap.cluster.gtm.internal
+          - eu.cluster.gtm.internal
+          - us.cluster.gtm.internal
+      - - workloads.test
         - - ap.cluster.gtm.internal
           - eu.cluster.gtm.internal
           - us.cluster.gtm.internal

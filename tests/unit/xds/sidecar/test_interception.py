@@ -1,16 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
 """Which ports an injected sidecar serves, and when it may call a Service directly."""
 
+import json
 from dataclasses import replace
 
 import pytest
+from envoy.config.endpoint.v3.endpoint_pb2 import ClusterLoadAssignment
 from envoy.config.route.v3.route_pb2 import RouteConfiguration
 
 from gtm.model.errors import WireError
 from gtm.model.ids import ServiceKey
-from gtm.model.interception import ClusterService
+from gtm.model.interception import INJECTED_LABEL, ClusterService
 from gtm.policy.load import load_documents
+from gtm.xds.gateway.localize import LocalEndpoint, add_local_endpoints
 from gtm.xds.resource import LISTENER
+from gtm.xds.resources.cluster.endpoints import SOCKET_MATCH
+from gtm.xds.resources.names import SIDECAR_LABEL
 from gtm.xds.sidecar.interception import build_interception, intercepted_services
 from gtm.xds.sidecar.node import SidecarOptions
 from gtm.xds.snapshot import build_snapshot
@@ -25,7 +30,12 @@ WEB = ClusterService(
     target_ports=((80, "http"),),
 )
 POD = SidecarOptions(intercept="ipv4", labels="app=web,version=v1", named_ports="http=8080")
-IDENTITY = "{apiVersion: gtm.internal/v1alpha1, kind: WorkloadIdentity, metadata: {name: default}}"
+IDENTITY = """
+apiVersion: gtm.internal/v1alpha1
+kind: WorkloadIdentity
+metadata: {name: default}
+spec: {meshes: [{trustDomain: workloads.test, clusters: [%s], trustBundle: %s}]}
+"""
 
 
 def manifest(group, kind, spec):
@@ -37,18 +47,28 @@ DENY_ALL = manifest("security", "AuthorizationPolicy", "{selector: {matchLabels:
 
 
 @pytest.fixture(scope="module")
-def build(tmp_path_factory):
+def build_assignment(tmp_path_factory):
     bundles = make_pki(tmp_path_factory.mktemp("pki"), list(CLUSTERS)).bundles()
+    mesh_bundle = json.dumps(bundles[cluster_trust_domain("ap")].pem().decode())
 
-    def resources(manifests="", *, spec=None, services=(WEB,), namespace="shop", clusters=CLUSTERS):
+    def assignment(manifests="", *, spec=None, services=(WEB,), clusters=CLUSTERS, mesh_cluster="eu"):
         fleet = Fleet(
             domains={name: cluster_trust_domain(name) for name in clusters},
             bundles=bundles,
             services=tuple(service_document(str(service.key), spec=spec) for service in services),
             exports={str(service.key): clusters for service in services},
-            policies=tuple(load_documents(IDENTITY + manifests)[0]),
+            policies=tuple(load_documents(IDENTITY % (mesh_cluster, mesh_bundle) + manifests)[0]),
         )
-        intercepted = intercepted_services(build_snapshot(fleet.world(), fleet.plan(), "eu"), services)
+        return build_snapshot(fleet.world(), fleet.plan(), "eu")
+
+    return assignment
+
+
+@pytest.fixture(scope="module")
+def build(build_assignment):
+    def resources(manifests="", *, services=(WEB,), namespace="shop", **options):
+        assignment = build_assignment(manifests, services=services, **options)
+        intercepted = intercepted_services(assignment, services)
         return {resource.name: resource for resource in build_interception(intercepted, namespace, POD)}
 
     return resources
@@ -73,6 +93,23 @@ def build(tmp_path_factory):
 def test_policies_decide_the_direct_fallback(build, manifests, spec, expected):
     routes = RouteConfiguration.FromString(build(manifests, spec=spec)["outbound|shop/web|80"].body)
     assert routes.virtual_hosts[0].routes[0].route.cluster == expected
+
+
+def test_sidecars_intercept_nothing_in_a_cluster_that_no_mesh_covers(build):
+    intercepting = {"inbound|8080", "outbound|shop/web|80"}
+    assert intercepting <= build(mesh_cluster="eu").keys()
+    assert not intercepting & build(mesh_cluster="us").keys()
+
+
+def test_gateways_use_mutual_tls_only_while_a_mesh_covers_their_cluster(build_assignment):
+    pods = {WEB.key: (LocalEndpoint(address="10.1.0.1", port=8080, labels={INJECTED_LABEL: "true"}),)}
+    localized, uses_mutual_tls = None, []
+    for mesh_cluster in ("us", "eu", "us"):
+        localized = add_local_endpoints(build_assignment(mesh_cluster=mesh_cluster), pods, localized)
+        message = ClusterLoadAssignment.FromString(localized.load_assignments["shop/web|local"].body)
+        socket_match = message.endpoints[0].lb_endpoints[0].metadata.filter_metadata[SOCKET_MATCH]
+        uses_mutual_tls.append(SIDECAR_LABEL in socket_match.fields)
+    assert uses_mutual_tls == [False, True, False]
 
 
 def test_the_configuration_does_not_depend_on_the_number_of_clusters(build):
