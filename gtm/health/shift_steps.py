@@ -172,11 +172,9 @@ class _ClusterSteps:
         if health is TrafficHealth.UNSURE:
             return self._widen(record)
         if record.unsure_since is not None:
-            # Time without a clear sample does not count as healthy time.
-            is_waiting = record.state is _State.RECOVERING and record.percent <= record.trickle
-            record = replace(
-                record, unsure_since=None, since=self._healthy_since() if is_waiting else record.since
-            )
+            if record.state is _State.RECOVERING and record.percent <= record.trickle:
+                record = replace(record, since=self._resumed_since(record, record.unsure_since))
+            record = replace(record, unsure_since=None)
         return self._shift(record) if health is TrafficHealth.BAD else self._recover(record)
 
     def _review(self, record: Impairment) -> ShiftReview:
@@ -414,6 +412,15 @@ class _ClusterSteps:
         """Return when the wait for the ramp begins. A trickle can take long to give a clear sample."""
         covered_s = (self._signal or NO_TRAFFIC).window_s - SETTLE_S
         return self._now - max(0.0, min(HEALTHY_S, covered_s))
+
+    def _resumed_since(self, record: Impairment, unsure_since: float) -> float:
+        """Return the start of the healthy time, which omits the time without a clear sample.
+
+        An unclear sample restarts the wait for a recovery, but only pauses the failback delay that follows.
+        """
+        healthy_s = unsure_since - record.since
+        has_recovered = healthy_s >= damped_wait_s(record, HEALTHY_S)
+        return self._now - healthy_s if has_recovered else self._healthy_since()
 
     def _recover(self, record: Impairment) -> Impairment | None:
         if record.state is _State.IMPAIRED:

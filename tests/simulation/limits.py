@@ -21,6 +21,7 @@ LASTING_S = 10
 """A late reaction is a violation once it has lasted this long."""
 STANDBY_TRIAL_S = 5
 """Never worse: the time for one report from an idle cluster that has just got its first requests."""
+SECOND_UNDO_WAIT_S = 40
 PROPAGATION_S = 2
 CHECK_TIMEOUT_S = 2
 DRAIN_S = 50

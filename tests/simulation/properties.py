@@ -161,7 +161,7 @@ def helps(run):
         situation = faults, removed.intersection(fault.cluster for fault in faults)
         if situation != previous:
             previous, since_s, late_s = situation, now_s, 0
-        if not faults or now_s < since_s + _reaction_s(run, faults):
+        if not faults or now_s < since_s + _reaction_s(run, faults) + _retry_s(scenario, faults, now_s):
             continue
         if faults[0].kind == "slow":
             what, remaining, avoidable = "slow", tick.gtm.slow, tick.frozen.slow
@@ -174,6 +174,19 @@ def helps(run):
         if late_s >= limits.LASTING_S:
             rates = f"{remaining:.1f} {what} requests/s (frozen {avoidable:.1f}, margin {margin:.1f})"
             yield now_s, f"{rates}, {now_s - since_s} s after a move became possible"
+
+
+def _retry_s(scenario, faults, now_s):
+    """Return the wait of a shift that two passing failures of its receivers may have undone."""
+    for fault in faults:
+        interruptions = [
+            other
+            for other in scenario.incidents_of(GRAY_FAILURES | SHARED_FAILURES)
+            if other.cluster != fault.cluster and fault.start_s < other.start_s and other.end_s <= now_s
+        ]
+        if fault.kind in GRAY_FAILURES and len(interruptions) > 1:
+            return limits.SECOND_UNDO_WAIT_S
+    return 0
 
 
 def _faults_to_avoid(run, now_s):

@@ -271,6 +271,26 @@ SCENARIOS = {
         bake_s=60,
         seed=920108,
     ),
+    "a small sample does not restart the failback delay": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=10, ipv6=True),
+            Site(name="c2", region="us", latency_ms=10, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="fast-5xx", start_s=94, duration_s=180, cluster="c1", fraction=0.33),
+            Incident(kind="slow", start_s=180, duration_s=20, cluster="c2", slowdown=6),
+            Incident(kind="dead", start_s=186, duration_s=20, cluster="c2"),
+        ),
+        rate=33.0,
+        background_errors=0.001,
+        gray_action="shift",
+        failback=600,
+        ramp=(0.25, 2),
+        request_timeout_s=15,
+        partial_family="answer",
+        bake_s=60,
+        seed=5101856,
+    ),
 }
 
 NO_REASON_TO_SHIFT = {
