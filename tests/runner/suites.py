@@ -128,7 +128,9 @@ _OLDER_KUBERNETES = Job(
 )
 # Property tests are CPU-bound. The lowest priority keeps them from delaying a suite that runs beside them.
 _PROPERTIES = Job("properties", ["-m", "hypothesis", "--timeout=1200"], {"TRIES": "all"}, niceness=19)
-_KUBERNETES = Job("kubernetes", ["-m", "kubernetes", "tests/integration"])
+_KUBERNETES = _split(
+    {"kubernetes": ["tests/integration"], "installer": ["tests/integration/installer"]}, "kubernetes"
+)
 _QUICK = _split(_UNIT_JOBS, "not kubernetes and not faults and not integration")
 
 SUITES = {
@@ -140,8 +142,8 @@ SUITES = {
     "properties": Suite([_PROPERTIES]),
     "faults": Suite(list(_FAULTS.values()), parallel=2),
     "upgrade": Suite([Job("upgrade", [_UPGRADE])]),
-    "kubernetes": Suite([_KUBERNETES]),
-    "faults-and-kubernetes": Suite([*_CI_FAULTS, _KUBERNETES], parallel=2),
+    "kubernetes": Suite(list(_KUBERNETES.values()), parallel=2),
+    "faults-and-kubernetes": Suite([*_CI_FAULTS, *_KUBERNETES.values()], parallel=2),
     "lab-decisions": Suite([_FAULTS["lab-decisions"], _FAULTS["lab-variants"]]),
     "older-envoy": Suite([_OLDER_ENVOY]),
     "older-kubernetes": Suite([_OLDER_KUBERNETES]),
