@@ -7,14 +7,21 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
+import msgspec
 import yaml
 
 from gtm.api.client import ApiClient, ApiThrottled, ApiUnreachable
 from gtm.installer.addresses import FleetAddresses
 from gtm.installer.cluster import CommandFailed, InstallError, Manifest, Progress
 from gtm.installer.fleet_file import FleetFile
+from gtm.installer.incident_baseline import (
+    FleetStatus,
+    IncidentBaseline,
+    incident_baseline,
+    new_incident_summaries,
+)
 from gtm.installer.polling import wait_until_clear
 from gtm.installer.resources import (
     cluster_resource,
@@ -79,25 +86,23 @@ class FleetApi:
 
         await self._call(activate)
 
-    async def known_incidents(self) -> frozenset[str]:
+    async def known_incidents(self) -> IncidentBaseline:
         """Return the active incidents, and those that a lower replica count is about to cause."""
 
-        async def read(client: ApiClient) -> frozenset[str]:
+        async def read(client: ApiClient) -> IncidentBaseline:
             names = [spec.name for spec in self.fleet.clusters]
             retiring = obsolete_witnesses(self.fleet, await client.get("documents", kind="Witness"), names)
-            incidents = active_incidents(await client.get("status"))
-            return frozenset({*incidents, *(f"process-down/{name}" for name in retiring)})
+            return incident_baseline(await _status(client), (f"process-down/{name}" for name in retiring))
 
         return await self._call(read)
 
-    async def require_no_new_incident(self, cluster_name: str, known: Collection[str]) -> None:
+    async def require_no_new_incident(self, cluster_name: str, known: IncidentBaseline) -> None:
         """Return after `quiet_s` with only known incidents. Raises InstallError if a new one persists."""
 
         async def observe(client: ApiClient) -> str:
             quiet_until = time.monotonic() + self.quiet_s
             while True:
-                incidents = active_incidents(await client.get("status"))
-                if summaries := [summary for key, summary in incidents.items() if key not in known]:
+                if summaries := new_incident_summaries(await _status(client), known):
                     return f"new incident after the upgrade of {cluster_name}: {'; '.join(summaries)}"
                 if time.monotonic() >= quiet_until:
                     return ""
@@ -172,11 +177,8 @@ class FleetApi:
         return await Backoff(1.0, 15.0).call(attempt, retry_on=_TRANSIENT_ERRORS, timeout_s=self.timeout_s)
 
 
-def active_incidents(status: dict[str, Any]) -> dict[str, str]:
-    """Return the summaries of a status response's incidents by ID. Older managers send only text."""
-    if "incidents" not in status:
-        return {alert: alert for alert in status["alarms"]}
-    return {incident["id"]: incident["summary"] for incident in status["incidents"]}
+async def _status(client: ApiClient) -> FleetStatus:
+    return msgspec.convert(await client.get("status"), FleetStatus)
 
 
 def _drain_request(name: str) -> dict[str, object]:

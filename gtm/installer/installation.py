@@ -11,6 +11,9 @@ from gtm.installer.cluster import ClusterClient, CommandFailed, Progress, cluste
 from gtm.installer.fleet_api import FleetApi
 from gtm.installer.fleet_file import FleetFile, HelmValues
 from gtm.installer.identities import check_identities
+from gtm.installer.incident_baseline import (
+    IncidentBaseline,
+)
 from gtm.installer.plan import FleetState, InstallPlan, check_helm_ownership, desired_values, plan_changes
 from gtm.installer.preflight import check_clusters
 from gtm.installer.releases import InstalledRelease, Release, install_release
@@ -59,7 +62,7 @@ class Installation:
     removals: list[Member]
     """The clusters that are still to be removed."""
     removed_states: Mapping[str, ClusterState] = field(default_factory=dict)
-    known_incidents: frozenset[str] | None = None
+    known_incidents: IncidentBaseline | None = None
     """The incidents from before the first upgrade, or None until then."""
 
     @property

@@ -9,6 +9,9 @@ import msgspec
 from gtm.installer.addresses import ClusterAddresses, read_addresses
 from gtm.installer.cluster import MANAGED_BY_LABEL, ClusterClient, InstallError, Manifest
 from gtm.installer.fleet_file import FleetCluster, HelmValues
+from gtm.installer.incident_baseline import (
+    IncidentBaseline,
+)
 from gtm.installer.releases import AGENT, MANAGER, InstalledRelease, Release, read_release
 
 RECORD_NAME = "gtm-fleet"
@@ -42,7 +45,7 @@ class UnverifiedUpgrade(msgspec.Struct, frozen=True, kw_only=True):
     """An upgrade that has not passed the incident check. The next run starts with it."""
 
     release: str
-    known_incidents: frozenset[str]
+    known_incidents: IncidentBaseline
     """The incidents that were active before the upgrade."""
 
 

@@ -2,6 +2,7 @@
 """Upgrades one release of a live fleet, and lets the run continue only if no new incident follows."""
 
 from gtm.installer.cluster import ClusterClient
+from gtm.installer.incident_baseline import IncidentBaseline
 from gtm.installer.installation import Installation
 from gtm.installer.releases import AGENT, MANAGER, Release
 from gtm.installer.state import UnverifiedUpgrade
@@ -34,7 +35,9 @@ async def upgrade_release(installation: Installation, cluster: ClusterClient, re
     await installation.install(cluster, release)
     await installation.wait_until_ready(cluster, release)
     if is_checked:
-        await installation.api.require_no_new_incident(cluster.name, installation.known_incidents or ())
+        await installation.api.require_no_new_incident(
+            cluster.name, installation.known_incidents or IncidentBaseline()
+        )
     await installation.save_record(cluster, None)
 
 

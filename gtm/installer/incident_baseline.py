@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tells the incidents that an upgrade may have caused from those that were there before. Pure."""
+
+from collections.abc import Iterable
+
+import msgspec
+
+from gtm.model.incident import Incident
+
+
+class FleetStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The fields of a status response that an upgrade reads. Older managers send no `incidents`."""
+
+    plan_time: float
+    alarms: tuple[str, ...]
+    incidents: tuple[Incident, ...] | None = None
+
+
+class IncidentBaseline(msgspec.Struct, frozen=True, kw_only=True):
+    """The problems that a fleet had before an upgrade."""
+
+    incident_ids: frozenset[str] = frozenset()
+    """For an older manager, the texts of its alerts."""
+    unreported_until_s: float = 0.0
+    """The plan time at which an older manager was asked. It reported only some kinds of incident."""
+
+
+def incident_baseline(status: FleetStatus, expected_ids: Iterable[str] = ()) -> IncidentBaseline:
+    if status.incidents is None:
+        known = frozenset({*status.alarms, *expected_ids})
+        return IncidentBaseline(incident_ids=known, unreported_until_s=status.plan_time)
+    active_ids = (incident.id for incident in status.incidents)
+    return IncidentBaseline(incident_ids=frozenset({*active_ids, *expected_ids}))
+
+
+def new_incident_summaries(status: FleetStatus, baseline: IncidentBaseline) -> list[str]:
+    if status.incidents is None:
+        return [alert for alert in status.alarms if alert not in baseline.incident_ids]
+    return [
+        incident.summary
+        for incident in status.incidents
+        if incident.id not in baseline.incident_ids
+        and (incident.started_s is None or incident.started_s >= baseline.unreported_until_s)
+    ]
