@@ -40,6 +40,8 @@ class ClusterService:
     selector: frozenset[tuple[str, str]]
     target_ports: tuple[tuple[int, int | str], ...]
     """Each Service port with the number or name of its container port. The export's first port is first."""
+    http_ports: frozenset[int] = frozenset()
+    """The Service ports whose name or `appProtocol` declares HTTP or gRPC."""
 
 
 def is_port_intercepted(endpoint_labels: Mapping[str, str], port: int) -> bool:

@@ -7,6 +7,8 @@ from typing import Literal
 from gtm.model.security import ServiceSecurity
 
 InboundProtocol = Literal["http1", "http2", "tcp", "tls"]
+OTHER_PORTS = 0
+"""The port number that represents all ports that neither the GlobalService nor its policies name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

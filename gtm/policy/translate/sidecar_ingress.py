@@ -17,11 +17,12 @@ from gtm.model.document import (
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
 from gtm.model.document.istio.sidecar import SidecarIngressPart
 from gtm.model.ids import ServiceKey
-from gtm.model.sidecar import InboundPort, InboundProtocol, InjectedPort
+from gtm.model.sidecar import OTHER_PORTS, InboundPort, InboundProtocol, InjectedPort
 from gtm.policy.translate.authorization import by_target, security_of
 from gtm.policy.translate.authorization_tcp import connection_security
 from gtm.policy.translate.peer_authentication import effective_mtls, is_strict
 
+_MAX_PORT_DIGITS = 5
 _PROTOCOLS: Mapping[str, InboundProtocol] = {
     "HTTP": "http1",
     "GRPC-WEB": "http1",
@@ -75,12 +76,20 @@ def injected_ports(
     request_authentications: Sequence[RequestAuthentication],
     peer_authentications: Sequence[PeerAuthentication],
 ) -> tuple[InjectedPort, ...]:
-    """Return all ports of a service with their policies. Injected sidecars need no Sidecar resource."""
+    """Return the policies for every port that a service's pods may have. They need no Sidecar resource.
+
+    A Kubernetes Service can have more ports than its GlobalService, so the result also has the ports that
+    only a policy names, and OTHER_PORTS.
+    """
     if not service.spec.ports:
         return ()
+    numbers = {port.port for port in service.spec.ports}
+    if policies or request_authentications or peer_authentications:
+        numbers |= {OTHER_PORTS, *_ports_in_rules(policies)}
+        numbers.update(number for peer in peer_authentications for number in peer.spec.port_level_mtls)
     ports = []
-    for single_port in service.by_port():
-        number = single_port.spec.ports[0].port
+    for number in sorted(numbers):
+        single_port = _with_only_port(service, number)
         as_http = InboundPort(
             port=number,
             protocol="http1",
@@ -92,6 +101,23 @@ def injected_ports(
         as_tcp = replace(as_http, protocol="tls", security=connection_security(single_port, policies))
         ports.append(InjectedPort(as_http=as_http, as_tcp=as_tcp))
     return tuple(ports)
+
+
+def _ports_in_rules(policies: Iterable[AuthorizationPolicy]) -> set[int]:
+    values: list[str] = []
+    for policy in policies:
+        for rule in policy.spec.rules:
+            for entry in rule.to:
+                values += [*entry.operation.ports, *entry.operation.not_ports]
+            for condition in rule.when:
+                if condition.key == "destination.port":
+                    values += [*condition.values, *condition.not_values]
+    return {int(value) for value in values if value.isdecimal() and len(value) <= _MAX_PORT_DIGITS}
+
+
+def _with_only_port(service: GlobalService, number: int) -> GlobalService:
+    port = service.spec.ports[0].model_copy(update={"port": number})
+    return service.model_copy(update={"spec": service.spec.model_copy(update={"ports": (port,)})})
 
 
 def _applied(

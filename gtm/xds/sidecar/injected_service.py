@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds a service's resources for injected sidecars: its callers' routes and its pods' listeners. Pure.
 
-They hold only the GlobalService's port numbers. The agent adds the cluster IPs and the container ports.
+They hold only service port numbers. The agent adds the cluster IPs and the container ports.
 """
 
 from collections.abc import Iterator, Sequence
@@ -11,7 +11,7 @@ from envoy.config.core.v3 import base_pb2
 from envoy.config.listener.v3 import listener_pb2
 
 from gtm.model.ids import ServiceKey
-from gtm.model.sidecar import InjectedPort
+from gtm.model.sidecar import InboundPort, InjectedPort
 from gtm.xds.ir.port import Port
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import LISTENER, Resource, make_resource
@@ -27,6 +27,8 @@ GATEWAYS_THEN_DIRECT = "gateways-then-direct"
 """The Envoy cluster that tries the gateways, and the original destination on the last attempt."""
 POLICY_METADATA = "gtm.has_policies"
 """The metadata namespace that marks a listener with security policies."""
+UNLISTED_PREFIX = "unlisted|"
+"""The start of the name of a listener for a port that the GlobalService omits."""
 
 
 class GatewayUse(Enum):
@@ -47,6 +49,10 @@ def outbound_name(service: ServiceKey, port: int) -> str:
     return f"outbound|{service}|{port}"
 
 
+def unlisted_name(service: ServiceKey, port: int, *, is_http: bool) -> str:
+    return f"{UNLISTED_PREFIX}{service}|{port}|{'http' if is_http else 'tcp'}"
+
+
 def build_injected_service(
     service: Service, policies: Sequence[InjectedPort], trust: SidecarTrust, gateway_use: GatewayUse
 ) -> Resource:
@@ -54,7 +60,7 @@ def build_injected_service(
     resources = list(jwt_authn_rbac.build_jwks_clusters(policy.as_http.security for policy in policies))
     policy_by_port = {policy.as_http.port: policy for policy in policies}
     for port in service.ports:
-        policy = policy_by_port.get(port.number)
+        policy = policy_by_port.pop(port.number, None)
         if policy is None:
             continue
         resources.extend(_inbound_resources(service.key, port, policy, trust))
@@ -62,6 +68,11 @@ def build_injected_service(
             has_policies = _has_gateway_policies(service, port, policy)
             may_call_directly = gateway_use is GatewayUse.PREFERRED and not has_policies
             resources.append(_outbound_routes(service, port, may_call_directly=may_call_directly))
+    for number, policy in policy_by_port.items():
+        # Only the agent knows the protocol of an unlisted port, so it gets a listener for each.
+        for is_http, inbound_port in ((True, policy.as_http), (False, policy.as_tcp)):
+            name = unlisted_name(service.key, number, is_http=is_http)
+            resources.extend(_listener_resources(name, inbound_port, trust, gateways_use_mutual_tls=False))
     return inbound.pack_resources(injected_resource_name(service.key), resources)
 
 
@@ -101,10 +112,16 @@ def _inbound_resources(
     application_terminates_tls = bool(tls_modes & {"SIMPLE", "MUTUAL"})
     is_http = port.protocol == "http" and not application_terminates_tls
     inbound_port = policy.as_http if is_http else policy.as_tcp
+    return _listener_resources(name, inbound_port, trust, gateways_use_mutual_tls="ISTIO_MUTUAL" in tls_modes)
+
+
+def _listener_resources(
+    name: str, inbound_port: InboundPort, trust: SidecarTrust, *, gateways_use_mutual_tls: bool
+) -> Iterator[Resource]:
     listener = inbound.build_listener(name, ORIGINAL_DESTINATION, inbound_port, trust, tcp_idle_timeout_s=0)
-    if is_http:
+    if inbound_port.protocol == "http1":
         yield inbound.build_routes(name, ORIGINAL_DESTINATION, inbound_port, trust)
-    elif inbound_port.accepts_plaintext and "ISTIO_MUTUAL" not in tls_modes:
+    elif inbound_port.accepts_plaintext and not gateways_use_mutual_tls:
         _keep_only_plaintext(listener)
     listener.bind_to_port.value = False
     listener.traffic_direction = base_pb2.INBOUND

@@ -19,6 +19,7 @@ from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 from google.protobuf.wrappers_pb2 import StringValue
 
 from gtm.model.interception import INBOUND_CAPTURE_PORT, OUTBOUND_CAPTURE_PORT, ClusterService
+from gtm.model.sidecar import OTHER_PORTS
 from gtm.xds.resource import CLUSTER, LISTENER, ROUTE, SECRET, SIDECAR, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
 from gtm.xds.resources.listener import http_limits
@@ -30,8 +31,10 @@ from gtm.xds.sidecar.injected_service import (
     GATEWAYS_THEN_DIRECT,
     ORIGINAL_DESTINATION,
     POLICY_METADATA,
+    UNLISTED_PREFIX,
     injected_resource_name,
     outbound_name,
+    unlisted_name,
 )
 from gtm.xds.sidecar.node import DEFAULT_INBOUND, SidecarOptions
 
@@ -58,6 +61,15 @@ class _ServicePort:
     listener: listener_pb2.Listener
     listener_dependencies: Sequence[Resource]
     outbound_routes: Resource | None
+
+    @property
+    def has_policies(self) -> bool:
+        return POLICY_METADATA in self.listener.metadata.filter_metadata
+
+    @property
+    def is_listed(self) -> bool:
+        """Whether the GlobalService has this port."""
+        return not self.listener.name.startswith(UNLISTED_PREFIX)
 
 
 def intercepted_services(assignment: XdsSnapshot, services: Iterable[ClusterService]) -> InterceptedServices:
@@ -93,7 +105,7 @@ def _service_ports(service: ClusterService, packed: Resource) -> Iterator[_Servi
     listeners = [
         listener_pb2.Listener.FromString(resource.body)
         for resource in resources
-        if resource.type_url == LISTENER
+        if resource.type_url == LISTENER and not resource.name.startswith(UNLISTED_PREFIX)
     ]
     listener_by_port = {listener.address.socket_address.port_value: listener for listener in listeners}
     if listeners and next(iter(listener_by_port)) not in dict(service.target_ports):
@@ -101,7 +113,8 @@ def _service_ports(service: ClusterService, packed: Resource) -> Iterator[_Servi
         first_number, _ = service.target_ports[0]
         listener_by_port.setdefault(first_number, listeners[0])
     for number, target in service.target_ports:
-        if (listener := listener_by_port.get(number)) is None:
+        listener = listener_by_port.get(number) or _unlisted_listener(service, number, resources)
+        if listener is None:
             continue
         global_port = listener.address.socket_address.port_value
         inbound_routes = routes.get(listener.name)
@@ -112,6 +125,18 @@ def _service_ports(service: ClusterService, packed: Resource) -> Iterator[_Servi
             listener_dependencies=[inbound_routes, *jwks_clusters] if inbound_routes else [],
             outbound_routes=routes.get(outbound_name(service.key, global_port)),
         )
+
+
+def _unlisted_listener(
+    service: ClusterService, port: int, resources: Iterable[Resource]
+) -> listener_pb2.Listener | None:
+    """Return the listener for a port that the GlobalService omits, if the service has any policy."""
+    listeners = {resource.name: resource for resource in resources if resource.type_url == LISTENER}
+    for number in (port, OTHER_PORTS):
+        name = unlisted_name(service.key, number, is_http=port in service.http_ports)
+        if name in listeners:
+            return listener_pb2.Listener.FromString(listeners[name].body)
+    return None
 
 
 @lru_cache(maxsize=4)
@@ -167,13 +192,17 @@ def _inbound_resources(
 def _served_ports(
     intercepted: InterceptedServices, namespace: str, options: SidecarOptions
 ) -> dict[int, _ServicePort]:
-    """Map container ports to Service ports. If Services share a port, the first with policies applies."""
+    """Map container ports to Service ports.
+
+    If Services share a port, one whose GlobalService lists it applies, preferably one with policies.
+    """
     labels, named_ports = options.pod_labels, options.container_ports
     ports: list[_ServicePort] = []
     for service, packed in intercepted.services:
         if service.key.namespace == namespace and service.selector and service.selector <= labels:
             ports.extend(_service_ports(service, packed))
-    ports.sort(key=lambda port: POLICY_METADATA not in port.listener.metadata.filter_metadata)
+    ports = [port for port in ports if port.is_listed or port.has_policies]
+    ports.sort(key=lambda port: (not port.is_listed, not port.has_policies))
     served: dict[int, _ServicePort] = {}
     for port in ports:
         number = port.target if isinstance(port.target, int) else named_ports.get(port.target)

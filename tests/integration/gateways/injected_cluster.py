@@ -86,9 +86,9 @@ class InjectedCluster:
             await sidecar.wait_listening("outbound-capture")
         await self.wait_until_meshed()
 
-    async def configure(self, manifests=""):
-        """Restore the Service and the gateway's address, and replace the policies."""
-        self.services, self.gateways = [WEB], {(NODE, self.site.ports["egress"])}
+    async def configure(self, manifests="", service=WEB):
+        """Restore the gateway's address, and replace the Service and the policies."""
+        self.services, self.gateways = [service], {(NODE, self.site.ports["egress"])}
         await apply(
             self.mesh, _IDENTITY.replace("BUNDLE", json.dumps(self._ca.bundle().pem().decode())) + manifests
         )

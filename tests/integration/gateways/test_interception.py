@@ -27,7 +27,7 @@ from tests.integration.gateways.injected_cluster import (
     WEBSOCKET_PORT,
     injected_cluster,
 )
-from tests.support.envoy import eventually
+from tests.support.envoy import Backend, eventually
 from tests.support.pods import SKIP_REASON, as_user
 
 pytestmark = [
@@ -118,6 +118,25 @@ async def test_only_the_allowed_workload_passes_and_the_pod_ip_is_no_bypass(clus
     assert await cluster.call("orders") == (200, "orders")
     assert await cluster.call("catalog", server.ipv6, WEB_PORT) == (403, "")
     assert await cluster.call("orders", server.ipv4, WEB_PORT) == (403, "")
+
+
+@pytest.mark.parametrize(("http_ports", "denied_status"), [({9100}, 403), (set(), 0)], ids=["http", "tcp"])
+async def test_policies_cover_a_port_that_the_global_service_omits(cluster, http_ports, denied_status):
+    server = cluster.pods["web"]
+    service = replace(WEB, target_ports=(*WEB.target_ports, (9100, 9101)), http_ports=frozenset(http_ports))
+    port_is_allowed = ONLY_ORDERS.replace("rules: [", "rules: [{to: [{operation: {ports: ['9100']}}]}, ")
+    port_is_permissive = STRICT.replace(
+        "spec: {", "spec: {selector: {matchLabels: {app: web}}, portLevelMtls: {9100: {mode: PERMISSIVE}}, "
+    )
+    steps = [(ONLY_ORDERS, denied_status), (port_is_allowed, 200), (STRICT, 0), (port_is_permissive, 200)]
+    with server.network():
+        backend = await Backend("metrics").start(server.ipv6, 9101)
+    try:
+        for manifests, status in steps:
+            await cluster.configure(manifests, service)
+            await cluster.wait_for((status, ""), "catalog", server.ipv6, 9101)
+    finally:
+        await backend.close()
 
 
 async def test_strict_closes_plaintext_and_needs_no_destination_rule(cluster):

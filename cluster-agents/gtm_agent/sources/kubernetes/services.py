@@ -335,6 +335,9 @@ def _cluster_service(service: Service, options: ExportOptions) -> ClusterService
         cluster_ips=() if opts_out or spec.cluster_ip == _HEADLESS else spec.cluster_ips,
         selector=frozenset((spec.selector or _NO_LABELS).items()),
         target_ports=tuple((port.port, port.target_port or port.port) for port in (options.port, *others)),
+        http_ports=frozenset(
+            port.port for port in spec.ports if protocol_of(port) in {"HTTP", "HTTP2", "GRPC"}
+        ),
     )
 
 

@@ -128,6 +128,19 @@ def test_the_first_ports_correspond_even_if_their_numbers_differ(build):
     assert resources.keys() & {"inbound|8081", "inbound|8082"} == {"inbound|8081"}
 
 
+def test_ports_that_the_global_service_omits_get_listeners_only_under_a_policy(build):
+    services = [replace(WEB, target_ports=((80, 8080), (81, 8081), (82, 8082)))]
+    unlisted = {"inbound|8081", "inbound|8082"}
+    assert unlisted <= build(DENY_ALL, services=services).keys()
+    assert not unlisted & build(services=services).keys()
+
+
+def test_a_port_keeps_the_listener_of_the_global_service_that_lists_it(build):
+    admin = replace(WEB, key=ServiceKey("shop", "admin"), target_ports=((80, 8081),))
+    resources = build(DENY_ALL, services=[replace(WEB, target_ports=((80, 8080), (81, 8081))), admin])
+    assert b"inbound|shop/admin|80" in resources["inbound|8081"].body
+
+
 def test_a_second_service_without_policies_does_not_open_a_port(build):
     resources = build(DENY_ALL, services=[replace(WEB, key=ServiceKey("shop", "alias")), WEB])
     assert b"inbound|shop/web|80" in resources["inbound|8080"].body
