@@ -12,7 +12,7 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import ModuleType
 
-from gtm.compat.members import add_old_names
+from gtm.compat.members import STRUCT_KEYWORDS, add_old_names
 
 
 class AliasFinder:
@@ -66,7 +66,12 @@ class AliasFinder:
         if path not in self.supported and (not warned or path in self.aliases):
             message = f"{module.__name__}.{name} is deprecated; use {home.__name__}.{new_name}"
             warnings.warn(message, DeprecationWarning, stacklevel=3)
-        return getattr(home, new_name)
+        value = getattr(home, new_name)
+        if isinstance(value, type) and hasattr(value, STRUCT_KEYWORDS):
+            from gtm.compat.structs import released_struct
+
+            return released_struct(value)
+        return value
 
     def warns_on_import(self, old: str) -> bool:
         """Return whether importing the module `old` warns. It does not if it held a supported name."""

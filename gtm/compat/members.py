@@ -16,6 +16,9 @@ from gtm.compat import CONVERSIONS, OWN_PACKAGES
 from gtm.compat.deprecation import convert, warn_at_caller
 from gtm.compat.keywords import Function, with_new_keywords, with_old_keywords
 
+STRUCT_KEYWORDS = "_released_keywords"
+"""The class attribute that holds the renamed keywords of a msgspec Struct, for `gtm.compat.structs`."""
+
 _NewNames = Mapping[str, str]
 """The current name for each old name."""
 _super = cast("Callable[[type, type], type]", super)
@@ -40,6 +43,8 @@ def add_old_names(module: ModuleType, rows: Iterable[tuple[str, str]]) -> None:
         for old, new in members[class_name].items():
             setattr(owner, old, _RenamedMember(old, new, *conversions.get(old, ())))
         converters = {old: to_current for old, (_, to_current) in conversions.items()}
+        if hasattr(owner, "__struct_fields__") and "__init__" in keywords[class_name]:
+            setattr(owner, STRUCT_KEYWORDS, keywords[class_name].pop("__init__"))
         for name, new_names in keywords[class_name].items():
             wrap = partial(with_old_keywords, new_names=new_names, converters=converters)
             setattr(owner, name, _wrap_method(vars(owner)[name], wrap))

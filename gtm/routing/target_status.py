@@ -71,6 +71,8 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
     votes = sorted(world.target_votes.get(service.key, Map()).items())
 
     def votes_on(destination: TargetAddress) -> tuple[WitnessVote, ...]:
+        if destination.value and not destination.checked:
+            return ()
         return tuple(
             WitnessVote(
                 witness=name,
@@ -78,7 +80,7 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
                 counts=name in voters.voting_witnesses,
                 reason=_escape_controls(result.reason),
             )
-            for name, vote in (votes if destination.checked or not destination.value else ())
+            for name, vote in votes
             if name in voters.site_by_witness and (result := destination.result_of(vote)) is not None
         )
 

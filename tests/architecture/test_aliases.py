@@ -29,7 +29,7 @@ def test_every_old_path_resolves_with_a_warning():
     for old, new in ALIASES.items():
         if new.endswith(")"):
             function, _, keyword = new[:-1].partition("(")
-            parameters = inspect.signature(load(function)).parameters
+            parameters = inspect.signature(load(function.removesuffix(".__init__"))).parameters
             assert keyword in parameters, new
             assert old[:-1].partition("(")[2] not in parameters, old
         elif "." in old.partition(":")[2]:
@@ -76,7 +76,11 @@ def check_row(old, new):
         }
     with pytest.warns(DeprecationWarning, match="is deprecated; use"):
         found = {path: load(path) for path in [old, *expected]}
-    assert all(found[path] is value for path, value in expected.items())
+    assert all(current_class(found[path]) is value for path, value in expected.items())
+
+
+def current_class(value):
+    return vars(value).get("_current_class", value) if isinstance(value, type) else value
 
 
 def test_importing_the_agent_installs_the_table_and_loads_nothing_else():
@@ -146,6 +150,7 @@ class BuiltInJob(Job):
     def run(self, weight): return -weight
     def title(self): return "not an override"
 """,
+    "structs.py": "import msgspec\nclass Hop(msgspec.Struct, frozen=True):\n weight: int",
     "stays.py": "kept = 4",
     "table/__init__.py": "def __getattr__(n):\n if n == 'supported': return 5\n raise AttributeError(n)",
     "table/compile.py": "build = 6\nlookup = 'not the submodule'",
@@ -173,6 +178,9 @@ TABLE = {
     "sample.jobs:Job.title": "sample.jobs:Job.label",
     "sample.jobs:Job.usual": "sample.jobs:Job.default_weight",
     "sample.jobs:Job.TRIES": "sample.jobs:Job.max_attempts",
+    "sample.structs:Leg": "sample.structs:Hop",
+    "sample.structs:Hop.way": "sample.structs:Hop.weight",
+    "sample.structs:Hop.__init__(way)": "sample.structs:Hop.__init__(weight)",
     "sample.gone": "sample.other",
     "sample.gone.child": "sample.merged",
 }
@@ -210,6 +218,10 @@ def sample(tmp_path):
         ("from sample.renamed import Counter; c = Counter(); c.held += 2; x = c.total", 2),
         ("from sample.renamed import Counter; x = Counter.of(way=3)", 3),
         ("from sample.renamed import double; x = double(way=3) + double(weight=1) + double(1)", 10),
+        ("from sample.structs import Leg; x = Leg(way=3).way + Leg(1).weight", 4),
+        ("from sample.structs import Hop, Leg; x = Leg(way=3) == Hop(3) and isinstance(Hop(3), Leg)", True),
+        ("from sample.structs import Leg\nclass Mine(Leg): cost: int\nx = Mine(way=3, cost=2).cost", 2),
+        ("from sample.structs import Leg\nclass Mine(Leg): pass\nx = isinstance(Leg(1), Mine)", False),
         ("from sample.table import build as x", 6),
         ("import sample.gone.child; x = sample.gone.child.a + sample.gone.Renamed", 4),
         ("from sample import first, merged; first.a = 9; x = merged.a", 9),

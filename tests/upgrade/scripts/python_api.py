@@ -91,7 +91,7 @@ def describe(path):
 
 def released_keywords(value):
     """Return the released name of each parameter that the alias table lets callers pass under that name."""
-    functions = (value.__init__, value.__new__) if inspect.isclass(value) else (value,)
+    functions = (value, value.__init__, value.__new__) if inspect.isclass(value) else (value,)
     return {new: old for function in functions for old, new in getattr(function, "old_keywords", {}).items()}
 
 
