@@ -10,7 +10,6 @@ from contextlib import ExitStack, closing, suppress
 from gtm.checks.allow_list import why_forbidden
 from gtm.checks.connection import Connection
 from gtm.checks.deadline import StallMeter
-from gtm.checks.grpc_health import check_grpc
 from gtm.checks.http import check_http
 from gtm.checks.local_errors import NO_DESCRIPTORS, raise_if_local, unexpected_errors_are_local
 from gtm.checks.ping import check_ping
@@ -178,6 +177,8 @@ class AddressCheck:
         """Run the protocol's request, and return whether the connection can be kept."""
         try:
             if self._check.protocol == "GRPC":
+                from gtm.checks.grpc_health import check_grpc  # slow to import
+
                 await check_grpc(connection, self._check, self._authority, headers)
             elif self._check.protocol != "TCP":
                 return await check_http(

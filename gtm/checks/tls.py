@@ -7,8 +7,6 @@ from enum import IntEnum
 from functools import lru_cache
 from random import SystemRandom
 
-from cryptography import x509
-
 from gtm.checks.connection import Connection
 from gtm.checks.secret_files import SecretFiles
 from gtm.checks.target import CheckFailedError, LocalCheckError
@@ -114,6 +112,8 @@ class TlsClient:
 
 
 def _not_after(tls: ssl.SSLSocket) -> float:
+    from cryptography import x509  # slow to import
+
     try:
         certificate = x509.load_der_x509_certificate(tls.getpeercert(binary_form=True) or b"")
         return certificate.not_valid_after_utc.timestamp()

@@ -3,14 +3,16 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
-from gtm.federation.identity.svid_files import Identity
 from gtm.model.ids import DocumentKey
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.retry import Backoff
 from gtm.store.protocol import Store
+
+if TYPE_CHECKING:
+    from gtm.federation.identity.svid_files import Identity
 
 
 class Manager(Protocol):
@@ -65,7 +67,7 @@ class Manager(Protocol):
         """Return the settings in resources that cannot be honoured, with the reasons."""
         ...
 
-    def signer(self) -> Identity | None:
+    def signer(self) -> "Identity | None":
         """Return the identity that signs orders for agents, or None if agents would not trust it."""
         ...
 

@@ -9,14 +9,13 @@ switching between near equals only adds noise.
 from dataclasses import dataclass
 from functools import cache
 
-import numpy as np
-
 from gtm.forecast.series import Series, Steps, Values
 from gtm.forecast.steps import DAY, HOUR, WEEK
+from gtm.routing.arrays import np
 
 INTERVAL_PERCENT = 80
 """How often the actual value should lie within the interval."""
-_HORIZONS = np.array([1, HOUR // 2, HOUR, 3 * HOUR, 6 * HOUR, 12 * HOUR, DAY, 3 * DAY, WEEK])
+_HORIZONS = (1, HOUR // 2, HOUR, 3 * HOUR, 6 * HOUR, 12 * HOUR, DAY, 3 * DAY, WEEK)
 """The horizons at which models are compared. A step between two of them uses the longer one."""
 _RECENT_HALF_LIFE, _USUAL_HALF_LIFE = 3 * HOUR, 2 * DAY
 """The half-lives of a model's recent error and of its usual error."""
@@ -60,7 +59,7 @@ def predict(series: Series, steps: Steps) -> Prediction:
     models = _Models(series.values)
     end = len(series.values) - 1
     steps_ahead = np.maximum(steps - series.last_step, 1)
-    horizons = _HORIZONS[np.minimum(np.searchsorted(_HORIZONS, steps_ahead), len(_HORIZONS) - 1)]
+    horizons = np.array(_HORIZONS)[np.minimum(np.searchsorted(_HORIZONS, steps_ahead), len(_HORIZONS) - 1)]
     candidates = models.run(np.full(len(steps), end), steps_ahead)
     expected, low, high = np.empty((3, len(steps)))
     best = np.zeros(len(steps), dtype=np.int64)

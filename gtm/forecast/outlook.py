@@ -4,13 +4,12 @@
 import math
 from collections.abc import Mapping
 
-import numpy as np
-
 from gtm.forecast.headroom import Headroom
 from gtm.forecast.models import INTERVAL_PERCENT, Prediction, predict
 from gtm.forecast.results import DemandForecast, ForecastPoint, PredictedOverload
 from gtm.forecast.series import Series, Steps, Values
 from gtm.forecast.steps import STEP_S, step_at, utc
+from gtm.routing.arrays import np
 
 
 def steps_between(start_s: float, end_s: float) -> Steps:

@@ -4,13 +4,11 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-import numpy as np
-from numpy.typing import NDArray
-
 from gtm.forecast.steps import HISTORY_STEPS, STEP_S
+from gtm.routing.arrays import FloatArray, IntArray, np
 
-Values = NDArray[np.float64]
-Steps = NDArray[np.int64]
+Values = FloatArray
+Steps = IntArray
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,6 +37,7 @@ from gtm.manager.tasks.bundle_publish import publish_own_bundle
 from gtm.manager.tasks.bundle_refresh import ROLE as REFRESH_ROLE
 from gtm.manager.tasks.bundle_refresh import BundleRefresh
 from gtm.model.ids import Position
+from gtm.routing.arrays import load_numpy
 from gtm.settings.client_options import etcd_options
 from gtm.store.etcd.compaction import Maintenance
 from gtm.store.etcd.space import Database
@@ -78,6 +79,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
     """A manager, a DNS node, or both, in a fleet on etcd."""
 
     def __init__(self, settings: ManagerSettings) -> None:
+        load_numpy()
         registry = CollectorRegistry()
         self._identity = IdentityFiles(settings.identity.dir)
         self._trust_domain = self._identity.load().spiffe_id.trust_domain

@@ -12,7 +12,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import structlog
 from aiohttp import web
@@ -23,12 +23,10 @@ from gtm.control.views.alerts import IncidentTracker
 from gtm.control.views.service_metrics import ServiceMetrics
 from gtm.dns.geo.maxmind import GeographyFile
 from gtm.dns.publish.lease import FLEET, NodeIdentity
-from gtm.federation.identity.svid_files import Identity, IdentityFiles
 from gtm.manager.dns_service import DnsService
 from gtm.manager.outputs.external_dns import ROLE as PUBLICATION_ROLE
 from gtm.manager.outputs.external_dns import PublicationOutput
 from gtm.manager.outputs.observe_filter import ObserveFilter, observed_services
-from gtm.manager.outputs.xds import AssignmentOutput
 from gtm.manager.planning.cycle import Cycle
 from gtm.manager.planning.loop import Planner, PlanOutput
 from gtm.manager.planning.world_cache import SavedWorld
@@ -53,6 +51,10 @@ from gtm.telemetry.process import LoopLag
 from gtm.witness.loop import WitnessLoop
 from gtm.witness.settings import witness_timing
 
+if TYPE_CHECKING:
+    from gtm.federation.identity.svid_files import Identity, IdentityFiles
+    from gtm.manager.outputs.xds import AssignmentOutput
+
 _log = structlog.get_logger()
 
 Settings = TypeVar("Settings", bound=ManagerSettings | StandaloneSettings)
@@ -72,9 +74,9 @@ class PlanningNode(ABC, Generic[Settings]):
         registry: CollectorRegistry,
         *,
         is_manager: bool,
-        identity: IdentityFiles | None = None,
+        identity: "IdentityFiles | None" = None,
         saved_world: SavedWorld | None = None,
-        assignments: AssignmentOutput | None = None,
+        assignments: "AssignmentOutput | None" = None,
         geography_file: GeographyFile | None = None,
     ) -> None:
         self.name = settings.name
@@ -193,7 +195,7 @@ class PlanningNode(ABC, Generic[Settings]):
         """Return how this node's DNS answers differ from the plan."""
         return self._dns.local_answers.differences if self._dns else ()
 
-    def signer(self) -> Identity | None:
+    def signer(self) -> "Identity | None":
         """Return the identity that signs messages for agents, or None if this process serves no agents."""
         return None
 

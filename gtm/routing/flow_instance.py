@@ -9,9 +9,7 @@ with convex costs (Ahuja, Magnanti, Orlin: Network Flows, section 14.3).
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-import numpy as np
-import numpy.typing as npt
-
+from gtm.routing.arrays import FloatArray, np
 from gtm.routing.inputs.cost_matrix import Matrix
 
 UNLIMITED = 1 << 40
@@ -39,7 +37,7 @@ class FlowInstance:
     settled_discount: int = 0
 
 
-def total_cost(instance: FlowInstance, flows: npt.NDArray[np.float64] | Matrix) -> float:
+def total_cost(instance: FlowInstance, flows: FloatArray | Matrix) -> float:
     """Return the cost of these flows, including unserved units, for comparing solutions."""
     cost = float((flows * np.maximum(instance.cost, 0)).sum())
     if instance.soft_caps is not None:

@@ -130,7 +130,7 @@ def _moved_routes(
     """Return the routes under a rollout between clusters."""
     context = _service_context(service, candidates, fleet)
     capacity = service.spec.capacity
-    ranked = rank_candidates(service, candidates, fleet, costs_of(service, fleet), range(len(routes)))
+    ranked = rank_candidates(service, candidates, fleet, None, range(len(routes)))
     requests = [
         _route_request(service, context, fleet.origins[row], members, None)
         for row, members in ranked.candidates_by_source_row.items()
@@ -152,7 +152,7 @@ def _routes_without_failed(
     service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs, previous: ServicePlan
 ) -> tuple[Route, ...] | None:
     def waterfall_routes(source_rows: Sequence[int]) -> Mapping[int, Route]:
-        ranked = rank_candidates(service, candidates, fleet, costs_of(service, fleet), source_rows)
+        ranked = rank_candidates(service, candidates, fleet, None, source_rows)
         context = _service_context(
             service, candidates, dataclasses.replace(fleet, demand={})
         )  # the waterfall ignores it
@@ -226,7 +226,7 @@ def _routes(
         routes |= optimize_routes(partition.problem, constrained_flows)
     unrouted_rows = [row for row in range(len(fleet.origins)) if row not in routes]
     if unrouted_rows:
-        ranked = rank_candidates(service, candidates, fleet, costs_of(service, fleet), unrouted_rows)
+        ranked = rank_candidates(service, candidates, fleet, None, unrouted_rows)
         for row, members in ranked.candidates_by_source_row.items():
             request = _route_request(service, partition.context, fleet.origins[row], members, None)
             routes[row] = route_source(request)
@@ -240,14 +240,14 @@ def _partition_sources(
     service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs
 ) -> _PartitionedSources:
     context = _service_context(service, candidates, fleet)
-    costs = costs_of(service, fleet)
     capacity = service.spec.capacity
     all_rows = range(len(fleet.origins))
     if capacity is None or not context.rps_by_source_row:
         _, routes = _route_each_source(
-            service, candidates, fleet, context, rank_candidates(service, candidates, fleet, costs, all_rows)
+            service, candidates, fleet, context, rank_candidates(service, candidates, fleet, None, all_rows)
         )
         return _PartitionedSources(context=context, routes_by_source_row=routes, problem=None)
+    costs = costs_of(service, fleet)
     uniform_sources = (
         group_uniform_sources(
             service, candidates, fleet, context.rps_by_source_row, costs, all_eligible=context.all_eligible

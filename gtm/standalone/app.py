@@ -85,6 +85,9 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         """Return the file that this process serves, for the API."""
         return ResourceFile(str(self._file), str(self._settings.state_dir), self._sync.owned)
 
+    def database(self) -> None:
+        """Tell the API that there is no etcd to measure."""
+
     def faults(self) -> list[str]:
         """Return a message for each current failure to load, plan, publish or save."""
         errors = [self._sync.load_error] if self._sync.load_error else []

@@ -10,12 +10,12 @@ import operator
 import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING
 
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.checks.settings import CheckSettings
-from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.health.quorum import probed_by
 from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ids import ServiceKey, Side
@@ -39,6 +39,9 @@ from gtm.witness.votes import (
     restore_tally,
 )
 
+if TYPE_CHECKING:
+    from gtm.federation.identity.svid_files import IdentityFiles
+
 _log = structlog.get_logger()
 
 _MAX_RETRY_S = 5.0
@@ -60,12 +63,12 @@ class WitnessLoop:
         witness_name: str,
         witness_site: str,
         store: Store,
-        identity: IdentityFiles | None,
+        identity: "IdentityFiles | None",
         get_world: Callable[[], World],
         settings: WitnessTiming,
         registry: CollectorRegistry,
         roles: tuple[str, ...] = (),
-        other_identities: tuple[IdentityFiles, ...] = (),
+        other_identities: "tuple[IdentityFiles, ...]" = (),
         check_settings: CheckSettings | None = None,
     ) -> None:
         self._name = witness_name

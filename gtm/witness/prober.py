@@ -4,18 +4,19 @@
 import asyncio
 import ssl
 from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
 
 import structlog
 
-from gtm.federation.bundle import parse_bundle
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.mtls.ssl_context import client_ssl_context, gateway_probe_context
 from gtm.federation.spiffe_id import DNS, MANAGER, SpiffeId, allow_kinds
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.ids import Side
 from gtm.witness.http_probe import PortProbe, PublicProbe, ReadyConnection
 from gtm.witness.targets import ListenerTarget, PeerTarget
 from gtm.witness.votes import WitnessProbeResult
+
+if TYPE_CHECKING:
+    from gtm.federation.identity.svid_files import IdentityFiles
 
 _log = structlog.get_logger()
 
@@ -36,7 +37,7 @@ class Prober:
     descriptors, has no result, so that it does not count as a failure.
     """
 
-    def __init__(self, identity: IdentityFiles | None, timeout_s: float) -> None:
+    def __init__(self, identity: "IdentityFiles | None", timeout_s: float) -> None:
         self._identity = identity
         self._timeout_s = timeout_s
         self._probes: dict[WitnessTarget, WitnessProbe] = {}
@@ -85,17 +86,22 @@ class Prober:
             _log.debug("target_not_probed", target=str(target), reason=str(error))
             return None
 
-    def _required_identity(self) -> IdentityFiles:
+    def _required_identity(self) -> "IdentityFiles":
         if self._identity is None:
             raise WireError("this process has no identity for mutual TLS")
         return self._identity
 
     def _peer_context(self) -> ssl.SSLContext:
+        from gtm.federation.mtls.ssl_context import client_ssl_context
+
         identity = self._required_identity()
         spiffe_id = identity.current().spiffe_id
         return client_ssl_context(identity, authorizer=allow_kinds(spiffe_id.trust_domain, MANAGER, DNS))
 
     def _gateway_context(self, target: ListenerTarget) -> ssl.SSLContext:
+        from gtm.federation.bundle import parse_bundle
+        from gtm.federation.mtls.ssl_context import gateway_probe_context
+
         trust_domain = SpiffeId.parse(target.spiffe_id).trust_domain
         if not target.trust_bundle:
             raise WireError(f"no bundle of {trust_domain} is known")

@@ -11,17 +11,20 @@ import hmac
 import time
 from collections import OrderedDict
 from datetime import UTC, datetime
+from typing import TYPE_CHECKING
 
 import structlog
 from aiohttp import web
 
-from gtm.api.auth.oidc import OidcVerifier
 from gtm.api.auth.tokens import PREFIX, AccessFileWatcher
 from gtm.api.http.responses import Forbidden, Handler, RateLimited, Unauthenticated, json_response, peer_of
 from gtm.api.roles import Caller, Proof, Role
 from gtm.federation.spiffe_id import AGENT, DNS, MANAGER, OPERATOR, PERSON, SpiffeId
 from gtm.model.errors import ConfigError
 from gtm.xds.rate_limiter import AdmissionRate
+
+if TYPE_CHECKING:
+    from gtm.api.auth.oidc import OidcVerifier
 
 _log = structlog.get_logger()
 
@@ -56,7 +59,7 @@ class Authenticator:
         trust_domain: str,
         *,
         access_file: AccessFileWatcher | None = None,
-        oidc: OidcVerifier | None = None,
+        oidc: "OidcVerifier | None" = None,
         requests_per_s: float = 200.0,
     ) -> None:
         self._trust_domain = trust_domain

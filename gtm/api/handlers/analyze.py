@@ -11,11 +11,9 @@ from aiohttp import web
 from msgspec import Struct
 
 from gtm.api.http.responses import json_response, read_body
-from gtm.control.diagnostics import reported_state
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes.findings import findings_of
 from gtm.control.writes.plan_change import with_changes_applied
-from gtm.control.writes.route_coverage import routes_to_fewer_clusters
 from gtm.dns.zones.size_limits import check_zone_sizes
 from gtm.model.world import World
 from gtm.policy.analysis.rules import RULES
@@ -81,6 +79,10 @@ def analysis_of(world: World, manifest_text: str | None, *, etcd_connected: bool
 
     Errors in `manifest_text` become findings too.
     """
+    # These rules load Envoy's API, which `gtm up` needs for nothing else.
+    from gtm.control.diagnostics import reported_state
+    from gtm.control.writes.route_coverage import routes_to_fewer_clusters
+
     loaded = LoadedManifest([], [], {}) if manifest_text is None else load_text(manifest_text)
     check_zone_sizes(
         document for document in loaded.documents if world.documents.get(document.key) != document

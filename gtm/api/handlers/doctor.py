@@ -11,7 +11,6 @@ from gtm.api.http.responses import json_response
 from gtm.control.diagnostics.doctor import RULES, DoctorInput, find_risks
 from gtm.control.diagnostics.etcd_space import database_of
 from gtm.control.manager_protocol import Manager, resource_file_of
-from gtm.federation.bundles.status import trust_bundle_alerts
 from gtm.model.errors import StoreUnavailable
 from gtm.store.protocol import Member
 
@@ -41,6 +40,8 @@ class Doctor:
 
     async def examine(self, request: web.Request) -> web.Response:
         """List the failures that the fleet would not survive, each with its fix."""
+        from gtm.federation.bundles.status import trust_bundle_alerts
+
         manager = self._manager
         fleet = DoctorInput(
             world=manager.world,

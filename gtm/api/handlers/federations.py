@@ -5,7 +5,7 @@ The manager's `Federator` fetches and stores the bundles. An on-demand refresh i
 """
 
 from collections.abc import Sequence
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from aiohttp import web
 
@@ -14,14 +14,15 @@ from gtm.api.http.responses import UpstreamError, json_response
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
-from gtm.federation.bundles.fetch import FetchFailed
-from gtm.federation.bundles.status import TrustBundleStatus
+
+if TYPE_CHECKING:
+    from gtm.federation.bundles.status import TrustBundleStatus
 
 
 class Federator(Protocol):
     """The part of a manager that maintains federated trust bundles."""
 
-    def bundle_statuses(self) -> Sequence[TrustBundleStatus]:
+    def bundle_statuses(self) -> "Sequence[TrustBundleStatus]":
         """Return the status of every trust domain's bundle, the local one first."""
         ...
 
@@ -29,7 +30,7 @@ class Federator(Protocol):
         """Return the SPIFFE bundle document in effect, or None if there is none."""
         ...
 
-    async def refresh(self, name: str) -> TrustBundleStatus | None:
+    async def refresh(self, name: str) -> "TrustBundleStatus | None":
         """Fetch one bundle now. Return None if there is no Federation with this name."""
         ...
 
@@ -66,6 +67,8 @@ class FederationChanges:
 
     async def refresh(self, request: web.Request) -> web.Response:
         """Fetch a trust bundle now."""
+        from gtm.federation.bundles.fetch import FetchFailed
+
         actor = actor_of(request, "")
         name = request.match_info["name"]
         if self._federator is None or not any(

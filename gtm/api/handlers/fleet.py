@@ -39,9 +39,7 @@ from gtm.routing.compute import replan
 from gtm.routing.simulation import scenarios
 from gtm.routing.simulation.impact import Loss, forecast_baseline, forecast_from_baseline, load_by_cluster
 from gtm.routing.simulation.losses import after_loss
-from gtm.store.etcd.compaction import Maintenance
 from gtm.store.etcd.space import Database
-from gtm.store.etcd.store import EtcdStore
 
 MAX_WHATIF_S = 3600.0
 MAX_WHATIF_RATE = 1e9
@@ -117,6 +115,9 @@ class FleetHandlers:
         """`--break-glass` has no monitor, so it measures on request."""
         if isinstance(self._manager, MonitorsDatabase):
             return self._manager.database()
+        from gtm.store.etcd.compaction import Maintenance
+        from gtm.store.etcd.store import EtcdStore
+
         if not isinstance(self._manager.store, EtcdStore):
             return None
         maintenance = Maintenance(self._manager.store, CollectorRegistry(), retention_s=None)

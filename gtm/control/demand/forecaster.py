@@ -14,7 +14,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol, runtime_checkable
 
-import numpy as np
 from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
 from gtm.control.demand.history_file import SEEDED, TOTAL, HistoryFile, SeriesName
@@ -29,6 +28,7 @@ from gtm.forecast.steps import HOUR, MAX_HORIZON_S, STEP_S, step_at, utc
 from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
+from gtm.routing.arrays import np
 from gtm.routing.inputs.demand import demand_of, offered_load
 from gtm.waiting import wait_for_event
 

@@ -10,11 +10,11 @@ from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-import numpy as np
 import structlog
 
 from gtm.forecast.series import Series, merge
 from gtm.forecast.steps import DAY, HISTORY_DAYS
+from gtm.routing.arrays import np
 
 SeriesName = tuple[str, str]
 """A service and a source."""
@@ -27,7 +27,7 @@ CREATE TABLE IF NOT EXISTS days (service TEXT, source TEXT, day INTEGER, rates B
                                  PRIMARY KEY (service, source, day));
 CREATE TABLE IF NOT EXISTS seeds (service TEXT PRIMARY KEY, revision INTEGER);
 """
-_RATE = np.dtype("<f4")
+_RATE = "<f4"
 _PUT = "INSERT OR REPLACE INTO days VALUES (?, ?, ?, ?)"
 
 _log = structlog.get_logger()

@@ -6,7 +6,6 @@ from contextlib import suppress
 from typing import Annotated
 
 import msgspec
-import numpy as np
 import structlog
 
 from gtm.control.demand.history_file import HistoryFile
@@ -14,6 +13,7 @@ from gtm.forecast.series import Series
 from gtm.forecast.steps import HISTORY_STEPS, step_at
 from gtm.model.errors import StaleWrite
 from gtm.model.report import MAX_REQUEST_RATE
+from gtm.routing.arrays import np
 from gtm.store import keys
 from gtm.store.protocol import Compare, Delete, Store
 

@@ -8,6 +8,7 @@ managers fail.
 import asyncio
 import time
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
@@ -16,8 +17,6 @@ from gtm.control.drills.kill_switch import entry_at, read
 from gtm.control.manager_protocol import Manager
 from gtm.drill.forecast import active_agent_clusters
 from gtm.drill.records import State
-from gtm.federation.identity.svid_files import Identity
-from gtm.federation.signed_text import sign
 from gtm.federation.spiffe_id import AGENT, DNS, MANAGER, SpiffeId, gateway_id
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import CutFault, DrainFault, FaultPart, WithdrawFault, agent_fault_name
@@ -26,6 +25,9 @@ from gtm.model.errors import GuardRefused
 from gtm.model.world import World
 from gtm.store import keys
 from gtm.store.protocol import Compare, Delete, Entry, Put
+
+if TYPE_CHECKING:
+    from gtm.federation.identity.svid_files import Identity
 
 _REPLY_TIMEOUT_S = 10.0
 _POLL_S = 0.1
@@ -170,7 +172,9 @@ def _orders_of(state: State, world: World) -> list[tuple[FaultOrder, FaultPart]]
     return orders
 
 
-def _with_blocked_callers(order: FaultOrder, fault: FaultPart, world: World, manager: Identity) -> FaultOrder:
+def _with_blocked_callers(
+    order: FaultOrder, fault: FaultPart, world: World, manager: "Identity"
+) -> FaultOrder:
     """For a cut link, add the SPIFFE IDs of the gateways and witnesses at the other end to the order."""
     if not isinstance(fault, CutFault):
         return order
@@ -185,6 +189,8 @@ def _with_blocked_callers(order: FaultOrder, fault: FaultPart, world: World, man
     return replace(order, callers=tuple(map(str, callers)))
 
 
-def _signed(order: FaultOrder, identity: Identity) -> Put:
+def _signed(order: FaultOrder, identity: "Identity") -> Put:
+    from gtm.federation.signed_text import sign
+
     signed = sign(identity, PURPOSE, msgspec.json.encode(order).decode())
     return Put(f"{keys.drill_orders(order.cluster)}{order.id}", msgspec.json.encode(signed))

@@ -19,7 +19,6 @@ from gtm.model.world import World
 from gtm.policy import diff, load
 from gtm.policy.finding import Finding, Severity
 from gtm.policy.multicluster.implicit_services import is_implied
-from gtm.xds.listener_changes import drain_warnings
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,7 +84,7 @@ def prepare(
         documents=documents,
         changes=[*map(str, changes), *restored],
         diff=[*(line for change in changes for line in change.lines()), *restored],
-        findings=[*findings, *after, *drain_warnings(world, changed)],
+        findings=[*findings, *after, *_drain_warnings(world, changed)],
         failed_checks=[
             *(error for error in errors if error not in before),
             *check_not_emptying(world, documents, deleted),
@@ -95,7 +94,16 @@ def prepare(
 
 def deletion_warnings(world: World, deleted: Collection[DocumentKey]) -> list[str]:
     """Return the warnings about the connections that deleting these resources closes."""
-    return [str(finding) for finding in drain_warnings(world, with_changes_applied(world, (), deleted))]
+    return [str(finding) for finding in _drain_warnings(world, with_changes_applied(world, (), deleted))]
+
+
+def _drain_warnings(stored_world: World, new_world: World) -> list[Finding]:
+    """Only a fleet with gateways loads Envoy's API."""
+    if not stored_world.gateways:
+        return []
+    from gtm.xds.listener_changes import drain_warnings
+
+    return drain_warnings(stored_world, new_world)
 
 
 def with_changes_applied(

@@ -5,26 +5,16 @@ An unreadable file does not affect other keys. A loaded key stays in memory unti
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from pathlib import Path
 
-from gtm.dns.dnssec.key_timing import ZoneKey
 from gtm.dns.dnssec.keyfile import KeyPair, read_pair, write_private, write_public
+from gtm.dns.dnssec.loaded_keys import LoadedKeys
 from gtm.federation.key_files import require_private
 from gtm.files.atomic import replace_files
 from gtm.files.changes import file_change_stamp
 from gtm.model.errors import ConfigError
 
 PRIVATE, PUBLIC = ".private", ".key"
-
-
-@dataclass(frozen=True, slots=True)
-class LoadedKeys:
-    """The loaded keys, the read errors, and the loaded keys whose files have disappeared."""
-
-    key_pairs: tuple[KeyPair, ...] = ()
-    errors: tuple[str, ...] = ()
-    missing_keys: tuple[ZoneKey, ...] = ()
 
 
 class KeyDirectory:

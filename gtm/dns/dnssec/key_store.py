@@ -9,8 +9,8 @@ import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
 from gtm.dns.dnssec.apex import SignedZones, next_day, serial_days
-from gtm.dns.dnssec.key_dir import KeyDirectory, LoadedKeys
 from gtm.dns.dnssec.key_timing import KeyPhase, ZoneKey, ends_at, key_expiry_warning, next_change, phase_of
+from gtm.dns.dnssec.loaded_keys import LoadedKeys
 from gtm.dns.protocol.key_set import VALIDITY_S
 from gtm.dns.protocol.name import name_to_text
 from gtm.dns.zone import Zone
@@ -29,7 +29,11 @@ class ZoneKeyStore:
     def __init__(self, directory: Path | None, registry: CollectorRegistry) -> None:
         if directory is not None and not directory.is_dir():
             raise ConfigError([f"dnssec keys {directory}: no such directory; mount or create it"])
-        self._directory = KeyDirectory(directory) if directory is not None else None
+        self._directory = None
+        if directory is not None:
+            from gtm.dns.dnssec.key_dir import KeyDirectory  # slow to import
+
+            self._directory = KeyDirectory(directory)
         self.validity_s = VALIDITY_S if directory is not None else 0
         self._loaded_keys = LoadedKeys()
         self._signed_zones = SignedZones()

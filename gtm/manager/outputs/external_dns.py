@@ -19,7 +19,6 @@ from gtm.api.handlers.publications import PublicationView, Publish
 from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.publish.desired import PublicationInputs
 from gtm.dns.publish.external_dns_dir import DirectoryPublication
-from gtm.dns.publish.kubernetes import KubernetesPublication
 from gtm.dns.publish.lease import FLEET, LeaseState, NodeIdentity
 from gtm.dns.publish.report import Proposal, PublishFault
 from gtm.dns.zone import Zone, ZoneError, zone_from_document
@@ -66,6 +65,8 @@ class PublicationTarget(Protocol):
 def open_target(publication: DnsPublication, leases: LeaseState | None = None) -> PublicationTarget:
     spec = publication.spec
     if spec.dns_endpoint is not None:
+        from gtm.dns.publish.kubernetes import KubernetesPublication
+
         target_class = DirectoryPublication if spec.dns_endpoint.kubernetes is None else KubernetesPublication
         return target_class(publication.metadata.name, spec, spec.dns_endpoint)
     # dnspython takes 0.1 s to import; most managers never need it.

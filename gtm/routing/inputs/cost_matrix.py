@@ -5,13 +5,14 @@ Sorting a row orders clusters by cost, then by distance, then by name. Each entr
 pair, so one measurement changes one entry.
 """
 
+from array import array
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-
-import numpy as np
-import numpy.typing as npt
+from functools import cached_property
+from operator import add
 
 from gtm.health.fleet import ClusterView
+from gtm.routing.arrays import IntArray, np
 from gtm.routing.inputs.distance import MAX_COST_MS, NO_REGIONS, Regions, TrafficSource, price_ms
 
 NAME_TIE_BREAKS, DISTANCE_TIE_BREAKS = 200, 40
@@ -22,19 +23,35 @@ name, so that a small change does not switch between equal optima.
 MAX_PATH_COST = (MAX_COST_MS + 1) * COST_PER_MS
 
 
-Matrix = npt.NDArray[np.int64]
+Matrix = IntArray
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class CostMatrix:
     """The costs, indexed by `row_by_source[str(source)]` and `column_by_cluster[cluster]`."""
 
     row_by_source: Mapping[str, int]
     client_rows: tuple[int, ...]
     column_by_cluster: Mapping[str, int]
-    matrix: Matrix
-    crosses_region: Matrix
+    cost_rows: Sequence[Sequence[int]]
+    crossing_rows: Sequence[Sequence[int]]
     """1 where the source and the cluster are in different regions, otherwise 0."""
+
+    @cached_property
+    def matrix(self) -> Matrix:
+        """`cost_rows` as an array."""
+        return self._as_array(self.cost_rows)
+
+    @cached_property
+    def crosses_region(self) -> Matrix:
+        """`crossing_rows` as an array."""
+        return self._as_array(self.crossing_rows)
+
+    def _as_array(self, rows: Sequence[Sequence[int]]) -> Matrix:
+        return np.array(rows, dtype=np.int64).reshape(len(rows), len(self.column_by_cluster))
+
+
+_NO_COSTS = CostMatrix(row_by_source={}, client_rows=(), column_by_cluster={}, cost_rows=(), crossing_rows=())
 
 
 def build_cost_matrix(
@@ -50,50 +67,48 @@ def build_cost_matrix(
     """
     columns = {name: index for index, name in enumerate(cluster_views)}
     rows = {str(origin.source): index for index, origin in enumerate(origins)}
-    matrix = np.empty((len(origins), len(columns)), dtype=np.int64)
-    crosses_region = np.zeros(matrix.shape, dtype=np.int64)
-    reused_rows: dict[int, int] = {}
-    reused_columns: set[str] = set()
-    if previous is not None:
-        old_origins = {origin.source: origin for origin in previous[0]}
-        old = previous[1]
-        reused_rows = {
-            index: old.row_by_source[str(origin.source)]
-            for index, origin in enumerate(origins)
-            if old_origins.get(origin.source) is origin
-        }
-        reused_columns = (columns.keys() & old.column_by_cluster.keys()).difference(moved_clusters)
-        new_cells = np.ix_(list(reused_rows), [columns[name] for name in reused_columns])
-        old_cells = np.ix_(
-            list(reused_rows.values()), [old.column_by_cluster[name] for name in reused_columns]
-        )
-        # Drop the tie-break by name, which depends on the column's position.
-        matrix[new_cells], crosses_region[new_cells] = (
-            old.matrix[old_cells] // NAME_TIE_BREAKS * NAME_TIE_BREAKS,
-            old.crosses_region[old_cells],
-        )
-    new_columns = columns.keys() - reused_columns
-    for index, origin in enumerate(origins):
-        columns_to_compute = new_columns if index in reused_rows else columns
-        for name in columns_to_compute:
-            price, tie_breaker = price_ms(origin, cluster_views[name], regions)
-            matrix[index, columns[name]] = (
-                price * COST_PER_MS
-                + min(DISTANCE_TIE_BREAKS - 1, int(tie_breaker * DISTANCE_TIE_BREAKS)) * NAME_TIE_BREAKS
-            )
-            crosses_region[index, columns[name]] = _crosses(origin, cluster_views[name])
-    matrix += np.minimum(np.arange(len(columns)), NAME_TIE_BREAKS - 1)
-    if previous is not None and not new_columns:
-        old = previous[1]
-        if rows == old.row_by_source and np.array_equal(matrix, old.matrix):
-            return old
+    old_origins, old = previous or ((), _NO_COSTS)
+    old_row_by_source = {origin.source: row for row, origin in enumerate(old_origins)}
+    reusable_columns = {
+        name: column for name, column in old.column_by_cluster.items() if name not in moved_clusters
+    }
+    has_same_columns = columns == reusable_columns == old.column_by_cluster
+    new_clusters = columns.keys() - reusable_columns.keys()
+    old_columns = [reusable_columns.get(name, 0) for name in columns]
+    tie_break_changes = [
+        _name_tie_break(column) - _name_tie_break(old_column) for column, old_column in enumerate(old_columns)
+    ]
+    cost_rows: list[Sequence[int]] = []
+    crossing_rows: list[Sequence[int]] = []
+    for origin in origins:
+        old_row = old_row_by_source.get(origin.source)
+        if old_row is None or old_origins[old_row] is not origin or not reusable_columns:
+            costs, crossings = array("q", [0]) * len(columns), array("b", [0]) * len(columns)
+            clusters_to_compute = set(columns)
+        elif has_same_columns:
+            cost_rows.append(old.cost_rows[old_row])
+            crossing_rows.append(old.crossing_rows[old_row])
+            continue
+        else:
+            old_costs = map(old.cost_rows[old_row].__getitem__, old_columns)
+            costs = array("q", map(add, old_costs, tie_break_changes))
+            crossings = array("b", map(old.crossing_rows[old_row].__getitem__, old_columns))
+            clusters_to_compute = new_clusters
+        for name in clusters_to_compute:
+            column, view = columns[name], cluster_views[name]
+            costs[column] = _path_cost(origin, view, regions) + _name_tie_break(column)
+            crossings[column] = _crosses(origin, view)
+        cost_rows.append(costs)
+        crossing_rows.append(crossings)
+    if has_same_columns and rows == old.row_by_source and cost_rows == old.cost_rows:
+        return old
     clients = tuple(index for index, origin in enumerate(origins) if origin.cluster is None)
     return CostMatrix(
         row_by_source=rows,
         client_rows=clients,
         column_by_cluster=columns,
-        matrix=matrix,
-        crosses_region=crosses_region,
+        cost_rows=cost_rows,
+        crossing_rows=crossing_rows,
     )
 
 
@@ -114,6 +129,16 @@ def order_differs(
 def columns_by_cost(costs: Matrix) -> Matrix:
     """Return each row's columns, cheapest first. Ties go to the lower column, which is name order."""
     return np.argsort(costs, axis=1, kind="stable")
+
+
+def _name_tie_break(column: int) -> int:
+    return min(column, NAME_TIE_BREAKS - 1)
+
+
+def _path_cost(origin: TrafficSource, view: ClusterView, regions: Regions) -> int:
+    price, distance = price_ms(origin, view, regions)
+    tie_break = min(DISTANCE_TIE_BREAKS - 1, int(distance * DISTANCE_TIE_BREAKS))
+    return price * COST_PER_MS + tie_break * NAME_TIE_BREAKS
 
 
 def _crosses(origin: TrafficSource, view: ClusterView) -> bool:

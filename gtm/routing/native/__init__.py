@@ -6,9 +6,8 @@
 import ctypes
 from functools import cache
 
-import numpy as np
-
 from gtm.native.build import FLOW
+from gtm.routing.arrays import np
 from gtm.routing.flow_instance import FlowInstance
 from gtm.routing.inputs.cost_matrix import Matrix
 

@@ -9,11 +9,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 import msgspec
-import numpy as np
 
 from gtm.health.rotation_status import Access
 from gtm.model.plan import Exclusion, Fallback, Route, Target
 from gtm.model.reason import Because, Reason
+from gtm.routing.arrays import np
 from gtm.routing.eligibility import ACCESSES, CandidateCluster, CandidateClusters, FallbackRank
 from gtm.routing.flow_instance import UNLIMITED
 from gtm.routing.inputs.cost_matrix import Matrix, columns_by_cost

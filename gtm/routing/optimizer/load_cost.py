@@ -9,10 +9,8 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-import numpy as np
-import numpy.typing as npt
-
 from gtm.model.document import CapacityPart
+from gtm.routing.arrays import FloatArray, np
 from gtm.routing.flow_instance import UNLIMITED
 from gtm.routing.inputs.cost_matrix import MAX_PATH_COST, Matrix
 from gtm.routing.inputs.service import ServiceInputs
@@ -134,6 +132,6 @@ def cost_steps(
     return np.stack([width for width, _ in steps], axis=1), tuple(step_cost for _, step_cost in steps)
 
 
-def _units(amounts: npt.NDArray[np.float64]) -> Matrix:
+def _units(amounts: FloatArray) -> Matrix:
     """Convert amounts to whole solver units. The amounts must not be NaN."""
     return np.minimum(np.maximum(amounts, 0.0), float(UNLIMITED)).astype(np.int64)

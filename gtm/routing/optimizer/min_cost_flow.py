@@ -10,9 +10,8 @@ All arithmetic is integer. `gtm/routing/native/flow.c` takes the same steps and 
 change both together.
 """
 
-import numpy as np
-
 from gtm.routing import native
+from gtm.routing.arrays import np
 from gtm.routing.flow_instance import FlowInstance
 from gtm.routing.inputs.cost_matrix import Matrix
 

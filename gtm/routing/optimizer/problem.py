@@ -11,12 +11,11 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 
 import msgspec
-import numpy as np
-import numpy.typing as npt
 
 from gtm.model.document import CapacityPart
 from gtm.model.plan import Route, SourceKind, Target
 from gtm.model.reason import Because, Reason
+from gtm.routing.arrays import BoolArray, np
 from gtm.routing.eligibility import CandidateCluster, FallbackRank
 from gtm.routing.flow_instance import UNLIMITED, FlowInstance
 from gtm.routing.inputs.cost_matrix import COST_PER_MS, Matrix
@@ -42,7 +41,7 @@ UNITS = 1_000_000
 UNSERVED = 50 * OVERLOAD_COST
 SETTLED_DISCOUNT = 3 * COST_PER_MS
 """The discount for keeping settled shares. It is less than the smallest gap between two latency rings."""
-Mask = npt.NDArray[np.bool_]
+Mask = BoolArray
 
 
 class SourceDemand(msgspec.Struct, frozen=True, kw_only=True, gc=False):

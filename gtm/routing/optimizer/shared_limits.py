@@ -10,9 +10,8 @@ ceilings are exceeded before any demand goes unserved.
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
-import numpy as np
-
 from gtm.model.ids import ServiceKey
+from gtm.routing.arrays import np
 from gtm.routing.flow_instance import UNLIMITED
 from gtm.routing.inputs.cluster_limits import Ceiling, Ceilings, Meter, cost_per_request, render_limit
 from gtm.routing.inputs.cost_matrix import COST_PER_MS, Matrix

@@ -7,16 +7,14 @@ All sources are ranked at once, because a large fleet has many and most see the 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any
 
-import numpy as np
-import numpy.typing as npt
 from msgspec.structs import replace
 
 from gtm.health.rotation_status import Access, RotationStatus
 from gtm.model.document import PolicyPart
 from gtm.model.plan import Fallback
 from gtm.model.reason import Because, Reason
+from gtm.routing.arrays import ObjectArray, np
 from gtm.routing.eligibility import (
     CandidateCluster,
     CandidateClusters,
@@ -30,9 +28,13 @@ from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shares.waterfall import plain_fallback
 
-Objects = npt.NDArray[Any]
+Objects = ObjectArray
 MAX_SHARED_TABLE = 500
 """The shared table has a column for each cluster, and targets can name thousands."""
+_MAX_PLAIN_COSTS = 100
+"""A fleet with at most this many costs is ranked without NumPy, which only pays off for larger arrays."""
+_Ranking = tuple[list[list[CandidateCluster]], list[list[Fallback]]]
+"""Each source's members as it would reach them remotely, nearest first, and each source's fallbacks."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,36 +51,40 @@ def costs_of(service: ServiceInputs, fleet: FleetInputs) -> Matrix:
     """Return the request costs, with a row per source and a column per cluster of the service."""
     columns = [fleet.costs.column_by_cluster[name] for name in service.cluster_names]
     costs = fleet.costs.matrix[:, columns]
-    policy = service.spec.routing.policy
-    if policy is not None and policy.region_crossing > 0:
-        penalty = COST_PER_MS * min(MAX_CROSSING_COST_MS, round(policy.region_crossing * 1000))
+    if penalty := _crossing_penalty(service):
         costs = costs + penalty * fleet.costs.crosses_region[:, columns]
     return costs
+
+
+def _crossing_penalty(service: ServiceInputs) -> int:
+    policy = service.spec.routing.policy
+    if policy is None:
+        return 0
+    return COST_PER_MS * min(MAX_CROSSING_COST_MS, round(policy.region_crossing * 1000))
 
 
 def rank_candidates(
     service: ServiceInputs,
     candidates: CandidateClusters,
     fleet: FleetInputs,
-    costs: Matrix,
+    costs: Matrix | None,
     source_rows: Sequence[int],
 ) -> RankedCandidates:
-    """Rank a service's members for the sources in the rows `source_rows`."""
+    """Rank a service's members for the sources in `source_rows`. `costs` defaults to `costs_of`."""
     if not source_rows:
         return RankedCandidates(candidates_by_source_row={}, fallback_chains={})
     policy = service.spec.routing.policy
-    order = columns_by_cost(costs if len(source_rows) == len(costs) else costs[source_rows])
+    if costs is None and len(fleet.origins) * len(fleet.cluster_views) <= _MAX_PLAIN_COSTS:
+        rows, fallback_chains = _rank_with_lists(service, candidates, fleet, source_rows)
+    else:
+        costs = costs_of(service, fleet) if costs is None else costs
+        rows, fallback_chains = _rank_with_arrays(service, candidates, fleet, costs, source_rows)
     origins = [fleet.origins[row] for row in source_rows]
-    remote_members = [
-        _objects([candidates[name, access] for name in service.cluster_names])
-        for access in (Access.INGRESS, Access.PUBLIC)
-    ]
-    rows: list[list[CandidateCluster]] = remote_members[0][order].tolist()
     for index, origin in enumerate(origins):
         caller = origin.cluster
         if caller is None:
-            rows[index] = remote_members[1][order[index]].tolist()
-        elif caller in fleet.unreachable_by_source:
+            continue
+        if caller in fleet.unreachable_by_source:
             rows[index] = [_as_seen_by(service, candidates, caller, candidate) for candidate in rows[index]]
         elif (caller, Access.LOCAL) in candidates:
             rows[index][0] = candidates[caller, Access.LOCAL]  # a cluster is always nearest to itself
@@ -86,12 +92,44 @@ def rank_candidates(
         rows = [
             _apply_residency(service, policy, origin, row) for origin, row in zip(origins, rows, strict=True)
         ]
-    positions = np.arange(max(0, len(service.cluster_names) - 1))
-    fallback_chains = fallbacks_of(service.cluster_names, fleet)[positions, order[:, 1:]]
     return RankedCandidates(
         candidates_by_source_row=dict(zip(source_rows, map(tuple, rows), strict=True)),
-        fallback_chains=dict(zip(source_rows, map(tuple, fallback_chains.tolist()), strict=True)),
+        fallback_chains=dict(zip(source_rows, map(tuple, fallback_chains), strict=True)),
     )
+
+
+def _rank_with_lists(
+    service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs, source_rows: Sequence[int]
+) -> _Ranking:
+    penalty = _crossing_penalty(service)
+    columns = {name: fleet.costs.column_by_cluster[name] for name in service.cluster_names}
+    members, fallback_chains = [], []
+    for row in source_rows:
+        costs, crossings = fleet.costs.cost_rows[row], fleet.costs.crossing_rows[row]
+        cost_by_name = {name: costs[column] + penalty * crossings[column] for name, column in columns.items()}
+        names = sorted(cost_by_name, key=cost_by_name.__getitem__)
+        access = Access.PUBLIC if fleet.origins[row].cluster is None else Access.INGRESS
+        members.append([candidates[name, access] for name in names])
+        fallback_chains.append([plain_fallback(name, position) for position, name in enumerate(names[1:], 1)])
+    return members, fallback_chains
+
+
+def _rank_with_arrays(
+    service: ServiceInputs,
+    candidates: CandidateClusters,
+    fleet: FleetInputs,
+    costs: Matrix,
+    source_rows: Sequence[int],
+) -> _Ranking:
+    order = columns_by_cost(costs if len(source_rows) == len(costs) else costs[source_rows])
+    ingress_members = _objects([candidates[name, Access.INGRESS] for name in service.cluster_names])
+    public_members = _objects([candidates[name, Access.PUBLIC] for name in service.cluster_names])
+    members: list[list[CandidateCluster]] = ingress_members[order].tolist()
+    for index, row in enumerate(source_rows):
+        if fleet.origins[row].cluster is None:
+            members[index] = public_members[order[index]].tolist()
+    positions = np.arange(max(0, len(service.cluster_names) - 1))
+    return members, fallbacks_of(service.cluster_names, fleet)[positions, order[:, 1:]].tolist()
 
 
 def _as_seen_by(

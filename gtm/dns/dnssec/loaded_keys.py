@@ -1,0 +1,19 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The result of reading a key directory. A node without keys uses it too, so it imports no cryptography."""
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from gtm.dns.dnssec.key_timing import ZoneKey
+
+if TYPE_CHECKING:
+    from gtm.dns.dnssec.keyfile import KeyPair
+
+
+@dataclass(frozen=True, slots=True)
+class LoadedKeys:
+    """The loaded keys, the read errors, and the loaded keys whose files have disappeared."""
+
+    key_pairs: "tuple[KeyPair, ...]" = ()
+    errors: tuple[str, ...] = ()
+    missing_keys: tuple[ZoneKey, ...] = ()
