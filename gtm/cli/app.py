@@ -5,6 +5,7 @@ import typer
 
 from gtm import __version__
 from gtm.cli.lazy_commands import Verbs, group_of
+from gtm.telemetry.responsive import collect_garbage_less_often
 
 _SECTIONS: dict[str, Verbs] = {
     "Inspect the fleet": {
@@ -229,6 +230,7 @@ def _main(
 
 def main() -> None:
     """Entry point of `gtm`."""
+    collect_garbage_less_often()
     app()
 
 

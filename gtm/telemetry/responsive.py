@@ -7,6 +7,11 @@ import sys
 _SWITCH_INTERVAL_S = 0.0005
 
 
+def collect_garbage_less_often() -> None:
+    """Call this before large imports, which would otherwise trigger hundreds of collections."""
+    gc.set_threshold(50_000, 20, 20)
+
+
 def tune_interpreter_for_latency() -> None:
     """Collect garbage less often and switch threads more often. Call it once at process start.
 
@@ -18,5 +23,5 @@ def tune_interpreter_for_latency() -> None:
     iterations per second with Python's 5 ms, and 240 with 0.5 ms, at no cost to the threads' throughput.
     """
     gc.freeze()
-    gc.set_threshold(50_000, 20, 20)
+    collect_garbage_less_often()
     sys.setswitchinterval(_SWITCH_INTERVAL_S)

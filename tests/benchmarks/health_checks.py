@@ -6,6 +6,7 @@
 The targets are loopback addresses of one server in another process. It has an RSA-2048 certificate, and with
 --close it ends each connection after one response. The measurement starts after two rounds. The control is
 the CPU time of a blocking request with the system's TLS settings.
+With --compare, release 0.2.0 checks the same targets, and the result is the ratio of CPU time per check.
 Budgets: no failed check, half a core, 300 MiB.
 """
 
@@ -13,6 +14,7 @@ import argparse
 import asyncio
 import json
 import multiprocessing
+import os
 import re
 import resource
 import socket
@@ -22,6 +24,8 @@ import sys
 import tempfile
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -29,6 +33,7 @@ import uvloop
 
 from tests.support.checked_servers import KEEP_ALIVE_OK, OK, Ca, server_context
 from tests.support.ports import free_port
+from tests.upgrade.release import CURRENT, old_release
 
 HOST = "www.shop.test"
 INTERVAL_S = 10
@@ -106,13 +111,19 @@ def read_metrics(port):
     ]
 
 
-def measure(directory, check, options):
+def measure(directory, check, options, release):
+    directory = Path(tempfile.mkdtemp(dir=directory))
     port, pause = free_port(), threading.Event().wait
     (directory / "gtm.yaml").write_text(manifests(check, options.targets))
     (directory / "settings.yaml").write_text(f"health: {{listen: '127.0.0.1:{port}'}}")
     command = [sys.executable, "-m", "gtm.cli.app", "up", "-f", directory / "gtm.yaml"]
     command += ["--config", directory / "settings.yaml", "--state-dir", directory / "state"]
-    with (directory / "log").open("w") as log, subprocess.Popen(command, stdout=log, stderr=log) as gtm:
+    command += ["--listen", f"127.0.0.1:{free_port()}", "--api-listen", f"127.0.0.1:{free_port()}"]
+    environment = os.environ | release.environment
+    with (
+        (directory / "log").open("w") as log,
+        subprocess.Popen(command, stdout=log, stderr=log, env=environment) as gtm,
+    ):
         try:
             for _ in range(300):
                 assert gtm.poll() is None, (directory / "log").read_text()
@@ -130,18 +141,14 @@ def measure(directory, check, options):
         "checks_per_s": round(checks / options.seconds),
         "not_passed": int(after[1] - after[2]),
         "cores": round(cpu_s / options.seconds, 3),
-        "ms_per_check": round(cpu_s / checks * 1000, 2),
+        "ms_per_check": round(cpu_s / checks * 1000, 3),
         "peak_mib": int(peak_kib) // 1024,
     }
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--targets", type=int, default=5000)
-    parser.add_argument("--seconds", type=float, default=120)
-    parser.add_argument("--tls13-only", action="store_true")
-    parser.add_argument("--close", action="store_true")
-    options = parser.parse_args()
+@contextmanager
+def target_server(options):
+    """Run the server. Yields a temporary directory, and a health check that the server passes."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     with tempfile.TemporaryDirectory() as directory, socket.socket() as listener:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"lo")
@@ -155,11 +162,40 @@ def main():
         server.start()
         try:
             spec = {"protocol": "HTTPS", "port": port, "tls": {"ca": ca.pem}, "expect": {"body": "ok"}}
-            check = {**spec, "host": HOST, "interval": f"{INTERVAL_S}s"}
-            result = {"control_ms": round(control_ms(port, ca.pem), 2)}
-            result |= measure(Path(directory), check, options)
+            yield Path(directory), {**spec, "host": HOST, "interval": f"{INTERVAL_S}s"}
         finally:
             server.kill()
+
+
+def compare(options):
+    """Run both versions at the same time, so that they share the machine's noise."""
+    releases = (old_release("0.2.0"), CURRENT)
+    with target_server(options) as (directory, check), ThreadPoolExecutor() as pool:
+        old, new = pool.map(lambda release: measure(directory, check, options, release), releases)
+    print(json.dumps({"0.2.0": old, "current": new}))
+    assert new["not_passed"] == 0, "checks failed"
+    return {"https_checks_cpu": new["ms_per_check"] / old["ms_per_check"]}
+
+
+def ratios():
+    """Measure for two minutes, in which every TLS session expires, so that full handshakes count too."""
+    return compare(argparse.Namespace(targets=5000, seconds=120, tls13_only=False, close=True))
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--targets", type=int, default=5000)
+    parser.add_argument("--seconds", type=float, default=120)
+    parser.add_argument("--tls13-only", action="store_true")
+    parser.add_argument("--close", action="store_true")
+    parser.add_argument("--compare", action="store_true")
+    options = parser.parse_args()
+    if options.compare:
+        print(json.dumps(compare(options)))
+        return 0
+    with target_server(options) as (directory, check):
+        result = {"control_ms": round(control_ms(check["port"], check["tls"]["ca"]), 2)}
+        result |= measure(directory, check, options, CURRENT)
     print(json.dumps(result))
     late = result["checks_per_s"] < 0.95 * options.targets / INTERVAL_S
     return int(late or result["not_passed"] > 0 or result["cores"] >= 0.5 or result["peak_mib"] >= 300)
