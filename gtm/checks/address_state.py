@@ -52,7 +52,8 @@ def apply_group_result(
 
     The first result decides the health at once. A first failure stays unconfirmed, so one pass undoes it.
     """
-    state.health = state.health._replace(local_error="")
+    if state.health.local_error:
+        state.health = state.health._replace(local_error="")
     if failure is None:
         return _apply_pass(state, thresholds.rise, group)
     state.failure, state.last_failed_at = failure, now

@@ -5,7 +5,7 @@ import errno
 import resource
 import ssl
 from collections.abc import Awaitable, Callable
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing, suppress
 
 from gtm.checks.allow_list import why_forbidden
 from gtm.checks.connection import Connection
@@ -142,8 +142,8 @@ class AddressCheck:
         checker, is_busy = self._checker, self._is_busy
         offers = self._tls.offers(is_checker_busy=is_busy)
         for offer in offers:
-            with ExitStack() as stack:
-                connection = stack.enter_context(closing(Connection(self._address, self._port)))
+            connection = Connection(self._address, self._port)
+            try:
                 await connection.connect()
                 try:
                     await self._tls.handshake(connection, offer, is_checker_busy=is_busy)
@@ -157,10 +157,12 @@ class AddressCheck:
                         connection.pause()
                         self._idle_connection = connection
                         checker.free_connections -= 1
-                        stack.pop_all()
                 finally:
                     self._tls.finish(save_session=self._idle_connection is None)
                 return
+            finally:
+                if connection is not self._idle_connection:
+                    connection.close()
 
     async def _check_idle_connection(self, headers: list[tuple[str, str]]) -> None:
         # A server that has closed its listener may still serve its old connections.

@@ -2,8 +2,8 @@
 """Timeouts that do not run while the event loop is stalled, so that a busy process fails no target."""
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager
+from types import TracebackType
 from weakref import WeakKeyDictionary
 
 import structlog
@@ -25,36 +25,25 @@ class StallMeter:
         self._active_timeouts = 0
         self._timer: asyncio.TimerHandle | None = None
 
-    @asynccontextmanager
-    async def timeout(self, timeout_s: float) -> AsyncIterator[None]:
+    def timeout(self, timeout_s: float) -> AbstractAsyncContextManager[None]:
         """Raise TimeoutError after the loop has been responsive for `timeout_s`.
 
         Even the slowest loop makes progress, so a hanging target still fails in an overloaded process.
         """
-        loop = asyncio.get_running_loop()
+        return _Timeout(self, timeout_s)
+
+    def start_measuring(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Tick until the matching call of `stop_measuring`."""
+        self._active_timeouts += 1
         if self._timer is None:
             self._schedule(loop)
-        deadline = self._responsive_time(loop) + timeout_s
-        timer: asyncio.TimerHandle
 
-        def expire() -> None:
-            nonlocal timer
-            if (remaining_s := deadline - self._responsive_time(loop)) > 0.002:
-                timer = loop.call_later(remaining_s, expire)
-            else:
-                limit.reschedule(loop.time())
+    def stop_measuring(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._active_timeouts -= 1
+        self.responsive_time(loop)
 
-        async with asyncio.timeout(None) as limit:
-            timer = loop.call_later(timeout_s, expire)
-            self._active_timeouts += 1
-            try:
-                yield
-            finally:
-                self._active_timeouts -= 1
-                timer.cancel()
-                self._responsive_time(loop)
-
-    def _responsive_time(self, loop: asyncio.AbstractEventLoop) -> float:
+    def responsive_time(self, loop: asyncio.AbstractEventLoop) -> float:
+        """Return the loop's time without its stalls."""
         now = loop.time()
         if (late_s := now - self._due_at) > _TICK_S:
             self._lost_s += late_s
@@ -69,10 +58,42 @@ class StallMeter:
         self._timer = loop.call_later(_TICK_S, self._tick, loop)
 
     def _tick(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._responsive_time(loop)
+        self.responsive_time(loop)
         self._timer = None
         if self._active_timeouts:
             self._schedule(loop)
+
+
+class _Timeout:
+    """One timeout. It leaves no reference cycle, because a busy process starts hundreds each second."""
+
+    def __init__(self, meter: StallMeter, timeout_s: float) -> None:
+        self._meter = meter
+        self._timeout_s = timeout_s
+        self._loop = asyncio.get_running_loop()
+        self._limit = asyncio.timeout(None)
+
+    async def __aenter__(self) -> None:
+        await self._limit.__aenter__()
+        self._meter.start_measuring(self._loop)
+        deadline = self._meter.responsive_time(self._loop) + self._timeout_s
+        self._timer = self._loop.call_later(self._timeout_s, self._expire, deadline)
+
+    async def __aexit__(
+        self,
+        error_type: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self._timer.cancel()
+        self._meter.stop_measuring(self._loop)
+        await self._limit.__aexit__(error_type, error, traceback)
+
+    def _expire(self, deadline: float) -> None:
+        if (remaining_s := deadline - self._meter.responsive_time(self._loop)) > 0.002:
+            self._timer = self._loop.call_later(remaining_s, self._expire, deadline)
+        else:
+            self._limit.reschedule(self._loop.time())
 
 
 _meters = WeakKeyDictionary[asyncio.AbstractEventLoop, StallMeter]()

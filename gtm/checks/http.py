@@ -11,6 +11,7 @@ from urllib.parse import quote
 import h11
 
 from gtm.checks.connection import Connection
+from gtm.checks.simple_response import parse_simple_response
 from gtm.checks.target import CheckFailedError
 from gtm.model.document.health_check import MAX_BODY_BYTES, HealthCheck, is_expected_status
 
@@ -43,6 +44,9 @@ async def check_http(
     response = await _read_head(connection, check)
     if check.expect.body is None and not keep_alive:
         return False
+    simple = parse_simple_response(response)
+    if simple is not None and (check.expect.body or "").encode() in simple.body[:MAX_BODY_BYTES]:
+        return keep_alive and simple.keeps_connection
     parser = h11.Connection(h11.CLIENT)
     parser.send(_REQUEST)
     parser.receive_data(response)
