@@ -12,6 +12,7 @@ import ssl
 from contextlib import suppress
 
 from gtm.checks.target import CheckFailedError, LocalCheckError
+from gtm.checks.tls_session import TlsSession, resume_session
 
 _READ_BYTES = 4096
 _MAX_RECEIVED_BYTES = 256 * 1024
@@ -47,12 +48,14 @@ class Connection:
             raise OSError(code, os.strerror(code))
 
     async def start_tls(
-        self, context: ssl.SSLContext, server_name: str, session: ssl.SSLSession | None
+        self, context: ssl.SSLContext, server_name: str, session: TlsSession | None
     ) -> ssl.SSLSocket:
         """Complete the TLS handshake. The result is only for inspecting the session."""
         self._socket = tls = context.wrap_socket(
-            self._socket, server_hostname=server_name, session=session, do_handshake_on_connect=False
+            self._socket, server_hostname=server_name, do_handshake_on_connect=False
         )
+        if session is not None:
+            resume_session(tls, session)
         while True:
             try:
                 tls.do_handshake()

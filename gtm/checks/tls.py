@@ -10,6 +10,7 @@ from random import SystemRandom
 from gtm.checks.connection import Connection
 from gtm.checks.secret_files import SecretFiles
 from gtm.checks.target import CheckFailedError, LocalCheckError
+from gtm.checks.tls_session import TlsSession, session_of
 from gtm.model.document.health_check import HealthCheck, HealthCheckTls, pem_certificates
 from gtm.model.syntax.quantity import render_duration
 
@@ -48,7 +49,7 @@ class TlsClient:
         )
         self._offer = self._cheapest
         self._offer_until = 0.0
-        self._session: tuple[ssl.SSLContext, ssl.SSLSession] | None = None
+        self._session: tuple[ssl.SSLContext, TlsSession] | None = None
         self._session_until = 0.0
         self._new_session: ssl.SSLSocket | None = None
         self._not_after = 0.0
@@ -95,7 +96,7 @@ class TlsClient:
         """Call this after the response, because TLS 1.3 sends its session tickets after the handshake."""
         tls, self._new_session = self._new_session, None
         if tls is not None:
-            if save_session and (session := tls.session) is not None:
+            if save_session and (session := session_of(tls)) is not None:
                 self._session = tls.context, session
             # The random age spreads the full handshakes of addresses that started together.
             self._session_until = time.monotonic() + MAX_SESSION_AGE_S * SystemRandom().uniform(0.5, 1)
