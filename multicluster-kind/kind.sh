@@ -86,22 +86,28 @@ EOF
     fi
 }
 
+node_address() {
+    docker inspect --format '{{.NetworkSettings.Networks.kind.IPAddress}}' "$(workload_nodes "${sites[$1]}" | sed -n 1p)"
+}
+
 # kind has no load balancers. A node's address replaces one, because kube-proxy handles the traffic sent to it.
-# assign_addresses INDEX…: waits for each Service, for as long as the calling script runs.
-assign_addresses() {
-    local index node_address service
-    for index in "$@"; do
-        node_address=$(docker inspect --format '{{.NetworkSettings.Networks.kind.IPAddress}}' \
-            "$(workload_nodes "${sites[index]}" | sed -n 1p)")
-        for service in gtm-etcd gtm-manager gtm-dns edge-gateway; do
-            until on "$index" patch service "$service" --subresource=status --type=merge \
-                --patch "{\"status\":{\"loadBalancer\":{\"ingress\":[{\"ip\":\"$node_address\"}]}}}" \
-                >"$work/load-balancer.log" 2>&1; do
-                kill -0 $$ 2>/dev/null || return
-                sleep 5
-            done
+# assign_address INDEX SERVICE…: waits for each Service, for as long as the calling script runs.
+assign_address() {
+    local address service
+    address=$(node_address "$1")
+    for service in "${@:2}"; do
+        until on "$1" patch service "$service" --subresource=status --type=merge \
+            --patch "{\"status\":{\"loadBalancer\":{\"ingress\":[{\"ip\":\"$address\"}]}}}" \
+            >"$work/load-balancer.log" 2>&1; do
+            kill -0 $$ 2>/dev/null || return
+            sleep 5
         done
     done
+}
+
+assign_addresses() {
+    local index
+    for index in "$@"; do assign_address "$index" gtm-etcd gtm-manager gtm-dns edge-gateway; done
 }
 
 # apply_fleet INDEX…: makes these clusters the fleet.

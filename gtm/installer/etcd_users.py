@@ -18,12 +18,18 @@ from gtm.installer.cluster import (
     Manifest,
     Progress,
 )
-from gtm.installer.fleet_file import HelmValues
+from gtm.installer.fleet_file import FleetFile, HelmValues
 from gtm.installer.polling import wait_until_clear
 from gtm.installer.releases import MANAGER, merge_values
 from gtm.installer.workloads import pod_problems
 
 _JOB_NAME = f"{MANAGER.name}-bootstrap"
+_CONNECTION_FLAGS = ("--endpoint=", "--identity=", "--etcd-ca=")
+_OWN_ETCD_FIX = "Check that the clusters can reach etcd's ports 2379 and 2380, and run the command again."
+_EXISTING_ETCD_FIX = (
+    "Check that the first of `etcd.endpoints` is reachable, that its certificate matches `etcd.ca`, and that "
+    "it trusts the control plane's CA (see docs/operations/existing-etcd.md). Then run the command again."
+)
 
 
 async def bootstrap_job(
@@ -46,7 +52,7 @@ async def remove_agent_job(cluster: ClusterClient, values: HelmValues, removed_c
     """Return a Job that deletes the etcd user of a cluster's agent."""
     job = await bootstrap_job(cluster, values)
     (container,) = job["spec"]["template"]["spec"]["containers"]
-    flags = [flag for flag in container["args"] if flag.startswith(("--endpoint=", "--identity="))]
+    flags = [flag for flag in container["args"] if flag.startswith(_CONNECTION_FLAGS)]
     container["args"] = ["bootstrap", "remove-agent", removed_cluster, *flags]
     return job
 
@@ -56,9 +62,9 @@ async def start_job(cluster: ClusterClient, job: Manifest) -> None:
     await cluster.apply(job)
 
 
-async def finish_job(cluster: ClusterClient, timeout_s: float, progress: Progress) -> None:
+async def finish_job(fleet: FleetFile, cluster: ClusterClient, timeout_s: float, progress: Progress) -> None:
     """Wait until the Job has succeeded, and delete it. Raises InstallError with the end of its log."""
-    fix = "Check that the clusters can reach etcd's ports 2379 and 2380, and run the command again."
+    fix = _EXISTING_ETCD_FIX if fleet.etcd else _OWN_ETCD_FIX
 
     async def find_obstacle() -> str:
         status = (await cluster.get("job", _JOB_NAME) or {}).get("status", {})
@@ -67,7 +73,8 @@ async def finish_job(cluster: ClusterClient, timeout_s: float, progress: Progres
         for condition in status.get("conditions", ()):
             if (condition["type"], condition["status"]) == ("Failed", "True"):
                 raise InstallError(f"cluster {cluster.name}: Job {_JOB_NAME}: {condition['message']}. {fix}")
-        return f"cluster {cluster.name}: Job {_JOB_NAME} has not updated etcd's users"
+        obstacle = f"cluster {cluster.name}: Job {_JOB_NAME} has not updated etcd's users"
+        return f"{obstacle} (`kubectl logs -n {cluster.namespace} job/{_JOB_NAME}` shows why)"
 
     try:
         await wait_until_clear(find_obstacle, timeout_s, progress, fix)

@@ -2,12 +2,14 @@
 """The fleet file, which lists the clusters of an installation. Loading it contacts no cluster."""
 
 from collections import Counter
+from functools import cached_property
 from pathlib import Path
 from typing import Any, Self
 
 from pydantic import Field, ValidationInfo, field_validator, model_validator
 
 from gtm import __version__
+from gtm.federation.ca_file import read_ca_file
 from gtm.model.document_base import CoordinatesPart, Label
 from gtm.model.syntax.target_address import canonical_host_name
 from gtm.settings.address import DialAddress
@@ -41,7 +43,21 @@ class ExistingEtcd(SettingsPart):
     """A dedicated etcd cluster that you run. The installer creates its users and enables authentication."""
 
     endpoints: tuple[DialAddress, ...] = Field(min_length=1)
-    """`host:port` of every member. The members' certificates must come from the control plane's CA."""
+    """`host:port` of every member. Each must accept client certificates from the control plane's CA."""
+    ca: Path | None = None
+    """The PEM file of the members' CA, relative to the fleet file. The default is the control plane's CA."""
+
+    @field_validator("ca")
+    @classmethod
+    def _resolve_ca(cls, path: Path | None, info: ValidationInfo) -> Path | None:
+        resolved = _resolve_path(path, info)
+        if resolved:
+            read_ca_file(resolved)
+        return resolved
+
+    @cached_property
+    def ca_pem(self) -> str:
+        return read_ca_file(self.ca).decode() if self.ca else ""
 
 
 class FleetCluster(SettingsPart):
@@ -67,8 +83,7 @@ class FleetCluster(SettingsPart):
     @field_validator("kubeconfig")
     @classmethod
     def _resolve_kubeconfig(cls, path: Path | None, info: ValidationInfo) -> Path | None:
-        directory = (info.context or {}).get("folder") or Path()
-        return directory / path.expanduser() if path else None
+        return _resolve_path(path, info)
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -136,6 +151,11 @@ class FleetFile(SettingsPart):
                 "clusters: no cluster runs etcd (set `etcd_member: true` for one, or set `etcd.endpoints`)"
             )
         return self
+
+
+def _resolve_path(path: Path | None, info: ValidationInfo) -> Path | None:
+    directory = (info.context or {}).get("folder") or Path()
+    return directory / path.expanduser() if path else None
 
 
 def load_fleet_file(path: Path) -> FleetFile:

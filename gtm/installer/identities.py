@@ -92,6 +92,5 @@ def _check_unused(fleet: FleetFile, domain: TrustDomain, stored: FleetSecrets) -
             cause = f"{secret} exists, but no cluster has the key of the CA of {domain.name}"
             raise ConfigError([f"{cause}; {fix} (for install.sh, DIR is its GTM_WORK)"])
     if fleet.etcd and domain.owner == CONTROL:
-        raise ConfigError(
-            [f"etcd: an existing etcd must have certificates from the CA of {domain.name}; {fix}"]
-        )
+        cause = f"etcd: an existing etcd must already trust the CA of {domain.name}"
+        raise ConfigError([f"{cause}; {fix} (see docs/operations/existing-etcd.md)"])

@@ -60,7 +60,7 @@ async def remove_cluster(installation: Installation, member: Member) -> None:
     site = installation.bootstrap_cluster()
     job = await etcd_users.remove_agent_job(site, installation.values(site, MANAGER), member.name)
     await etcd_users.start_job(site, job)
-    await etcd_users.finish_job(site, options.timeout_s, progress)
+    await etcd_users.finish_job(installation.fleet, site, options.timeout_s, progress)
     installation.removals.remove(member)
     await installation.save_records()
     progress(f"  {member.name}: removed")

@@ -39,6 +39,7 @@ def plan_changes(fleet: FleetFile, states: FleetState, forgotten: Collection[str
         if (record := states[spec.name].record)
         for member in record.members
     }
+    is_live = any(state.workload_values(AGENT) for state in states.values())
     errors = [
         f"cluster {spec.name}: {error}"
         for spec in fleet.clusters
@@ -49,12 +50,13 @@ def plan_changes(fleet: FleetFile, states: FleetState, forgotten: Collection[str
         )
     ]
     errors += override_errors(fleet)
+    if is_live:
+        errors += _endpoint_errors(fleet, states)
     errors += [
         f"--forget {name}: remove it from the fleet file first" for name in forgotten if name in states
     ]
     if errors:
         raise ConfigError(errors)
-    is_live = any(state.workload_values(AGENT) for state in states.values())
     removed = tuple(member for name, member in members.items() if name not in states)
     if is_live:
         _check_quorum(states, removed, forgotten)
@@ -118,6 +120,7 @@ def describe_plan(fleet: FleetFile, states: FleetState, plan: InstallPlan) -> It
             )
     if fleet.etcd and not plan.is_live:
         yield "existing etcd: create gtm's users and enable authentication"
+        yield "warning: etcd will then reject every other client that has no etcd user."
 
 
 def _describe_upgrade(name: str, state: ClusterState, desired: Mapping[Release, HelmValues]) -> Iterator[str]:
@@ -184,6 +187,20 @@ def _prefix_errors(fleet: FleetFile, spec: FleetCluster, states: FleetState) -> 
                 f"{release.chart} would not find the fleet's data under {prefix}. "
                 f"Set its Helm value etcd.prefix to the installed prefix, {min(installed)}."
             )
+
+
+def _endpoint_errors(fleet: FleetFile, states: FleetState) -> Iterator[str]:
+    """Another etcd would split the fleet during the upgrade, and has none of its resources."""
+    installed = {
+        endpoint
+        for state in states.values()
+        for endpoint in AGENT.with_defaults(state.workload_values(AGENT))["etcd"]["endpoints"]
+    }
+    if fleet.etcd and installed.isdisjoint(fleet.etcd.endpoints):
+        yield (
+            f"etcd.endpoints: the fleet's data is at {', '.join(sorted(installed))}. If that etcd has new "
+            "addresses, keep one old endpoint at the end of the list, and remove it in a second run."
+        )
 
 
 def _check_quorum(states: FleetState, removed: Collection[Member], forgotten: Collection[str]) -> None:

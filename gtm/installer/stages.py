@@ -97,7 +97,9 @@ async def _create_etcd_users(installation: Installation) -> None:
     job = await etcd_users.bootstrap_job(site, installation.values(site, MANAGER), running_dns_nodes)
     await etcd_users.start_job(site, job)
     if installation.options.wait:
-        await etcd_users.finish_job(site, installation.options.timeout_s, installation.progress)
+        await etcd_users.finish_job(
+            installation.fleet, site, installation.options.timeout_s, installation.progress
+        )
         installation.progress("  etcd has a quorum, and its users are up to date")
 
 

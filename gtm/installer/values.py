@@ -32,7 +32,7 @@ def manager_values(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddress
         "dns": {"zones": [fleet.zone_origin]},
         "identity": {"trustDomain": fleet.control_trust_domain},
         "etcd": {
-            "endpoints": _etcd_endpoints(fleet, addresses),
+            **_etcd_connection(fleet, addresses),
             "bootstrap": {
                 "enabled": spec == fleet.control_plane_clusters[0],
                 "identitySecret": ROOT_SECRET_NAME,
@@ -69,7 +69,7 @@ def agent_values(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddresses
         "trustDomain": fleet.trust_domain(spec.name),
         "onlyServices": not addresses,
         "image": {"repository": fleet.images.agent, "tag": fleet.images.tag},
-        "etcd": {"endpoints": _etcd_endpoints(fleet, addresses)},
+        "etcd": _etcd_connection(fleet, addresses),
         "identity": {
             "renewal": {"enabled": _needs_agent_renewal(fleet, overrides)},
             "certManager": {"controlTrustDomain": fleet.control_trust_domain},
@@ -138,7 +138,8 @@ def _etcd_members(fleet: FleetFile, addresses: FleetAddresses) -> dict[str, str]
     return {name: addresses[name].etcd for name in names} if addresses else {}
 
 
-def _etcd_endpoints(fleet: FleetFile, addresses: FleetAddresses) -> list[str]:
+def _etcd_connection(fleet: FleetFile, addresses: FleetAddresses) -> HelmValues:
     if fleet.etcd:
-        return [str(endpoint) for endpoint in fleet.etcd.endpoints]
-    return [host_port(host, ETCD_CLIENT_PORT) for host in _etcd_members(fleet, addresses).values()]
+        return {"endpoints": [str(endpoint) for endpoint in fleet.etcd.endpoints], "ca": fleet.etcd.ca_pem}
+    hosts = _etcd_members(fleet, addresses).values()
+    return {"endpoints": [host_port(host, ETCD_CLIENT_PORT) for host in hosts]}

@@ -43,6 +43,7 @@ def _parse_arguments() -> argparse.Namespace:
     add("--control-ca-secret", default="", help="the control plane's trust bundle")
     add("--etcd-endpoint", action="append", required=True, help="host:port of an etcd member")
     add("--etcd-prefix", default=DEFAULT_PREFIX)
+    add("--etcd-ca", type=Path, help="the CA of etcd's server certificates; defaults to the control plane's")
     arguments = parser.parse_args()
     if (arguments.identity_secret or arguments.manager_secret) and not arguments.ca_secret:
         parser.error("--identity-secret and --manager-secret require --ca-secret")
@@ -61,10 +62,11 @@ async def _run(arguments: argparse.Namespace) -> list[str]:
         lifetime=arguments.lifetime,
     )
     etcd = EtcdOptions(tuple(arguments.etcd_endpoint), arguments.etcd_prefix)
+    open_store = partial(open_etcd, etcd, server_ca=arguments.etcd_ca)
     try:
         async with KubernetesApi(arguments.kubeconfig) as api:
             secrets = KubernetesSecrets(api, arguments.namespace)
-            return await run_renewal(settings, secrets, partial(open_etcd, etcd), datetime.now(UTC))
+            return await run_renewal(settings, secrets, open_store, datetime.now(UTC))
     except ConfigError as error:
         return list(error.faults)
 

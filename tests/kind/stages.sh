@@ -17,6 +17,8 @@ export GTM_INJECT=false
 . "$root/multicluster-kind/kind.sh"
 # shellcheck source=../../tests/kind/sidecar_stages.sh
 . "$root/tests/kind/sidecar_stages.sh"
+# shellcheck source=../../tests/kind/existing_etcd.sh
+. "$root/tests/kind/existing_etcd.sh"
 
 old_commit=3fc537d8 old_tag=0.1.0
 eu_nodes="docker ps --quiet --all --filter name=^gtm-eu-"
@@ -154,6 +156,36 @@ stage_purge() {
         wait_for "the demo application to be deleted" prints NotFound on "$index" get namespace shop
     done
     find "$work" -mindepth 1 -maxdepth 1 -type d -exec rm -r {} +
+}
+
+# Needs empty clusters, and leaves them empty. It first removes the remains of a failed run.
+stage_existing_etcd() {
+    local index key foreign_keys GTM_WAIT_SECONDS=120
+    if [ -f "$etcd_work/fleet.yaml" ]; then uninstall_with_existing_etcd; fi
+    remove_existing_etcd
+    start_existing_etcd
+    foreign_keys=$(print_foreign_keys)
+
+    assign_address 0 gtm-manager gtm-dns edge-gateway &
+    apply_with_existing_etcd 0
+    prints NotFound on 0 get statefulset gtm-etcd
+    on 0 create job renew-now --from cronjob/gtm-renewal
+    assign_address 1 edge-gateway &
+    apply_with_existing_etcd 0 1
+    wait_for "the renewal job" prints '^1$' on 0 get job renew-now -o 'jsonpath={.status.succeeded}'
+    on 0 delete job renew-now
+    for key in config/cluster/_/{eu,us} witnesses/{eu,us,eu-gtm-manager-0,eu-gtm-dns-0}/heartbeat; do
+        wait_for "$key in the existing etcd" prints "^/gtm/v1/$key$" etcdctl_as root get --keys-only "/gtm/v1/$key"
+    done
+
+    uninstall_with_existing_etcd
+    [ "$(print_foreign_keys)" = "$foreign_keys" ] || fail "the other application's keys have changed"
+    prints '^/gtm/' etcdctl_as root get --keys-only /gtm/v1/config/cluster/_/eu || fail "gtm's data was deleted"
+    remove_existing_etcd
+    for index in 0 1; do
+        wait_for "${sites[index]} to be empty" only_left "$index" nothing
+        wait_for "the namespace's deletion to end" prints 'NotFound|Active' on "$index" get namespace gtm
+    done
 }
 
 stage_build_old() {

@@ -5,11 +5,13 @@ import asyncio
 import ssl
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
+from gtm.model.syntax.ip_prefix import is_address
 from tests.support.waiting import until
 
 OK = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok"
@@ -52,9 +54,8 @@ class Ca:
         key = key or self._new_key()
         path = self._directory / f"{x509.random_serial_number()}.pem"
         private = key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-        path.write_bytes(
-            private + self._sign(name, key, days, x509.SubjectAlternativeName([x509.DNSName(name)]))
-        )
+        host = x509.IPAddress(ip_address(name)) if is_address(name) else x509.DNSName(name)
+        path.write_bytes(private + self._sign(name, key, days, x509.SubjectAlternativeName([host])))
         return path
 
 

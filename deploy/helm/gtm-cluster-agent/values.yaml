@@ -33,6 +33,8 @@ etcd:
   endpoints: []
   # -- Prefix of all etcd keys of this installation.
   prefix: /gtm/v1/
+  # -- PEM certificates of the CA that signs etcd's server certificates. If empty, that is the control plane's CA.
+  ca: ""
 
 # -- `host:port` of the managers' xDS Service at each site, for example `[manager-eu.example.com:18000]`. Required for
 # gateways and imports.

@@ -31,6 +31,8 @@ etcd:
   endpoints: []
   # -- Prefix of all etcd keys of this installation.
   prefix: /gtm/v1/
+  # -- PEM certificates of the CA that signs etcd's server certificates. If empty, that is the control plane's CA.
+  ca: ""
   member:
     # -- Run an etcd member at this site. **Warning:** a single member is for evaluation only.
     # Losing its disk or its cluster loses all etcd data.

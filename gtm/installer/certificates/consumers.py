@@ -4,7 +4,7 @@
 import hashlib
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -12,7 +12,7 @@ from gtm.api.client import ApiClient
 from gtm.federation.bundle import parse_bundle
 from gtm.federation.svid import chains_to_anchor, load_certificate, load_pem_chain
 from gtm.installer.certificates.inventory import SecretRef, clusters_with_sidecars
-from gtm.installer.cluster import ClusterClient, Manifest, Progress, in_parallel
+from gtm.installer.cluster import ClusterClient, CommandFailed, Manifest, Progress, in_parallel
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.releases import MANAGER
 from gtm.installer.workloads import wait_for_workloads
@@ -23,6 +23,7 @@ from gtm.renewal.identity_secret import BUNDLE, CHAIN
 _ETCD_SELECTOR = f"app.kubernetes.io/instance={MANAGER.name},app.kubernetes.io/component=etcd"
 # etcd's image has no `cat`. Its pods get the current Secret when they restart.
 _POD_SELECTOR = "app.kubernetes.io/part-of=gtm,app.kubernetes.io/component notin (etcd,bootstrap)"
+_BUNDLE_ANNOTATION = "gtm.internal/trust-bundle"
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +52,7 @@ class KubernetesConsumers:
         wait = partial(
             wait_for_workloads, selector=_ETCD_SELECTOR, timeout_s=self.timeout_s, progress=self.progress
         )
-        annotations = {"gtm.internal/trust-bundle": hashlib.sha256(ca.bundle_pem).hexdigest()}
+        annotations = {_BUNDLE_ANNOTATION: _bundle_digest(ca)}
         patch = json.dumps({"spec": {"template": {"metadata": {"annotations": annotations}}}})
         await in_parallel(members, wait)
         for cluster in members:
@@ -95,7 +96,7 @@ def is_mount_current(chain_and_bundle: bytes, ca: CaSecret) -> bool:
 
 
 async def _find_outdated_pod(issuers: Mapping[SecretRef, CaSecret], cluster: ClusterClient) -> str:
-    """A kubelet updates a mounted Secret a minute or more after the write, so this reads the pods' files."""
+    """A kubelet updates a mounted Secret some time after the write, so this reads the pods' files."""
     flags = (f"--selector={_POD_SELECTOR}", "--field-selector=status.phase=Running")
     for pod in await cluster.list_objects("pods", *flags):
         name = pod["metadata"]["name"]
@@ -106,8 +107,20 @@ async def _find_outdated_pod(issuers: Mapping[SecretRef, CaSecret], cluster: Clu
             files = (f"{path}/{CHAIN}", f"{path}/{BUNDLE}")
             output = await cluster.kubectl("exec", name, f"--container={container}", "--", "cat", *files)
             if not is_mount_current(output.encode(), ca):
+                await _refresh_volumes(cluster, ca)
                 return f"cluster {cluster.name}: pod {name} does not have the new Secret {secret} yet"
     return ""
+
+
+async def _refresh_volumes(cluster: ClusterClient, ca: CaSecret) -> None:
+    """A changed annotation makes the kubelet update a pod's volumes now, instead of at its next sync."""
+    annotation = f"{_BUNDLE_ANNOTATION}={_bundle_digest(ca)}"
+    with suppress(CommandFailed):  # Without the permission to patch pods, the rotation is only slower.
+        await cluster.kubectl("annotate", "pods", f"--selector={_POD_SELECTOR}", "--overwrite", annotation)
+
+
+def _bundle_digest(ca: CaSecret) -> str:
+    return hashlib.sha256(ca.bundle_pem).hexdigest()
 
 
 def _secret_mounts(pod: Manifest) -> Iterator[tuple[str, str, str]]:

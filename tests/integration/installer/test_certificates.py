@@ -9,11 +9,12 @@ import pytest
 from gtm.installer.certificates.consumers import KubernetesConsumers
 from gtm.installer.certificates.inventory import SecretRef
 from gtm.installer.certificates.secret_store import SecretStore
-from gtm.installer.cluster import InstallError, cluster_clients
+from gtm.installer.cluster import ClusterClient, InstallError, cluster_clients
 from gtm.installer.fleet_file import load_fleet_file
 from gtm.installer.identities import check_identities, ensure_identities
 from gtm.model.errors import ConfigError
 from gtm.renewal.ca_secret import CaSecret
+from gtm.renewal.identity_secret import IdentitySecret
 from tests.support.command import Command
 from tests.support.kubernetes import needs
 
@@ -74,6 +75,42 @@ async def test_cert_manager_needs_the_operators_secrets_first(test_fleet):
     fleet = load_fleet_file(test_fleet.write(["eu"], values={"manager": values, "agent": values}))
     with pytest.raises(ConfigError, match="cluster eu: Secret gtm-root is missing"):
         await check_identities(fleet, cluster_clients(fleet), import_dir=None)
+
+
+async def test_a_pod_with_outdated_files_is_annotated_for_its_kubelet(test_fleet):
+    fleet, (cluster,) = await create_namespaces(test_fleet.write(["eu"]))
+    now = datetime.now(UTC)
+    ca = CaSecret.create("control.gtm.test", now)
+    mounted = IdentitySecret.issue(ca, "manager", "eu", now).to_data()
+
+    class ClusterWithKubelet(ClusterClient):
+        def kubectl_command(self, *arguments):
+            if arguments[0] == "exec":
+                return ["echo", (mounted["tls.crt"] + mounted["ca.crt"]).decode()]
+            return super().kubectl_command(*arguments)
+
+    spec = {
+        "containers": [
+            {"name": "main", "image": "gtm", "volumeMounts": [{"name": "id", "mountPath": "/id"}]}
+        ],
+        "volumes": [{"name": "id", "secret": {"secretName": "identity"}}],
+    }
+    metadata = {"name": "manager", "labels": {"app.kubernetes.io/part-of": "gtm"}}
+    await cluster.apply(
+        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}},
+        {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec},
+    )
+    await test_fleet.request("eu", "PATCH", "pods/manager/status", {"status": {"phase": "Running"}})
+    consumers = KubernetesConsumers(
+        fleet, [ClusterWithKubelet(cluster.spec, fleet.namespace)], None, print, 0
+    )
+    annotations = set()
+    for _ in range(3):
+        ca = ca.next_stage(now)
+        assert "pod manager does not have" in await consumers.find_outdated({SecretRef("eu", "identity"): ca})
+        pod = await test_fleet.request("eu", "GET", "pods/manager")
+        annotations.add(pod["metadata"]["annotations"]["gtm.internal/trust-bundle"])
+    assert len(annotations) == 3
 
 
 async def test_no_etcd_member_restarts_while_another_is_down(test_fleet):

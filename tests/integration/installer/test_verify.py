@@ -86,6 +86,8 @@ async def _check_proof(mesh, api, kubectl):
         "us -> name server of eu",
     }
     assert {"  example.org. IN NS ns-eu.example.org.", "  ns-eu.example.org. IN A 127.0.0.1"} < set(lines)
+    alone = fleet_file(mesh).model_copy(update={"clusters": fleet_file(mesh).clusters[:1]})
+    assert any("eu -> gateway of eu" in line for line in await verify(alone, 90))
     with pytest.raises(InstallError, match=r"no authoritative answer \(REFUSED\)"):
         await verify(fleet_file(mesh, "other.test"), 0)
     await mesh.sites["us"].envoy.kill()

@@ -105,7 +105,7 @@ def test_secrets_of_another_fleet_are_not_overwritten():
 @pytest.mark.parametrize(
     ("fields", "message"),
     [
-        ({"etcd": {"endpoints": ["127.0.0.1:2379"]}}, "an existing etcd must have certificates"),
+        ({"etcd": {"endpoints": ["127.0.0.1:2379"]}}, "an existing etcd must already trust"),
         ({"import_dir": Path(__file__)}, "is not a directory"),
         ({"values": {"agent": {"identity": {"provider": "cert-manager"}}}}, "set the same provider"),
         ({"values": {"manager": {"identity": {"provider": "cert-manager"}}}}, "set the same provider"),

@@ -93,6 +93,26 @@ def test_wrong_contexts_are_rejected():
         plan_changes(fleet_of("eu us ap"), {**states, "eu": ClusterState(uid="other")})
 
 
+def test_an_existing_etcd_keeps_an_endpoint_in_each_change():
+    states = states_of("eu", installed="eu", etcd={"endpoints": ["old.test:2379"]})
+    plan_changes(fleet_of("eu", etcd={"endpoints": ["new.test:2379", "old.test:2379"]}), states)
+    replaced = fleet_of("eu", etcd={"endpoints": ["new.test:2379"]})
+    with pytest.raises(ConfigError, match=r"the fleet's data is at old\.test:2379"):
+        plan_changes(replaced, states)
+    del states["eu"].releases[AGENT]  # A typo stops the first install before the agents.
+    plan_changes(replaced, states)
+
+
+@pytest.mark.parametrize(
+    ("ca", "message"), [("missing", "cannot read"), ("fleet.yaml", "no PEM certificate")]
+)
+def test_an_unusable_etcd_ca_is_rejected(tmp_path, ca, message):
+    content = fleet_of("eu").model_dump(mode="json") | {"etcd": {"endpoints": ["etcd.test:2379"], "ca": ca}}
+    (tmp_path / "fleet.yaml").write_text(yaml.safe_dump(content))
+    with pytest.raises(ConfigError, match=message):
+        load_fleet_file(tmp_path / "fleet.yaml")
+
+
 def test_an_installed_fleet_cannot_switch_to_an_existing_etcd():
     with pytest.raises(ConfigError, match="cannot gain or lose its vote"):
         plan_changes(fleet_of("eu", etcd={"endpoints": ["etcd.test:2379"]}), states_of("eu", installed="eu"))

@@ -54,6 +54,11 @@ priorityClassName: {{ . }}
 {{ get .root.Values.identity.secrets .role | default (printf "%s-%s" .root.Release.Name .role) }}
 {{- end }}
 
+{{/* Pods carry `etcd.ca` in an annotation. A change then rolls out pod by pod, and a Job needs no other object. */}}
+{{- define "gtm.etcdCaVolume" -}}
+{name: etcd-ca, downwardAPI: {items: [{path: ca.crt, fieldRef: {fieldPath: "metadata.annotations['gtm.internal/etcd-ca']"}}]}}
+{{- end }}
+
 {{- define "gtm.podSecurity" -}}
 runAsNonRoot: true
 runAsUser: 65532
@@ -166,7 +171,7 @@ zz-{{ .Release.Namespace }}-{{ .Release.Name }}-injection
     "endpoints" ($values.etcd.endpoints | default list)
     "prefix" $values.etcd.prefix
     "tls" (dict
-      "ca" (printf "/identity/control/%s" (index $files 0))
+      "ca" (empty $values.etcd.ca | ternary (printf "/identity/control/%s" (index $files 0)) "/etcd-ca/ca.crt")
       "certificate" (printf "/identity/control/%s" (index $files 1))
       "key" (printf "/identity/control/%s" (index $files 2))))
   "managers" ($values.managers | default list)

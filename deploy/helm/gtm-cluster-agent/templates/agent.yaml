@@ -24,6 +24,9 @@ spec:
       labels: {{- include "gtm.podLabels" $role | nindent 8 }}
       annotations:
         gtm.internal/settings: {{ include "gtm.settings" . | sha256sum }}
+        {{- if .Values.etcd.ca }}
+        gtm.internal/etcd-ca: {{ quote .Values.etcd.ca }}
+        {{- end }}
         {{- with $agent.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: {{ .Release.Name }}-agent
@@ -70,6 +73,9 @@ spec:
             - {name: settings, mountPath: /etc/gtm, readOnly: true}
             - {name: state, mountPath: /var/lib/gtm}
             - {name: temporary, mountPath: /tmp}
+            {{- if .Values.etcd.ca }}
+            - {name: etcd-ca, mountPath: /etcd-ca, readOnly: true}
+            {{- end }}
             - {name: identity, mountPath: /identity}
             {{- range $secrets }}
             - {name: {{ . }}, mountPath: /identity/{{ . }}, readOnly: true}
@@ -89,6 +95,9 @@ spec:
           configMap: {name: {{ .Release.Name }}-agent}
         - name: temporary
           emptyDir: {sizeLimit: 64Mi}
+        {{- if .Values.etcd.ca }}
+        - {{ include "gtm.etcdCaVolume" . }}
+        {{- end }}
         - name: identity
           emptyDir: {medium: Memory, sizeLimit: 1Mi}
         {{- range $secrets }}

@@ -92,7 +92,7 @@ priorityClassName: {{ . }}
   {{- $_ := set $identity "spire" (dict "socket" $socket) -}}
 {{- end -}}
 {{- $tls := dict
-  "ca" (printf "/identity/%s" (index $files 0))
+  "ca" (empty $values.etcd.ca | ternary (printf "/identity/%s" (index $files 0)) "/etcd-ca/ca.crt")
   "certificate" (printf "/identity/%s" (index $files 1))
   "key" (printf "/identity/%s" (index $files 2)) -}}
 {{- /* Each DNS socket serves one IP family. */}}
@@ -123,6 +123,11 @@ priorityClassName: {{ . }}
 {{/* An entry of `ports`, formatted as a Service port. */}}
 {{- define "gtm.servicePort" -}}
 {{ toJson (dict "name" .name "port" .port "targetPort" .name "protocol" (.protocol | default "TCP")) }}
+{{- end }}
+
+{{/* Pods carry `etcd.ca` in an annotation. A change then rolls out pod by pod, and a Job needs no other object. */}}
+{{- define "gtm.etcdCaVolume" -}}
+{name: etcd-ca, downwardAPI: {items: [{path: ca.crt, fieldRef: {fieldPath: "metadata.annotations['gtm.internal/etcd-ca']"}}]}}
 {{- end }}
 
 {{- define "gtm.podSecurity" -}}
@@ -161,6 +166,9 @@ spec:
       labels: {{- include "gtm.podLabels" . | nindent 8 }}
       annotations:
         gtm.internal/settings: {{ include "gtm.settings" . | sha256sum }}
+        {{- if $values.etcd.ca }}
+        gtm.internal/etcd-ca: {{ quote $values.etcd.ca }}
+        {{- end }}
         {{- with $own.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       {{- if and (eq .role "manager") ($values.dnsEndpoints).namespaces }}
@@ -221,6 +229,9 @@ spec:
             - {name: identity, mountPath: /identity{{ if ne $values.identity.provider "spire" }}, readOnly: true{{ end }}}
             - {name: state, mountPath: /var/lib/gtm}
             - {name: temporary, mountPath: /tmp}
+            {{- if $values.etcd.ca }}
+            - {name: etcd-ca, mountPath: /etcd-ca, readOnly: true}
+            {{- end }}
             {{- if $own.dnssecKeys }}
             - {name: dnssec, mountPath: /dnssec, readOnly: true}
             {{- end }}
@@ -233,6 +244,9 @@ spec:
           configMap: {name: {{ $name }}}
         - name: temporary
           emptyDir: {sizeLimit: 64Mi}
+        {{- if $values.etcd.ca }}
+        - {{ include "gtm.etcdCaVolume" . }}
+        {{- end }}
         {{- with $own.dnssecKeys }}
         - name: dnssec
           secret: {secretName: {{ . }}, defaultMode: 0440}

@@ -109,6 +109,10 @@ spec:
   template:
     metadata:
       labels: {{- include "gtm.podLabels" $role | nindent 8 }}
+      {{- if .Values.etcd.ca }}
+      annotations:
+        gtm.internal/etcd-ca: {{ quote .Values.etcd.ca }}
+      {{- end }}
     spec:
       restartPolicy: OnFailure
       automountServiceAccountToken: false
@@ -123,6 +127,9 @@ spec:
             - etcd
             - --endpoint={{ $endpoint }}
             - --identity=/identity
+            {{- if .Values.etcd.ca }}
+            - --etcd-ca=/etcd-ca/ca.crt
+            {{- end }}
             - --prefix={{ .Values.etcd.prefix }}
             - --wait=10m
             {{- range $bootstrap.clusters }}
@@ -135,9 +142,15 @@ spec:
           securityContext: {{- include "gtm.containerSecurity" . | nindent 12 }}
           volumeMounts:
             - {name: identity, mountPath: /identity, readOnly: true}
+            {{- if .Values.etcd.ca }}
+            - {name: etcd-ca, mountPath: /etcd-ca, readOnly: true}
+            {{- end }}
       volumes:
         - name: identity
           secret:
             secretName: {{ required "etcd.bootstrap.identitySecret is required: set it to a Secret that contains an identity of kind root" $bootstrap.identitySecret }}
             defaultMode: 0440
+        {{- if .Values.etcd.ca }}
+        - {{ include "gtm.etcdCaVolume" . }}
+        {{- end }}
 {{- end }}

@@ -41,6 +41,10 @@ spec:
       template:
         metadata:
           labels: {{- include "gtm.podLabels" $role | nindent 12 }}
+          {{- if .Values.etcd.ca }}
+          annotations:
+            gtm.internal/etcd-ca: {{ quote .Values.etcd.ca }}
+          {{- end }}
         spec:
           restartPolicy: Never
           serviceAccountName: {{ $name }}
@@ -60,6 +64,9 @@ spec:
                 {{- end }}
                 - --manager-secret={{ $manager }}
                 - --etcd-prefix={{ $etcd.prefix }}
+                {{- if .Values.etcd.ca }}
+                - --etcd-ca=/etcd-ca/ca.crt
+                {{- end }}
                 {{- range $etcd.endpoints }}
                 - --etcd-endpoint={{ . }}
                 {{- end }}
@@ -67,10 +74,16 @@ spec:
               securityContext: {{- include "gtm.containerSecurity" . | nindent 16 }}
               volumeMounts:
                 - {name: temporary, mountPath: /tmp}
+                {{- if .Values.etcd.ca }}
+                - {name: etcd-ca, mountPath: /etcd-ca, readOnly: true}
+                {{- end }}
           volumes:
             # The etcd client's key is written here, so it must not be a disk.
             - name: temporary
               emptyDir: {medium: Memory, sizeLimit: 1Mi}
+            {{- if .Values.etcd.ca }}
+            - {{ include "gtm.etcdCaVolume" . }}
+            {{- end }}
 ---
 apiVersion: v1
 kind: ServiceAccount

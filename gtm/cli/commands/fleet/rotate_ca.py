@@ -53,7 +53,7 @@ async def rotate_ca(
         return
     if stop_after is None:
         await _check_unattended(fleet)
-    confirm("Rotate these roots? etcd restarts, and identities from `gtm ca issue` stop working.", yes)
+    confirm("Rotate these roots? etcd must restart, and identities from `gtm ca issue` stop working.", yes)
     consumers = KubernetesConsumers(fleet, clusters, partial(connect_fleet, fleet), print_progress, timeout_s)
     last_stage = Stage(stop_after or Stage.REMOVE_OLD_ROOT)
     await rotate_roots(domains, secrets, consumers, print_progress, timeout_s, last_stage)

@@ -4,11 +4,12 @@
 from pathlib import Path
 from typing import Annotated
 
+import grpc
 import typer
 
-from gtm.cli.output import command, dial_address, duration_s, emit
+from gtm.cli.output import command, dial_address, duration_s, emit, invalid_value
+from gtm.federation.ca_file import read_ca_file
 from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.store.etcd.channel import EtcdChannel
 from gtm.store.etcd.rbac import bootstrap_etcd, remove_agent
 from gtm.store.keys import DEFAULT_PREFIX
@@ -17,6 +18,18 @@ from gtm.telemetry.log import configure_logging
 app = typer.Typer(no_args_is_help=True)
 EndpointOption = Annotated[str, typer.Option("--endpoint", metavar="HOST:PORT", help="Any etcd member.")]
 RootOption = Annotated[Path, typer.Option("--identity", metavar="DIR", help="The root identity's directory.")]
+_EtcdCaOption = Annotated[
+    Path | None,
+    typer.Option("--etcd-ca", metavar="FILE", help="The CA of etcd's certificate, if not the identity's CA."),
+]
+
+
+def _connect(endpoint: str, identity_dir: Path, etcd_ca: Path | None) -> EtcdChannel:
+    address = dial_address("--endpoint", endpoint)
+    identity = IdentityFiles(identity_dir).load()
+    with invalid_value("--etcd-ca"):
+        roots = read_ca_file(etcd_ca) if etcd_ca else identity.bundle_pem
+    return EtcdChannel(address, grpc.ssl_channel_credentials(roots, identity.key_pem, identity.chain_pem))
 
 
 @app.command("remove-agent")
@@ -25,14 +38,13 @@ async def remove(
     cluster: Annotated[str, typer.Argument(metavar="CLUSTER", help="The agent's cluster.")],
     endpoint: EndpointOption,
     identity: RootOption,
+    etcd_ca: _EtcdCaOption = None,
 ) -> None:
     """Remove an agent's etcd user and role, which revokes its certificate's access to etcd.
 
     Example: gtm bootstrap remove-agent eu --endpoint etcd-1:2379 --identity root/
     """
-    connection = EtcdChannel(
-        dial_address("--endpoint", endpoint), grpc_channel_credentials(IdentityFiles(identity))
-    )
+    connection = _connect(endpoint, identity, etcd_ca)
     try:
         result = await remove_agent(connection.channel, cluster)
     finally:
@@ -58,6 +70,7 @@ async def etcd(
     wait: Annotated[
         str, typer.Option("--wait", metavar="DURATION", help="How long to wait for etcd to start.")
     ] = "0s",
+    etcd_ca: _EtcdCaOption = None,
 ) -> None:
     """Create etcd users and roles, one for each agent, and enable authentication. Safe to run again.
 
@@ -65,9 +78,7 @@ async def etcd(
     """
     timeout_s = duration_s("--wait", wait)
     configure_logging("warning")  # each change is also logged, at level info
-    connection = EtcdChannel(
-        dial_address("--endpoint", endpoint), grpc_channel_credentials(IdentityFiles(identity))
-    )
+    connection = _connect(endpoint, identity, etcd_ca)
     try:
         result = await bootstrap_etcd(
             connection.channel, prefix, cluster or (), dns_nodes=dns_node or (), timeout_s=timeout_s
