@@ -201,12 +201,24 @@ class _ServiceView:
 
     @cached_property
     def _planned_loads(self) -> Mapping[str, float]:
-        """Requests/s by cluster. If demand is unknown, any source may have some."""
+        """Requests/s at each cluster's backends. If demand is unknown, any source may have some.
+
+        DNS sends clients to a gateway, which passes their requests on along its own route.
+        """
+        gateway_weights = {
+            route.source.name: route.weights
+            for route in self.routes
+            if route.source.kind is SourceKind.CLUSTER
+        }
         loads: dict[str, float] = {}
         for route in self.routes:
             rate = self._demand.get(str(route.source), 0.0) if self._demand else math.inf
             for target in route.targets:
-                loads[target.cluster] = loads.get(target.cluster, 0.0) + rate * target.weight / 100
+                backend_weights: Mapping[str, int] = {target.cluster: 100}
+                if route.source.kind is SourceKind.CLIENTS:
+                    backend_weights = gateway_weights.get(target.cluster, backend_weights)
+                for cluster, weight in backend_weights.items():
+                    loads[cluster] = loads.get(cluster, 0.0) + rate * (target.weight / 100) * (weight / 100)
         return loads
 
     @cached_property

@@ -47,11 +47,24 @@ def _is_measurable(run, now_s):
         )
         if rejections and any(outage.end_s == now_s for outage in scenario.incidents_of({"all-down"})):
             return False  # There were no 4xx responses during the outage, so their minute starts again.
+        if _rejecting_version_follows_a_fault(scenario, now_s):
+            return False
         return scenario.rate >= limits.MEASURABLE_RATE and stand_out
     conditions = run.ticks[now_s].conditions
     return any(
         outage.is_active(now_s) and outage.cluster not in {*conditions.drained, *conditions.forbidden}
         for outage in scenario.incidents_of(OUTAGES | {"all-down"})
+    )
+
+
+def _rejecting_version_follows_a_fault(scenario, now_s):
+    """Return whether a fault ends now, in the first minute of a new version that answers 4xx."""
+    rollout = scenario.rollout
+    return (
+        rollout is not None
+        and rollout.new == "fast-4xx"
+        and rollout.start_s <= now_s < rollout.start_s + limits.ALERT_S
+        and any(fault.end_s == now_s for fault in scenario.incidents_of(OUTAGES | GRAY_FAILURES))
     )
 
 

@@ -291,6 +291,27 @@ SCENARIOS = {
         bake_s=60,
         seed=5101856,
     ),
+    "a standby whose gateway forwards its DNS clients is idle": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=150, ipv6=True),
+            Site(name="c2", region="us", latency_ms=150, ipv6=True),
+            Site(name="c3", region="ap", latency_ms=150, ipv6=True),
+        ),
+        incidents=(Incident(kind="5xx", start_s=71, duration_s=300, cluster="c1", fraction=0.5),),
+        strategy="failover",
+        order=("c1", "c2", "c3"),
+        rate=160.0,
+        public_share=1.0,
+        background_errors=0.001,
+        gray_action="shift",
+        failback=60,
+        ramp=(0.25, 2),
+        request_timeout_s=15,
+        partial_family="answer",
+        residency=(("ap", ("us",)),),
+        bake_s=60,
+        seed=9100863,
+    ),
 }
 
 NO_REASON_TO_SHIFT = {
