@@ -6,13 +6,15 @@ store encoding, so the same tolerant codec reads files from older releases.
 """
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import islice
 
 import msgspec
 from immutables import Map
 
+from gtm.model.changes import changed_keys
 from gtm.model.errors import RecordError
-from gtm.model.ids import DocumentKey, Position
+from gtm.model.ids import DocumentKey, Position, ServiceKey
 from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.codec import Record
@@ -20,6 +22,8 @@ from gtm.store.fold import restore_world
 
 _MAGIC = "gtm-world"
 _VERSION = 1
+_ENTRIES_PER_PART = 500
+"""One call of the JSON encoder holds the GIL throughout, so large objects are encoded in parts."""
 
 
 class _Body(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,22 +41,64 @@ class _Body(msgspec.Struct, frozen=True, kw_only=True):
 
 def dump_world(world: World) -> bytes:
     """Serialize the state. `load_world` restores an equal one, but without signals."""
-    world = without_signals(world)
-    body = msgspec.json.encode(
-        _Body(
-            epoch=world.position.epoch,
-            revision=world.position.revision,
-            epoch_cluster_id=world.epoch_cluster_id,
-            clock=world.clock,
-            records={key: codec.encode(record).decode() for key, record in records_of(world)},
-            revisions=dict(world.revisions),
-            rejected=dict(world.rejected),
-            held=dict(world.held),
-            created={keys.document(key): revision for key, revision in world.created.items()},
-        )
-    )
-    header = f"{_MAGIC} {_VERSION} {hashlib.sha256(body).hexdigest()}\n"
-    return header.encode() + body
+    return WorldEncoder().encode(world)
+
+
+class WorldEncoder:
+    """Serializes successive states. It reuses the bytes of unchanged resources and service reports."""
+
+    def __init__(self) -> None:
+        self._encoded_world = World()
+        self._document_parts: list[bytes] = []
+        self._report_parts: dict[ServiceKey, list[bytes]] = {}
+
+    def encode(self, world: World) -> bytes:
+        """Return the content of the state file."""
+        world = without_signals(world)
+        self._update_parts(world)
+        record_parts = [
+            *self._document_parts,
+            *(part for parts in self._report_parts.values() for part in parts),
+            *_record_parts(world.evolve(documents=Map(), services=Map())),
+        ]
+        other_fields = {
+            "epoch": world.position.epoch,
+            "revision": world.position.revision,
+            "epoch_cluster_id": world.epoch_cluster_id,
+            "clock": world.clock,
+            "rejected": dict(world.rejected),
+            "held": dict(world.held),
+            "created": {keys.document(key): revision for key, revision in world.created.items()},
+        }
+        records = b",".join(record_parts)
+        revisions = b",".join(_json_parts(world.revisions.items()))
+        others = b",".join(_json_parts(other_fields.items()))
+        body = b"".join([b"{", others, b',"records":{', records, b'},"revisions":{', revisions, b"}}"])
+        header = f"{_MAGIC} {_VERSION} {hashlib.sha256(body).hexdigest()}\n"
+        return b"".join([header.encode(), body])
+
+    def _update_parts(self, world: World) -> None:
+        if world.documents is not self._encoded_world.documents:
+            self._document_parts = _record_parts(World(documents=world.documents))
+        for key in changed_keys(world.services, self._encoded_world.services):
+            if key in world.services:
+                self._report_parts[key] = _record_parts(World(services=Map({key: world.services[key]})))
+            else:
+                self._report_parts.pop(key, None)
+        self._encoded_world = world
+
+
+def _record_parts(world: World) -> list[bytes]:
+    return _json_parts((key, codec.encode(record).decode()) for key, record in records_of(world))
+
+
+def _json_parts(entries: Iterable[tuple[str, object]]) -> list[bytes]:
+    """Return the members of a JSON object, without its braces, in parts that are to be joined by commas."""
+    remaining = iter(entries)
+    parts = []
+    while batch := dict(islice(remaining, _ENTRIES_PER_PART)):
+        parts.append(msgspec.json.encode(batch)[1:-1])
+    return parts
 
 
 def without_signals(world: World) -> World:

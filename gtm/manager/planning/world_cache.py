@@ -20,11 +20,12 @@ from gtm.model.errors import ConfigError, RecordError
 from gtm.model.world import World
 from gtm.retry import Backoff
 from gtm.store.follower import Follower
-from gtm.store.state_file import dump_world, load_world
+from gtm.store.state_file import WorldEncoder, load_world
 
 _MAX_BACKOFF_S = 60.0
 _MAX_TIME_SHARE = 0.1
 """Maximum share of time spent on saving. A large state is saved less often."""
+_MAX_BYTES_PER_S = 4 << 20
 
 _log = structlog.get_logger()
 
@@ -46,6 +47,9 @@ class WorldFile:
     def __init__(self, state_dir: Path) -> None:
         state_dir.mkdir(parents=True, exist_ok=True)
         self._path = state_dir / "world"
+        self._encoder = WorldEncoder()
+        self.size_bytes = 0
+        """The size of the last state that was encoded."""
         self._save_lock = threading.Lock()
         self._lock_file = (state_dir / "world.lock").open("w")
         try:
@@ -79,8 +83,9 @@ class WorldFile:
 
     def save(self, world: World) -> None:
         """Replace the file durably. Raises OSError, for example if the disk is full or read-only."""
-        data = dump_world(world)
         with self._save_lock:
+            data = self._encoder.encode(world)
+            self.size_bytes = len(data)
             with replacing(self._path, "world.new") as temporary:
                 write_file(temporary, data)
             sync_to_disk(self._path.parent)
@@ -140,7 +145,11 @@ class WorldSaver:
                 began_s = time.monotonic()
                 if await asyncio.to_thread(self._save, world):
                     backoff.reset()
-                    pause_s = max(self._check_interval_s, (time.monotonic() - began_s) / _MAX_TIME_SHARE)
+                    pause_s = max(
+                        self._check_interval_s,
+                        (time.monotonic() - began_s) / _MAX_TIME_SHARE,
+                        self._file.size_bytes / _MAX_BYTES_PER_S,
+                    )
                 else:
                     pause_s = backoff.next_s()
         finally:

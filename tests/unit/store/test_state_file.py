@@ -8,7 +8,9 @@ from gtm.model.world import World
 from gtm.store import codec
 from gtm.store.fold import fold_batch
 from gtm.store.protocol import Change
-from gtm.store.state_file import dump_world, load_world, without_signals
+from gtm.store.state_file import WorldEncoder, dump_world, load_world, without_signals
+from tests.benchmarks.routing_worlds import Size, large_world
+from tests.support.operations import lines_run
 from tests.support.records import cluster, examples
 
 
@@ -47,3 +49,18 @@ def test_another_version_is_refused_by_its_number() -> None:
     data = dump_world(World()).replace(b"gtm-world 1 ", b"gtm-world 9 ")
     with pytest.raises(RecordError, match="version 9"):
         load_world(data)
+
+
+def test_a_reused_encoder_follows_changes_and_deletions() -> None:
+    encoder = WorldEncoder()
+    fleets = [large_world(Size(services=count, clusters=20, presence=count / 30)) for count in (30, 5)]
+    for world in (_world(), *fleets, World(), _world()):
+        assert load_world(encoder.encode(world)) == without_signals(world)
+
+
+def test_unchanged_resources_and_reports_are_not_encoded_again() -> None:
+    encoder = WorldEncoder()
+    world = large_world(Size(services=100, clusters=3, presence=1))
+    first_lines = lines_run(lambda: encoder.encode(world))
+    smaller = world.evolve(services=world.services.delete(min(world.services)))
+    assert lines_run(lambda: encoder.encode(smaller)) < first_lines / 5
