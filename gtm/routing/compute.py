@@ -7,7 +7,7 @@ one by one. `replan` skips those whose inputs are unchanged, and its result is i
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import filterfalse
+from itertools import filterfalse, islice
 from operator import attrgetter
 
 from gtm.health.shift_steps import may_be_due
@@ -71,6 +71,8 @@ class PlanMemory:
     """Whether shared ceilings have been applied."""
     pending_services: Collection[ServiceKey] = ()
     """The services that may need replanning although none of their records change, sorted."""
+    deferred_services: Sequence[ServiceKey] = ()
+    """The services whose plans do not reflect the latest costs or demand yet, longest waiting first."""
 
     def digest(self) -> str:
         """Return `plan.digest()`, hashing only the services that were replanned since the last call."""
@@ -105,15 +107,18 @@ def compute_plan(world: World) -> tuple[RoutingPlan, tuple[LedgerWrite, ...]]:
     return result.plan, result.writes
 
 
-def replan(memory: PlanMemory | None, world: World, *, removals_only: bool = False) -> Replanned:
+def replan(
+    memory: PlanMemory | None, world: World, *, removals_only: bool = False, max_rebalanced: int | None = None
+) -> Replanned:
     """Do the same as `compute_plan`, reusing the `memory` of an earlier call if there is one.
 
     With `removals_only`, an already planned service with capacity only loses its failed clusters and is not
     optimized again. Another `replan` of the same state completes the `incomplete` services, with the same
-    result as a full plan.
+    result as a full plan. `max_rebalanced` limits the services that are replanned only for new costs or
+    demand. The others become `deferred_services`, and later calls take them up.
     """
     fleet = fleet_inputs_of(world, memory.fleet if memory is not None else None)
-    dirty = fleet.services if memory is None else _services_to_replan(memory, fleet)
+    dirty, deferred = _services_to_replan(memory, fleet, max_rebalanced)
     previous_planned = memory.planned_services if memory is not None else {}
     same_services = memory is not None and memory.fleet.services is fleet.services
     planned = (
@@ -121,15 +126,7 @@ def replan(memory: PlanMemory | None, world: World, *, removals_only: bool = Fal
         if same_services
         else {key: previous_planned[key] for key in fleet.services if key in previous_planned}
     )
-    previous_services = memory.fleet.services if memory is not None and removals_only else {}
-    removal_candidates = {
-        key: previous_planned[key]
-        for key in dirty
-        # Without capacity the optimizer does not run, so a full plan is as fast as a partial one.
-        if key in previous_planned
-        and previous_services.get(key) is fleet.services[key]
-        and fleet.services[key].spec.capacity
-    }
+    removal_candidates = _removal_candidates(memory, fleet, dirty) if memory and removals_only else {}
     planned |= _plan_services(fleet, dirty, removal_candidates)
     deleted = frozenset(() if same_services else previous_planned.keys() - fleet.services.keys())
     same_ceilings = memory is not None and memory.ceilings_applied and memory.fleet.ceilings == fleet.ceilings
@@ -164,10 +161,22 @@ def replan(memory: PlanMemory | None, world: World, *, removals_only: bool = Fal
             plan=plan,
             ceilings_applied=not removals_only,
             pending_services=pending,
+            deferred_services=deferred,
         ),
         changed_services=changed,
         incomplete_services=frozenset(key for key in dirty if not planned[key].is_complete),
     )
+
+
+def _removal_candidates(
+    memory: PlanMemory, fleet: FleetInputs, dirty: Iterable[ServiceKey]
+) -> dict[ServiceKey, PlannedService]:
+    """Without capacity the optimizer does not run, so a full plan is as fast as a partial one."""
+    return {
+        key: memory.planned_services[key]
+        for key in dirty
+        if memory.fleet.services.get(key) is fleet.services[key] and fleet.services[key].spec.capacity
+    }
 
 
 def _is_pending(world: World, key: ServiceKey, planned: PlannedService) -> bool:
@@ -277,17 +286,36 @@ def _assemble(
     )
 
 
-def _services_to_replan(memory: PlanMemory, fleet: FleetInputs) -> Collection[ServiceKey]:
-    """Return, in order, the services whose plan or proposed write may differ from `memory`."""
+def _services_to_replan(
+    memory: PlanMemory | None, fleet: FleetInputs, max_rebalanced: int | None
+) -> tuple[Collection[ServiceKey], Sequence[ServiceKey]]:
+    """Return the services to replan now, in order, and those to defer."""
+    if memory is None or _affects_all_services(memory.fleet, fleet):
+        return fleet.services, ()
+    urgent, unbalanced = _outdated_services(memory, fleet)
+    waiting = dict.fromkeys(filter(fleet.services.__contains__, [*memory.deferred_services, *unbalanced]))
+    # Services under shared ceilings are solved together.
+    rebalanced = islice(waiting, None if fleet.ceilings else max_rebalanced)
+    dirty = with_group_members(sorted({*urgent, *rebalanced}), memory.fleet.services, fleet.services)
+    for key in dirty:
+        waiting.pop(key, None)
+    return dirty, tuple(waiting)
+
+
+def _affects_all_services(before: FleetInputs, after: FleetInputs) -> bool:
+    return (
+        not after.world.clock >= before.world.clock
+        or before.cluster_views.keys() != after.cluster_views.keys()
+        or (before.costs is not after.costs and before.costs.row_by_source != after.costs.row_by_source)
+        or before.ceilings.keys() != after.ceilings.keys()
+    )
+
+
+def _outdated_services(memory: PlanMemory, fleet: FleetInputs) -> tuple[list[ServiceKey], list[ServiceKey]]:
+    """Return the services that must be replanned now, and those that only new costs or demand affect."""
     old_fleet = memory.fleet
     world = fleet.world
     old_world = memory.fleet.world
-    if not world.clock >= old_world.clock or old_fleet.cluster_views.keys() != fleet.cluster_views.keys():
-        return fleet.services
-    if old_fleet.costs is not fleet.costs and old_fleet.costs.row_by_source != fleet.costs.row_by_source:
-        return fleet.services
-    if old_fleet.ceilings.keys() != fleet.ceilings.keys():
-        return fleet.services
     updated_clusters = changed_clusters(old_fleet, fleet)
     new_demand = changed_services(old_fleet.demand, fleet.demand)
     cost_changes = _CostChanges(old_fleet.costs, fleet.costs)
@@ -295,7 +323,10 @@ def _services_to_replan(memory: PlanMemory, fleet: FleetInputs) -> Collection[Se
     new_votes = world.target_votes is not old_world.target_votes
     new_voters = old_fleet.voters != fleet.voters
     is_fleet_wide = updated_clusters or overridden or old_fleet.costs is not fleet.costs
-    dirty = []
+    # A source's region decides which clusters a residency policy allows.
+    may_defer = world.documents is old_world.documents
+    urgent = []
+    unbalanced = []
     keys_to_check = fleet.services if is_fleet_wide else _services_to_check(memory, fleet, new_demand)
     for key in keys_to_check:
         resource = fleet.services[key]
@@ -317,14 +348,19 @@ def _services_to_replan(memory: PlanMemory, fleet: FleetInputs) -> Collection[Se
                     _override_applies(override, resource, planned.cluster_names) for override in overridden
                 )
             )
-            or (new_demand and resource.spec.capacity is not None and str(key) in new_demand)
-            or cost_changes.affects(resource, planned.cluster_names)
             or _has_gray_failure_step(
                 fleet, old_world, key, planned, has_new_demand=bool(new_demand) and str(key) in new_demand
             )
         ):
-            dirty.append(key)
-    return with_group_members(dirty, old_fleet.services, fleet.services)
+            urgent.append(key)
+        elif (
+            new_demand and resource.spec.capacity is not None and str(key) in new_demand
+        ) or cost_changes.affects(resource, planned.cluster_names):
+            if may_defer and planned.write is None:
+                unbalanced.append(key)
+            else:
+                urgent.append(key)
+    return urgent, sorted(unbalanced)
 
 
 def _services_to_check(

@@ -74,6 +74,17 @@ def test_any_parts_of_a_world_may_change(
 
 
 @MANY
+@given(shops(), shops(), st.lists(st.sampled_from(PARTS), max_size=2))
+def test_deferred_services_end_with_the_full_plan(first: World, other: World, changed: list[str]) -> None:
+    second = first.evolve(loads=other.loads, vantages=other.vantages)
+    third = second.evolve(**{part: getattr(other, part) for part in changed})
+    memory = replan(None, first).memory
+    for world in (second, third):
+        memory = replan(memory, world, max_rebalanced=0).memory
+    same(memory, third)
+
+
+@MANY
 @given(shops(), st.sampled_from(NAMES))
 def test_a_loss_is_the_same_from_what_is_known_and_from_nothing(world: World, name: str) -> None:
     now = settle_ledgers(world)

@@ -110,6 +110,8 @@ def _counts(plan: ServicePlan | None) -> dict[str, int | str]:
 
 def _shares(service: str, old: ServicePlan | None, new: ServicePlan | None) -> list[Decision]:
     """Return one entry for all sources that change in the same way, so that one failure is one line."""
+    if old and new and old.routes == new.routes:
+        return []
     old_routes = {str(route.source): route for route in old.routes} if old else {}
     new_routes = {str(route.source): route for route in new.routes} if new else {}
     sources_by_change: dict[tuple[object, ...], list[str]] = {}

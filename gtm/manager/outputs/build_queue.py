@@ -10,6 +10,8 @@ from enum import Enum, auto
 
 BACKGROUND_BUILD_DELAY_S = 0.2
 """Delay before building for agents that are not connected to this manager."""
+BACKGROUND_YIELD_S = 0.05
+"""How long those builds, once due, give way to the updates of connected agents."""
 BACKGROUND_REBUILD_SHARE, BACKGROUND_FIRST_BUILD_SHARE = 0.1, 0.5
 """Maximum share of time spent on those builds: for rebuilds (every change affects all) and first builds."""
 BACKGROUND_MAX_PAUSE_S = 1.0
@@ -77,7 +79,8 @@ class BuildQueue:
 
     def due(self, now_s: float) -> tuple[BuildKind, Collection[str]]:
         """Return the queue to build from now. It is empty if no build is due."""
-        if self._background and now_s >= self._background_at_s:
+        extra_wait_s = BACKGROUND_YIELD_S if self._updates else 0.0
+        if self._background and now_s >= self._background_at_s + extra_wait_s:
             return BuildKind.BACKGROUND, self._background
         if self._first_builds and (now_s >= self._first_builds_at_s or not self._updates):
             return BuildKind.FIRST, self._first_builds

@@ -21,6 +21,8 @@ from gtm.routing.compute import PlanMemory, replan
 
 SMALL_CHANGE_LIMIT = 10
 """Maximum number of services in a small change."""
+REBALANCE_BATCH = 16
+"""How many services one cycle replans for new costs or demand. A failure waits for at most two batches."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,12 +43,17 @@ class Cycle:
     """Whether some service's plan has only its removals. The next cycle for the same state completes it."""
 
     @property
+    def is_rebalancing(self) -> bool:
+        """Whether some services still wait to be replanned for new costs or demand."""
+        return self.memory is not None and bool(self.memory.deferred_services)
+
+    @property
     def settled(self) -> bool:
         """Whether the plan is complete and has no pending ledger writes."""
-        return not self.writes and not self.is_partial
+        return not self.writes and not self.is_partial and not self.is_rebalancing
 
 
-def next_cycle(previous: Cycle, world: World) -> Cycle:
+def next_cycle(previous: Cycle, world: World, *, max_rebalanced: int | None = None) -> Cycle:
     """Return the cycle for `world`, replanning only the affected services.
 
     Plan time, heartbeats and votes alone cause no replanning unless a change is due. Removals are planned
@@ -55,7 +62,8 @@ def next_cycle(previous: Cycle, world: World) -> Cycle:
     is_same_world = previous.stored_world is world
     implied = add_implicit_services(world, previous.implicit_services)
     full_world = previous.world if is_same_world else _with_implied_services(world, implied, previous.world)
-    result = replan(previous.memory, full_world, removals_only=not (previous.is_partial and is_same_world))
+    continues = is_same_world and (previous.is_partial or previous.is_rebalancing)
+    result = replan(previous.memory, full_world, removals_only=not continues, max_rebalanced=max_rebalanced)
     is_same_plan = (
         result.plan.services is previous.plan.services and result.plan.clusters == previous.plan.clusters
     )
@@ -69,6 +77,11 @@ def next_cycle(previous: Cycle, world: World) -> Cycle:
         memory=result.memory,
         is_partial=bool(result.incomplete_services),
     )
+
+
+def next_batched_cycle(previous: Cycle, world: World) -> Cycle:
+    """Return `next_cycle` with one batch of rebalancing. Repeat it while the result `is_rebalancing`."""
+    return next_cycle(previous, world, max_rebalanced=REBALANCE_BATCH)
 
 
 def affects_data_planes(before: Cycle, after: Cycle) -> bool:

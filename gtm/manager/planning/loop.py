@@ -17,7 +17,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 from gtm.health.liveness import ClockWatch, SilenceWatch
 from gtm.health.offline_expiry import OfflineExpiry
 from gtm.health.write_order import is_first_writer, live_planners
-from gtm.manager.planning.cycle import SMALL_CHANGE_LIMIT, Cycle, affects_data_planes, next_cycle
+from gtm.manager.planning.cycle import SMALL_CHANGE_LIMIT, Cycle, affects_data_planes, next_batched_cycle
 from gtm.manager.planning.ledger_writer import LedgerWriter
 from gtm.manager.planning.schedule import Backlog, Phase, PlannerAction, PlannerEvent, is_busy, transition
 from gtm.manager.runtime.offload import Offloader
@@ -70,7 +70,7 @@ class Planner:
         node_name: str,
         silence_after_s: float,
         registry: CollectorRegistry,
-        make_cycle: MakeCycle = next_cycle,
+        make_cycle: MakeCycle = next_batched_cycle,
     ) -> None:
         self._name = node_name
         self._make_cycle = make_cycle
@@ -161,6 +161,8 @@ class Planner:
             self._backlog_received_ns = 0
             self._send(PlannerEvent.START)
             self._send(await self._plan_backlog())
+            if self.cycle.is_rebalancing and not self.error:
+                self._send(PlannerEvent.URGENT_CHANGE)
             if self._phase is Phase.HOLDING:
                 await wait_for_event(self._due, HOLD_S)
                 self._send(PlannerEvent.SUPERSEDED if self._due.is_set() else PlannerEvent.HOLD_EXPIRED)
@@ -201,8 +203,14 @@ class Planner:
         self._ledger_writer.offer(self.cycle.writes)
 
     async def _plan(self, world: World, changed_keys: frozenset[str]) -> bool:
-        """Plan a state. If the full plan needs the solver, publish the removals first."""
+        """Plan a state. If the full plan needs the solver, publish the removals first.
+
+        A state that was planned before is rebalanced batch by batch, until another change is due.
+        """
+        was_planned = world is self.cycle.stored_world
         succeeded = await self._run_cycle(world, changed_keys)
+        while succeeded and was_planned and self.cycle.is_rebalancing and not self._due.is_set():
+            succeeded = await self._run_cycle(world, changed_keys)
         while succeeded and self.cycle.is_partial:
             self._publish_cycle()
             succeeded = await self._run_cycle(world, changed_keys)
@@ -272,6 +280,7 @@ def _is_small(before: Cycle, world: World, changed_keys: frozenset[str]) -> bool
         and all(_key_kind(key) in _SINGLE_SERVICE_KINDS for key in changed_keys)
         and len(before.world.heartbeats) == len(world.heartbeats)
         and not before.is_partial
+        and not before.is_rebalancing
     )
 
 

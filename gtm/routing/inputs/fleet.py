@@ -62,7 +62,7 @@ def fleet_inputs_of(world: World, previous: FleetInputs | None = None) -> FleetI
         unreachable_by_source=previous.unreachable_by_source
         if previous is not None and cluster_views is previous.cluster_views
         else _failed_links(cluster_views),
-        voters=target_voters(world),
+        voters=_voters(world, previous),
         demand=demand,
         ceilings=previous.ceilings
         if previous is not None and same_documents and cluster_views is previous.cluster_views
@@ -88,6 +88,15 @@ def changed_overrides(before: FleetInputs, after: FleetInputs) -> tuple[Override
     changed_ids = [key for key in {*old, *new} if old.get(key) != new.get(key)]
     overrides = [records[key] for key in changed_ids for records in (old, new) if key in records]
     return tuple(overrides)
+
+
+def _voters(world: World, previous: FleetInputs | None) -> TargetVoters:
+    if previous is not None and all(
+        getattr(world, field_name) is getattr(previous.world, field_name)
+        for field_name in ("documents", "profiles", "heartbeats", "cluster_ledgers")
+    ):
+        return previous.voters
+    return target_voters(world)
 
 
 def _cluster_views(world: World, previous: FleetInputs | None) -> Mapping[str, ClusterView]:
