@@ -20,6 +20,9 @@ once gateways have taken up the whole fleet: what changes before that waits behi
 "out" rests on the report alone. "back" rests on a fact too, which a planner first records in etcd; ramps are
 set to one step, so that nothing waits. eu's endpoints and gateways answer all the while, so no retry can be
 faster than the plan. Before each round the ledger is struck of the services: what fell often is damped.
+
+The CPU time along the path is what the managers, ap's agent and ap's gateway use, in all threads, from just
+before a removal is reported until the first rerouted request. It includes their other work in that interval.
 """
 
 import argparse
@@ -278,6 +281,8 @@ class Samples:
     """Milliseconds, by direction and what was reached."""
 
     ms: dict[tuple[str, str], list[float]] = field(default_factory=dict)
+    path_cpu_ms: list[float] = field(default_factory=list)
+    """The CPU time along the path, for each removal."""
     requests_failed: int = 0
     queries_lost: int = 0
 
@@ -299,6 +304,15 @@ async def until_moved(
     return time.monotonic()
 
 
+def path_cpu_s(lab: Lab) -> float:
+    """Return the CPU time that the processes between etcd and ap's callers have used so far."""
+    gateway = lab.topology.cluster("ap").gateways[0]
+    names = [*(manager.name for manager in lab.topology.managers), "agent-ap", gateway.name]
+    pids = filter(None, map(lab.processes.pid, names))
+    # This is the ID that clock_getcpuclockid(3) returns on Linux. The times in /proc have steps of 10 ms.
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+
+
 async def measure(lab: Lab, speaker: Speaker, services: int, rounds: int) -> Samples:
     """All changes, one after the other."""
     samples, caller = Samples(), Caller(lab)
@@ -315,14 +329,19 @@ async def measure(lab: Lab, speaker: Speaker, services: int, rounds: int) -> Sam
                     name = name_of(number)
                     # Also opens the connection, so that every direction starts with one in use.
                     await caller.ask(name, cluster)
+                    cpu_before_s = path_cpu_s(lab)
                     began = await speaker.report(name, healthy=direction == "back")
-                    asked = {
-                        **{n: until_moved(r.ask, name, cluster, DNS_PAUSE_S) for n, r in resolvers.items()},
-                        "request": until_moved(caller.ask, name, cluster, REQUEST_PAUSE_S),
-                    }
-                    ended = await asyncio.gather(*asked.values())
-                    for reached, at in zip(asked, ended, strict=True):
-                        samples.add(direction, reached, (at - began) * 1000)
+                    async with asyncio.TaskGroup() as group:
+                        answers = {
+                            node: group.create_task(until_moved(resolver.ask, name, cluster, DNS_PAUSE_S))
+                            for node, resolver in resolvers.items()
+                        }
+                        rerouted = await until_moved(caller.ask, name, cluster, REQUEST_PAUSE_S)
+                        if direction == "out":
+                            samples.path_cpu_ms.append((path_cpu_s(lab) - cpu_before_s) * 1000)
+                    for node, answered in answers.items():
+                        samples.add(direction, node, (answered.result() - began) * 1000)
+                    samples.add(direction, "request", (rerouted - began) * 1000)
     finally:
         caller.close()
         for resolver in resolvers.values():
@@ -360,6 +379,8 @@ def report(samples: Samples, on: dict[str, object], services: int, rounds: int) 
     print(
         f"while traffic moved: {samples.requests_failed} requests failed, {samples.queries_lost} queries lost"
     )
+    path_cpu_ms = quantile(samples.path_cpu_ms, 0.5)
+    print(f"CPU time along the path of a removal, p50: {path_cpu_ms:.1f} ms")
     return {
         "benchmark": "latency",
         "machine": on,
@@ -370,6 +391,7 @@ def report(samples: Samples, on: dict[str, object], services: int, rounds: int) 
         "aim_ms": AIM_MS,
         "requests_failed": samples.requests_failed,
         "queries_lost": samples.queries_lost,
+        "path_cpu_p50_ms": round(path_cpu_ms, 2),
         "rows": rows,
     }
 
@@ -411,10 +433,16 @@ def ratios() -> dict[str, float]:
     for crowd in (None, Crowd.parse("1000x97")):
         samples = asyncio.run(run(10, 10, crowd, twins=False))
         report(samples, machine(), 10, 10)
-        found.append(samples.ms["out", "request"])
+        times_ms = samples.ms["out", "request"]
+        found.append(
+            {
+                "reroute_p50": quantile(times_ms, 0.5),
+                "reroute_p99": quantile(times_ms, 0.99),
+                "reroute_path_cpu": quantile(samples.path_cpu_ms, 0.5),
+            }
+        )
     small, large = found
-    shares = {"reroute_p50": 0.5, "reroute_p99": 0.99}
-    return {name: quantile(large, share) / quantile(small, share) for name, share in shares.items()}
+    return {name: large[name] / small[name] for name in small}
 
 
 def main() -> int:
