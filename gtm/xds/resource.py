@@ -8,7 +8,7 @@ import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from itertools import chain, filterfalse
+from itertools import filterfalse
 from operator import attrgetter
 from typing import Any
 
@@ -132,7 +132,7 @@ class XdsSnapshot:
 
     def version(self, type_url: str) -> str:
         """Return the version of a whole type, for state-of-the-world clients."""
-        return digest_of(self.of(type_url).values())
+        return _digest_text(_fingerprint_sum(self.of(type_url)))
 
     def digest(self) -> str:
         """Return a hash of all resources that gateways need. It does not depend on the position."""
@@ -141,7 +141,7 @@ class XdsSnapshot:
     @cached_property
     def _digest(self) -> str:
         needed = (by_name for url, by_name in self.resources.items() if url not in _FOR_AGENTS)
-        return digest_of(chain.from_iterable(by_name.values() for by_name in needed))
+        return _digest_text(sum(map(_fingerprint_sum, needed)))
 
 
 def make_snapshot(position: Position, resources: Iterable[Resource]) -> XdsSnapshot:
@@ -158,15 +158,22 @@ def make_snapshot(position: Position, resources: Iterable[Resource]) -> XdsSnaps
 class UpdatedResources(dict[str, Resource]):
     """Resources by name that remember how they differ from their predecessor. Never modify one.
 
-    Comparing the two then costs as much as the change. The predecessor is not kept alive.
+    Comparing the two or computing a digest then costs as much as the change.
+    The predecessor is not kept alive.
     """
 
-    __slots__ = ("_origin", "changed", "token")
+    __slots__ = ("_origin", "changed", "fingerprint_sum", "token")
 
     def __init__(self, before: Mapping[str, Resource], changed: dict[str, Resource]) -> None:
         super().__init__(before)
         self.update(changed)
-        self.changed = changed_resources(before, changed)
+        self.changed: dict[str, Resource] = {}
+        self.fingerprint_sum: int = _fingerprint_sum(before)
+        for name, resource in changed.items():
+            old = before.get(name)
+            if old is None or old.version != resource.version:
+                self.changed[name] = resource
+            self.fingerprint_sum += resource.fingerprint - (old.fingerprint if old else 0)
         self.token = object()
         self._origin: object = before.token if isinstance(before, UpdatedResources) else None
 
@@ -203,6 +210,12 @@ def updated_digest(digest: str, before: Mapping[str, Resource], changed: Mapping
     for name, resource in changed.items():
         total += resource.fingerprint - (before[name].fingerprint if name in before else 0)
     return _digest_text(total)
+
+
+def _fingerprint_sum(by_name: Mapping[str, Resource]) -> int:
+    if type(by_name) is UpdatedResources:
+        return by_name.fingerprint_sum
+    return sum(map(attrgetter("fingerprint"), by_name.values()))
 
 
 def _digest_text(fingerprint_sum: int) -> str:

@@ -44,6 +44,9 @@ _OPTIONS = (
     ("grpc.http2.ping_timeout_ms", 15_000),  # the default is one minute for an outstanding ping
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
+    # Automatic window sizing pings the manager after a push, which costs it about as much as the push.
+    ("grpc.http2.bdp_probe", 0),
+    ("grpc.http2.lookahead_bytes", 16 << 20),
     ("grpc.initial_reconnect_backoff_ms", 200),
     ("grpc.max_reconnect_backoff_ms", 2_000),
     ("grpc.use_local_subchannel_pool", 1),  # a new channel may reach another manager behind the same address

@@ -51,8 +51,8 @@ _EMPTY_DIGEST = digest_of(())
 
 
 def marker_of(snapshot: XdsSnapshot) -> Marker:
-    sidecars_digest = digest_of(snapshot.of(SIDECAR).values()) if snapshot.of(SIDECAR) else ""
-    imports_digest = digest_of(snapshot.of(IMPORT).values())
+    sidecars_digest = snapshot.version(SIDECAR) if snapshot.of(SIDECAR) else ""
+    imports_digest = snapshot.version(IMPORT)
     return Marker(
         position=snapshot.position,
         digest=snapshot.digest(),
@@ -143,9 +143,9 @@ class PartialAssignment:
         # Unchanged types keep the same mapping object, so consumers can skip them.
         non_empty = {type_url: by_name for type_url, by_name in self.resources.items() if by_name}
         snapshot = XdsSnapshot(position=marker.position, resources=non_empty)
-        if digest_of(snapshot.of(SIDECAR).values()) != (marker.sidecars_digest or _EMPTY_DIGEST):
+        if snapshot.version(SIDECAR) != (marker.sidecars_digest or _EMPTY_DIGEST):
             return None
-        imports_digest = digest_of(snapshot.of(IMPORT).values())
+        imports_digest = snapshot.version(IMPORT)
         if snapshot.digest() != marker.digest:
             return None
         if marker.imports_digest and marker.imports_digest != imports_digest:

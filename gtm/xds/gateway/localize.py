@@ -132,6 +132,8 @@ class LocalizedAssignment:
     assignment: XdsSnapshot
     load_assignments: Mapping[str, Resource]
     selectors_by_cluster: Mapping[str, EndpointSelector]
+    names_by_service: Mapping[ServiceKey, list[str]] = field(default_factory=dict)
+    """The names of each service's load assignments."""
 
 
 def add_local_endpoints(
@@ -149,6 +151,7 @@ def add_local_endpoints(
     if before is not None and _enables_interception(before.assignment) != intercepts:
         before = None
     old = before.assignment.of(ENDPOINT) if before else {}
+    new = assignment.of(ENDPOINT)
     known = before.load_assignments if before else {}
     selected = before.selectors_by_cluster if before else {}
     same_clusters = before is not None and before.assignment.of(CLUSTER) is assignment.of(CLUSTER)
@@ -158,13 +161,17 @@ def add_local_endpoints(
         matching = _matching_endpoints(envoy_cluster_name, services, selections)
         return tuple(map(_mark_sidecar, matching)) if intercepts else matching
 
-    if same_clusters and not changed and not removed_names(old, assignment.of(ENDPOINT)):
-        updates = changed_resources(old, assignment.of(ENDPOINT)).items()
-        filled = {name: _fill_local_endpoints(resource, endpoints_of(name)) for name, resource in updates}
-        updated = UpdatedResources(known, filled) if filled else known
-        return LocalizedAssignment(
-            assignment=assignment, load_assignments=updated, selectors_by_cluster=selections
-        )
+    def build(name: str) -> Resource:
+        if names.is_local_cluster(name):
+            return _build_local_assignment(name, endpoints_of(name))
+        return _fill_local_endpoints(new[name], endpoints_of(name))
+
+    if before is not None and same_clusters and len(old) == len(new) and not removed_names(old, new):
+        outdated = list(changed_resources(old, new))
+        for key in changed:
+            outdated += before.names_by_service.get(key, ())
+        updated = UpdatedResources(known, {name: build(name) for name in outdated}) if outdated else known
+        return replace(before, assignment=assignment, load_assignments=updated)
 
     def is_still_valid(envoy_cluster_name: str) -> bool:
         """Return whether the previous result for this Envoy cluster is still valid."""
@@ -174,19 +181,17 @@ def add_local_endpoints(
             return False
         return not changed or names.service_of(envoy_cluster_name) not in changed
 
-    endpoints = {
-        name: known[name]
-        if old.get(name) is resource and is_still_valid(name)
-        else _fill_local_endpoints(resource, endpoints_of(name))
-        for name, resource in assignment.of(ENDPOINT).items()
-    }
-    local_clusters = [name for name in assignment.of(CLUSTER) if names.is_local_cluster(name)]
-    endpoints |= {
-        name: known[name] if is_still_valid(name) else _build_local_assignment(name, endpoints_of(name))
-        for name in local_clusters
-    }
+    endpoints = {}
+    names_by_service: dict[ServiceKey, list[str]] = {}
+    for name in (*new, *filter(names.is_local_cluster, assignment.of(CLUSTER))):
+        is_current = old.get(name) is new.get(name) and is_still_valid(name)
+        endpoints[name] = known[name] if is_current else build(name)
+        names_by_service.setdefault(names.service_of(name), []).append(name)
     return LocalizedAssignment(
-        assignment=assignment, load_assignments=endpoints, selectors_by_cluster=selections
+        assignment=assignment,
+        load_assignments=endpoints,
+        selectors_by_cluster=selections,
+        names_by_service=names_by_service,
     )
 
 

@@ -47,7 +47,7 @@ class MetadataPins:
         """Return the snapshot with the pinning cluster and its endpoints."""
         if snapshot.of(CLUSTER) is not self._source_clusters:
             self._source_clusters = snapshot.of(CLUSTER)
-            self._clusters = {**self._source_clusters, CLUSTER_NAME: _CLUSTER}
+            self._clusters = UpdatedResources(self._source_clusters, {CLUSTER_NAME: _CLUSTER})
         self._update_assignments(snapshot.of(ENDPOINT))
         resources = {**snapshot.resources, CLUSTER: self._clusters, ENDPOINT: self._assignments}
         return XdsSnapshot(position=snapshot.position, resources=resources)
@@ -67,7 +67,7 @@ class MetadataPins:
             del self._values[name]
         if removed:
             self._assignments = {**assignments, CLUSTER_NAME: pins}
-        else:
+        elif changed:
             self._assignments = UpdatedResources(self._assignments, {**changed, CLUSTER_NAME: pins})
 
     def _forget_old_values(self) -> None:

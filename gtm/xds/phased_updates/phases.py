@@ -18,10 +18,11 @@ The module is pure. The caller keeps one `PhaseState` per gateway and passes the
 One service never delays another.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import lru_cache
+from itertools import filterfalse
 
 from envoy.config.listener.v3 import listener_pb2
 from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
@@ -222,11 +223,14 @@ def _is_host_ready(
     return _clusters_acked(host.clusters, acknowledged, published)
 
 
-def _clusters_acked(names: Iterable[str], acknowledged: Acknowledged, published: XdsSnapshot | None) -> bool:
+def _clusters_acked(
+    names: Collection[str], acknowledged: Acknowledged, published: XdsSnapshot | None
+) -> bool:
     """Return whether these Envoy clusters have been ACKed, with their endpoints if they use EDS."""
     assigned = published.of(ENDPOINT) if published is not None else {}
     clusters, endpoints = acknowledged.get(CLUSTER, {}).keys(), acknowledged.get(ENDPOINT, {}).keys()
-    return all(name in clusters and (name in endpoints or name not in assigned) for name in names)
+    without_endpoints = filterfalse(endpoints.__contains__, names)
+    return all(map(clusters.__contains__, names)) and assigned.keys().isdisjoint(without_endpoints)
 
 
 def _withdrawn(state: PhaseState, target: XdsSnapshot, now_s: float) -> dict[str, float]:
@@ -236,6 +240,8 @@ def _withdrawn(state: PhaseState, target: XdsSnapshot, now_s: float) -> dict[str
     if before is None or resource is None:
         return {}
     wanted = _parse_target(before, resource).hosts
+    if wanted is before.published.hosts:
+        return {}
     return {
         name: state.withdrawn_since_s.get(name, now_s)
         for name in before.published.hosts
@@ -326,7 +332,7 @@ def _submit(
             published=table,
             in_flight=(InFlightRoutes(route_config=table, referenced_clusters=table.clusters),),
         )
-    if table.resource.body == before.published.resource.body:
+    if table is before.published or table.resource.body == before.published.resource.body:
         return replace(before, target=target)
     used = {flight.route_config.resource.version for flight in before.in_flight}
     used |= {before.acked.resource.version} if before.acked else set()
@@ -439,6 +445,7 @@ def select_listeners(
         for name, listener in wanted.items()
         if name in before
         and name not in overdue_listeners
+        and before[name] is not listener
         and before[name] != listener
         and not all(
             is_cluster_ready(cluster)

@@ -9,9 +9,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from envoy.config.core.v3 import base_pb2
 from envoy.service.discovery.v3 import discovery_pb2
-from google.protobuf import any_pb2, empty_pb2
+from google.protobuf import empty_pb2
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 from google.rpc import status_pb2
@@ -147,22 +146,20 @@ def render_content(
 
     Resource bodies are copied unparsed. An empty `control_plane_id` is omitted.
     """
-    control_plane = base_pb2.ControlPlane(identifier=control_plane_id) if control_plane_id else None
+    # Fields are filled in place, because protobuf copies a message that is passed to a constructor.
     if variant is Variant.SOTW:
-        message = discovery_pb2.DiscoveryResponse(
-            control_plane=control_plane,
-            version_info=response.version,
-            type_url=response.type_url,
-            resources=[_any(resource) for resource in response.resources],
-        )
+        message = discovery_pb2.DiscoveryResponse(version_info=response.version)
+        for resource in response.resources:
+            message.resources.add(type_url=resource.type_url, value=resource.body)
     else:
-        message = discovery_pb2.DeltaDiscoveryResponse(
-            control_plane=control_plane,
-            system_version_info=response.version,
-            type_url=response.type_url,
-            resources=[_wrapped(resource, with_ttl, response.heartbeat) for resource in response.resources],
-            removed_resources=response.removed,
-        )
+        message = discovery_pb2.DeltaDiscoveryResponse(system_version_info=response.version)
+        if response.removed:
+            message.removed_resources.extend(response.removed)
+        for resource in response.resources:
+            _fill_resource(message.resources.add(), resource, with_ttl, response.heartbeat)
+    message.type_url = response.type_url
+    if control_plane_id:
+        message.control_plane.identifier = control_plane_id
     content: bytes = message.SerializeToString()
     return content
 
@@ -176,14 +173,14 @@ def render_nonce(nonce: str, variant: Variant) -> bytes:
     return wire
 
 
-def _wrapped(resource: Resource, with_ttl: bool, heartbeat: bool) -> discovery_pb2.Resource:
-    message = discovery_pb2.Resource(name=resource.name, version=resource.version)
+def _fill_resource(
+    message: discovery_pb2.Resource, resource: Resource, with_ttl: bool, heartbeat: bool
+) -> None:
+    message.name = resource.name
+    message.version = resource.version
     if not heartbeat:
-        message.resource.CopyFrom(_any(resource))
+        packed = message.resource
+        packed.type_url = resource.type_url
+        packed.value = resource.body
     if with_ttl and resource.ttl_s is not None:
         message.ttl.FromNanoseconds(round(resource.ttl_s * 1e9))
-    return message
-
-
-def _any(resource: Resource) -> any_pb2.Any:
-    return any_pb2.Any(type_url=resource.type_url, value=resource.body)

@@ -410,11 +410,13 @@ class _Metrics:
 
     def _for_type(self, type_url: str) -> tuple[Counter, Histogram, Histogram]:
         """Return a type's labelled metrics. They are cached because a lookup costs as much as an update."""
-        label = _label(type_url)
-        if label not in self._of_type:
-            latency, ack_latency = self.latency.labels(label), self.ack_latency.labels(label)
-            self._of_type[label] = self.responses.labels(label), latency, ack_latency
-        return self._of_type[label]
+        metrics = self._of_type.get(type_url)
+        if metrics is None:
+            label = _label(type_url)
+            metrics = self.responses.labels(label), self.latency.labels(label), self.ack_latency.labels(label)
+            if type_url in PUSH_ORDER:
+                self._of_type[type_url] = metrics
+        return metrics
 
 
 def _label(type_url: str) -> str:

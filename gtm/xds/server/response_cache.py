@@ -9,9 +9,9 @@ from collections.abc import Callable
 
 from gtm.xds.protocol.messages import render_content, render_nonce
 from gtm.xds.protocol.subscription import Variant, XdsResponse
-from gtm.xds.resource import Resource
+from gtm.xds.resource import ASSIGNMENT, Resource
 
-MAX_CACHED_RESPONSES = 64
+MAX_CACHED_RESPONSES = 256
 MAX_CACHED_BYTES = 32 * 1024 * 1024
 
 _Key = tuple[Variant, str, str, tuple[Resource, ...], tuple[str, ...], bool, bool]
@@ -28,6 +28,17 @@ class XdsResponseCache:
 
     def render(self, response: XdsResponse, variant: Variant, *, with_ttl: bool) -> bytes:
         """Serialise a response. TTLs are included only if `with_ttl` is true."""
+        if response.type_url == ASSIGNMENT:  # each agent has its own marker, which would evict shared entries
+            content = self._serialise(response, variant, with_ttl)
+        else:
+            content = self._shared_content(response, variant, with_ttl)
+        return content + render_nonce(response.nonce, variant) if response.nonce else content
+
+    def _serialise(self, response: XdsResponse, variant: Variant, with_ttl: bool) -> bytes:
+        self._on_serialised()
+        return render_content(response, variant, self._control_plane_id, with_ttl=with_ttl)
+
+    def _shared_content(self, response: XdsResponse, variant: Variant, with_ttl: bool) -> bytes:
         key = (
             variant,
             response.type_url,
@@ -39,12 +50,11 @@ class XdsResponseCache:
         )
         content = self._entries.get(key)
         if content is None:
-            content = render_content(response, variant, self._control_plane_id, with_ttl=with_ttl)
-            self._on_serialised()
+            content = self._serialise(response, variant, with_ttl)
             self._store(key, content)
         else:
             self._entries.move_to_end(key)
-        return content + render_nonce(response.nonce, variant) if response.nonce else content
+        return content
 
     def _store(self, key: _Key, content: bytes) -> None:
         if len(content) > MAX_CACHED_BYTES:

@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds the load assignments (EDS) of one cluster's assignment, for the services that changed. Pure."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Hashable, Iterable, Iterator, Mapping
 from functools import lru_cache
+
+import msgspec
 
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.plan import Source, SourceKind
@@ -13,6 +15,7 @@ from gtm.xds.translator.priorities import serialised_localities
 from gtm.xds.translator.translation_input import TranslationInput
 
 Named = Mapping[str, Resource]
+_MAX_SHARED_ROUTES = 1024
 
 _shared_load_assignment = lru_cache(maxsize=1 << 12)(endpoints.load_assignment)
 """Clusters with the same route share one resource, so it is hashed, validated and serialised once."""
@@ -74,7 +77,8 @@ def _service_assignments(
     inputs: TranslationInput, cluster: ClusterName, key: ServiceKey
 ) -> Iterable[Resource]:
     """Return a service's load assignments, with the pinned copies for its persistent sessions."""
-    assignments, service = _planned_assignments(inputs, cluster, key), inputs.catalog.services[key].service
+    assignments = _shared_assignments(inputs, cluster, key)
+    service = inputs.catalog.services[key].service
     if not service.session_persistence.sessions:
         return assignments
     planned = inputs.service_peers[key].planned
@@ -85,6 +89,34 @@ def _service_assignments(
         for assignment in assignments
         for copy in session_persistence.session_assignments(assignment, service, cluster, session_clusters)
     )
+
+
+def _shared_assignments(
+    inputs: TranslationInput, cluster: ClusterName, key: ServiceKey
+) -> Iterable[Resource]:
+    """Return the `_planned_assignments`, which are built once for all clusters with the same route."""
+    cache = inputs.assignments_by_route
+    # A change that fills the cache affects many services, and a lookup would seldom succeed.
+    route_key = _route_key(inputs, cluster, key) if len(cache) < _MAX_SHARED_ROUTES else None
+    if route_key is None:
+        return _planned_assignments(inputs, cluster, key)
+    assignments = cache.get(route_key)
+    if assignments is None:
+        assignments = cache[route_key] = tuple(_planned_assignments(inputs, cluster, key))
+    return assignments
+
+
+def _route_key(inputs: TranslationInput, cluster: ClusterName, key: ServiceKey) -> Hashable | None:
+    """Return the inputs that depend on the calling cluster, or None if its route may name the caller."""
+    planned = inputs.service_peers[key].planned
+    route = planned.route(Source(SourceKind.CLUSTER, cluster)) if planned else None
+    locality = inputs.catalog.localities.get(cluster)
+    if route is None or locality is None:
+        return None
+    destinations = msgspec.msgpack.encode((route.targets, route.fallbacks, route.excluded))
+    if msgspec.msgpack.encode(cluster) in destinations:
+        return None
+    return key, destinations, locality.region, inputs.catalog.forbids(key, cluster)
 
 
 def _planned_assignments(

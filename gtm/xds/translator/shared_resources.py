@@ -42,8 +42,9 @@ from gtm.xds.resources.route.client_locality import (
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts
 from gtm.xds.resources.tls import secrets
 from gtm.xds.resources.tls.trust_bundles import GatewayTrustBundles, read_gateway_trust_bundles
-from gtm.xds.service_policies import count_gateways, translate_services
+from gtm.xds.service_policies import translate_services
 from gtm.xds.translator.availability import clusters_without, unserved_message
+from gtm.xds.translator.gateway_summary import GatewaySummary, summarize_gateways
 from gtm.xds.translator.sidecars import FleetSidecars, read_sidecars
 from gtm.xds.translator.wasm_plugins import WasmPlugins, read_wasm_plugins
 
@@ -149,33 +150,25 @@ class CatalogInputs:
     dns_only_clusters: frozenset[ClusterName] = frozenset()
 
 
-def _dns_only_clusters(world: World) -> frozenset[ClusterName]:
-    """Return the clusters that are known to have no gateway of gtm's, and so need no trust bundle."""
-    external = (
-        name
-        for name, profile in world.profiles.items()
-        if all(gateway.is_foreign for gateway in profile.gateways)
-    )
-    return world.agentless_clusters().union(external)
-
-
 def read_catalog(
     world: World,
     before: Catalog | None = None,
     previous_reports: Reports | None = None,
     client_ranges: ClientAddressRanges | None = None,
+    gateways: GatewaySummary | None = None,
 ) -> Catalog:
     """Build the catalog for `world`. Return `before` itself if nothing in it has changed.
 
     `before` is valid for `previous_reports`. `client_ranges` is the result of a file-based client map.
     """
+    gateways = gateways or summarize_gateways(world)
     inputs = CatalogInputs(
         documents=world.documents,
         creation_revisions=world.created,
         bundles=world.bundles,
         trust={domain: strip_fetch_metadata(text) for domain, text in world.trust.items()},
-        gateway_count=count_gateways(world),
-        dns_only_clusters=_dns_only_clusters(world),
+        gateway_count=gateways.count,
+        dns_only_clusters=gateways.dns_only_clusters,
     )
     if before is None:
         return _rebuild_catalog(world, inputs, client_ranges, None, set())

@@ -7,6 +7,8 @@ stays as it is. Clusters with the same weights share the result.
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from itertools import compress
+from operator import attrgetter
 
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.plan import RoutingPlan, SubsetSplit
@@ -58,7 +60,8 @@ class SubsetSplits:
 def read_subset_splits(catalog: Catalog, plan: RoutingPlan, before: SubsetSplits | None) -> SubsetSplits:
     """Return the plan's splits, or `before` itself if nothing has changed."""
     splits = {}
-    for name, service in plan.services.items():
+    has_split = map(attrgetter("subset_split"), plan.services.values())
+    for name, service in compress(plan.services.items(), has_split):
         if isinstance(split := service.subset_split, SubsetSplit):
             parts = catalog.services.get(key := ServiceKey.parse(name))
             # Agents report a deleted subset for a moment longer, but its Envoy cluster is gone.

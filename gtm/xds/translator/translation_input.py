@@ -1,15 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """Prepares the input that all clusters' assignments share for one plan, and compares two of them. Pure."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from gtm.model.changes import changed_keys
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.plan import Liveness, RoutingPlan, SourceKind
 from gtm.model.world import World
+from gtm.xds.resource import Resource
 from gtm.xds.resources.route.client_locality import ClientAddressRanges
 from gtm.xds.translator.drained_clusters import fully_drained_clusters
+from gtm.xds.translator.gateway_summary import GatewaySummary, summarize_gateways
 from gtm.xds.translator.priorities import (
     DEFAULT_ROUTING,
     GatewaysByCluster,
@@ -41,8 +43,11 @@ class TranslationInput:
     imports: Imports
     splits: SubsetSplits | None = None
     scopes: Scopes | None = None
+    gateway_summary: GatewaySummary | None = None
     identity_marker: object = field(default_factory=object, init=False)
     """Identifies this input without keeping its plan alive."""
+    assignments_by_route: dict[Hashable, tuple[Resource, ...]] = field(default_factory=dict, init=False)
+    """A cache of the load assignments that clusters with the same route share."""
     _replanned: dict[object, list[ServiceKey] | None] = field(default_factory=dict, init=False)
 
     def replanned_since(self, before: "TranslationInput") -> list[ServiceKey] | None:
@@ -51,12 +56,22 @@ class TranslationInput:
         The result is computed once for all clusters whose assignments were built from `before`.
         """
         if before.identity_marker not in self._replanned:
-            self._replanned[before.identity_marker] = (
-                sorted(changed_keys(self.service_peers, before.service_peers))
-                if _same_config(before, self)
-                else None
-            )
+            self._replanned[before.identity_marker] = _replanned_services(before, self)
         return self._replanned[before.identity_marker]
+
+
+def _replanned_services(before: TranslationInput, after: TranslationInput) -> list[ServiceKey] | None:
+    if not _same_config(before, after):
+        return None
+    old, new = before.service_peers, after.service_peers
+    return sorted(key for key in changed_keys(new, old) if not _same_routes(old[key], new[key]))
+
+
+def _same_routes(before: ServicePeers, after: ServicePeers) -> bool:
+    """Most reports change a service's endpoint counts, but neither its routes nor its peers."""
+    if before.planned is None or after.planned is None:
+        return False
+    return before.peers == after.peers and before.planned.routes == after.planned.routes
 
 
 def _same_config(before: TranslationInput, after: TranslationInput) -> bool:
@@ -90,8 +105,9 @@ def prepare_translation(
         if before and before.plan.clusters == plan.clusters
         else gateway_addresses_by_cluster(plan)
     )
+    summary = summarize_gateways(world, before.gateway_summary if before else None)
     catalog = read_catalog(
-        world, before.catalog if before else None, before.reports if before else {}, client_ranges
+        world, before.catalog if before else None, before.reports if before else {}, client_ranges, summary
     )
     gateways = before.gateway_addresses if before and before.gateway_addresses == gateways else gateways
     return TranslationInput(
@@ -99,6 +115,7 @@ def prepare_translation(
         reports=world.services,
         plan=plan,
         gateway_addresses=gateways,
+        gateway_summary=summary,
         service_peers=_resolve_peers(catalog, plan, gateways, before),
         drained=fully_drained_clusters(world, plan.plan_time),
         splits=read_subset_splits(catalog, plan, before.splits if before else None),
