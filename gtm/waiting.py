@@ -1,10 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The waits that background loops share: for an event with a time limit, and for cancelled tasks."""
+"""The waits that background loops share: for an event, a descriptor, a common tick and cancelled tasks."""
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 
 import structlog
+
+_TIMER_RESOLUTION_S = 0.001
 
 
 async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> bool:
@@ -14,6 +17,28 @@ async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> bool:
             return await event.wait()
     except TimeoutError:
         return False
+
+
+@contextmanager
+def set_when_readable(event: asyncio.Event, *descriptors: int) -> Iterator[None]:
+    """Set `event` while any descriptor is readable. Leave the block then, or the event loop spins."""
+    loop = asyncio.get_running_loop()
+    try:
+        for descriptor in descriptors:
+            loop.add_reader(descriptor, event.set)
+        yield
+    finally:
+        for descriptor in descriptors:
+            loop.remove_reader(descriptor)
+
+
+def until_tick_s(interval_s: float) -> float:
+    """Return the time until the loop's clock next reaches a multiple of `interval_s`.
+
+    Periodic tasks that wait this long share one wake-up, which often costs more CPU than their work.
+    """
+    remaining_s = -asyncio.get_running_loop().time() % interval_s
+    return remaining_s if remaining_s > _TIMER_RESOLUTION_S else remaining_s + interval_s
 
 
 async def cancel_and_wait(*tasks: asyncio.Task[object]) -> None:

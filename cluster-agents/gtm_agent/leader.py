@@ -11,6 +11,7 @@ from prometheus_client import CollectorRegistry
 from gtm.model.ids import ServiceKey
 from gtm.store.protocol import Store
 from gtm.supervision import Task, TaskSupervisor
+from gtm.waiting import until_tick_s
 from gtm.witness.loop import WitnessLoop
 from gtm.witness.registry import WitnessView
 from gtm.witness.settings import witness_timing
@@ -60,6 +61,7 @@ class Leader:
             other_identities=(identities.cluster, identities.gateway),
             check_settings=settings.checks,
         )
+        view.change_callbacks.append(self._witness.checker.on_state_change)
         heartbeat = self._witness.heartbeat_lease
         heartbeat.unserved_since_s = unserved_since_s
         heartbeat.task_alerts = lambda: [*local.alerts(), *supervisor.heartbeat_alerts()]
@@ -151,7 +153,7 @@ class Leader:
 
     async def _follow_region(self) -> None:
         while True:
-            await asyncio.sleep(_REGION_POLL_INTERVAL_S)
+            await asyncio.sleep(until_tick_s(_REGION_POLL_INTERVAL_S))
             self._update_region()
 
     def _update_region(self) -> None:

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The interface between the API and the process that hosts it. `gtm.manager.node` implements it."""
 
+import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
@@ -10,6 +11,7 @@ from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.retry import Backoff
 from gtm.store.protocol import Store
+from gtm.waiting import wait_for_event
 
 if TYPE_CHECKING:
     from gtm.federation.identity.svid_files import Identity
@@ -81,6 +83,25 @@ async def wait_for_revision(manager: Manager, revision: int) -> None:
     backoff = Backoff(0.002, 0.05)  # a revision that changes no state causes no cycle to subscribe to
     while manager.world.position.revision < revision and not manager.has_caught_up(revision):
         await backoff.wait()
+
+
+async def wait_for_state(
+    manager: Manager, condition: Callable[[World], object], timeout_s: float | None = None
+) -> None:
+    """Wait until `condition` is true of the state, or for `timeout_s`. It runs in every planning cycle."""
+    if condition(manager.world):
+        return
+    is_met = asyncio.Event()
+
+    def check(_cycle: object) -> None:
+        if condition(manager.world):
+            is_met.set()
+
+    unsubscribe = manager.subscribe(check)
+    try:
+        await wait_for_event(is_met, timeout_s)
+    finally:
+        unsubscribe()
 
 
 @dataclass(frozen=True, slots=True)

@@ -53,6 +53,7 @@ class Worker:
         self._is_running = True
         self._loop_status = COMPILED
         server = options.server
+        self._options_json = server.to_text()
         self._compiled_loop, rate_limiter = self._load_loop()
         self._served = ServedTable(options, self._compiled_loop)
         self._cache = self._served.cache
@@ -179,9 +180,9 @@ class Worker:
         else:
             self._control.handle(fd)
 
-    def _execute(self, command: WorkerCommand, table_fds: Sequence[int]) -> WorkerStatus:
+    def _execute(self, command: WorkerCommand, attached_fds: Sequence[int]) -> WorkerStatus:
         if command.op == "load":
-            self._served.load(table_fds)
+            self._served.load(attached_fds)
         elif command.op == "serial":
             if command.serial != self._cache.table.serial:
                 self._served.install(self._cache.table.with_serial(command.serial))
@@ -189,6 +190,8 @@ class Worker:
             self._cache.removed_name_queries = dict.fromkeys(command.names, 0)
             if self._compiled_loop is not None:
                 self._compiled_loop.set_removed_names(command.names)
+        elif command.op == "share_poller" and attached_fds:
+            self._control.share_poller(attached_fds[0])
         elif command.op == "quit":
             self._is_running = False
         return self._status()
@@ -212,7 +215,7 @@ class Worker:
             digest=self._cache.table.digest,
             serial=self._cache.table.serial,
             fault=self._served.table_error,
-            options=self._options.server.to_text(),
+            options=self._options_json,
             secrets_fault=self._served.secrets_error
             or (self._certificate.error if self._certificate else ""),
             dropped=self._cache.dropped + compiled_dropped,

@@ -76,7 +76,7 @@ def is_open_for_writing(path: Path) -> bool | None:
             fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_RDLCK)
             fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_UNLCK)
     except BlockingIOError:
-        return None if _file_system_type(path) in _NETWORK_FILE_SYSTEMS else True
+        return None if file_system_type(path) in _NETWORK_FILE_SYSTEMS else True
     except OSError:
         return None
     return False
@@ -88,7 +88,7 @@ def _has_active_writer(path: Path) -> bool:
     return False
 
 
-def _file_system_type(path: Path) -> str:
+def file_system_type(path: Path) -> str:
     with suppress(OSError):
         device = path.stat().st_dev
         for mount in Path("/proc/self/mountinfo").read_text(errors="replace").split("\n")[:-1]:

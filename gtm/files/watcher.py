@@ -10,12 +10,15 @@ from typing import AnyStr
 import structlog
 
 from gtm.files.changes import MAX_WRITER_WAIT_S, Stamp, file_stamp, is_another_file, is_open_for_writing
+from gtm.files.path_events import PathEvents
 from gtm.files.write_events import WriteEvents
-from gtm.waiting import wait_for_event
+from gtm.waiting import set_when_readable, until_tick_s, wait_for_event
 
 _log = structlog.get_logger()
 
 POLL_S = 0.1
+RECHECK_S = 10.0
+"""The poll interval while inotify works. It finds the changes that cause no event, such as a new mount."""
 QUIET_S = 0.2
 """A changed file is read after it has stayed the same for this long."""
 REMOVAL_DELAY_S = 2.0
@@ -32,19 +35,31 @@ class FileWatcher:
         self._was_replaced = False
         """Whether the last change put another file at the path, as a rename does."""
         self._requested = asyncio.Event()
+        self._events = PathEvents(path)
+        self._wake = asyncio.Event()
 
     def request(self) -> None:
         """End the current or next wait, as for SIGHUP."""
         self._requested.set()
+        self._wake.set()
 
     async def changed(self) -> None:
         """Return once the file has changed and its writer seems to be done, or on `request`."""
-        while await self.stays_for(POLL_S):
+        is_watched = await asyncio.to_thread(self._events.watch)
+        while await self.stays_for(0 if is_watched else POLL_S):
             if self._requested.is_set():
                 self._requested.clear()
                 return
+            if is_watched and await self._next_event():
+                is_watched = await asyncio.to_thread(self._events.watch)
         await self.settled()
         self._requested.clear()
+
+    async def _next_event(self) -> bool:
+        """Return True after an inotify event or `request`, or False when it is time to poll."""
+        self._wake.clear()
+        with set_when_readable(self._wake, self._events.descriptor):
+            return await wait_for_event(self._wake, until_tick_s(RECHECK_S))
 
     async def settled(self) -> None:
         """Return once the file has stopped changing and its writer has closed it, however long that takes."""

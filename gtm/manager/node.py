@@ -93,6 +93,7 @@ class PlanningNode(ABC, Generic[Settings]):
         self._audit = AuditWatch(store, self._follower, retention=settings.api.retention)
         self.supervisor = TaskSupervisor(registry)
         self._witness = self._make_witness()
+        self._follower.change_callbacks.append(self._witness.checker.on_state_change)
         self._witness.heartbeat_lease.task_alerts = self.supervisor.heartbeat_alerts
         self._assignments = assignments
         self._dns = self._make_dns(geography_file) if settings.dns else None

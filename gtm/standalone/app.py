@@ -19,6 +19,7 @@ from gtm.control.manager_protocol import ResourceFile
 from gtm.control.views.alerts import FleetMetrics
 from gtm.dns.publish.lease import NodeIdentity
 from gtm.manager.node import PlanningNode, serve_http
+from gtm.manager.planning.cycle import Cycle
 from gtm.manager.settings import StandaloneSettings
 from gtm.model.document import Witness
 from gtm.model.errors import NotSaved
@@ -52,7 +53,11 @@ async def run_standalone(settings: StandaloneSettings, resource_file: Path, on_r
     Raises ConfigError if the state directory, an address or the first version of the file is unusable.
     """
     state_dir = prepare_state_dir(settings.state_dir)
-    store = SqliteStore(state_dir / DATABASE, deferred_prefixes=_DEFERRED)
+    store = SqliteStore(
+        state_dir / DATABASE,
+        deferred_prefixes=_DEFERRED,
+        lazy_keys=(keys.CLOCK, keys.heartbeat(settings.name)),
+    )
     try:
         dns = {"listen": ports.dns_addresses(settings.dns.listen, state_dir)}
         if "resolvers" not in settings.dns.model_fields_set:
@@ -80,6 +85,14 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         assert self._dns is not None
         self._removed_names = RemovedNamesSaver(store, self._dns.pool.removed_names)
         self._registry.register(FleetMetrics(self))
+        self._saved_plan_digest = ""
+        self.subscribe(self._save_plan_time)
+
+    def _save_plan_time(self, cycle: Cycle) -> None:
+        """Save plan time whenever the plan changes, so that a crash undoes no expiry and no ramp step."""
+        if cycle.digest != self._saved_plan_digest:
+            self._saved_plan_digest = cycle.digest
+            self._database.save_soon()
 
     def resource_file(self) -> ResourceFile:
         """Return the file that this process serves, for the API."""

@@ -12,6 +12,7 @@ from gtm.dns.supervisor.removed_names import MIN_QUERIES, RemovedNames, SavedRem
 from gtm.model.errors import StoreUnavailable
 from gtm.store.protocol import Put, Store
 from gtm.store.ranges import read_entry
+from gtm.waiting import until_tick_s
 
 REMOVED_NAMES_KEY = "standalone/removed-names"
 _CHECK_EVERY_S = 2.0
@@ -42,7 +43,7 @@ class RemovedNamesSaver:
     async def run(self) -> None:
         """Save each change, until cancelled."""
         while True:
-            await asyncio.sleep(_CHECK_EVERY_S)
+            await asyncio.sleep(until_tick_s(_CHECK_EVERY_S))
             await self.save()
 
     async def save(self) -> None:

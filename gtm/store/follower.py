@@ -50,6 +50,8 @@ class Follower:
     ) -> None:
         self._store = store
         self._world = initial_world or World()
+        self.change_callbacks: list[Callable[[], None]] = []
+        """Called after each change of `world`, before it is planned."""
         self._bulk = BulkView()
         self._listed = False
         self._await_listing = False
@@ -99,6 +101,8 @@ class Follower:
                 self._metrics.show(self._world)
                 if should_notify:
                     on_world(self._world, changed)
+                    for callback in self.change_callbacks:
+                        callback()
 
     async def _pump(self, queue: "asyncio.Queue[Listing | Batch | None]") -> None:
         async with aclosing(self._store.follow(skip_prefixes=_SKIPPED_PREFIXES)) as items:

@@ -24,6 +24,8 @@ from gtm.waiting import wait_for_event
 MAX_HISTORY_REVISIONS = 2048
 MAX_HISTORY_BYTES = 16 * 1024 * 1024
 """Limits of the history, which is only in memory. A follower that falls further behind gets a listing."""
+MAX_UNSAVED_REVISIONS = 512
+"""Changes of lazy keys alone cause one write in this many revisions."""
 _RETRY_S = 1.0
 
 _log = structlog.get_logger()
@@ -35,10 +37,15 @@ class SqliteStore(MemoryStore):
     `commit` returns once the change is on disk, unless all of its keys start with one of the deferred
     prefixes. Leases start again with their whole TTL when the file is opened, as in etcd.
 
+    `lazy_keys` are deferred keys that change all the time. They are saved with the next other change, on
+    `save_soon` and on `close`. The file reserves their revisions ahead, so a crash never lowers the revision.
+
     Raises ConfigError if the file is in use, corrupt, of a newer format or cannot be created.
     """
 
-    def __init__(self, path: Path, *, deferred_prefixes: Sequence[str] = ()) -> None:
+    def __init__(
+        self, path: Path, *, deferred_prefixes: Sequence[str] = (), lazy_keys: Sequence[str] = ()
+    ) -> None:
         super().__init__()
         self._file = SqliteFile(path)
         with ExitStack() as on_error:
@@ -49,6 +56,8 @@ class SqliteStore(MemoryStore):
         self._leases = {lease: (ttl_s, self._timer(lease, ttl_s)) for lease, ttl_s in leases.items()}
         self._lease_ids = count(max(leases, default=0) + 1)
         self._deferred_prefixes = tuple(deferred_prefixes)
+        self._lazy_keys = frozenset(lazy_keys)
+        self._save_due_revision = self._revision
         self._history_bytes = 0
         self._unsaved: set[str] = set()
         self._waiters: list[asyncio.Future[str]] = []
@@ -75,6 +84,11 @@ class SqliteStore(MemoryStore):
                 )
         return committed
 
+    def save_soon(self) -> None:
+        """Start to save all changes, including those of lazy keys."""
+        if not self.save_error:
+            self._save_needed.set()
+
     async def close(self) -> None:
         """Save the remaining changes and release the file. Idempotent."""
         leases = dict(self._leases)
@@ -86,12 +100,15 @@ class SqliteStore(MemoryStore):
     def _record(self, batch: Batch) -> None:
         super()._record(batch)
         self._unsaved.update(change.key for change in batch.changes)
-        if not self.save_error:
-            self._save_needed.set()
+        if self._is_save_due():
+            self.save_soon()
         self._history_bytes += _size(batch)
         if len(self._history) > MAX_HISTORY_REVISIONS or self._history_bytes > MAX_HISTORY_BYTES:
             self.compact(self._revision - (len(self._history) + 1) // 2)
             self._history_bytes = sum(map(_size, self._history))
+
+    def _is_save_due(self) -> bool:
+        return self._revision > self._save_due_revision or not self._unsaved <= self._lazy_keys
 
     async def _save_until_closed(self) -> None:
         try:
@@ -114,7 +131,10 @@ class SqliteStore(MemoryStore):
         save_error = ""
         try:
             if changed:
-                write = self._thread.submit(self._file.write, changed, self._revision, leases)
+                self._save_due_revision = self._revision + MAX_UNSAVED_REVISIONS
+                # Twice the limit, because the revision keeps rising during the next write.
+                reserved = 2 * MAX_UNSAVED_REVISIONS if self._lazy_keys and not self._closed else 0
+                write = self._thread.submit(self._file.write, changed, self._revision + reserved, leases)
                 await asyncio.wrap_future(write)
         except StoreUnavailable as error:
             save_error = str(error)
@@ -124,8 +144,8 @@ class SqliteStore(MemoryStore):
         elif self.save_error and not save_error:
             _log.info("state_saved_again")
         self.save_error = save_error
-        if self._unsaved and not save_error:
-            self._save_needed.set()
+        if self._is_save_due():
+            self.save_soon()
         for waiter in waiters:
             if not waiter.done():
                 waiter.set_result(save_error)

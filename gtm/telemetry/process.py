@@ -8,6 +8,7 @@ from prometheus_client.platform_collector import PlatformCollector
 from prometheus_client.process_collector import ProcessCollector
 
 from gtm import __version__
+from gtm.waiting import until_tick_s
 
 _LAG_BUCKETS_S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0)
 
@@ -24,7 +25,7 @@ def register_process_metrics(registry: CollectorRegistry, role: str, instance_na
 class LoopLag:
     """Measures event loop lag, the scheduling delay that every task experiences."""
 
-    def __init__(self, registry: CollectorRegistry, interval_s: float = 0.25) -> None:
+    def __init__(self, registry: CollectorRegistry, interval_s: float = 1.0) -> None:
         self._interval_s = interval_s
         self._last = Gauge(
             "gtm_event_loop_lag_seconds",
@@ -41,8 +42,9 @@ class LoopLag:
     async def run(self) -> None:
         loop = asyncio.get_running_loop()
         while True:
-            due = loop.time() + self._interval_s
-            await asyncio.sleep(self._interval_s)
+            pause_s = until_tick_s(self._interval_s)
+            due = loop.time() + pause_s
+            await asyncio.sleep(pause_s)
             lag_s = max(0.0, loop.time() - due)
             self._last.set(lag_s)
             self._spread.observe(lag_s)

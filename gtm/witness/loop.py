@@ -25,6 +25,7 @@ from gtm.retry import Backoff
 from gtm.store import keys
 from gtm.store.codec import decode, encode
 from gtm.store.protocol import Delete, Operation, Put, Store
+from gtm.waiting import until_tick_s
 from gtm.witness.heartbeat_lease import HeartbeatLease, TakenOver
 from gtm.witness.prober import Prober, WitnessTarget
 from gtm.witness.registry import target_votes_prefix
@@ -148,10 +149,13 @@ class WitnessLoop:
         loop = asyncio.get_running_loop()
         due_at = loop.time()
         while True:
+            self.checker.on_state_change()
             targets = self._targets()
             outcomes = await self._prober.probe((*targets.listeners, *targets.peers))
             self._finish_round(targets, outcomes)
             due_at = max(due_at + self._settings.probe_interval_s, loop.time())
+            if not outcomes:  # real probes keep their own phase, which spreads the witnesses over time
+                due_at = loop.time() + until_tick_s(self._settings.probe_interval_s)
             await asyncio.sleep(due_at - loop.time())
 
     def _targets(self) -> WitnessTargets:
@@ -301,7 +305,7 @@ class WitnessLoop:
                 _log.info("votes_written_again", failures=backoff.failures)
             backoff.reset()
             self.write_failing = False
-            due_at = loop.time() + self._settings.heartbeat_interval_s
+            due_at = loop.time() + until_tick_s(self._settings.heartbeat_interval_s)
             try:
                 async with asyncio.timeout_at(due_at):
                     await self._wake.wait()

@@ -8,6 +8,7 @@ nodes already have the full state.
 """
 
 import asyncio
+from collections.abc import Callable
 
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
@@ -43,6 +44,8 @@ class WitnessView:
         self._watches: dict[str, asyncio.Task[None]] = {}
         self._votes_listed = asyncio.Event()
         self._documents_changed = asyncio.Event()
+        self.change_callbacks: list[Callable[[], None]] = []
+        """Called after each change of `world`."""
         self.listed = asyncio.Event()
         """Set once the Cluster resources have been listed."""
         Gauge(
@@ -133,5 +136,7 @@ class WitnessView:
             else:
                 builder.put(change.key, change.value, change.mod_revision)
         self._world = builder.finish(max(revision, self._world.position.revision))
+        for callback in self.change_callbacks:
+            callback()
         if affects_watches:
             self._documents_changed.set()

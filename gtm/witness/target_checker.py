@@ -27,7 +27,7 @@ from gtm.model.world import World
 
 _log = structlog.get_logger()
 
-_POLL_S = 0.1
+_MIN_UPDATE_INTERVAL_S = 0.1
 _Key = tuple[ServiceKey, str]
 _Results = dict[str, AddressVote]
 
@@ -53,6 +53,7 @@ class TargetChecker:
         self._world = get_world
         self._allowed_networks = settings.allowed_networks
         self._inputs: tuple[tuple[object, ...], object] | None = None
+        self._has_new_inputs = asyncio.Event()
         self._checked: list[ServiceKey] = []
         self._results: dict[ServiceKey, dict[str, _Results]] = {}
         self._votes: dict[ServiceKey, TargetVotes] = {}
@@ -106,15 +107,22 @@ class TargetChecker:
         self._lookups = {}
         async with self._scheduler, asyncio.TaskGroup() as group:
             while True:
+                self._has_new_inputs.clear()
                 world = self._world()
                 if self._inputs_changed(world):
                     self._update(world, group)
-                await asyncio.sleep(_POLL_S)
+                await asyncio.sleep(_MIN_UPDATE_INTERVAL_S)
+                await self._has_new_inputs.wait()
+
+    def on_state_change(self) -> None:
+        """Update the checks soon, if the current state may need other ones."""
+        if self._inputs is None or any(map(operator.is_not, _inputs_of(self._world()), self._inputs[0])):
+            self._has_new_inputs.set()
 
     def _inputs_changed(self, world: World) -> bool:
         """Return whether the set of checks may have changed. Reports matter only by their presence."""
         before = self._inputs
-        inputs = (world.documents, world.profiles, world.cluster_ledgers, world.services)
+        inputs = _inputs_of(world)
         if before and all(map(operator.is_, inputs, before[0])):
             return False
         if before is None or world.documents is not before[0][0]:
@@ -238,6 +246,10 @@ class TargetChecker:
             for results in targets.values():
                 counts.update(health.healthy for health in results.values())
         return counts
+
+
+def _inputs_of(world: World) -> tuple[object, ...]:
+    return world.documents, world.profiles, world.cluster_ledgers, world.services
 
 
 def _check_target(check: WantedCheck) -> CheckTarget | None:

@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from aiohttp import web
 
+from gtm.store.sqlite import MAX_UNSAVED_REVISIONS
 from tests.support.ports import free_port
 from tests.upgrade.release import CURRENT, ROOT, SCRIPTS, old_release
 
@@ -120,9 +121,11 @@ async def compare_up(control):
     print(f"gtm up: {after.core_percent:.2f} % of a core, control {before.core_percent:.2f} %")
     print(f"gtm up: {after.written_mb_per_day:.1f} MB a day, control {before.written_mb_per_day:.1f} MB")
     assert before.written_mb_per_day, "this file system does not count writes"
+    # The store's periodic write falls outside the window. The control makes the same write at every revision.
+    checkpoint_mb_per_day = before.written_mb_per_day / MAX_UNSAVED_REVISIONS
     return {
         "idle_cpu_up": after.core_percent / before.core_percent,
-        "idle_writes_mb_per_day": after.written_mb_per_day,
+        "idle_writes_mb_per_day": after.written_mb_per_day + checkpoint_mb_per_day,
     }
 
 
@@ -131,7 +134,9 @@ async def compare_fleet(control):
         before, after = await asyncio.gather(
             *(measure_usage(process, pids[role], FLEET_WINDOW_S) for process, pids in fleets)
         )
-        print(f"all {role} processes: {after.core_percent:.2f} % of a core, control {before.core_percent:.2f} %")
+        print(
+            f"all {role} processes: {after.core_percent:.2f} % of a core, control {before.core_percent:.2f} %"
+        )
         return f"idle_cpu_{role}", after.core_percent / before.core_percent
 
     async with AsyncExitStack() as stack:

@@ -16,6 +16,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.multicluster_service import PublicGatewayPort
 from gtm.model.report import Gateway, GatewayLimits, GatewayPorts
+from gtm.waiting import until_tick_s
 from gtm_agent.addresses.resolver import CachingResolver
 from gtm_agent.kubernetes.core_types import Service
 from gtm_agent.settings import GatewaySettings
@@ -71,7 +72,7 @@ class GatewayAddressTracker:
         """Follow load balancers until cancelled."""
         while True:
             await self.refresh()
-            await asyncio.sleep(POLL_INTERVAL_S)
+            await asyncio.sleep(until_tick_s(POLL_INTERVAL_S))
 
     async def refresh(self) -> None:
         """Refresh the addresses of all load balancers once."""

@@ -16,6 +16,7 @@ import structlog
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.report import Gateway, GatewayPorts
+from gtm.waiting import until_tick_s
 from gtm_agent.addresses.resolver import CachingResolver
 from gtm_agent.services import Balancer
 
@@ -92,7 +93,7 @@ class LoadBalancerTracker:
         """Resolve host names periodically until cancelled."""
         while True:
             await self.refresh()
-            await asyncio.sleep(POLL_INTERVAL_S)
+            await asyncio.sleep(until_tick_s(POLL_INTERVAL_S))
 
     async def refresh(self) -> None:
         """Resolve every name that is due."""

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import structlog
 
+from gtm.waiting import until_tick_s
 from gtm.xds.resource import XdsSnapshot
 from gtm_agent.gateways.assignment_cache import AssignmentCache
 from gtm_agent.gateways.replica_set import GatewayReplicas
@@ -33,7 +34,7 @@ class LastAcceptedStore:
     async def run(self) -> None:
         """Keep the files up to date until cancelled."""
         while True:
-            await asyncio.sleep(POLL_INTERVAL_S)
+            await asyncio.sleep(until_tick_s(POLL_INTERVAL_S))
             for name in self._replicas:
                 try:
                     await self._update_file(name)

@@ -30,7 +30,7 @@ from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.routing.arrays import np
 from gtm.routing.inputs.demand import demand_of, offered_load
-from gtm.waiting import wait_for_event
+from gtm.waiting import until_tick_s, wait_for_event
 
 ALERT_AHEAD_S = 6 * 3600
 GROWTH_AHEAD_S = 1800
@@ -110,7 +110,7 @@ class DemandForecaster:
         try:
             while True:
                 worked_s = await self.sample()
-                await asyncio.sleep(max(_SAMPLE_EVERY_S, _REST_PER_WORK * worked_s))
+                await asyncio.sleep(max(until_tick_s(_SAMPLE_EVERY_S), _REST_PER_WORK * worked_s))
         finally:
             await asyncio.to_thread(self.save)
 

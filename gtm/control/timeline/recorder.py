@@ -40,11 +40,18 @@ class TimelineRecorder:
         self._idle: tuple[World, int] | None = None
         """The last state, and the audit log's revision, in which nothing was left to record."""
 
+    def is_behind(self, world: World) -> bool:
+        """Return whether `world` may have changes to record. Only `step` finds other audit records."""
+        if self._idle is None:
+            return True
+        recorded = self._idle[0]
+        return recorded.documents is not world.documents or not _same_sources(recorded, world)
+
     async def step(self, world: World, plan: RoutingPlan) -> bool:
         """Write one transaction. Return False if nothing is new. Raises what the store raises."""
         listing = await self._store.list(audit_log.HEAD, keys_only=True)
         audit_revision = max((entry.mod_revision for entry in listing.entries), default=0)
-        if self._idle and self._idle[1] == audit_revision and _same_sources(self._idle[0], world):
+        if self._idle and self._idle[1] == audit_revision and not self.is_behind(world):
             return False
         self._idle = None
         stored = await self._reader.read()

@@ -31,11 +31,14 @@ from gtm.model.plan import Liveness, RoutingPlan
 from gtm.model.world import World
 from gtm.policy.finding import Finding
 from gtm.store.etcd.space import Database
+from gtm.waiting import until_tick_s
 
 UPDATE_EVERY_S = 2.0
 LARGE_FLEET = 20_000
 """Above this many services times clusters, a scrape does not compute the list on the event loop."""
 MAX_REUSE_S = 10.0
+_INLINE_RECORDS = 32
+"""For a state with this few records, computing the list costs about as much as a thread switch."""
 
 
 class IncidentTracker:
@@ -58,10 +61,12 @@ class IncidentTracker:
             if world.documents is not analyzed:
                 self._findings = await asyncio.to_thread(routing_findings, world)
                 analyzed = world.documents
-            if self._manager.ready:
+            if self._manager.ready and len(world.revisions) <= _INLINE_RECORDS:
+                self.update()
+            elif self._manager.ready:
                 await self.update_in_thread()
             rest_s = min(MAX_PAUSE_S, PAUSE_FACTOR * (time.monotonic() - started_s))
-            await asyncio.sleep(max(UPDATE_EVERY_S, rest_s))
+            await asyncio.sleep(max(until_tick_s(UPDATE_EVERY_S), rest_s))
 
     @property
     def latest(self) -> list[Incident]:

@@ -14,7 +14,7 @@ import msgspec
 import structlog
 
 from gtm.control.manager_protocol import Manager
-from gtm.control.views.decision_log import Decision, decisions_between
+from gtm.control.views.decision_log import Decision, decisions_between, may_have_decisions
 from gtm.model.plan import RoutingPlan
 
 _log = structlog.get_logger()
@@ -87,8 +87,13 @@ class DecisionBuffer:
 
     async def _follow(self) -> None:
         changed = asyncio.Event()
-        unsubscribe = self._manager.subscribe(lambda _cycle: changed.set())
         before = (self._manager.world, self._manager.plan)
+
+        def on_cycle(_cycle: object) -> None:
+            if may_have_decisions(before, (self._manager.world, self._manager.plan)):
+                changed.set()
+
+        unsubscribe = self._manager.subscribe(on_cycle)
         try:
             while True:
                 await changed.wait()

@@ -43,6 +43,16 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True):
     """The reason for the change."""
 
 
+def may_have_decisions(before: tuple[World, RoutingPlan], after: tuple[World, RoutingPlan]) -> bool:
+    """Return False if `decisions_between` is sure to find none. This compares no services."""
+    (old_world, old), (new_world, new) = before, after
+    return (
+        old_world.overrides is not new_world.overrides
+        or old.services is not new.services
+        or old.clusters != new.clusters
+    )
+
+
 def decisions_between(before: tuple[World, RoutingPlan], after: tuple[World, RoutingPlan]) -> list[Decision]:
     """Return all differences: overrides first, then health, then traffic splits."""
     old_world, old = before

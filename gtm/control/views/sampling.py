@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import structlog
 
 from gtm.control.manager_protocol import Manager
-from gtm.waiting import cancel_and_wait
+from gtm.waiting import cancel_and_wait, until_tick_s
 
 _log = structlog.get_logger()
 PAUSE_FACTOR = 10
@@ -39,4 +39,6 @@ async def _sample(manager: Manager, take_sample: Callable[[], Awaitable[None]], 
             await take_sample()
         except Exception:  # a gap in a chart must not stop the manager
             _log.exception("history_sample_failed")
-        await asyncio.sleep(max(every_s, min(MAX_PAUSE_S, PAUSE_FACTOR * (time.monotonic() - started_s))))
+        await asyncio.sleep(
+            max(until_tick_s(every_s), min(MAX_PAUSE_S, PAUSE_FACTOR * (time.monotonic() - started_s)))
+        )

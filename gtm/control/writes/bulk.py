@@ -21,7 +21,7 @@ from gtm.store.bulk import staging
 from gtm.store.bulk.staging import Progress, Staged
 from gtm.store.bulk.stored_format import Previous, Write
 from gtm.store.protocol import Store
-from gtm.waiting import cancel_and_wait
+from gtm.waiting import cancel_and_wait, until_tick_s
 
 RECOVER_EVERY_S = 5.0
 _VISIBLE_WITHIN_S = 20.0
@@ -138,7 +138,7 @@ class BulkRecovery:
 
     async def _recover_periodically(self) -> None:
         while True:
-            await asyncio.sleep(RECOVER_EVERY_S)
+            await asyncio.sleep(until_tick_s(RECOVER_EVERY_S))
             if not self._manager.connected:
                 continue
             # An outage has its own alert, and etcd denies these writes to DNS nodes.

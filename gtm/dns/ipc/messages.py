@@ -13,7 +13,8 @@ COMPILED = "compiled"
 class WorkerCommand(msgspec.Struct, frozen=True):
     """A supervisor command: status, load (from the attached file descriptor), serial, watch or quit.
 
-    `watch` replaces the removed `names` whose queries the worker counts.
+    `watch` replaces the removed `names` whose queries the worker counts. `share_poller` asks the worker to
+    send its epoll descriptor over the attached socket.
     """
 
     op: str

@@ -34,6 +34,7 @@ class ControlSocket:
         self._poller = poller
         self._execute = execute
         self._supervisors: dict[int, socket.socket] = {}
+        self._activity_socket: socket.socket | None = None
         self._listener = bind_control(options.state_dir, options.worker_index)
         poller.register(self._listener.fileno(), select.EPOLLIN)
 
@@ -48,13 +49,22 @@ class ControlSocket:
                 self._supervisors[sock.fileno()] = sock
                 self._poller.register(sock.fileno(), select.EPOLLIN)
 
+    def share_poller(self, socket_fd: int) -> None:
+        """Send the epoll descriptor over a supervisor's socket, which stays open until this process exits."""
+        if self._activity_socket is not None:
+            self._activity_socket.close()
+        self._activity_socket = socket.socket(fileno=socket_fd)
+        tls = self._options.server.tls
+        if not (tls.quic or tls.https):  # the poller does not cover their sockets
+            socket.send_fds(self._activity_socket, [b"\0"], [self._poller.fileno()])
+
     def _receive(self, fd: int) -> None:
         sock = self._supervisors[fd]
         try:
-            message, table_fds, _, _ = socket.recv_fds(sock, 65536, 1)
+            message, attached_fds, _, _ = socket.recv_fds(sock, 65536, 1)
             if not message:
                 raise ConnectionResetError
-            status = self._execute(_COMMAND_DECODER.decode(message), table_fds)
+            status = self._execute(_COMMAND_DECODER.decode(message), attached_fds)
             sock.send(msgspec.json.encode(status))
         except BlockingIOError:
             return
@@ -67,6 +77,8 @@ class ControlSocket:
         """Close the sockets, and remove the worker's files unless its replacement has taken them over."""
         for sock in (*self._supervisors.values(), self._listener):
             sock.close()
+        if self._activity_socket is not None:
+            self._activity_socket.close()
         slot, state_dir = self._options.worker_index, self._options.state_dir
         if read_worker_pid(state_dir, slot) == os.getpid():
             socket_path(state_dir, slot).unlink(missing_ok=True)

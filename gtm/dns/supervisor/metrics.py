@@ -45,6 +45,8 @@ class WorkerCounters:
     def add(self, worker_index: int, status: WorkerStatus) -> None:
         """Add the increase since the worker's last status. A new process starts from zero."""
         previous = self._last_status.get(worker_index)
+        if status == previous:
+            return
         if previous is None or previous.pid != status.pid:
             previous = WorkerStatus(status.protocol, status.pid, (), "", 0)
         self._last_status[worker_index] = status

@@ -7,6 +7,7 @@ The supervisor answers no queries. If it dies, the workers keep serving and the 
 import asyncio
 import contextlib
 import fcntl
+import math
 import os
 import socket
 import time
@@ -43,7 +44,8 @@ from gtm.waiting import cancel_and_wait
 
 MAX_STATE_AGE_S = 86400.0
 _PUBLISH_TIMEOUT_S = 10.0
-_CONFIRM_INTERVAL_S = 60.0
+_CONFIRMS_PER_MAX_AGE = 100
+"""How often an unchanged table's timestamp is renewed within `max_state_age_s`. Each time is a disk write."""
 _RENEW_INTERVAL_S = 3600.0
 
 _log = structlog.get_logger()
@@ -78,7 +80,7 @@ class WorkerPool:
         self._published: AnswerTable | None = None
         self._saver = TableSaver(state_dir)
         self._table_fd: int | None = None
-        self._confirmed_at = 0.0
+        self._confirmed_at = -math.inf
         self._secrets_error = self._signing_error = ""
         self._loop_status = ""
         self._locks: list[socket.socket | IO[str]] = []
@@ -156,6 +158,7 @@ class WorkerPool:
             if changed:
                 self._share_table(table)
             if changed or self.disk_error:
+                self._confirmed_at = current_at
                 self._saver.save(table, current_at)
             self._is_stale = False
             self._published = table
@@ -164,11 +167,15 @@ class WorkerPool:
                     *(self._sync_worker(slot, table, should_load=changed) for slot in self._slots)
                 )
             self._publishes.inc()
-            if not changed and time.monotonic() - self._confirmed_at > _CONFIRM_INTERVAL_S:
-                self._confirmed_at = time.monotonic()
+            if current_at - self._confirmed_at > self._max_state_age_s / _CONFIRMS_PER_MAX_AGE:
+                self._confirmed_at = current_at
                 self._saver.confirm(current_at)
             await self._saver.written()
             await self.notifier.published(table, self._keys())
+
+    async def sync_removed_names(self) -> None:
+        """Make the workers count the queries for `removed_names` now, instead of after their next check."""
+        await self.digests()
 
     def _share_table(self, table: AnswerTable | None) -> None:
         """Put the table in a memfd for the workers to load."""

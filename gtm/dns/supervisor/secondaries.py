@@ -63,6 +63,7 @@ class Secondaries:
         self._table: AnswerTable | None = None
         self._versions: Mapping[bytes, ZoneVersion] = {}
         self._watches: dict[Server, dict[bytes, _Watch]] = {}
+        self._has_new_table = asyncio.Event()
         self.alerts: Mapping[str, str] = {}
         self._failing_gauge = Gauge(
             "gtm_dns_secondary_failing_zones",
@@ -100,6 +101,7 @@ class Secondaries:
         if watches.keys() != self._watches.keys():
             self._failing_gauge.clear()
         self._table, self._versions, self._watches = table, versions, dict(watches)
+        self._has_new_table.set()
 
     async def run(self, publish_again: Callable[[], None]) -> None:
         """Poll until cancelled. Calls `publish_again` when a serial must rise."""
@@ -107,6 +109,9 @@ class Secondaries:
         hour = hour_of(time.time())
         async with asyncio.TaskGroup() as group:
             while True:
+                if not (self._versions or self._watches or self.alerts):
+                    self._has_new_table.clear()
+                    await self._has_new_table.wait()
                 await asyncio.sleep(_TICK_S)
                 previous_hour, hour = hour, hour_of(time.time())
                 if self._versions and (self._min_serials or hour != previous_hour):

@@ -15,9 +15,13 @@ import structlog
 
 from gtm.dns.ipc.messages import PROTOCOL, WorkerCommand, WorkerStatus
 from gtm.dns.ipc.state_dir import connect_control, pid_path
+from gtm.dns.supervisor.worker_activity import WorkerActivity
 from gtm.retry import Backoff
+from gtm.waiting import until_tick_s
 
 LIVENESS_INTERVAL_S = 0.15
+IDLE_LIVENESS_INTERVAL_S = 2.0
+"""Applies while a worker's counters stand still. An unread query or an exit starts a check at once."""
 LIVENESS_TIMEOUT_S = 0.5
 _START_TIMEOUT_S = 60.0
 """Generous because a live worker may be starved of CPU. An exit is detected immediately."""
@@ -69,15 +73,13 @@ class WorkerSlot:
         """Check liveness until cancelled, and replace an unresponsive worker."""
         backoff, failures = Backoff(0.1, 5.0), 0
         while True:
+            started_at = asyncio.get_running_loop().time()
             try:
-                started_at = asyncio.get_running_loop().time()
-                while True:
-                    await asyncio.sleep(LIVENESS_INTERVAL_S)
-                    await self.send_command(WorkerCommand("status"))
-                    if asyncio.get_running_loop().time() - started_at > _STABLE_AFTER_S:
-                        failures = 0
+                await self._check_until_unresponsive()
             except WorkerUnresponsive as error:
                 _log.warning("dns_worker_replaced", slot=self.index, reason=str(error))
+            if asyncio.get_running_loop().time() - started_at > _STABLE_AFTER_S:
+                failures = 0
             if failures:  # the first replacement starts at once
                 await asyncio.sleep(backoff.delay_s(failures - 1))
             failures += 1
@@ -85,6 +87,31 @@ class WorkerSlot:
                 await self._start()
             except WorkerUnresponsive as error:
                 _log.error("dns_worker_not_started", slot=self.index, reason=str(error))
+
+    async def _check_until_unresponsive(self) -> None:
+        """Raises WorkerUnresponsive."""
+        with contextlib.ExitStack() as stack:
+            activity = await self._watch_activity(stack)
+            previous = None
+            while True:
+                status = await self.send_command(WorkerCommand("status"))
+                if activity is None or status != previous:
+                    previous = status
+                    await asyncio.sleep(LIVENESS_INTERVAL_S)
+                elif await activity.wait(until_tick_s(IDLE_LIVENESS_INTERVAL_S)):
+                    previous = None
+
+    async def _watch_activity(self, stack: contextlib.ExitStack) -> WorkerActivity | None:
+        """Return None if the worker must be polled even when it is idle. Raises WorkerUnresponsive."""
+        try:
+            activity = stack.enter_context(contextlib.closing(WorkerActivity()))
+        except OSError:
+            return None
+        async with self._lock:
+            command = WorkerCommand("share_poller")
+            status = await self._exchange(command, LIVENESS_TIMEOUT_S, activity.worker_end.fileno())
+            self._on_status(self.index, status)
+        return activity if activity.receive_poller() else None
 
     async def send_command(
         self, command: WorkerCommand, timeout_s: float = LIVENESS_TIMEOUT_S
@@ -125,14 +152,18 @@ class WorkerSlot:
             self._child_pid = None
         return bool(exited_pid)
 
-    async def _exchange(self, command: WorkerCommand, timeout_s: float) -> WorkerStatus:
+    async def _exchange(
+        self, command: WorkerCommand, timeout_s: float, attached_fd: int | None = None
+    ) -> WorkerStatus:
         loop = asyncio.get_running_loop()
+        if command.op == "load":
+            attached_fd = self.table_fd
         try:
             async with asyncio.timeout(timeout_s):
                 if self._sock is None:
                     self._sock = connect_control(self._state_dir, self.index)
-                if command.op == "load" and self.table_fd is not None:
-                    socket.send_fds(self._sock, [msgspec.json.encode(command)], [self.table_fd])
+                if attached_fd is not None:
+                    socket.send_fds(self._sock, [msgspec.json.encode(command)], [attached_fd])
                 else:
                     await loop.sock_sendall(self._sock, msgspec.json.encode(command))
             pid = self._child_pid or (self.status.pid if self.status else 0)

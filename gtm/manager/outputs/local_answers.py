@@ -23,7 +23,7 @@ from gtm.model.syntax.target_address import target_name
 from gtm.model.vote import AddressVote, LocalAnswer, TargetVotes
 from gtm.model.world import World
 from gtm.routing.local_plan import LocalResults, plan_with_local_results
-from gtm.waiting import wait_for_event
+from gtm.waiting import until_tick_s, wait_for_event
 from gtm.witness.local_gateways import LocalGatewayProbes, clusters_without_quorum
 from gtm.witness.loop import WitnessLoop
 from gtm.witness.settings import WitnessTiming
@@ -168,6 +168,7 @@ class LocalAnswers:
         self._world: World | None = None
         self._quorum_inputs: object = None
         self._wake = asyncio.Event()
+        self._has_new_results = asyncio.Event()
         witness.checker.change_callbacks.append(self._wake.set)
         self.differences: tuple[LocalAnswer, ...] = ()
         """How the published answers differ from the plan."""
@@ -199,10 +200,18 @@ class LocalAnswers:
             group.create_task(self._probe_gateways())
             group.create_task(self._save_results())
             while True:
-                await wait_for_event(self._wake, _POLL_S)
+                await wait_for_event(self._wake, _POLL_S if self._may_narrow() else None)
                 self._wake.clear()
                 if self._world is not None and self._refresh(self._world):
+                    self._has_new_results.set()
                     on_change()
+
+    def _may_narrow(self) -> bool:
+        """Return False if no loss of quorum can change the answers before the next check result does."""
+        checker = self._witness.checker
+        if self._outages or checker.saved_votes or self.results != NO_FAILURES:
+            return True
+        return any(map(_has_failure, checker.votes().values()))
 
     def _reaches_store(self) -> bool:
         return self._connected() and not self._witness.write_failing
@@ -253,11 +262,16 @@ class LocalAnswers:
                 }
                 await self._gateways.probe(world, self._outages)
                 self._wake.set()
-            await asyncio.sleep(began_s + self._settings.probe_interval_s - time.monotonic())
+            interval_s = self._settings.probe_interval_s
+            await asyncio.sleep(
+                began_s + interval_s - time.monotonic() if self._outages else until_tick_s(interval_s)
+            )
 
     async def _save_results(self) -> None:
         while True:
+            await self._has_new_results.wait()
             await asyncio.sleep(_POLL_S)
+            self._has_new_results.clear()
             if self.results != self._saved:
                 self._saved = self.results
                 await asyncio.to_thread(_save, self._path, self._saved)

@@ -27,10 +27,11 @@ from gtm.store.codec import KeyKind, parse_store_key
 from gtm.store.follower import Follower
 from gtm.store.protocol import Store
 from gtm.supervision import contained
-from gtm.waiting import wait_for_event
+from gtm.waiting import until_tick_s, wait_for_event
 
 _log = structlog.get_logger()
 TICK_S = 0.25
+CLOCK_INTERVAL_S = 1.0
 BACKUP_WRITE_DELAY_S = 0.1
 """How long to leave a ledger write to its preferred planner. The clock uses `BACKUP_CLOCK_DELAY_S`."""
 BACKUP_CLOCK_DELAY_S = 0.5
@@ -78,12 +79,14 @@ class Planner:
         self._outputs = tuple(outputs)
         self._ledger_writer = LedgerWriter(store, registry)
         self._silence_watch = SilenceWatch(silence_after_s)
-        self._clock_watch = ClockWatch()
+        self._clock_watch = ClockWatch(CLOCK_INTERVAL_S - TICK_S / 2)  # a tick may come slightly early
+        self._has_advanced_clock = False
         self._offline_expiry = OfflineExpiry()
         self._backlog = Backlog.EMPTY
         self._phase = Phase.IDLE
         self._due = asyncio.Event()
         """Wakes the plan loop. It is set while the backlog is due."""
+        self._has_minor_change = asyncio.Event()
         self._timers: dict[Callable[[], None], asyncio.TimerHandle] = {}
         self._latest_world: World | None = None
         self._changed_keys: frozenset[str] = frozenset()
@@ -149,6 +152,7 @@ class Planner:
         self._changed_keys |= changed_keys
         if changed_keys and all(_key_kind(key) in _MINOR_KINDS for key in changed_keys):
             self._send(PlannerEvent.MINOR_CHANGE)
+            self._has_minor_change.set()
         else:
             self._backlog_received_ns = self._backlog_received_ns or time.time_ns()
             self._send(PlannerEvent.URGENT_CHANGE)
@@ -253,10 +257,20 @@ class Planner:
             if outcome.error:
                 self._metrics.failures.inc()
 
+    async def _next_tick(self) -> None:
+        """Wait for a tick. The only witness has no other heartbeats to time, so it ticks with plan time."""
+        world = self._follower.world
+        is_alone = self._follower.connected and world.witnesses().keys() == {self._name}
+        if is_alone and self._has_advanced_clock:
+            await wait_for_event(self._has_minor_change, until_tick_s(CLOCK_INTERVAL_S))
+        else:
+            await asyncio.sleep(until_tick_s(TICK_S))
+        self._has_minor_change.clear()
+
     async def _tick_loop(self) -> None:
         """Drive the time-based checks. They propose writes, and the store decides which planner wins."""
         while True:
-            await asyncio.sleep(TICK_S)
+            await self._next_tick()
             self._send(PlannerEvent.TICK)
             world = self._follower.world
             now = time.monotonic()
@@ -271,13 +285,18 @@ class Planner:
             )
             if advance is not None:
                 self._ledger_writer.advance(advance)
+                self._has_advanced_clock = True
 
 
 def _is_small(before: Cycle, world: World, changed_keys: frozenset[str]) -> bool:
     """Return whether a change affects few services. An agent joining or leaving affects its whole cluster."""
+    has_timers = (
+        before.memory is None or before.memory.pending_services or before.plan.next_change_at is not None
+    )
+    effective_keys = changed_keys if has_timers else changed_keys - {keys.CLOCK}
     return (
         0 < len(changed_keys) <= SMALL_CHANGE_LIMIT
-        and all(_key_kind(key) in _SINGLE_SERVICE_KINDS for key in changed_keys)
+        and all(_key_kind(key) in _SINGLE_SERVICE_KINDS for key in effective_keys)
         and len(before.world.heartbeats) == len(world.heartbeats)
         and not before.is_partial
         and not before.is_rebalancing

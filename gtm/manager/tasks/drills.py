@@ -16,7 +16,7 @@ import structlog
 from gtm.control.drills.kill_switch import read
 from gtm.control.drills.local_runner import LocalControl
 from gtm.control.drills.repository import DrillRepository
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager_protocol import Manager, wait_for_state
 from gtm.control.writes.transactions import Actor
 from gtm.drill.probes import NoLab
 from gtm.drill.records import State
@@ -25,18 +25,21 @@ from gtm.drill.schedule import is_due
 from gtm.model.document import DrillPlan
 from gtm.model.errors import GtmError, StaleWrite, StoreUnavailable
 from gtm.model.override import DRILL_PREFIX
+from gtm.model.world import World
 from gtm.store import keys
 from gtm.store.leader_election import Election
-from gtm.waiting import cancel_and_wait
+from gtm.waiting import cancel_and_wait, until_tick_s
 
 _log = structlog.get_logger()
 ROLE = "drills"
 POLL_INTERVAL_S = 1.0
 SCHEDULE_INTERVAL_S = 10.0
+_ORPHAN_INTERVAL_S = 10.0
+"""Without drill overrides, only records that no longer affect traffic can be left to remove."""
 
 
 async def clean_up_drills(manager: Manager) -> None:
-    """Clean up abandoned and stopped drills about once a second, until cancelled."""
+    """Clean up abandoned and stopped drills until cancelled: once a second while one has an override."""
     repository = DrillRepository(manager)
     while True:
         if manager.connected and manager.ready:
@@ -47,6 +50,11 @@ async def clean_up_drills(manager: Manager) -> None:
             if removed:
                 _log.info("drill_overrides_ended", overrides=removed)
         await asyncio.sleep(random.uniform(0.5, 1.0) * POLL_INTERVAL_S)  # noqa: S311 - spreads managers
+        await wait_for_state(manager, _has_drill_override, until_tick_s(_ORPHAN_INTERVAL_S))
+
+
+def _has_drill_override(world: World) -> bool:
+    return any(name.startswith(DRILL_PREFIX) for name in world.overrides)
 
 
 class DrillSchedule:
@@ -71,7 +79,7 @@ class DrillSchedule:
                 if plans and self._election.leading:
                     with suppress(StoreUnavailable):  # the next pass retries
                         await self.run_due(plans, dt.datetime.now(dt.UTC))
-                await asyncio.sleep(SCHEDULE_INTERVAL_S)
+                await asyncio.sleep(until_tick_s(SCHEDULE_INTERVAL_S))
         finally:
             if campaign is not None:
                 await cancel_and_wait(campaign)

@@ -10,7 +10,7 @@ from contextlib import nullcontext, suppress
 
 import structlog
 
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager_protocol import Manager, wait_for_state
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.rollout.machine import advance
 from gtm.store import codec, keys
@@ -22,8 +22,9 @@ POLL_INTERVAL_S = 0.5
 
 
 async def drive_rollouts(manager: Manager, supervisor: TaskSupervisor | None = None) -> None:
-    """Advance all rollouts about twice a second, until cancelled."""
+    """Advance all rollouts about twice a second while any exist, until cancelled."""
     while True:
+        await wait_for_state(manager, lambda world: world.rollouts)
         if manager.connected and manager.ready:
             with suppress(StoreUnavailable):  # the next pass retries
                 await advance_rollouts(manager, supervisor)

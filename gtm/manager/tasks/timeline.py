@@ -1,14 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Keeps the timeline up to date. It polls, so it adds no work to a planning cycle."""
+"""Keeps the timeline up to date. It records after a pause, so it never delays a planning cycle."""
 
 import asyncio
 from contextlib import suppress
 
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager_protocol import Manager, wait_for_state
 from gtm.control.timeline.recorder import TimelineRecorder
 from gtm.model.errors import StaleWrite, StoreUnavailable
+from gtm.waiting import until_tick_s
 
 POLL_INTERVAL_S = 0.5
+_AUDIT_INTERVAL_S = 2.0
+"""How often to look for audit records of operations that changed no state."""
 _MAX_DEFERRALS = 10
 
 
@@ -17,7 +20,9 @@ async def record_timeline(manager: Manager) -> None:
     recorder = TimelineRecorder(manager.store)
     deferrals = 0
     while True:
-        await asyncio.sleep(POLL_INTERVAL_S)
+        await wait_for_state(manager, recorder.is_behind, until_tick_s(_AUDIT_INTERVAL_S))
+        if deferrals or recorder.is_behind(manager.world):
+            await asyncio.sleep(until_tick_s(POLL_INTERVAL_S))
         if not (manager.connected and manager.ready):
             continue
         if not manager.settled() and deferrals < _MAX_DEFERRALS:

@@ -4,10 +4,12 @@
 import asyncio
 import os
 import signal
+import socket
 import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 
@@ -138,6 +140,23 @@ async def test_a_dead_or_stopped_worker_is_replaced(pool: WorkerPool, number: si
 
     await until_answered(replaced)
     assert not is_running(victim)
+
+
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
+async def test_an_exit_or_an_unread_query_ends_the_wait_for_an_idle_worker(port, tmp_path, number) -> None:
+    options = ServerOptions().to_text()
+    arguments = [f"--listen=127.0.0.1:{port}", f"--options={options}"]
+    slot = WorkerSlot(0, tmp_path, (("127.0.0.1", port),), lambda *_: None, lambda: arguments, options)
+    await slot.start()
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(slot._kill, None)
+        activity = await slot._watch_activity(stack)
+        assert not await activity.wait(0.05)
+        os.kill(slot.status.pid, number)
+        await asyncio.to_thread(os.waitid, os.P_PID, slot.status.pid, os.WEXITED | os.WSTOPPED | os.WNOWAIT)
+        if number == signal.SIGSTOP:
+            stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)).sendto(b"query", ("127.0.0.1", port))
+        assert await activity.wait(90)
 
 
 async def test_a_machine_without_room_for_a_process_gets_its_worker_later(port: int, tmp_path: Path) -> None:

@@ -1,14 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """`gtm up` as users run it: reloads, restarts, the other commands, and errors at start."""
 
+import json
 import signal
 import socket
+from collections import defaultdict
 
 import aiohttp
 import pytest
 
+from gtm.files.changes import file_stamps
+from gtm.model.ids import Position
 from tests.support.standalone import Standalone, zone
-from tests.support.waiting import until
+from tests.support.waiting import until, until_answered
 
 pytestmark = pytest.mark.integration
 
@@ -18,6 +22,27 @@ def up(tmp_path):
     found = Standalone(tmp_path)
     found.file.write_text(zone())
     return found
+
+
+async def test_nothing_is_written_at_rest_and_kill_9_does_not_lower_the_position(up):
+    positions_by_files = defaultdict(set)
+
+    async def position():
+        return Position.parse(json.loads((await up.gtm("status", "--json")).out)["position"])
+
+    async def advances_without_writes():
+        positions = positions_by_files[file_stamps(sorted(up.state.rglob("*")))]
+        is_long_enough = positions and max(positions).revision - min(positions).revision >= 7
+        positions.add(await position())
+        return is_long_enough  # seven revisions include a heartbeat
+
+    up.file.write_text(zone())
+    async with up.running():
+        await until_answered(advances_without_writes, pause_s=3)
+        before = await position()
+        await up.stop(signal.SIGKILL)
+        await up.start()
+        assert await position() > before
 
 
 async def test_the_file_is_reloaded_and_its_last_good_version_survives_errors_and_kill_9(up, tmp_path):

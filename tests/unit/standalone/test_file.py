@@ -3,10 +3,13 @@
 
 import asyncio
 import errno
+import select
 import socket
+import subprocess
 
 import pytest
 
+from gtm.files.path_events import PathEvents
 from gtm.files.watcher import FileWatcher
 from gtm.model.errors import ConfigError
 from gtm.model.world import World
@@ -70,6 +73,31 @@ async def test_a_version_may_be_partial_if_it_lost_the_previous_ending(path, wor
     written.replace(path)
     await watcher.settled()
     assert watcher.may_be_partial(previous, current) == expected
+
+
+@pytest.mark.parametrize(
+    ("command", "is_reported"),
+    [
+        ("echo new > v1/file", True),
+        ("mv v2/file v1/file", True),
+        ("rm v1/file", True),
+        ("mv v1 v0", True),
+        ("ln -s v2 next && mv -T next data", True),
+        ("ln -sf v2/file file", True),
+        ("cat file > v1/other && touch other v2/file", False),
+    ],
+)
+def test_a_change_anywhere_on_the_path_causes_an_event(tmp_path, command, is_reported):
+    config_map = "mkdir v1 v2 && touch v1/file v2/file && ln -s v1 data && ln -s data/file file"
+    subprocess.run(["sh", "-c", config_map], cwd=tmp_path, check=True)
+    events = PathEvents(tmp_path / "file")
+    poller = select.poll()
+    poller.register(events.descriptor, select.POLLIN)
+    assert events.watch()
+    subprocess.run(["sh", "-c", command], cwd=tmp_path, check=True)
+    assert bool(poller.poll(0)) == is_reported
+    assert events.watch() == (tmp_path / "file").exists()
+    assert not poller.poll(0)
 
 
 async def test_a_file_is_not_read_while_its_writer_pauses(path):

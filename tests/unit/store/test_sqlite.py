@@ -2,6 +2,7 @@
 """What the SQLite store adds to the store contract: durability, limits, and errors about its file."""
 
 import asyncio
+import shutil
 import sqlite3
 import sys
 import threading
@@ -11,7 +12,7 @@ import pytest
 
 from gtm.model.errors import ConfigError, NotSaved
 from gtm.store.protocol import Batch, Compare, Delete, DeletePrefix, Listing, Put
-from gtm.store.sqlite import MAX_HISTORY_REVISIONS, SqliteStore
+from gtm.store.sqlite import MAX_HISTORY_REVISIONS, MAX_UNSAVED_REVISIONS, SqliteStore
 from tests.support.waiting import until
 
 WRITER = """
@@ -39,6 +40,39 @@ async def reopened(path) -> Listing:
     listing = await store.list()
     await store.close()
     return listing
+
+
+async def after_crash(path) -> Listing:
+    """Return what a process would find if this one were killed now."""
+    for file in path.parent.glob(f"{path.name}*"):
+        shutil.copy(file, file.with_name(f"crashed-{file.name}"))
+    return await reopened(path.with_name(f"crashed-{path.name}"))
+
+
+async def test_lazy_keys_are_rarely_written_and_a_crash_never_lowers_the_revision(path):
+    store = SqliteStore(path, deferred_prefixes=["clock"], lazy_keys=["clock"])
+
+    async def saved_after(*times):
+        for time in times:
+            await store.commit([], [Put("clock", b"%d" % time)])
+        await until(lambda: not store._save_needed.is_set())
+        await asyncio.wrap_future(store._thread.submit(int))  # runs after a write that has begun
+        saved = await after_crash(path)
+        assert saved.revision >= (await store.list()).revision
+        return int(saved.entries[0].value)
+
+    assert await saved_after(1) == 1
+    assert await saved_after(*range(MAX_UNSAVED_REVISIONS)) == 1
+    assert await saved_after(1000) == 1000
+    assert await saved_after(1001) == 1000
+    await store.commit([], [Put("other", b"")])
+    assert await saved_after(1002) == 1001
+    store.save_soon()
+    assert await saved_after() == 1002
+    assert await saved_after(1003) == 1002
+    before = await store.list()
+    await store.close()
+    assert await reopened(path) == before
 
 
 async def test_a_reopened_store_has_the_same_entries_revisions_and_leases(path):

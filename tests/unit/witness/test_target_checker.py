@@ -73,6 +73,7 @@ async def witness(store, settings=QUICK, checks=None):
     registry = CollectorRegistry()
     view = WitnessView("eu", store, registry)
     loop = WitnessLoop("eu", "eu", store, None, lambda: view.world, settings, registry, check_settings=checks)
+    view.change_callbacks.append(loop.checker.on_state_change)
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(view.run()), group.create_task(loop.run())]
         yield registry
