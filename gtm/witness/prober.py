@@ -37,7 +37,10 @@ class Prober:
     descriptors, has no result, so that it does not count as a failure.
     """
 
-    def __init__(self, identity: "IdentityFiles | None", timeout_s: float) -> None:
+    def __init__(
+        self, identity: "IdentityFiles | None", timeout_s: float, *, stagger_s: float = PROBE_STAGGER_S
+    ) -> None:
+        self._stagger_s = stagger_s
         self._identity = identity
         self._timeout_s = timeout_s
         self._probes: dict[WitnessTarget, WitnessProbe] = {}
@@ -51,7 +54,7 @@ class Prober:
         async with asyncio.TaskGroup() as group:
             for target, probe in list(self._probes.items()):
                 tasks[target] = group.create_task(probe.probe(self._timeout_s))
-                await asyncio.sleep(PROBE_STAGGER_S)
+                await asyncio.sleep(self._stagger_s)
         results = {target: task.result() for target, task in tasks.items()}
         errors = {target: result.reason for target, result in results.items() if result.local_error}
         for error in set(errors.values()) - set(self.local_errors.values()):

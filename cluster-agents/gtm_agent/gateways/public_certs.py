@@ -13,6 +13,7 @@ import structlog
 
 from gtm.federation.identity.file_watcher import POLL_S
 from gtm.model.errors import ConfigError
+from gtm.waiting import until_tick_s
 from gtm_agent.settings import GatewaySettings
 
 _log = structlog.get_logger()
@@ -47,7 +48,7 @@ class PublicCertificateWatcher:
     async def run(self, on_change: Callable[[], None]) -> None:
         """Call `on_change` after each renewal; runs until cancelled."""
         while True:
-            await asyncio.sleep(POLL_S)
+            await asyncio.sleep(until_tick_s(POLL_S))
             if self._reload():
                 on_change()
 

@@ -11,7 +11,7 @@ from dataclasses import replace
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from gtm.federation.bundle import render_bundle
+from gtm.federation.bundle import Bundle, render_bundle
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.health.hysteresis import Thresholds
 from gtm.model.errors import ConfigError
@@ -44,7 +44,11 @@ class SelfProbe:
         self._gateways = gateways
         self._cluster_identity = cluster_identity
         self._on_change = on_change
-        self._prober = Prober(control_identity, TIMEOUT_S)
+        self._prober = Prober(
+            control_identity, TIMEOUT_S, stagger_s=0
+        )  # few targets, and no use for their RTT
+        self._bundle: Bundle | None = None
+        self._bundle_text = ""
         self._tally = ClusterProbeTally()
         self._up = Gauge(
             "gtm_gateway_self_probe",
@@ -92,12 +96,13 @@ class SelfProbe:
             identity = self._cluster_identity.current()
         except ConfigError:
             return []
-        bundle = render_bundle(identity.bundle)
+        if identity.bundle is not self._bundle:
+            self._bundle, self._bundle_text = identity.bundle, render_bundle(identity.bundle)
         domain = identity.spiffe_id.trust_domain
         return [
             target
             for gateway in self._gateways()
-            for target in gateway_listener_targets(self._cluster, gateway, domain, bundle)
+            for target in gateway_listener_targets(self._cluster, gateway, domain, self._bundle_text)
         ]
 
 

@@ -2,7 +2,6 @@
 """Polls an SVID's files for changes and exports its expiry as metrics. renewal.py renews SVIDs."""
 
 import asyncio
-import random
 from collections.abc import Callable
 from datetime import UTC, datetime
 
@@ -11,6 +10,7 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from gtm.federation.identity.svid_files import Identity, IdentityFiles
 from gtm.model.errors import ConfigError
+from gtm.waiting import until_tick_s
 
 log = structlog.get_logger()
 
@@ -63,7 +63,7 @@ async def watch_identity(
     previous = _read(files)
     alerted: Identity | None = None
     while True:
-        await asyncio.sleep(poll_s * random.uniform(0.8, 1.2))  # noqa: S311  # jitter, not for security
+        await asyncio.sleep(until_tick_s(poll_s))
         identity = _read(files)
         if identity is None:
             continue

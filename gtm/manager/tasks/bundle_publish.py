@@ -5,7 +5,6 @@ Writes only `trust/<own trust domain>`, and never publishes an empty bundle.
 """
 
 import asyncio
-import random
 
 import structlog
 
@@ -15,6 +14,7 @@ from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable, WireErro
 from gtm.store import keys
 from gtm.store.follower import Follower
 from gtm.store.protocol import Compare, Put, Store
+from gtm.waiting import until_tick_s
 
 _log = structlog.get_logger()
 
@@ -24,17 +24,20 @@ async def publish_own_bundle(
 ) -> None:
     """Keep the stored bundle synced with the one in the identity directory, until cancelled."""
     last_published: str | None = None
+    bundle: Bundle | None = None
+    text = ""
     while True:
         if follower.connected:
-            bundle = identity.current().bundle
-            text = render_bundle(bundle)
+            previous, bundle = bundle, identity.current().bundle
+            if bundle is not previous:
+                text = render_bundle(bundle)
             stored = follower.world.trust.get(bundle.trust_domain)
             if stored != text and must_publish(bundle, stored, last_published) and not bundle.trusts_nobody:
                 if await _put(store, follower, bundle.trust_domain, text):
                     last_published = text
             else:
                 last_published = text
-        await asyncio.sleep(random.uniform(0.5, 1.0) * check_interval_s)  # noqa: S311 - managers take turns
+        await asyncio.sleep(until_tick_s(check_interval_s))
 
 
 def must_publish(own_bundle: Bundle, stored_text: str | None, last_published: str | None) -> bool:

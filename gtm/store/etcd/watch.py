@@ -24,7 +24,7 @@ from gtm.model.errors import StoreUnavailable
 from gtm.store.etcd.channel import ATTEMPT_TIMEOUT_S, EtcdChannel, EtcdChannelPool, cancelled_from_outside
 from gtm.store.etcd.error_codes import Compacted, EtcdErrorClass, classify_etcd_error
 from gtm.store.protocol import Batch, Change
-from gtm.waiting import cancel_and_wait
+from gtm.waiting import cancel_and_wait, until_tick_s
 
 QUIET_S = 3.0
 """Seconds of silence after which a progress request checks that the member is alive."""
@@ -125,7 +125,8 @@ async def _read_responses(
             raise error_type(f"{stream.endpoint}: the watch received no response in time")
         while response is not None:
             yield response
-            response = await stream.receive(QUIET_S)
+            # Round down to a common tick, so that all quiet watches send their requests in one wake-up.
+            response = await stream.receive(QUIET_S * 2 / 3 + until_tick_s(QUIET_S / 3))
         await stream.send(etcdrpc.WatchRequest(progress_request=etcdrpc.WatchProgressRequest()))
 
 

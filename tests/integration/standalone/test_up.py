@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """`gtm up` as users run it: reloads, restarts, the other commands, and errors at start."""
 
-import json
 import signal
 import socket
 from collections import defaultdict
@@ -28,7 +27,7 @@ async def test_nothing_is_written_at_rest_and_kill_9_does_not_lower_the_position
     positions_by_files = defaultdict(set)
 
     async def position():
-        return Position.parse(json.loads((await up.gtm("status", "--json")).out)["position"])
+        return Position.parse((await up.gtm("status", "-o", "json")).json()["position"])
 
     async def advances_without_writes():
         positions = positions_by_files[file_stamps(sorted(up.state.rglob("*")))]
