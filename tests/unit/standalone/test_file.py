@@ -9,8 +9,8 @@ import subprocess
 
 import pytest
 
-from gtm.files.path_events import PathEvents
 from gtm.files.watcher import FileWatcher
+from gtm.files.write_events import PathEvents
 from gtm.model.errors import ConfigError
 from gtm.model.world import World
 from gtm.standalone import ports
