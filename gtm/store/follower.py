@@ -57,7 +57,7 @@ class Follower:
         self._await_listing = False
         self._metrics = _Metrics(registry)
         self._metrics.connected.set_function(lambda: float(self.connected))
-        self._metrics.show(self._world)
+        self._metrics.follow(lambda: self._world)
 
     @property
     def world(self) -> World:
@@ -98,7 +98,6 @@ class Follower:
                     next_changed, next_should_notify = await self._fold_item(next_item)
                     changed |= next_changed
                     should_notify = should_notify or next_should_notify
-                self._metrics.show(self._world)
                 if should_notify:
                     on_world(self._world, changed)
                     for callback in self.change_callbacks:
@@ -244,8 +243,8 @@ class _Metrics:
         self.batches = counter("batches", "Revisions applied")
         self.list_failures = counter("list_failures", "Listings that failed during an epoch update")
 
-    def show(self, world: World) -> None:
-        self.revision.set(world.position.revision)
-        self.epoch.set(world.position.epoch)
-        self.rejected.set(len(world.rejected))
-        self.held.set(len(world.held))
+    def follow(self, get_world: Callable[[], World]) -> None:
+        self.revision.set_function(lambda: get_world().position.revision)
+        self.epoch.set_function(lambda: get_world().position.epoch)
+        self.rejected.set_function(lambda: len(get_world().rejected))
+        self.held.set_function(lambda: len(get_world().held))

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The handlers for measured traffic, health check history and DNS query rates.
 
-The tables are in this process's memory. One thread updates and reads them, so they need no lock.
+The tables are in this process's memory. A thread updates and reads them. The event loop samples a small
+state itself, while that thread has no job.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.manager_protocol import Manager
 from gtm.control.views.address_checks import CheckTable, row_key
 from gtm.control.views.dns_rates import DnsRateTable
-from gtm.control.views.sampling import sampling
+from gtm.control.views.sampling import is_small_state, sampling
 from gtm.control.views.time_series import RETENTION_S
 from gtm.control.views.traffic import TrafficTable
 from gtm.model.errors import ConfigError
@@ -45,10 +46,11 @@ class TrafficReads:
         self._thread = ThreadPoolExecutor(1, "traffic")
         self._last_inputs: tuple[object, object, bool] = (None, None, False)
         self._rest_until = 0.0
+        self._jobs: set[object] = set()
 
     async def run(self, _application: web.Application) -> AsyncIterator[None]:
         """Take samples while the application runs (an aiohttp cleanup context)."""
-        async with sampling(self._manager, lambda: self._current(self._sample_dns), EVERY_S):
+        async with sampling(self._manager, self._sample, EVERY_S):
             yield
         self._thread.shutdown(wait=False)
 
@@ -83,7 +85,10 @@ class TrafficReads:
         range_s = _range_of(request)
         return json_response(await self._current(lambda: self._dns.read(time.time(), range_s)))
 
-    async def _current(self, read: Callable[[], Result]) -> Result:
+    async def _sample(self) -> None:
+        await self._current(self._sample_dns, may_run_inline=is_small_state(self._manager.world))
+
+    async def _current(self, read: Callable[[], Result], *, may_run_inline: bool = False) -> Result:
         """Bring the tables up to date, then call `read`."""
         world = self._manager.world
         plan = self._manager.plan
@@ -104,7 +109,12 @@ class TrafficReads:
                     self._rest_until = time.monotonic() + min(MAX_PAUSE_S, 4 * cost_s)
             return read()
 
-        return await asyncio.get_running_loop().run_in_executor(self._thread, work)
+        if may_run_inline and not self._jobs:
+            return work()
+        job = self._thread.submit(work)
+        self._jobs.add(job)
+        job.add_done_callback(self._jobs.discard)
+        return await asyncio.wrap_future(job)
 
     def _sample_dns(self) -> None:
         metrics = self._registry.restricted_registry([_QUERIES]).collect()

@@ -20,7 +20,7 @@ from gtm.control.diagnostics.etcd_space import database_of, etcd_shortage
 from gtm.control.diagnostics.service_health import services_failing_open
 from gtm.control.manager_protocol import Manager
 from gtm.control.views.local_answers import local_answers_of
-from gtm.control.views.sampling import MAX_PAUSE_S, PAUSE_FACTOR
+from gtm.control.views.sampling import MAX_PAUSE_S, PAUSE_FACTOR, is_small_state
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.incidents.facts import ProcessFacts
 from gtm.incidents.resources import routing_findings
@@ -37,8 +37,6 @@ UPDATE_EVERY_S = 2.0
 LARGE_FLEET = 20_000
 """Above this many services times clusters, a scrape does not compute the list on the event loop."""
 MAX_REUSE_S = 10.0
-_INLINE_RECORDS = 32
-"""For a state with this few records, computing the list costs about as much as a thread switch."""
 
 
 class IncidentTracker:
@@ -61,7 +59,7 @@ class IncidentTracker:
             if world.documents is not analyzed:
                 self._findings = await asyncio.to_thread(routing_findings, world)
                 analyzed = world.documents
-            if self._manager.ready and len(world.revisions) <= _INLINE_RECORDS:
+            if self._manager.ready and is_small_state(world):
                 self.update()
             elif self._manager.ready:
                 await self.update_in_thread()

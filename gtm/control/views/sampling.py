@@ -9,12 +9,19 @@ from contextlib import asynccontextmanager
 import structlog
 
 from gtm.control.manager_protocol import Manager
+from gtm.model.world import World
 from gtm.waiting import cancel_and_wait, until_tick_s
 
 _log = structlog.get_logger()
 PAUSE_FACTOR = 10
 """The loop rests at least this many times as long as a sample took, so that it never crowds out planning."""
 MAX_PAUSE_S = 30.0
+_SMALL_STATE_RECORDS = 32
+
+
+def is_small_state(world: World) -> bool:
+    """Return whether a sample of this state costs about as little as the switch to a thread."""
+    return len(world.revisions) <= _SMALL_STATE_RECORDS
 
 
 @asynccontextmanager

@@ -245,7 +245,7 @@ class LocalAnswers:
         while True:
             began_s = time.monotonic()
             world = self._world
-            if world is not None:
+            if world is not None and (world.profiles or self._outages):
                 active = {
                     name for name, cluster in world.clusters().items() if cluster.spec.state == "active"
                 }
@@ -261,7 +261,7 @@ class LocalAnswers:
                     if outage.update(began_s, has_quorum=name not in without_quorum)
                 }
                 await self._gateways.probe(world, self._outages)
-                self._wake.set()
+            self._wake.set()
             interval_s = self._settings.probe_interval_s
             await asyncio.sleep(
                 began_s + interval_s - time.monotonic() if self._outages else until_tick_s(interval_s)

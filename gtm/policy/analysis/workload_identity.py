@@ -58,12 +58,12 @@ def unenforced_policy_alerts(world: World) -> list[str]:
     if settings is not None and settings.spec.enforce:
         return []
     documents = world.documents_of(AuthorizationPolicy, PeerAuthentication)
+    if not documents:
+        return []
     ordered = [documents[key] for key in sorted(documents, key=lambda key: (world.created.get(key, 0), key))]
     policies = [document for document in ordered if isinstance(document, AuthorizationPolicy)]
     peers = [document for document in ordered if isinstance(document, PeerAuthentication)]
-    services = (
-        [service for service in world.global_services().values() if service.spec.ports] if documents else []
-    )
+    services = [service for service in world.global_services().values() if service.spec.ports]
     keys = sorted({str(document.key) for document, _, _ in _identity_policies(services, policies, peers)})
     if not keys:
         return []
