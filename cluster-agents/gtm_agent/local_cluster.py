@@ -66,6 +66,7 @@ class LocalCluster:
             AssignmentCache(settings.state_dir),
             registry,
             WasmModules(settings.wasm, settings.checks.allowed_networks, settings.state_dir),
+            allows_drill_faults=settings.drills.allows_gateway_faults,
         )
         find_service = source.service if isinstance(source, KubernetesSource) else lambda _: None
         self.gateway_addresses = GatewayAddressTracker(

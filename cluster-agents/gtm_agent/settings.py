@@ -218,6 +218,11 @@ class DrillSettings(SettingsPart):
     allow: tuple[AgentFault, ...] = ()
     """Faults that the agent may inject in its cluster. See docs/guides/drill-agent-faults.md."""
 
+    @property
+    def allows_gateway_faults(self) -> bool:
+        """Whether a drill may use the gateways' fault filters."""
+        return not {"delay", "error", "cut"}.isdisjoint(self.allow)
+
 
 class AgentSettings(SettingsPart):
     """Settings in `agent.yaml`."""

@@ -60,7 +60,10 @@ class ConfigMerger:
         cache: AssignmentCache,
         registry: CollectorRegistry,
         wasm_modules: WasmModules | None = None,
+        *,
+        allows_drill_faults: bool = False,
     ) -> None:
+        self._allows_drill_faults = allows_drill_faults
         self._modules = wasm_modules if gateways else None
         self._gateways = gateways
         self._replicas = replicas
@@ -163,7 +166,8 @@ class ConfigMerger:
                 self._errors.inc()
                 _log.error("gateway_keys_unusable", gateway=gateway.name, faults=error.faults)
                 continue
-            snapshots[gateway.name] = build_gateway_snapshot(self._localized, _local_gateway(gateway), keys)
+            local_gateway = _local_gateway(gateway, allows_drill_faults=self._allows_drill_faults)
+            snapshots[gateway.name] = build_gateway_snapshot(self._localized, local_gateway, keys)
         return snapshots
 
     def _validate(self, snapshots_by_gateway: Mapping[str, XdsSnapshot]) -> list[str]:
@@ -236,7 +240,7 @@ class ConfigMerger:
         return time.thread_time() - start_s
 
 
-def _local_gateway(gateway: GatewaySettings) -> LocalGateway:
+def _local_gateway(gateway: GatewaySettings, *, allows_drill_faults: bool = False) -> LocalGateway:
     return LocalGateway(
         name=gateway.name,
         address=gateway.bind or gateway.address or "",
@@ -247,6 +251,7 @@ def _local_gateway(gateway: GatewaySettings) -> LocalGateway:
         public_secret=gateway.public_secret or "",
         egress_trusted_hops=gateway.egress_trusted_hops,
         public_trusted_hops=gateway.public_trusted_hops,
+        allows_drill_faults=allows_drill_faults,
     )
 
 

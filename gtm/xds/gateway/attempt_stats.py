@@ -209,7 +209,7 @@ def _duration(operator: int, duration_ms: int) -> AccessLogFilter:
 
 def _comparison(operator: int, value: int) -> ComparisonFilter:
     comparison = ComparisonFilter(op=operator)
-    comparison.value.default_value, comparison.value.runtime_key = value, "gtm.unused"
+    comparison.value.default_value = value  # with a runtime key, Envoy would look it up for every attempt
     return comparison
 
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds the Envoy runtime layer that injects delays, errors and partitions during a drill. Pure.
 
-The keys are those in the Runtime section of Envoy's "Fault Injection" documentation. Every listener has the
-fault filter that reads them (gtm.xds.resources.listener.listeners). The caller handles authorisation.
+The keys are those in the Runtime section of Envoy's "Fault Injection" documentation. The fault filters read
+them on a gateway with `LocalGateway.allows_drill_faults`. The caller handles authorisation.
 """
 
 from collections.abc import Iterable, Mapping

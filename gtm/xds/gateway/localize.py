@@ -17,6 +17,7 @@ from envoy.config.listener.v3 import listener_pb2
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import is_port_intercepted
 from gtm.model.locality import Locality
+from gtm.xds.gateway.unused_filters import skip_unused_filters
 from gtm.xds.resource import (
     CLUSTER,
     ENDPOINT,
@@ -98,6 +99,7 @@ class LocalGateway:
     public_secret: str = ""
     egress_trusted_hops: int | None = None
     public_trusted_hops: int | None = None
+    allows_drill_faults: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
@@ -326,6 +328,7 @@ def _bind_listener(
         ListenerName.PUBLIC: gateway.public_trusted_hops,
     }
     trust_hops(listener, hops.get(resource.name))
+    skip_unused_filters(listener, allows_drill_faults=gateway.allows_drill_faults)
     if resource.name == ListenerName.PUBLIC and gateway.public_secret:
         secrets.use_external_sds(listener, gateway.public_secret)
     if resource.name == ListenerName.PUBLIC and not public_tls:

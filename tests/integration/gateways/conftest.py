@@ -18,11 +18,19 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> LabPki:
 
 
 @pytest.fixture
-async def mesh(tmp_path: Path, pki: LabPki) -> AsyncIterator[Mesh]:
+def allows_drill_faults() -> bool:
+    """The agents' default. A test overrides it with `parametrize`."""
+    return False
+
+
+@pytest.fixture
+async def mesh(tmp_path: Path, pki: LabPki, allows_drill_faults: bool) -> AsyncIterator[Mesh]:
     """eu and us, both with shop/web; each serves its own callers first."""
     services = (service_document("shop/web", ["web.example.com"]),)
     routes = {"shop/web": (route("eu", {"eu": 100}, ["us"]), route("us", {"us": 100}, ["eu"]))}
-    async with running_mesh(tmp_path, pki, ["eu", "us"], services, routes) as found:
+    async with running_mesh(
+        tmp_path, pki, ["eu", "us"], services, routes, allows_drill_faults=allows_drill_faults
+    ) as found:
         yield found
         assert found.refusals == []
 

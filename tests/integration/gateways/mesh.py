@@ -93,6 +93,7 @@ class Site:
     arguments: tuple[str, ...] = ()
     anchors: Path | None = None
     identity: IdentityFiles | None = None
+    allows_drill_faults: bool = False
     faults: Settings = field(default_factory=dict)
     loads: list[GatewayLoad] = field(default_factory=list)
     modules: WasmModules | None = None
@@ -226,6 +227,7 @@ class Site:
             self.bound,
             address=self.bind_address or self.address,
             http3=self.public_keys is not None,
+            allows_drill_faults=self.allows_drill_faults,
             **port_fields(self.ports),
         )
 
@@ -312,6 +314,7 @@ async def running_mesh(
     bind_address: str = "",
     *,
     wait_for_acks: bool = True,
+    allows_drill_faults: bool = False,
 ) -> AsyncIterator[Mesh]:
     """Start everything; every cluster exports every service with so many backends.
 
@@ -338,6 +341,7 @@ async def running_mesh(
     mesh = Mesh(sites, fleet)
     try:
         for site in sites.values():
+            site.allows_drill_faults = allows_drill_faults
             for key in keys:
                 kind = TcpBackend if protocols[key] in {"TCP", "TLS"} else Backend
                 inside = tls if protocols[key] == "TLS" else None

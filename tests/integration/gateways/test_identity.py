@@ -91,6 +91,7 @@ async def test_trusted_identities_that_are_no_gateways_get_the_readiness_answer_
         assert await through_ingress(session, eu, identity) == 403
 
 
+@pytest.mark.parametrize("allows_drill_faults", [True])
 async def test_a_cut_refuses_gateways_and_witnesses_of_one_cluster_alone(
     mesh: Mesh, session: aiohttp.ClientSession, pki: LabPki
 ) -> None:

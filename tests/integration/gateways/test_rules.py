@@ -218,7 +218,9 @@ async def running(tmp_path_factory: pytest.TempPathFactory, pki: LabPki) -> Asyn
         "shop/canary": (route("eu", {"us": 100}), route("us", {"us": 100})),
     }
     directory = tmp_path_factory.mktemp("mesh")
-    async with running_mesh(directory, pki, ["eu", "us"], services, routes, backends=1) as started:
+    async with running_mesh(
+        directory, pki, ["eu", "us"], services, routes, backends=1, allows_drill_faults=True
+    ) as started:
         yield started
 
 

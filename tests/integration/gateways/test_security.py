@@ -163,6 +163,20 @@ async def test_denials_win_audits_only_count_and_no_listener_is_touched(
     assert eu.state.published.of(LISTENER) == before
 
 
+async def test_an_ingress_policy_also_applies_to_websockets(
+    mesh: Mesh, session: aiohttp.ClientSession
+) -> None:
+    """Envoy builds a separate filter chain for an upgrade, in which the route must enable RBAC too."""
+    from_us = access("[{from: [{source: {trustDomains: [us.cluster.gtm.internal]}}]}]", "DENY")
+    mesh.publish(
+        policies=(from_us,), routes={"shop/web": (route("us", {"eu": 100}), route("eu", {"eu": 100}))}
+    )
+    await mesh.settle()
+    upgrade = {"connection": "upgrade", "upgrade": "websocket"}
+    code, headers, _ = await ask(session, mesh.sites["us"], headers=upgrade)
+    assert (code, headers["x-gtm-cluster"]) == (403, "eu")
+
+
 async def test_at_an_ingress_callers_are_gateways(mesh: Mesh, session: aiohttp.ClientSession) -> None:
     us = mesh.sites["us"]
     everywhere = {"shop/web": (route("us", {"eu": 100}), route("eu", {"eu": 100}))}

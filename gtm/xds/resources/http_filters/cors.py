@@ -6,15 +6,15 @@ from envoy.extensions.filters.http.cors.v3 import cors_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
 from gtm.model.traffic import Rule
-from gtm.xds.resources.http_filters.feature import OUTBOUND_LISTENERS, ChainContext, HttpFeature
+from gtm.xds.resources.http_filters.feature import OUTBOUND_LISTENERS, HttpFeature
 from gtm.xds.resources.proto import boolean, pack
 from gtm.xds.resources.route.route_actions import string_match
 
 CORS_FILTER = "envoy.filters.http.cors"
 
 
-def _build_filters(_context: ChainContext) -> list[hcm_pb2.HttpFilter]:
-    return [hcm_pb2.HttpFilter(name=CORS_FILTER, typed_config=pack(cors_pb2.Cors()))]
+def build_cors_filter() -> hcm_pb2.HttpFilter:
+    return hcm_pb2.HttpFilter(name=CORS_FILTER, typed_config=pack(cors_pb2.Cors()))
 
 
 def configure_route(route: route_components_pb2.Route, rule: Rule) -> None:
@@ -37,5 +37,7 @@ def configure_route(route: route_components_pb2.Route, rule: Rule) -> None:
 
 
 FEATURE = HttpFeature(
-    listeners=OUTBOUND_LISTENERS, build_filters=_build_filters, configure_route=configure_route
+    listeners=OUTBOUND_LISTENERS,
+    build_filters=lambda _context: [build_cors_filter()],
+    configure_route=configure_route,
 )

@@ -8,21 +8,21 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import http_con
 from envoy.type.v3 import percent_pb2
 
 from gtm.model.traffic import Rule
-from gtm.xds.resources.http_filters.feature import OUTBOUND_LISTENERS, ChainContext, HttpFeature
+from gtm.xds.resources.http_filters.feature import OUTBOUND_LISTENERS, HttpFeature
 from gtm.xds.resources.proto import pack, seconds
 from gtm.xds.resources.route.route_actions import parts_per_million
 
 FAULT_FILTER = "envoy.filters.http.fault"
 
 
-def _build_filters(_context: ChainContext) -> list[hcm_pb2.HttpFilter]:
+def build_fault_filter() -> hcm_pb2.HttpFilter:
     # Lab drills enable faults through runtime keys. Envoy reads those only if `delay` and `abort` are set.
     never = percent_pb2.FractionalPercent()
     config = fault_pb2.HTTPFault(
         delay=delay_pb2.FaultDelay(fixed_delay=seconds(1.0), percentage=never),
         abort=fault_pb2.FaultAbort(http_status=503, percentage=never),
     )
-    return [hcm_pb2.HttpFilter(name=FAULT_FILTER, typed_config=pack(config))]
+    return hcm_pb2.HttpFilter(name=FAULT_FILTER, typed_config=pack(config))
 
 
 def configure_route(route: route_components_pb2.Route, rule: Rule) -> None:
@@ -43,5 +43,7 @@ def configure_route(route: route_components_pb2.Route, rule: Rule) -> None:
 
 
 FEATURE = HttpFeature(
-    listeners=OUTBOUND_LISTENERS, build_filters=_build_filters, configure_route=configure_route
+    listeners=OUTBOUND_LISTENERS,
+    build_filters=lambda _context: [build_fault_filter()],
+    configure_route=configure_route,
 )

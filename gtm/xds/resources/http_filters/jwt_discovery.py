@@ -21,7 +21,7 @@ from hashlib import sha256
 from envoy.config.core.v3.base_pb2 import HeaderValueOption
 from envoy.config.core.v3.extension_pb2 import TypedExtensionConfig
 from envoy.config.listener.v3.listener_pb2 import Listener
-from envoy.config.route.v3.route_components_pb2 import VirtualHost
+from envoy.config.route.v3.route_components_pb2 import FilterConfig, VirtualHost
 from envoy.config.route.v3.route_pb2 import RouteConfiguration
 from envoy.extensions.filters.http.header_mutation.v3 import header_mutation_pb2
 from envoy.extensions.filters.http.jwt_authn.v3.config_pb2 import (
@@ -36,7 +36,9 @@ from envoy.extensions.filters.network.http_connection_manager.v3.http_connection
 )
 
 from gtm.xds.resource import EXTENSION_CONFIG, LISTENER, ROUTE, Resource, make_resource
+from gtm.xds.resources.http_filters.fault import FAULT_FILTER
 from gtm.xds.resources.http_filters.jwt_authn_rbac import ACCESS_FILTER, JWT_FILTER
+from gtm.xds.resources.http_filters.local_ratelimit import LIMIT_FILTER
 from gtm.xds.resources.http_filters.rbac_rewrites import RouteTarget
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.proto import ads_config_source, pack
@@ -148,6 +150,11 @@ def _configure_host(
     used = {sets for _, sets, _ in levels}
     if not any(used):
         return
+    for name in (FAULT_FILTER, LIMIT_FILTER):
+        # Claims can select a route after Envoy has chosen the filters (gtm.xds.gateway.unused_filters).
+        is_configured = any(name in level.typed_per_filter_config for level, _, _ in levels)
+        if is_configured and name not in host.typed_per_filter_config:
+            host.typed_per_filter_config[name].CopyFrom(pack(FilterConfig(config={})))
     reroutes = len(used) > 1 and any(route.match.dynamic_metadata for route in host.routes)
     for name in list(requirements_by_filter)[: 2 if reroutes else 1]:
         requirements_by_filter[name].update(filter(None, used))

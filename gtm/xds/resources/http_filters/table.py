@@ -3,6 +3,7 @@
 
 To add a filter, write a module with a `FEATURE` and add one row. gtm.xds.snapshot inserts the filters for
 workload identity, EnvoyFilters and WasmPlugins into the finished listeners, next to the filters listed here.
+gtm.xds.gateway.unused_filters makes requests skip the filters that their route does not configure.
 """
 
 from envoy.config.route.v3 import route_components_pb2

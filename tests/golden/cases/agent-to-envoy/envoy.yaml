@@ -226,6 +226,12 @@ Listener:
                 - gtm.wildcard_host
                 - gtm.wildcard_target
                 - envoy.filters.http.router
+                envoy.filters.http.cors:
+                  disabled: true
+                envoy.filters.http.fault:
+                  disabled: true
+                envoy.filters.http.local_ratelimit:
+                  disabled: true
                 gtm.jwt: (removed)
                 gtm.jwt.egress:
                   config_discovery:
@@ -236,6 +242,7 @@ Listener:
                       '@type': type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication
                     type_urls:
                     - type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication
+                  disabled: true
                   name: gtm.jwt.egress
                 gtm.jwt.egress.rerouted:
                   config_discovery:
@@ -323,6 +330,8 @@ Listener:
                 - gtm.access
                 - envoy.filters.http.local_ratelimit
                 - envoy.filters.http.router
+                envoy.filters.http.local_ratelimit:
+                  disabled: true
                 envoy.filters.http.rbac:
                   config_discovery:
                     config_source:
@@ -334,6 +343,10 @@ Listener:
                     type_urls:
                     - type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC
                   typed_config: (removed)
+                gtm.access:
+                  disabled: true
+                gtm.cut:
+                  disabled: true
                 gtm.jwt: (removed)
                 gtm.jwt.headers:
                   disabled: true
@@ -349,6 +362,7 @@ Listener:
                       '@type': type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication
                     type_urls:
                     - type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication
+                  disabled: true
                   name: gtm.jwt.ingress
               original_ip_detection_extensions:
               - name: envoy.http.original_ip_detection.custom_header

@@ -72,6 +72,8 @@ Listener:
                 - gtm.wildcard_target
                 - gtm.wasm.guard/shop/login
                 - envoy.filters.http.router
+                envoy.filters.http.cors:
+                  disabled: true
                 gtm.jwt: (removed)
                 gtm.jwt.egress:
                   config_discovery:
@@ -82,6 +84,7 @@ Listener:
                       '@type': type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication
                     type_urls:
                     - type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication
+                  disabled: true
                   name: gtm.jwt.egress
                 gtm.jwt.egress.rerouted:
                   config_discovery:
@@ -149,6 +152,8 @@ Listener:
                 - gtm.access
                 - envoy.filters.http.local_ratelimit
                 - envoy.filters.http.router
+                envoy.filters.http.local_ratelimit:
+                  disabled: true
                 envoy.filters.http.rbac:
                   config_discovery:
                     config_source:
@@ -160,6 +165,10 @@ Listener:
                     type_urls:
                     - type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC
                   typed_config: (removed)
+                gtm.access:
+                  disabled: true
+                gtm.cut:
+                  disabled: true
                 gtm.jwt: (removed)
                 gtm.jwt.headers:
                   disabled: true
@@ -175,6 +184,7 @@ Listener:
                       '@type': type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication
                     type_urls:
                     - type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication
+                  disabled: true
                   name: gtm.jwt.ingress
               original_ip_detection_extensions:
               - name: envoy.http.original_ip_detection.custom_header
