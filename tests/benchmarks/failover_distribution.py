@@ -3,7 +3,7 @@
 
     python -m tests.benchmarks.failover_distribution [--trials N] [--faults backends,link] [--json FILE]
 
-The whole lab runs, with five more services in eu and us. For each service, ap sends 20 requests/s through its
+The whole lab runs, with ten more services in eu and us. For each service, ap sends 20 requests/s through its
 gateway and 20 queries/s to its DNS node, in an open loop. Half of the requests are GETs and half are POSTs.
 The caller never retries. eu serves everything until a fault hits it, at a random phase of the timers.
 
@@ -12,10 +12,13 @@ The caller never retries. eu serves everything until a fault hits it, at a rando
   is still served by a cluster that is lost.
 - The DNS time ends in the same way. An answer is bad if it is missing or names a lost gateway. Resolvers may
   cache the old answer for its TTL, which is not included. A cut link changes no answer.
+- A gray failure leaves a trickle in eu. Its times end with the first 40 consecutive requests, or answers, of
+  which at most 15 % are bad. The services have `grayFailure.action: shift` in these trials only.
 
 Both times include up to 50 ms until the next request. A trial lasts until the plan and ap's gateway have
-dropped the lost part, and nothing has been bad for 2 s. Backends fail independently, so each service gives a
-sample. The other faults hit all services at once, so a trial gives one sample: that of the slowest service.
+dropped the lost part, and nothing has been bad for 2 s. Each service gives one sample in each trial. Killed
+backends and gray failures hit each service at its own time. The other faults hit all services at once, so the
+samples of a trial are not independent. The table therefore also counts the injections.
 
 Detection uses the default timers, and the services set only their hosts and ports. Only recovery is faster:
 one passed health check restores a target, and ramps and flap penalties are deleted between trials.
@@ -27,6 +30,7 @@ import json
 import math
 import random
 import signal
+import statistics
 import sys
 import tempfile
 import time
@@ -39,6 +43,7 @@ import msgspec
 
 from gtm.api.client import ApiClient
 from gtm.api.schemas.fleet import Status
+from gtm.lab.demo.gray_failure import MAX_SHARE
 from gtm.lab.demo.runner import weights_for
 from gtm.lab.envoy_admin import count_requests
 from gtm.lab.faults.network_partition import partition_unsupported_reason
@@ -63,9 +68,10 @@ from tests.benchmarks.failover_lab import (
 from tests.benchmarks.latency import Speaker, machine, quantile
 from tests.support.waiting import until_answered
 
-FAILOVER_S, RECOVERY_S = 60.0, 120.0
+FAILOVER_S, RECOVERY_S = 90.0, 120.0
 QUIET_S, BASELINE_S, POLL_S = 2.0, 1.0, 0.25
 MAX_SERVICES = 70
+SHIFT_WINDOW = 40
 Event = tuple[float, float, bool]
 """When a request or query was sent, when it ended, and whether it was good."""
 
@@ -93,6 +99,20 @@ def failover_time(injected: float, events: Iterable[Event]) -> float:
     return max([first_good, *(ended for _, ended in bad)]) - injected
 
 
+def shift_time(injected: float, events: Iterable[Event]) -> float:
+    """Return the seconds from the injection until only a trickle of SHIFT_WINDOW events was bad."""
+    later = sorted(event for event in events if event[0] >= injected)
+    for end in range(SHIFT_WINDOW, len(later) + 1):
+        window = later[end - SHIFT_WINDOW : end]
+        if sum(not good for _, _, good in window) <= MAX_SHARE * SHIFT_WINDOW:
+            return max(ended for _, ended, _ in window) - injected
+    return math.inf
+
+
+def recovery_time(fault: Fault, injected: float, events: Iterable[Event]) -> float:
+    return shift_time(injected, events) if fault.is_gray else failover_time(injected, events)
+
+
 class Benchmark:
     """Runs trials in one lab."""
 
@@ -104,7 +124,11 @@ class Benchmark:
         fault, injected = FAULTS[trial.fault], dict[str, float]()
         await self._recover()
         async with AsyncExitStack() as undo:
+            if fault.is_gray:
+                undo.push_async_callback(self._lab.apply_services, {})
+                await self._lab.apply_services({"routing": {"grayFailure": {"action": "shift"}}})
             async with load(self._lab) as traffic:
+                await wait_until(time.monotonic() + fault.warm_up_s)
                 await self._baseline(traffic)
                 groups = [[name] for name in traffic] if fault.per_service else [list(traffic)]
                 await asyncio.gather(*(self._inject(fault, each, injected, undo) for each in groups))
@@ -189,14 +213,14 @@ class Benchmark:
 
         async def complete() -> bool:
             last_bad = max(
-                at + failover_time(at, events)
+                at + recovery_time(fault, at, events)
                 for name, at in injected.items()
                 for events in self._events(fault, traffic[name])
             )
             if time.monotonic() < last_bad + QUIET_S:
                 return False
             with suppress(GtmError):  # The API is asked only now, to keep its work out of the measurement.
-                return await self._is_removed(fault)
+                return fault.is_gray or await self._is_removed(fault)
             return False
 
         with suppress(TimeoutError):
@@ -237,9 +261,7 @@ class Benchmark:
         for name, at in injected.items():
             planes = (trial.east_west_s, trial.dns_s)
             for samples, events in zip(planes, self._events(fault, traffic[name]), strict=False):
-                samples.append(failover_time(at, events))
-                if not fault.per_service:
-                    samples[:] = [max(samples)]
+                samples.append(recovery_time(fault, at, events))
             calls = [call for call in traffic[name].calls if call.ended >= at]
             trial.sent += len(calls)
             trial.failed_gets += sum(not call.cluster and call.method == "GET" for call in calls)
@@ -288,7 +310,7 @@ def table(trials: Sequence[Trial]) -> list[str]:
     """Return a Markdown table with a row for each fault, and then a line for each incomplete trial."""
     rows = [
         [
-            *("Fault", "Samples", "East-west p50", "East-west p99", "DNS p50", "DNS p99"),
+            *("Fault", "Injections", "Samples", "East-west p50", "East-west p99", "DNS p50", "DNS p99"),
             *("Requests", "Failed GETs", "Failed POSTs", "Slower than 0.5 s"),
         ]
     ]
@@ -298,10 +320,44 @@ def table(trials: Sequence[Trial]) -> list[str]:
         dns = [sample for trial in own for sample in trial.dns_s]
         counts = zip(*((t.sent, t.failed_gets, t.failed_posts, t.slow) for t in own), strict=True)
         times = [*percentiles(east_west), *percentiles(dns)]
-        rows.append([FAULTS[name].title, str(len(east_west)), *times, *(f"{sum(each):,}" for each in counts)])
+        injections = len(east_west) if FAULTS[name].per_service else sum(bool(t.east_west_s) for t in own)
+        rows.append(
+            [
+                FAULTS[name].title,
+                str(injections),
+                str(len(east_west)),
+                *times,
+                *(f"{sum(each):,}" for each in counts),
+            ]
+        )
     header, *body = (f"| {' | '.join(row)} |" for row in rows)
     errors = [f"Trial {n} ({t.fault}): {t.error}" for n, t in enumerate(trials, start=1) if t.error]
     return [header, "|---" * len(rows[0]) + "|", *body, "", *errors]
+
+
+def silent_loss_ratios(trials: Sequence[Trial]) -> dict[str, float]:
+    """Compare a cut link with a frozen gateway: the slowest service's median time, and mean failed POSTs."""
+    if errors := [trial.error for trial in trials if trial.error]:
+        raise LabError(f"a trial was incomplete: {errors[0]}")
+    times, posts = {}, {}
+    for fault in ("link", "frozen"):
+        own = [trial for trial in trials if trial.fault == fault]
+        times[fault] = statistics.median(max(trial.east_west_s) for trial in own)
+        posts[fault] = statistics.fmean(trial.failed_posts for trial in own)
+    return {
+        "silent_loss_time": times["link"] / times["frozen"],
+        "silent_loss_posts": posts["link"] / posts["frozen"],
+    }
+
+
+def ratios() -> dict[str, float]:
+    if reason := partition_unsupported_reason():
+        raise LabError(reason)
+    configure_logging("error", json=False)
+    trials: list[Trial] = []
+    asyncio.run(run(["frozen", "link"] * 4, 5, trials))
+    print(*table(trials), sep="\n")
+    return silent_loss_ratios(trials)
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -309,7 +365,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--trials", type=int, help=f"trials for each fault (default: {defaults})")
     parser.add_argument("--faults", default=",".join(FAULTS), help="default: %(default)s")
-    parser.add_argument("--services", type=int, default=5, help="default: %(default)s")
+    parser.add_argument("--services", type=int, default=10, help="default: %(default)s")
     parser.add_argument("--json", type=Path, help="write every trial's samples to this file")
     given = parser.parse_args()
     given.faults = list(dict.fromkeys(given.faults.split(",")))

@@ -5,7 +5,7 @@ import asyncio
 import random
 import signal
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -22,6 +22,7 @@ from gtm.lab.stub_resolver import StubResolver
 from gtm.lab.topology import DNS_ORIGIN, BackendSite, ClusterSite
 from gtm.model.document_base import API_VERSION
 from gtm.xds.resources.names import CLUSTER_HEADER
+from gtm.xds.server.load_reports import INTERVAL_S
 
 PER_SECOND = 20.0
 """Requests, and DNS queries, for each service."""
@@ -67,12 +68,19 @@ class DefaultTimersLab(Lab):
         """Start the added services instead of the lab's usual load."""
         for backend in self.backends.values():
             await self.start_backend(self.eu, backend)
+        await self.apply_services({})
+
+    async def apply_services(self, extra_spec: Mapping[str, object]) -> None:
         resources = (
             {
                 "apiVersion": API_VERSION,
                 "kind": "GlobalService",
                 "metadata": {"namespace": "shop", "name": name},
-                "spec": {"hosts": [f"{name}.{DNS_ORIGIN}"], "ports": [{"name": "http", "port": 80}]},
+                "spec": {
+                    "hosts": [f"{name}.{DNS_ORIGIN}"],
+                    "ports": [{"name": "http", "port": 80}],
+                    **extra_spec,
+                },
             }
             for name in self.backends
         )
@@ -119,6 +127,16 @@ async def _kill_cluster(lab: DefaultTimersLab, _service: str, undo: AsyncExitSta
     await lab.processes.kill("dns-1", with_descendants=True)  # Its worker outlives it.
 
 
+async def _fail_requests(lab: DefaultTimersLab, service: str, undo: AsyncExitStack) -> None:
+    async def set_error_rate(rate: float) -> None:
+        connector = aiohttp.UnixConnector(str(lab.paths.backend_control(service)))
+        async with aiohttp.ClientSession(connector=connector, raise_for_status=True) as session:
+            await session.put("http://backend/behaviors", json=[{"error_rate": rate, "error_status": 500}])
+
+    undo.push_async_callback(set_error_rate, 0.0)
+    await set_error_rate(0.35)
+
+
 class Fault(NamedTuple):
     """A kind of failure in eu."""
 
@@ -133,14 +151,29 @@ class Fault(NamedTuple):
     one_gateway: bool = False
     """Whether eu keeps serving through its second gateway."""
     changes_dns: bool = True
+    warm_up_s: float = 0.0
+    """How long traffic flows before the fault, if its detection depends on the gateways' load reports."""
+    is_gray: bool = False
+    """Whether eu passes its health checks, and therefore keeps a trickle of traffic."""
 
 
 FAULTS = {
-    "backends": Fault("All backends of a service killed", _kill_backends, 20, 1.0, per_service=True),
-    "gateway": Fault("One of two gateways killed", _kill_gateway, 5, 1.0, one_gateway=True),
-    "frozen": Fault("One of two gateways frozen", _freeze_gateway, 5, 1.0, one_gateway=True),
-    "link": Fault("Link between two clusters cut", _cut_link, 4, 2.0, changes_dns=False),
-    "cluster": Fault("Whole cluster killed", _kill_cluster, 4, 10.0),
+    "gray": Fault(
+        "35 % of a service's requests fail",
+        _fail_requests,
+        3,
+        INTERVAL_S,
+        per_service=True,
+        warm_up_s=3 * INTERVAL_S,
+        is_gray=True,
+    ),
+    "backends": Fault("All backends of a service killed", _kill_backends, 4, 1.0, per_service=True),
+    "gateway": Fault("One of two gateways killed", _kill_gateway, 4, 1.0, one_gateway=True),
+    "frozen": Fault("One of two gateways frozen", _freeze_gateway, 4, 1.0, one_gateway=True),
+    "link": Fault(
+        "Link between two clusters cut", _cut_link, 4, 2.0, changes_dns=False, warm_up_s=INTERVAL_S + 2
+    ),
+    "cluster": Fault("Whole cluster killed", _kill_cluster, 3, 10.0),
 }
 
 

@@ -5,7 +5,7 @@ import math
 
 import pytest
 
-from tests.benchmarks.failover_distribution import Trial, failover_time, table
+from tests.benchmarks.failover_distribution import Trial, failover_time, shift_time, silent_loss_ratios, table
 
 
 @pytest.mark.parametrize(
@@ -28,3 +28,19 @@ def test_the_table_labels_a_maximum_and_reports_incomplete_trials():
     assert "| 100 | 0.50 s | 0.99 s | - | - | 0 | 0 | 2 | 0 |" in lines[2]
     assert "| 2 | 3.00 s | not recovered (max) |" in lines[3]
     assert lines[-1] == "Trial 3 (link): timed out"
+
+
+def test_the_table_counts_samples_that_share_a_fault_as_one_injection():
+    lines = table([Trial(fault, east_west_s=[1.0, 2.0, 3.0]) for fault in ("link", "backends")])
+    assert "cut | 1 | 3 |" in lines[2]
+    assert "killed | 3 | 3 |" in lines[3]
+
+
+def test_a_shift_ends_with_the_first_window_that_holds_only_a_trickle():
+    assert shift_time(10, [(at, at, at >= 100) for at in range(200)]) == 123
+    assert shift_time(10, [(at, at, at % 4 > 0) for at in range(200)]) == math.inf
+
+
+def test_silent_loss_compares_the_slowest_services():
+    trials = [Trial("link", [1.0, 6.0], failed_posts=30), Trial("frozen", [1.0, 2.0], failed_posts=20)]
+    assert silent_loss_ratios(trials) == {"silent_loss_time": 3.0, "silent_loss_posts": 1.5}
