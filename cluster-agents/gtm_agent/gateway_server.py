@@ -44,6 +44,7 @@ class GatewayServer:
         names = [gateway.name for gateway in settings.gateways if not gateway.external]
         self.replicas = {name: GatewayReplicas(name, snapshots, on_change) for name in names}
         self.load = LoadTracker(settings.cluster, names)
+        self.load_callbacks: list[Callable[[GatewayLoad], None]] = []
         self.signals = SignalTracker(
             self.replicas, observed_services, Prometheus(settings.prometheus), registry
         )
@@ -119,3 +120,5 @@ class GatewayServer:
         self.signals.record(node_id, load)
         self.replicas[gateway_of(node_id)].record_traffic(node_id, load.listener_traffic)
         self.replicas[gateway_of(node_id)].record_ejected(node_id, load.ejected_by_service)
+        for callback in self.load_callbacks:
+            callback(load)

@@ -13,6 +13,7 @@ from gtm.model.ids import ServiceKey
 from gtm.supervision import Task
 from gtm.xds.gateway.localize import LocalEndpoint, read_subsets
 from gtm.xds.resource import CLUSTER, XdsSnapshot
+from gtm.xds.server.load_reports import GatewayLoad
 from gtm_agent.addresses.gateway import GatewayAddressTracker, egress_addresses
 from gtm_agent.addresses.load_balancers import LoadBalancerTracker
 from gtm_agent.components import open_importer, open_kubernetes, open_source
@@ -27,6 +28,7 @@ from gtm_agent.identities import Identities
 from gtm_agent.injection.missed_pods import MissedPodScanner
 from gtm_agent.injection.webhook import InjectionWebhook
 from gtm_agent.local_endpoints import local_endpoints
+from gtm_agent.probes.link_monitor import LinkMonitor
 from gtm_agent.probes.prometheus import Prometheus
 from gtm_agent.reporting.reporter import Reporter
 from gtm_agent.reporting.updates import ReportUpdates
@@ -68,6 +70,8 @@ class LocalCluster:
             WasmModules(settings.wasm, settings.checks.allowed_networks, settings.state_dir),
             allows_drill_faults=settings.drills.allows_gateway_faults,
         )
+        self._links = LinkMonitor(self.merger.set_unreachable_gateways, registry)
+        self.gateway_server.load_callbacks.append(self._on_load)
         find_service = source.service if isinstance(source, KubernetesSource) else lambda _: None
         self.gateway_addresses = GatewayAddressTracker(
             settings.gateways, find_service, updates.addresses_changed
@@ -126,6 +130,7 @@ class LocalCluster:
         yield Task("gateway addresses", self.gateway_addresses.run, on_restart=updates.addresses_changed)
         yield Task("load balancer addresses", self.balancers.run, on_restart=self._balancers_changed)
         yield Task("gateway checks", self.self_probe.run, on_restart=updates.gateways_changed)
+        yield Task("link probes", self._links.run)
         if self._settings.callers:
             yield Task("gRPC clients", partial(self._grpc_clients.run, str(self._settings.callers.listen)))
         if self._sidecars:
@@ -171,6 +176,10 @@ class LocalCluster:
         self._grpc_clients.set_assignment(assignment)
         if self.importer:
             self.importer.set_assignment(assignment)
+
+    def _on_load(self, load: GatewayLoad) -> None:
+        if self.merger.assignment is not None:
+            self._links.record_load(self.merger.assignment, load.requests_per_second)
 
     def _on_health_changed(self, changed: frozenset[ServiceKey]) -> None:
         # Update local gateways first: they need neither etcd nor a manager.

@@ -3,12 +3,14 @@
 
 import base64
 import json
+import re
 
 import yaml
 
 from gtm.federation.spiffe_id import AGENT, GATEWAY
 from gtm.xds.listener_changes import LISTENER_KINDS
-from tests.bystander.manifests import REMOTE, SECURED, global_service, resource, resource_key
+from tests.bystander.fleet import fetch, wait_until
+from tests.bystander.manifests import NOISY, REMOTE, SECURED, global_service, resource, resource_key
 from tests.bystander.scene import Scene
 
 THIRD_CLUSTER = "ap"
@@ -109,6 +111,40 @@ async def restart_after_drain(scene: Scene) -> None:
     await drain(scene)
     async with scene.traffic.on([fleet.egress(THIRD_CLUSTER, REMOTE)]):
         await _restart(scene, [f"agent-{THIRD_CLUSTER}"])
+        await scene.traffic.settle()
+
+
+async def link_cut(scene: Scene) -> None:
+    """Cut the link from ap to eu, which another service uses, while bystanders call from ap to us."""
+    fleet = scene.fleet
+    if fleet.links.unsupported_reason:
+        scene.run.counts[f"link cuts left out, because {fleet.links.unsupported_reason}"] += 1
+        return
+
+    async def counter(name: str) -> int:
+        metrics = await fetch(f"http://{fleet.topology.cluster(THIRD_CLUSTER).agent_api_address}/metrics")
+        return int(re.search(rf"^gtm_{name}_total (\d+)", metrics, re.MULTILINE)[1])
+
+    async def next_load_report() -> None:
+        before = await counter("load_reports")
+
+        async def has_arrived() -> bool:
+            return await counter("load_reports") > before
+
+        await wait_until(has_arrived, f"a load report in {THIRD_CLUSTER}")
+
+    async with scene.traffic.on([fleet.egress(THIRD_CLUSTER, REMOTE)]):
+        await fleet.wait_until_serving(fleet.egress(THIRD_CLUSTER, NOISY))
+        await next_load_report()  # The link probes start.
+        await next_load_report()
+        outages = await counter("link_outages")
+        scene.announce(f"cut the link between {THIRD_CLUSTER} and eu")
+        restore = await fleet.links.cut("eu", [THIRD_CLUSTER])
+        try:
+            await next_load_report()
+        finally:
+            await restore()
+        scene.run.counts["links avoided"] += await counter("link_outages") - outages
         await scene.traffic.settle()
 
 

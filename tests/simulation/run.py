@@ -10,6 +10,7 @@ from tests.simulation import limits
 from tests.simulation.data_plane import Routes
 from tests.simulation.fleet import Fleet
 from tests.simulation.gateway_stats import GatewayStats
+from tests.simulation.links import LinkProbes
 from tests.simulation.scenario import Scenario
 from tests.simulation.traffic import Second, Traffic, ideal_failures
 from tests.simulation.truth import CHECKERS, Conditions, Timeline
@@ -136,6 +137,7 @@ def simulate(scenario, *, make_fleet=Fleet, observe=None):
     frozen = _FrozenRouter(scenario, fleet)
     traffic, frozen_traffic = Traffic(scenario, fleet.routes), Traffic(scenario, frozen.routes)
     gateways = {name: GatewayStats(scenario, name) for name in scenario.names if scenario.has_agents}
+    links = LinkProbes(scenario)
     reports, quiet_s, end_s = {}, 0, math.inf
     while len(run.ticks) < end_s and quiet_s < _QUIET_S:
         now_s = len(run.ticks)
@@ -144,7 +146,7 @@ def simulate(scenario, *, make_fleet=Fleet, observe=None):
             ideal_failed = ideal_failures(scenario, conditions)
         fleet.step(conditions, reports)
         frozen.step(now_s, conditions)
-        second = traffic.step(now_s, fleet.routes, conditions)
+        second = traffic.step(now_s, fleet.routes, conditions, links.step(conditions))
         frozen_second = frozen_traffic.step(now_s, frozen.routes, conditions)
         phase = str(fleet.rollout.phase) if fleet.rollout else ""
         incidents = fleet.read_incidents() if now_s % _STATUS_EVERY_S == 0 else None

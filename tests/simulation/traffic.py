@@ -84,8 +84,10 @@ def _client_answer(routes, region, is_dual_stack):
 
 
 @lru_cache(maxsize=1 << 14)
-def gateway_shares(priorities, unavailable):
+def gateway_shares(priorities, unavailable, avoided=frozenset()):
     """Return each cluster's share of a gateway's requests, after retries and ejections."""
+    if {cluster for level in priorities for cluster, _ in level} - unavailable - avoided:
+        unavailable |= avoided
     levels = [
         [LocalityHosts(weight, hosts=1, healthy=int(cluster not in unavailable)) for cluster, weight in level]
         for level in priorities
@@ -108,18 +110,19 @@ class Traffic:
         self._backlog = dict.fromkeys(scenario.names, 0.0)
         self._routes = self._answers = self._inputs = self._second = self._usual_load = None
 
-    def step(self, now_s, routes, conditions):
+    def step(self, now_s, routes, conditions, avoided_links=frozenset()):
         if routes is not self._routes:
             self._routes = routes
             self._answers = {group: _client_answer(routes, *group) for group in self._groups}
         for group, cache in self._caches.items():
             cache.refresh(now_s, self._answers[group])
-        inputs = routes, conditions, [cache.cached for cache in self._caches.values()], dict(self._backlog)
+        cached = [cache.cached for cache in self._caches.values()]
+        inputs = routes, conditions, avoided_links, cached, dict(self._backlog)
         if inputs != self._inputs:
-            self._inputs, self._second = inputs, self._run(routes, conditions)
+            self._inputs, self._second = inputs, self._run(routes, conditions, avoided_links)
         return self._second
 
-    def _run(self, routes, conditions):
+    def _run(self, routes, conditions, avoided_links):
         offered = defaultdict(Counter)
         for cluster, rate in caller_rates(self._scenario, conditions).items():
             offered[cluster][""] = rate
@@ -130,7 +133,7 @@ class Traffic:
                     is_broken = (cluster, family) in conditions.broken_families
                     if cluster not in conditions.unreachable and not is_broken:
                         offered[cluster][region] += rate * fraction * share
-        arrivals = self._forward(offered, routes, conditions)
+        arrivals = self._forward(offered, routes, conditions, avoided_links)
         load = {name: sum(arrivals[name].values()) for name in self._scenario.names}
         self._usual_load = self._usual_load or load
         attempts, succeeded, slow = {}, 0.0, 0.0
@@ -142,7 +145,7 @@ class Traffic:
                     slow += rate if attempt.median_ms > 2 * site.latency_ms else 0
         return Second(max(0.0, total - succeeded), slow, load, attempts, offered)
 
-    def _forward(self, offered, routes, conditions):
+    def _forward(self, offered, routes, conditions, avoided_links):
         """Return the rates that reach each cluster's backends, by subset, caller class and bad fraction."""
         arrivals = defaultdict(Counter)
         if not self._scenario.has_agents:
@@ -157,6 +160,7 @@ class Traffic:
         }
         for gateway, rates in offered.items():
             percent = routes.canary.get(gateway, 0) if "v2" in subsets else 0
+            avoided = frozenset(peer for source, peer in avoided_links if source == gateway)
             own = rates.get("", 0.0)
             callers = (
                 ("local", own, conditions.bad_callers.get(gateway, 0.0)),
@@ -166,7 +170,7 @@ class Traffic:
                 if not part:
                     continue
                 priorities = routes.priorities[gateway, subset if gateway in routes.canary else ""]
-                for cluster, share in gateway_shares(priorities, unavailable[subset]):
+                for cluster, share in gateway_shares(priorities, unavailable[subset], avoided):
                     for caller, rate, bad in callers:
                         if rate > 1e-12 and cluster not in conditions.unreachable:
                             caller_class = caller if cluster == gateway else "east-west"

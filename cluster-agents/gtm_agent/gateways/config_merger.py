@@ -27,7 +27,9 @@ from gtm.xds.gateway.localize import (
     build_gateway_snapshot,
     ports_taken,
 )
+from gtm.xds.gateway.unreachable_peers import avoid_unreachable_peers
 from gtm.xds.resource import ASSIGNMENT, XdsSnapshot
+from gtm.xds.resources.cluster.endpoints import GatewayAddress
 from gtm.xds.resources.names import MARKER
 from gtm.xds.validation import check_snapshot
 from gtm_agent.gateways.assignment_cache import AssignmentCache
@@ -72,6 +74,7 @@ class ConfigMerger:
         self._services: dict[ServiceKey, tuple[LocalEndpoint, ...]] | None = None
         self._localized: LocalizedAssignment | None = None
         self._changed: set[ServiceKey] = set()
+        self._unreachable_gateways: frozenset[GatewayAddress] = frozenset()
         self._last_valid: XdsSnapshot | None = None
         self._sent_snapshots: dict[str, XdsSnapshot] = {}
         self._validation_errors: list[str] = []
@@ -117,6 +120,11 @@ class ConfigMerger:
         self._changed |= changed_services.keys()
         self._merge_soon()
 
+    def set_unreachable_gateways(self, addresses: frozenset[GatewayAddress]) -> None:
+        """Make new requests avoid these gateways of other clusters."""
+        self._unreachable_gateways = addresses
+        self._merge_soon()
+
     def keys_changed(self) -> None:
         """Schedule a merge after a key pair is replaced."""
         self._merge_soon()
@@ -158,6 +166,7 @@ class ConfigMerger:
     ) -> dict[str, XdsSnapshot]:
         """Build the snapshot of each gateway that has usable keys."""
         self._localized = add_local_endpoints(assignment, services, self._localized, changed)
+        localized = avoid_unreachable_peers(self._localized, self._unreachable_gateways)
         snapshots = {}
         for gateway in self._gateways:
             try:
@@ -167,7 +176,7 @@ class ConfigMerger:
                 _log.error("gateway_keys_unusable", gateway=gateway.name, faults=error.faults)
                 continue
             local_gateway = _local_gateway(gateway, allows_drill_faults=self._allows_drill_faults)
-            snapshots[gateway.name] = build_gateway_snapshot(self._localized, local_gateway, keys)
+            snapshots[gateway.name] = build_gateway_snapshot(localized, local_gateway, keys)
         return snapshots
 
     def _validate(self, snapshots_by_gateway: Mapping[str, XdsSnapshot]) -> list[str]:

@@ -21,9 +21,11 @@ from gtm.xds.gateway.localize import (
     add_local_endpoints,
     build_gateway_snapshot,
 )
+from gtm.xds.gateway.unreachable_peers import first_priority_peers
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.protocol.subscription import NackDetails
-from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot, make_resource
+from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot, changed_resources, make_resource
+from gtm.xds.resources.names import egress_cluster
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.gateways.assignment_cache import AssignmentCache
 from gtm_agent.gateways.config_merger import ConfigMerger, read_keys
@@ -123,6 +125,24 @@ async def test_an_incremental_merge_equals_a_full_merge(
         held = {key: value for key, value in {**held, **step}.items() if value is not None}
         whole = build_gateway_snapshot(add_local_endpoints(parts.assignment, held), local, keys)
         assert desk.targets[-1].digest() == whole.digest()
+
+
+async def test_an_unreachable_peer_is_avoided_only_by_services_with_a_healthy_alternative(
+    parts: Parts, tmp_path: Path
+) -> None:
+    session = Desk()
+    merger = relay(parts, session, tmp_path)
+    merger.set_assignment(parts.assignment)
+    healthy = LocalEndpoint(address="10.0.0.1", port=80)
+    merger.set_services({WEB: (healthy,), SERVICES[0]: (replace(healthy, health=EndpointHealth.UNHEALTHY),)})
+    us = first_priority_peers(parts.assignment.of(ENDPOINT)[egress_cluster(WEB)])["us"]
+    for unreachable in (frozenset(), us, frozenset()):
+        merger.set_unreachable_gateways(unreachable)
+        await turn()
+    before, during, after = (target.of(ENDPOINT) for target in session.targets)
+    assert list(changed_resources(before, during)) == [egress_cluster(WEB)]
+    assert list(changed_resources(during, after)) == [egress_cluster(WEB)]
+    assert after == before
 
 
 async def test_a_burst_is_merged_once_and_nothing_before_endpoints_are_known(

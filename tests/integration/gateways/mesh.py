@@ -38,6 +38,7 @@ from gtm.xds.gateway.localize import (
     add_local_endpoints,
     build_gateway_snapshot,
 )
+from gtm.xds.gateway.unreachable_peers import avoid_unreachable_peers
 from gtm.xds.internal_hops import InternalHops
 from gtm.xds.nack.recovery import (
     NackRecoveryState,
@@ -85,6 +86,7 @@ class Site:
     refusals: list[str] = field(default_factory=list)
     extensions: frozenset[str] = frozenset()
     hops: InternalHops = field(default_factory=InternalHops)
+    unreachable_gateways: frozenset = frozenset()
     old_bootstrap: bool = False
     memory_limit_bytes: int = 0
     late: tuple[tuple[str, str], ...] = ()
@@ -174,8 +176,9 @@ class Site:
         self.fleet = fleet
         assignment = build_snapshot(fleet.world(), fleet.plan(), self.name)
         assert check_snapshot(assignment) == []
+        localized = add_local_endpoints(assignment, self._endpoints())
         filled = build_gateway_snapshot(
-            add_local_endpoints(assignment, self._endpoints()), self._bind(), self._keys()
+            avoid_unreachable_peers(localized, self.unreachable_gateways), self._bind(), self._keys()
         )
         if self.modules:
             self.modules.set_assignment(assignment)

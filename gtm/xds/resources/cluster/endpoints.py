@@ -101,7 +101,7 @@ class ClusterLocality:
         remaining.CopyFrom(self._message)
         del remaining.lb_endpoints[:]
         remaining.lb_endpoints.extend(
-            endpoint for endpoint in self._message.lb_endpoints if _address(endpoint) not in taken
+            endpoint for endpoint in self._message.lb_endpoints if endpoint_address(endpoint) not in taken
         )
         addresses = self.addresses.difference(taken)
         return ClusterLocality(remaining, addresses) if addresses else None
@@ -259,7 +259,7 @@ def _peer_endpoint(cluster: ClusterName, gateway: GatewayAddress) -> endpoint_co
     )
 
 
-def _address(endpoint: endpoint_components_pb2.LbEndpoint) -> GatewayAddress:
+def endpoint_address(endpoint: endpoint_components_pb2.LbEndpoint) -> GatewayAddress:
     socket = endpoint.endpoint.address.socket_address
     return GatewayAddress(socket.address, socket.port_value)
 

@@ -1,0 +1,82 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Probes the link to a peer cluster with overlapping TCP handshakes.
+
+The peer's kernel responds, however busy its gateway is. Each round starts a handshake without waiting for the
+earlier ones, so responses arrive at the same rate on a slow link as on a fast one.
+"""
+
+import errno
+import select
+import socket
+import struct
+from collections import deque
+from collections.abc import Collection
+
+from gtm.health.link_state import LinkState, next_link_state
+from gtm.xds.resources.cluster.endpoints import GatewayAddress
+
+_MAX_PENDING = 16
+_ADDRESSES_AFTER_SILENCE = 4
+_RESPONSES = (0, errno.ECONNREFUSED, errno.ECONNRESET, errno.EPIPE)
+"""A reset also crossed the link. Gateways fail over from a closed port at once, without help."""
+_NO_ROUTE = (errno.ENETUNREACH, errno.EHOSTUNREACH)
+_RESET_ON_CLOSE = struct.pack("ii", 1, 0)
+"""The SO_LINGER value that leaves no socket in TIME_WAIT."""
+
+
+class LinkProbe:
+    """Tries a peer's gateways in turn. A response from any of them shows that the link works."""
+
+    def __init__(self, gateways: Collection[GatewayAddress]) -> None:
+        self.gateways = frozenset(gateways)
+        self.state = LinkState()
+        # The set's arbitrary order mixes the zones, whose addresses are often adjacent.
+        self._rotation = deque(self.gateways)
+        self._pending: list[socket.socket] = []
+
+    def run_round(self) -> None:
+        """Update `state` with the responses since the last round, and start the next handshakes."""
+        has_response = self._collect_responses()
+        self.state = next_link_state(self.state, has_response=has_response)
+        count = 1 if has_response else min(len(self._rotation), _ADDRESSES_AFTER_SILENCE)
+        try:
+            for _ in range(count):
+                self._rotation.rotate()
+                self._connect(self._rotation[0])
+        except OSError:
+            # A local error, such as a lack of file descriptors, says nothing about the link.
+            self.state = self.state._replace(silent_rounds=0)
+
+    def close(self) -> None:
+        while self._pending:
+            self._pending.pop().close()
+
+    def _collect_responses(self) -> bool:
+        poller = select.poll()
+        for connection in self._pending:
+            poller.register(connection, select.POLLOUT)
+        finished = dict(poller.poll(0))
+        has_response = False
+        for connection in list(self._pending):
+            if connection.fileno() in finished:
+                has_response |= connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) in _RESPONSES
+                self._pending.remove(connection)
+                connection.close()
+        return has_response
+
+    def _connect(self, gateway: GatewayAddress) -> None:
+        if len(self._pending) == _MAX_PENDING:
+            self._pending.pop(0).close()
+        connection = socket.socket(socket.AF_INET6 if ":" in gateway.address else socket.AF_INET)
+        try:
+            connection.setblocking(False)
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+            connection.connect(gateway)
+        except BlockingIOError:
+            pass
+        except OSError as error:
+            connection.close()
+            if error.errno in _NO_ROUTE:
+                return
+            raise
+        self._pending.append(connection)
