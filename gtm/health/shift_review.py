@@ -102,6 +102,15 @@ class ShiftReview:
                 return ShiftBlocker.PEERS_DEGRADED
         return ShiftBlocker.PEERS_DEGRADED if self._are_receivers_worse() else None
 
+    def were_errors_shared(self) -> bool:
+        """Return whether later samples refute that errors followed a shift, as a small one suggested."""
+        record = self._record
+        is_recent = self._context.now - record.stepped_at < follow_s(record) + MIN_FOLLOW_S
+        if record.blocker is not ShiftBlocker.FOLLOWED or not is_recent:
+            return False
+        receivers = self._receivers_that_were_healthy
+        return added_error_rate(receivers, record.evidence) > 0 and local_callers_fail_too(receivers)
+
     def are_too_many(self) -> bool:
         states = (ImpairmentState.SUSPECT, ImpairmentState.IMPAIRED)
         impaired_count = 1 + sum(record.state in states for record in self._competing_records.values())

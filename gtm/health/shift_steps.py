@@ -358,6 +358,9 @@ class _ClusterSteps:
             is_due = record.percent > record.trickle and self._now - record.stepped_at >= STEP_S
             may_step = is_due and self._peers.attempts > 0 and not self._review(record).are_too_many()
             return self._step_down(record) if may_step else record
+        if self._review(record).were_errors_shared():
+            retry_at = record.stepped_at + _retry_wait_s(record.undos - 1)
+            return replace(record, blocker=ShiftBlocker.PEERS_DEGRADED, retry_at=retry_at)
         if record.retry_at is not None and self._now < record.retry_at:
             return record
         blocker = self._review(record).reason_not_to_start()

@@ -312,6 +312,24 @@ SCENARIOS = {
         bake_s=60,
         seed=9100863,
     ),
+    "a shared failure only seems to have followed the traffic": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=10, ipv6=True),
+            Site(name="c2", region="us", latency_ms=10, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="fast-5xx", start_s=78, duration_s=300, cluster="c2"),
+            Incident(kind="flapping", start_s=85, duration_s=6, cluster="c2"),
+            Incident(kind="dependency", start_s=174, duration_s=20, fraction=0.3),
+        ),
+        rate=28.0,
+        public_share=0.5,
+        background_errors=0.005,
+        gray_action="shift",
+        partial_family="answer",
+        residency=(("eu", ("eu",)),),
+        seed=10100069,
+    ),
 }
 
 NO_REASON_TO_SHIFT = {
