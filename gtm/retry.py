@@ -45,22 +45,23 @@ def _loop_time() -> float:
 class Backoff:
     """The delays of one retry loop.
 
-    The step starts at `first_s` and doubles after each failure, up to `cap_s`. `jitter` is the random share
-    of a delay, so that clients do not retry together: by default a delay is between half a step and one step.
+    The step starts at `first_delay_s` and doubles after each failure, up to `max_delay_s`. `jitter_fraction`
+    is the random share of a delay, so that clients do not retry together: by default a delay is between half
+    a step and one step.
     """
 
     def __init__(
         self,
-        first_s: float = 0.05,
-        cap_s: float = 2.0,
+        first_delay_s: float = 0.05,
+        max_delay_s: float = 2.0,
         *,
-        jitter: float = 0.5,
+        jitter_fraction: float = 0.5,
         sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
         clock: Callable[[], float] = _loop_time,
     ) -> None:
         # With a float base, tenacity returns the cap instead of computing ever larger integers.
-        self._step = tenacity.wait_exponential(first_s, cap_s, exp_base=2.0)
-        self._jitter = jitter
+        self._step = tenacity.wait_exponential(first_delay_s, max_delay_s, exp_base=2.0)
+        self._jitter = jitter_fraction
         self._state = tenacity.RetryCallState(tenacity.Retrying(), None, (), {})
         self._sleep = sleep
         self._clock = clock
@@ -91,12 +92,12 @@ class Backoff:
         operation: Callable[[], Awaitable[_T]],
         *,
         retry_on: type[Exception] | tuple[type[Exception], ...],
-        attempts: int | None = None,
+        max_attempts: int | None = None,
         timeout_s: float | None = None,
     ) -> _T:
         """Await `operation()` until it succeeds or raises an error that is not in `retry_on`.
 
-        Raise the last error after `attempts` calls, or if the next call would start after `timeout_s`.
+        Raise the last error after `max_attempts` calls, or if the next call would start after `timeout_s`.
         A running call is never interrupted. An error's `retry_after_s` attribute sets the shortest delay.
         """
         deadline = None if timeout_s is None else self._clock() + timeout_s
@@ -106,7 +107,7 @@ class Backoff:
             return self.next_s(getattr(error, "retry_after_s", None))
 
         def exhausted(state: tenacity.RetryCallState) -> bool:
-            if attempts is not None and state.attempt_number >= attempts:
+            if max_attempts is not None and state.attempt_number >= max_attempts:
                 return True
             return deadline is not None and self._clock() + state.upcoming_sleep > deadline
 

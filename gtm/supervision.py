@@ -31,7 +31,7 @@ class Task:
 
     name: str
     run: Callable[[], Awaitable[None]]
-    essential: bool = False
+    is_essential: bool = False
     """Whether the process serves or reports outdated state without this task."""
     on_restart: Callable[[], object] = lambda: None
     """Catches up on the events that the task missed while it was down."""
@@ -39,7 +39,7 @@ class Task:
 
 @dataclass(slots=True)
 class ContainedResult:
-    """The result of a `contained` block. `error` is a one-line error, or empty on success."""
+    """The result of a `log_and_suppress` block. `error` is a one-line error, or empty on success."""
 
     error: str = ""
 
@@ -48,17 +48,17 @@ class ContainedResult:
 class _Failure:
     at_s: float
     count: int
-    summary: str
+    error_summary: str
     restarted: bool
 
     def alert(self, task_or_item_name: str, *, with_message: bool) -> str:
         state = "failed and was restarted" if self.restarted else "failed"
-        cause = self.summary if with_message else self.summary.partition(":")[0]
+        cause = self.error_summary if with_message else self.error_summary.partition(":")[0]
         return f"{task_or_item_name} {'keeps failing' if self.count >= _PERSISTENT_AFTER else state}: {cause}"
 
 
 @contextmanager
-def contained(log_event: str, **fields: object) -> Iterator[ContainedResult]:
+def log_and_suppress(log_event: str, **fields: object) -> Iterator[ContainedResult]:
     """Log any exception as `log_event` and suppress it. Cancellation and `FatalError` still propagate."""
     outcome = ContainedResult()
 
@@ -132,7 +132,7 @@ class TaskSupervisor:
     def start(self, task: Task) -> None:
         """Add a task to a running supervisor. A supervisor that is shutting down ignores it."""
         assert self._group is not None
-        if task.essential:
+        if task.is_essential:
             self._essential.add(task.name)
         supervised = self.keep_running(task.name, task.run, task.on_restart)
         try:
@@ -167,23 +167,27 @@ class TaskSupervisor:
             await backoff.wait()
 
     @contextmanager
-    def isolated(self, task: str, item: str, *, reraise: type[Exception] = FatalError) -> Iterator[None]:
-        """Report and suppress the failure of one `item` in a task's loop, so that the other items continue.
+    def isolated(
+        self, task_name: str, item_name: str, *, reraise: type[Exception] = FatalError
+    ) -> Iterator[None]:
+        """Report and suppress the failure of one item in a task's loop, so that the other items continue.
 
         A repeated error is logged once. `reraise` is an error that concerns the whole loop.
         """
 
         def report(error: Exception) -> None:
-            previous = self._recent().get(item)
-            failure = self._record(task, item, error, restarted=False)
-            if previous is None or previous.summary != failure.summary:
-                _log.exception("part_failed", part=task, item=item)
+            previous = self._recent().get(item_name)
+            failure = self._record(task_name, item_name, error, restarted=False)
+            if previous is None or previous.error_summary != failure.error_summary:
+                _log.exception("part_failed", part=task_name, item=item_name)
 
         with _catching(report, reraise):
             yield
 
-    def _record(self, task: str, task_or_item_name: str, error: Exception, *, restarted: bool) -> _Failure:
-        self._counter.labels(task).inc()
+    def _record(
+        self, task_name: str, task_or_item_name: str, error: Exception, *, restarted: bool
+    ) -> _Failure:
+        self._counter.labels(task_name).inc()
         failures = self._recent()
         count = failures[task_or_item_name].count + 1 if task_or_item_name in failures else 1
         failures[task_or_item_name] = _Failure(self._clock(), count, _summary(error), restarted)
@@ -215,8 +219,10 @@ async def _run_to_end(attempt: asyncio.Task[None]) -> None:
 
 
 @contextmanager
-def _catching(report: Callable[[Exception], None], reraise: type[Exception] = FatalError) -> Iterator[None]:
-    """Pass any exception to `report`, except `reraise` and a `FatalError`, which may be inside a group."""
+def _catching(
+    report_error: Callable[[Exception], None], reraise: type[Exception] = FatalError
+) -> Iterator[None]:
+    """Report any exception, except `reraise` and a `FatalError`, which may be inside a group."""
     try:
         yield
     except (FatalError, reraise):
@@ -224,7 +230,7 @@ def _catching(report: Callable[[Exception], None], reraise: type[Exception] = Fa
     except Exception as error:
         if isinstance(error, ExceptionGroup) and (fatal := error.subgroup(FatalError)):
             raise _first_error(fatal) from None
-        report(error)
+        report_error(error)
 
 
 def _first_error(error: BaseException) -> BaseException:

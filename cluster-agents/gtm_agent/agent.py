@@ -66,13 +66,13 @@ class Agent:
         view = WitnessView(self._settings.cluster, store, self._registry)
         yield Task("lag", LoopLag(self._registry).run)
         yield from self._local.tasks()
-        yield Task("etcd watch", view.run, essential=True)
-        yield Task("leadership", partial(self._become_leader, store, view), essential=True)
+        yield Task("etcd watch", view.run, is_essential=True)
+        yield Task("leadership", partial(self._become_leader, store, view), is_essential=True)
         for source in identity_sources(self._settings):
             yield Task("identity source", source.run)
         yield from self._identity_watchers()
         if self._settings.managers:
-            yield Task("assignments", self._receive_assignments, essential=True)
+            yield Task("assignments", self._receive_assignments, is_essential=True)
 
     async def _become_leader(self, store: Store, view: WitnessView) -> None:
         """Start the tasks that report and vote, once this agent is the leader."""
@@ -91,7 +91,7 @@ class Agent:
         for task in leader.tasks():
             self.supervisor.start(task)
         if self._election:
-            self.supervisor.start(Task("lease", self._election.keep_renewing, essential=True))
+            self.supervisor.start(Task("lease", self._election.keep_renewing, is_essential=True))
 
     async def _receive_assignments(self) -> None:
         merger = self._local.merger
@@ -101,10 +101,12 @@ class Agent:
         metrics = IdentityMetrics(self._registry)
         identities = self._identities
 
-        def watcher(name: str, files: IdentityFiles, on_change: Callable[[Identity], None]) -> Iterator[Task]:
+        def watcher(
+            identity_name: str, files: IdentityFiles, on_change: Callable[[Identity], None]
+        ) -> Iterator[Task]:
             if files in identities.in_use:
                 watch = partial(watch_identity, files, on_change, metrics=metrics)
-                yield Task(f"{name} identity", watch, on_restart=lambda: on_change(files.current()))
+                yield Task(f"{identity_name} identity", watch, on_restart=lambda: on_change(files.current()))
 
         yield from watcher("control", identities.control, self._managers.renew)
         yield from watcher("cluster", identities.cluster, self._local.report_updates.cluster_identity_changed)

@@ -12,7 +12,7 @@ from gtm.federation.spiffe_id import OPERATOR, SpiffeId, allow_kinds, gateway_id
 from gtm.model.ids import ServiceKey
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
-from gtm.xds.server.config_dump import ResourceStatus, mark_rejected_rows
+from gtm.xds.server.config_dump import ResourceStatus, mark_rejected_statuses
 from gtm.xds.server.csds import ClientStatusService
 from gtm.xds.server.grpc_server import XdsServer
 from gtm.xds.server.load_reports import GatewayLoad, LoadReportService
@@ -97,7 +97,9 @@ class GatewayServer:
         for node_id, statuses in self._server.clients():
             yield (
                 node_id,
-                mark_rejected_rows(statuses, self.replicas[gateway_of(node_id)].rejected_resources(node_id)),
+                mark_rejected_statuses(
+                    statuses, self.replicas[gateway_of(node_id)].rejected_resources(node_id)
+                ),
             )
 
     def _may_inspect(self, peer: PeerIdentity) -> bool:
@@ -109,11 +111,11 @@ class GatewayServer:
             peer_id in local_ids or is_operator(SpiffeId.parse(peer_id)) for peer_id in peer.spiffe_ids
         )
 
-    def _on_status(self, view: str, _node_id: str, status: ClientStatus) -> None:
-        gateway = self.replicas[gateway_of(view)]
-        gateway.record_status(view, status)
-        if not gateway.has_replica(view):
-            self.load.forget(view)
+    def _on_status(self, view_name: str, _node_id: str, status: ClientStatus) -> None:
+        gateway = self.replicas[gateway_of(view_name)]
+        gateway.record_status(view_name, status)
+        if not gateway.has_replica(view_name):
+            self.load.forget(view_name)
 
     def _on_load(self, node_id: str, load: GatewayLoad) -> None:
         self.load.record(node_id, load, asyncio.get_running_loop().time())

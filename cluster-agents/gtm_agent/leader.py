@@ -81,12 +81,12 @@ class Leader:
 
     def tasks(self) -> Iterator[Task]:
         local = self._local
-        yield Task("witness", self._witness.run, essential=True)
-        yield Task("reports", self._publisher.run, essential=True)
+        yield Task("witness", self._witness.run, is_essential=True)
+        yield Task("reports", self._publisher.run, is_essential=True)
         yield Task(
             "log levels", partial(local.gateway_server.log_levels.run, self._store, self._publisher.want)
         )
-        yield Task("first report", self._start_reporting, essential=True)
+        yield Task("first report", self._start_reporting, is_essential=True)
         kubernetes_source = self._settings.sources[0].kubernetes
         if local.importer and kubernetes_source and kubernetes_source.imports:
             yield Task("service imports", local.importer.run)

@@ -120,8 +120,8 @@ class LocalCluster:
 
     def tasks(self) -> Iterator[Task]:
         merger, updates = self.merger, self.report_updates
-        yield Task("service discovery", self.observer.run_source, essential=True)
-        yield Task("health checks", self.observer.run_probes, essential=True)
+        yield Task("service discovery", self.observer.run_source, is_essential=True)
+        yield Task("health checks", self.observer.run_probes, is_essential=True)
         yield Task("assignment cache", merger.run_cache)
         yield Task("Wasm modules", merger.run_modules)
         yield Task("accepted configuration", self._last_accepted.run)
@@ -181,14 +181,17 @@ class LocalCluster:
         if self.merger.assignment is not None:
             self._links.record_load(self.merger.assignment, load.requests_per_second)
 
-    def _on_health_changed(self, changed: frozenset[ServiceKey]) -> None:
+    def _on_health_changed(self, changed_services: frozenset[ServiceKey]) -> None:
         # Update local gateways first: they need neither etcd nor a manager.
-        self.merger.set_services(self._endpoints(changed))
+        self.merger.set_services(self._endpoints(changed_services))
         observed = self.observer.observed_services
         self.balancers.update(
-            {key: observed[key].service.balancers if key in observed else None for key in changed}
+            {
+                key: observed[key].service.load_balancers if key in observed else None
+                for key in changed_services
+            }
         )
-        self.report_updates.services_changed(changed)
+        self.report_updates.services_changed(changed_services)
 
     def _endpoints(self, keys: Iterable[ServiceKey]) -> dict[ServiceKey, tuple[LocalEndpoint, ...] | None]:
         region = self.merger.region
@@ -202,5 +205,9 @@ class LocalCluster:
         self.report_updates.addresses_changed()  # first: the profile lists the gateways in the reports
         observed_services = self.observer.observed_services
         self.report_updates.services_changed(
-            [key for key, observed in observed_services.items() if observed.service.balancers is not None]
+            [
+                key
+                for key, observed in observed_services.items()
+                if observed.service.load_balancers is not None
+            ]
         )

@@ -6,16 +6,18 @@ from gtm_agent.health.observer import ObservedService
 from gtm_agent.health.summary import endpoint_locality, labels_of
 
 
-def local_endpoints(observed: ObservedService, region: str, cluster: str) -> tuple[LocalEndpoint, ...]:
+def local_endpoints(
+    observed_service: ObservedService, default_region: str, cluster: str
+) -> tuple[LocalEndpoint, ...]:
     return tuple(
         LocalEndpoint(
             address=evaluated.endpoint.address,
             port=evaluated.endpoint.port,
-            target_ports=observed.service.target_ports(evaluated.endpoint),
-            locality=endpoint_locality(evaluated.endpoint, region),
+            target_by_service_port=observed_service.service.target_ports(evaluated.endpoint),
+            locality=endpoint_locality(evaluated.endpoint, default_region),
             health=EndpointHealth(evaluated.condition.value),
-            labels=labels_of(evaluated.endpoint, region, cluster),
+            labels=labels_of(evaluated.endpoint, default_region, cluster),
         )
-        for evaluated in observed.evaluated_endpoints
+        for evaluated in observed_service.evaluated_endpoints
         if not evaluated.endpoint.backing_service
     )

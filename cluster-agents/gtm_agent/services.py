@@ -22,7 +22,7 @@ class Bounds:
     at_least: float | None = None
     at_most: float | None = None
 
-    def breach(self, value: float) -> str | None:
+    def describe_violation(self, value: float) -> str | None:
         """Describe the bound that the value violates, or return None."""
         if self.at_least is not None and value < self.at_least:
             return f"below {self.at_least:g}"
@@ -43,22 +43,23 @@ class ProbeKind(StrEnum):
 class ProbeSpec:
     """How to probe each endpoint of a service.
 
-    `target` is an HTTP path, a gRPC service name, or a query that runs once per service and is compared with
-    `query_bounds`. `port` 0 means the endpoint's port. A probe other than a query fails after `timeout_s`.
-    `check` is the full specification, if the source gave one. The other fields then only summarize it.
+    `path_service_or_query` is an HTTP path, a gRPC service name, or a query that runs once per service and is
+    compared with `query_bounds`. `port` 0 means the endpoint's port. A probe other than a query fails after
+    `timeout_s`. `full_health_check` is the full specification, if the source gave one. The other fields then
+    only summarize it.
     """
 
     kind: ProbeKind
-    target: str = ""
+    path_service_or_query: str = ""
     port: int = 0
     interval_s: float = 1.0
     timeout_s: float = 1.0
     thresholds: Thresholds = Thresholds(rise=3, fall=2)
     query_bounds: Bounds = Bounds()
-    check: HealthCheck | None = None
+    full_health_check: HealthCheck | None = None
 
 
-class Balancer(NamedTuple):
+class LoadBalancerAddress(NamedTuple):
     """The host and client-facing port of an external load balancer."""
 
     host: str
@@ -76,13 +77,13 @@ class DesiredEndpoint:
     source. `hostname` is its name in a headless service, derived from the address if empty.
     `backing_service` names the Service that it belongs to.
 
-    `port` serves the service's first port and is probed. `additional_ports` maps the names of the other
-    service ports that the endpoint serves to its own ports.
+    `port` serves the service's first port and is probed. `additional_ports_by_name` maps the names of the
+    other service ports that the endpoint serves to its own ports.
     """
 
     address: str
     port: int
-    additional_ports: Mapping[str, int] = field(default_factory=dict)
+    additional_ports_by_name: Mapping[str, int] = field(default_factory=dict)
     locality: Locality = Locality()
     labels: Mapping[str, str] = field(default_factory=dict)
     draining: bool = False
@@ -97,9 +98,9 @@ class DesiredService:
     the caller-facing ports, which have unique names and share one health state. `headless` means that clients
     reach endpoints directly, by name. `export` describes the Kubernetes export.
 
-    `balancers` replace the cluster's gateways for clients: empty means not yet known, and None means use the
-    gateways. `exposure` lists the hosts served there. `backing_services` jointly serve those hosts. All of
-    them must be healthy, and gateways cannot treat their endpoints as one service.
+    `load_balancers` replace the cluster's gateways for clients: empty means not yet known, and None means use
+    the gateways. `exposed_hosts` lists the hosts served there. `backing_services` jointly serve those hosts.
+    All of them must be healthy, and gateways cannot treat their endpoints as one service.
     """
 
     key: ServiceKey
@@ -109,18 +110,18 @@ class DesiredService:
     generation: int = 0
     headless: bool = False
     export: Export | None = None
-    balancers: tuple[Balancer, ...] | None = None
-    exposure: Exposure | None = None
+    load_balancers: tuple[LoadBalancerAddress, ...] | None = None
+    exposed_hosts: Exposure | None = None
     backing_services: tuple[str, ...] = ()
-    signals: SignalQueries | None = None
+    signal_queries: SignalQueries | None = None
 
     def target_ports(self, endpoint: DesiredEndpoint) -> dict[int, int]:
         """Map each service port number to the endpoint's port."""
         first, *others = self.ports
         additional = {
-            port.port: endpoint.additional_ports[port.name]
+            port.port: endpoint.additional_ports_by_name[port.name]
             for port in others
-            if port.name in endpoint.additional_ports
+            if port.name in endpoint.additional_ports_by_name
         }
         return {first.port: endpoint.port, **additional}
 

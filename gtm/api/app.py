@@ -29,7 +29,7 @@ from gtm.api.handlers.switchover import Switches
 from gtm.api.handlers.timeline import TimelineReads
 from gtm.api.handlers.traffic import TrafficReads
 from gtm.api.http.conditional import conditional_middleware
-from gtm.api.http.responses import errors
+from gtm.api.http.responses import error_middleware
 from gtm.api.http.route import MAX_BODY_BYTES, add_routes
 from gtm.api.readiness import readiness_middleware
 from gtm.api.routes import ROUTES
@@ -121,7 +121,8 @@ def _add_health(application: web.Application, manager: Manager, registry: Collec
 def _base_application(auth_middlewares: list[Middleware]) -> web.Application:
     """Return an application with the shared middleware."""
     application = web.Application(
-        middlewares=[errors, *auth_middlewares, conditional_middleware], client_max_size=MAX_BODY_BYTES
+        middlewares=[error_middleware, *auth_middlewares, conditional_middleware],
+        client_max_size=MAX_BODY_BYTES,
     )
     application.on_response_prepare.append(_set_security_headers)
     return application

@@ -209,7 +209,7 @@ class ApiClient:
                 return await Backoff(0.5, 2.0).call(
                     partial(_send_and_decode, exchange),
                     retry_on=ApiThrottled,
-                    attempts=_THROTTLED_ATTEMPTS,
+                    max_attempts=_THROTTLED_ATTEMPTS,
                     timeout_s=timeout_s,
                 )
             except StoreUnavailable as error:
@@ -248,11 +248,11 @@ class ApiClient:
             return response.status, b"".join(chunks), response.headers.get("Retry-After")
 
 
-async def _send_and_decode(exchange: Callable[[], Awaitable[_Response]]) -> object:
-    response = await exchange()
+async def _send_and_decode(send_request: Callable[[], Awaitable[_Response]]) -> object:
+    response = await send_request()
     if response[0] == 401:
         # The request changed nothing. A new connection presents the identity that is in the files now.
-        response = await exchange()
+        response = await send_request()
     return _decode_or_raise(*response)
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Implements `gtm.drill.manager_api.Control` over the HTTP API, for one drill."""
+"""Implements `gtm.drill.manager_api.DrillControl` over the HTTP API, for one drill."""
 
 from collections.abc import Mapping, Sequence
 
@@ -20,31 +20,31 @@ class ApiControl:
     async def begin(self) -> State:
         return msgspec.convert(await self._client.post("drills", self._request_body), type=State)
 
-    async def approved(self, drill: str) -> str:
+    async def approved(self, drill_id: str) -> str:
         """Return the approver's name, or "" if the drill is not approved yet."""
-        name: str = (await self._client.get(f"drills/{drill}"))["state"]["approved_by"]
+        name: str = (await self._client.get(f"drills/{drill_id}"))["state"]["approved_by"]
         return name
 
-    async def enter(self, drill: str, phase: int) -> Sequence[str]:
+    async def enter(self, drill_id: str, phase_number: int) -> Sequence[str]:
         """Repeat the safety checks, set a phase's overrides and inject its faults. Return what agents did."""
         names = ("force", "reason")
         body: dict[str, object] = {key: self._request_body[key] for key in names if key in self._request_body}
-        body["number"] = phase
-        agent_actions: list[str] = (await self._client.post(f"drills/{drill}/phase", body))["done"]
+        body["number"] = phase_number
+        agent_actions: list[str] = (await self._client.post(f"drills/{drill_id}/phase", body))["done"]
         return agent_actions
 
     async def beat(
-        self, drill: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
+        self, drill_id: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
     ) -> str:
         """Send a heartbeat. Return why the drill must end, or "" if it can continue."""
         body = {"phase": phase, "events": list(events), "progress": dict(progress)}
-        return str((await self._client.post(f"drills/{drill}/beat", body))["end"])
+        return str((await self._client.post(f"drills/{drill_id}/beat", body))["end"])
 
-    async def restore(self, drill: str) -> None:
-        await self._client.post(f"drills/{drill}/restore", {"reason": "the drill is over"})
+    async def restore(self, drill_id: str) -> None:
+        await self._client.post(f"drills/{drill_id}/restore", {"reason": "the drill is over"})
 
-    async def finish(self, drill: str, outcome: str, report: Mapping[str, object]) -> None:
-        await self._client.post(f"drills/{drill}/report", {"outcome": outcome, "report": dict(report)})
+    async def finish(self, drill_id: str, outcome: str, report: Mapping[str, object]) -> None:
+        await self._client.post(f"drills/{drill_id}/report", {"outcome": outcome, "report": dict(report)})
 
     async def status(self) -> ManagerStatus:
         return msgspec.convert(await self._client.get("status"), type=ManagerStatus)

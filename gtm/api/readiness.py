@@ -12,7 +12,7 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Middleware
 
-from gtm.api.http.responses import Handler, failure
+from gtm.api.http.responses import Handler, error_response
 from gtm.api.http.route import ApiRoute, declared_route
 from gtm.api.roles import Role
 from gtm.control.manager_protocol import Manager, wait_for_revision
@@ -65,7 +65,7 @@ async def _catch_up(manager: Manager, timeout_s: float) -> str:
 
 
 async def _is_change(request: web.Request, route: ApiRoute) -> bool:
-    if route.role is Role.VIEWER:
+    if route.required_role is Role.VIEWER:
         return False
     try:
         return not msgspec.json.decode(await request.read(), type=_DryRun).dry_run
@@ -75,7 +75,7 @@ async def _is_change(request: web.Request, route: ApiRoute) -> bool:
 
 def _not_processed(problem: str) -> web.Response:
     """Return a 503 whose `Retry-After` tells a client that it can safely repeat the request."""
-    response = failure(503, "unavailable", [f"{problem}. Try again, or check `gtm status` and etcd"])
+    response = error_response(503, "unavailable", [f"{problem}. Try again, or check `gtm status` and etcd"])
     response.headers["Retry-After"] = "1"
     return response
 

@@ -62,10 +62,10 @@ class Caller:
 
     name: str
     role: Role
-    proof: Proof
+    auth_method: Proof
 
     def __str__(self) -> str:
-        return f"{self.name} ({self.role.value}, by {self.proof.value})"
+        return f"{self.name} ({self.role.value}, by {self.auth_method.value})"
 
 
 def role_error(caller: Caller, required_role: Role, action: str) -> str:
@@ -76,9 +76,9 @@ def role_error(caller: Caller, required_role: Role, action: str) -> str:
     return f"{caller} {problem}: {action} needs the role {required_role.value}"
 
 
-def role_for_documents(targets: Iterable[DocumentKey]) -> tuple[Role, str]:
+def role_for_documents(document_keys: Iterable[DocumentKey]) -> tuple[Role, str]:
     """Return the role required to change these resources, and the operation's name for error messages."""
-    kinds = sorted({key.kind for key in targets} & TRUST_KINDS)
+    kinds = sorted({key.kind for key in document_keys} & TRUST_KINDS)
     if kinds:
         return Role.ADMIN, f"changing resources of kind {', '.join(kinds)}"
     return Role.OPERATOR, "changing resources"

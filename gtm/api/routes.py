@@ -132,7 +132,7 @@ ROUTES: tuple[ApiRoute, ...] = (
     ApiRoute("DELETE", "overrides/lock", Switches.unlock, OPERATOR, out.Locked, switchover.Lock, (_REASON,)),
 
     ApiRoute("POST", "confirm", ChangeHandlers.confirm, ADMIN, out.Confirmed, changes.Confirmation,
-             (_REASON,), action="confirming pending deletions"),
+             (_REASON,), action_description="confirming pending deletions"),
     ApiRoute("POST", "whatif", FleetHandlers.whatif, VIEWER, (Outlook, dict[str, Loss]), fleet.WhatIf),
     ApiRoute("GET", f"{_SERVICE}/forecast", ForecastHandlers.forecast, VIEWER, DemandForecast,
              query_parameters=("for_s",)),
@@ -144,7 +144,7 @@ ROUTES: tuple[ApiRoute, ...] = (
     ApiRoute("GET", "backup", backup.Backups.take, VIEWER, backup.Backup),
     ApiRoute("POST", "restore", backup.Restores.restore, ADMIN, out.Written,
              backup.Restore, (_REASON_IF_FORCED,), max_body_bytes=MAX_BACKUP_BYTES,
-             action="restoring a backup"),
+             action_description="restoring a backup"),
     ApiRoute("POST", "rollback", rollback.Rollbacks.rollback, OPERATOR, out.Written,
              rollback.Rollback, (_REASON_IF_FORCED,), catch_up_timeout_s=rollback.BULK_CATCH_UP_S),
     ApiRoute("POST", "analyze", analyze.AnalyzeHandler.analyze, VIEWER, analyze.Analysis, analyze.Analyze,

@@ -18,7 +18,7 @@ from gtm.settings.sections import FilePath, ListenSettings
 _DIGEST = re.compile(r"[0-9a-f]{64}", re.ASCII)
 
 
-def _https(url: str) -> str:
+def _validate_https_url(url: str) -> str:
     parts = urlsplit(url)
     if parts.username or parts.password or parts.fragment or not parts.hostname:
         raise ValueError(f"{url!r}: give a plain URL, without user, password or fragment")
@@ -29,13 +29,13 @@ def _https(url: str) -> str:
     return url
 
 
-def _digest(text: str) -> str:
+def _validate_digest(text: str) -> str:
     if not _DIGEST.fullmatch(text):
         raise ValueError("must be a SHA-256 hash in lower-case hexadecimal; `gtm token new` prints it")
     return text
 
 
-WebAddress = Annotated[str, AfterValidator(_https)]
+WebAddress = Annotated[str, AfterValidator(_validate_https_url)]
 
 
 class OidcSettings(SettingsPart):
@@ -108,7 +108,7 @@ class TokenGrant(SettingsPart):
 
     role: Role
     """viewer, operator or admin."""
-    sha256: Annotated[str, AfterValidator(_digest)]
+    sha256: Annotated[str, AfterValidator(_validate_digest)]
     """SHA-256 of the token, in hexadecimal."""
     expires: date | None = None
     """The last day (UTC) on which the token is accepted. By default it does not expire."""

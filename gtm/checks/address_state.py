@@ -31,32 +31,36 @@ class AddressState:
     def confirm(self, *, healthy: bool) -> None:
         self.confirmed = healthy
         self.streak = 0
-        self.health = AddressHealth(healthy, self.health.reason if healthy else self.failure)
+        self.health = AddressHealth(healthy, self.health.last_failure_reason if healthy else self.failure)
 
 
-def apply_result(state: AddressState, failure: str | None, thresholds: Thresholds) -> None:
+def apply_result(state: AddressState, failure_reason: str | None, thresholds: Thresholds) -> None:
     """Apply one result to an address that is in no group."""
-    after = next_probe_state(ProbeState(up=state.confirmed, streak=state.streak), failure is None, thresholds)
+    after = next_probe_state(
+        ProbeState(up=state.confirmed, streak=state.streak), failure_reason is None, thresholds
+    )
     state.confirmed, state.streak = after.up, after.streak
-    state.health = AddressHealth(after.up, failure if failure and after.up is False else state.health.reason)
+    state.health = AddressHealth(
+        after.up, failure_reason if failure_reason and after.up is False else state.health.last_failure_reason
+    )
 
 
 def apply_group_result(
     state: AddressState,
-    failure: str | None,
+    failure_reason: str | None,
     thresholds: Thresholds,
-    group: Iterable[AddressState],
+    group_states: Iterable[AddressState],
     now: float,
 ) -> list[AddressState]:
-    """Apply one result to an address of `group`, and return the other addresses that changed with it.
+    """Apply one result to an address of `group_states`, and return the other addresses that changed with it.
 
     The first result decides the health at once. A first failure stays unconfirmed, so one pass undoes it.
     """
     if state.health.local_error:
         state.health = state.health._replace(local_error="")
-    if failure is None:
-        return _apply_pass(state, thresholds.rise, group)
-    state.failure, state.last_failed_at = failure, now
+    if failure_reason is None:
+        return _apply_pass(state, thresholds.rise, group_states)
+    state.failure, state.last_failed_at = failure_reason, now
     if state.confirmed is False:
         state.confirm(healthy=False)
         return []
@@ -64,10 +68,10 @@ def apply_group_result(
         state.first_failed_at = now
     state.streak += 1
     if state.confirmed is None:
-        state.health = AddressHealth(False, failure)
+        state.health = AddressHealth(False, failure_reason)
     if state.streak < thresholds.fall:
         return []
-    others = [other for other in group if other is not state and other.confirmed is not False]
+    others = [other for other in group_states if other is not state and other.confirmed is not False]
     if all(other.streak >= thresholds.fall for other in others):
         for address in (state, *others):
             address.confirm(healthy=False)
@@ -79,16 +83,18 @@ def apply_group_result(
     return []
 
 
-def _apply_pass(state: AddressState, rise: int, group: Iterable[AddressState]) -> list[AddressState]:
+def _apply_pass(
+    state: AddressState, rise_threshold: int, group_states: Iterable[AddressState]
+) -> list[AddressState]:
     if state.confirmed is not False:
         state.confirm(healthy=True)
         return []
     state.streak += 1
-    if state.streak < rise:
+    if state.streak < rise_threshold:
         return []
-    others = [other for other in group if other is not state]
+    others = [other for other in group_states if other is not state]
     is_first = all(other.confirmed is False for other in others)
-    recovering = [other for other in others if other.streak >= max(1, rise - 1)] if is_first else []
+    recovering = [other for other in others if other.streak >= max(1, rise_threshold - 1)] if is_first else []
     for address in (state, *recovering):
         address.confirm(healthy=True)
     return recovering

@@ -197,8 +197,8 @@ class AddressCheck:
 def _authority(target: CheckTarget) -> str:
     if target.check.host:
         return target.check.host
-    if target.default_host and not target.default_host.startswith("*"):
-        return target.default_host
+    if target.default_host_header and not target.default_host_header.startswith("*"):
+        return target.default_host_header
     host = f"[{target.host}]" if ":" in target.host else target.host.rstrip(".")
     return host if target.port == (443 if target.check.uses_tls else 80) else f"{host}:{target.port}"
 

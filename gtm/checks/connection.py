@@ -42,7 +42,7 @@ class Connection:
         if code == errno.ENETUNREACH and self._socket.family == socket.AF_INET6:
             raise LocalCheckError("no IPv6 route")
         if code == errno.EINPROGRESS:
-            await self._ready(write=True)
+            await self._ready(for_writing=True)
             code = self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if code:
             raise OSError(code, os.strerror(code))
@@ -60,7 +60,7 @@ class Connection:
             try:
                 tls.do_handshake()
             except (ssl.SSLWantReadError, ssl.SSLWantWriteError) as error:
-                await self._ready(write=isinstance(error, ssl.SSLWantWriteError))
+                await self._ready(for_writing=isinstance(error, ssl.SSLWantWriteError))
             else:
                 return tls
 
@@ -69,7 +69,7 @@ class Connection:
             try:
                 data = data[self._socket.send(data) :]
             except (BlockingIOError, ssl.SSLWantWriteError, ssl.SSLWantReadError) as error:
-                await self._ready(write=not isinstance(error, ssl.SSLWantReadError))
+                await self._ready(for_writing=not isinstance(error, ssl.SSLWantReadError))
 
     async def receive(self) -> bytes:
         """Return the next few bytes, or none at the end. Other tasks run first, however fast the peer is."""
@@ -78,12 +78,12 @@ class Connection:
         if isinstance(self._socket, ssl.SSLSocket) and self._socket.pending():
             await asyncio.sleep(0)
         else:
-            await self._ready(write=False)
+            await self._ready(for_writing=False)
         while True:
             try:
                 data = self._socket.recv(_READ_BYTES)
             except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) as error:
-                await self._ready(write=isinstance(error, ssl.SSLWantWriteError))
+                await self._ready(for_writing=isinstance(error, ssl.SSLWantWriteError))
             else:
                 self._received_bytes += len(data)
                 return data
@@ -103,11 +103,11 @@ class Connection:
                 self._socket.unwrap()
         self._socket.close()
 
-    async def _ready(self, *, write: bool) -> None:
+    async def _ready(self, *, for_writing: bool) -> None:
         """Wait until the socket is ready. The reader stays registered, which saves system calls."""
         descriptor = self._socket.fileno()
         self._waiter = self._loop.create_future()
-        if write:
+        if for_writing:
             self._stop_reading()
             self._loop.add_writer(descriptor, self._wake)
         elif self._reader_descriptor is None:
@@ -116,7 +116,7 @@ class Connection:
         try:
             await self._waiter
         finally:
-            if write:
+            if for_writing:
                 self._loop.remove_writer(descriptor)
 
     def _wake(self) -> None:

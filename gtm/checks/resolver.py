@@ -32,12 +32,14 @@ class Resolution(NamedTuple):
     error: str = ""
 
 
-def system_lookup(name: str) -> list[str]:
+def system_lookup(hostname: str) -> list[str]:
     """Look a name up with getaddrinfo. An empty result is confirmed for each address family."""
-    return _getaddrinfo(name) or [address for family in _FAMILIES for address in _getaddrinfo(name, family)]
+    return _getaddrinfo(hostname) or [
+        address for family in _FAMILIES for address in _getaddrinfo(hostname, family)
+    ]
 
 
-def system_resolve(name: str, known_addresses: tuple[str, ...]) -> Resolution:
+def system_resolve(hostname: str, known_addresses: tuple[str, ...]) -> Resolution:
     """Look a name up again.
 
     A family whose lookup fails keeps its `known_addresses` addresses. Blocks; raises OSError.
@@ -45,22 +47,22 @@ def system_resolve(name: str, known_addresses: tuple[str, ...]) -> Resolution:
     A lookup of both families hides the failure of one, so a family that has disappeared is looked up alone.
     Always doing that would bypass /etc/hosts, and could mix the addresses of two search domains.
     """
-    addresses = system_lookup(name)
+    addresses = system_lookup(hostname)
     error = ""
     for family, family_name in _FAMILIES.items():
         last_known = _of_family(known_addresses, family)
         if addresses and last_known and not _of_family(addresses, family):
             try:
-                addresses += _getaddrinfo(name, family)
+                addresses += _getaddrinfo(hostname, family)
             except OSError:
                 addresses += last_known
                 error = f"{RESOLVER_FAILED} for {family_name}"
     return Resolution(tuple(addresses), error)
 
 
-def _getaddrinfo(name: str, family: int = socket.AF_UNSPEC) -> list[str]:
+def _getaddrinfo(hostname: str, family: int = socket.AF_UNSPEC) -> list[str]:
     try:
-        return [str(entry[4][0]) for entry in socket.getaddrinfo(name, None, family, socket.SOCK_STREAM)]
+        return [str(entry[4][0]) for entry in socket.getaddrinfo(hostname, None, family, socket.SOCK_STREAM)]
     except UnicodeError:
         return []
     except socket.gaierror as error:
@@ -82,22 +84,22 @@ class Resolver:
         self._slots = asyncio.Semaphore(_SLOTS)
 
     async def watch(
-        self, name: str, on_resolution: Callable[[Resolution], None], known_addresses: Iterable[str] = ()
+        self, hostname: str, on_resolution: Callable[[Resolution], None], known_addresses: Iterable[str] = ()
     ) -> None:
         """Report the result of each lookup until cancelled. `known_addresses` lists the addresses so far."""
-        backoff = Backoff(first_s=RESOLVE_EVERY_S / 10, cap_s=RESOLVE_EVERY_S)
-        known_addresses = _bounded(filter(is_address, known_addresses))
+        backoff = Backoff(first_delay_s=RESOLVE_EVERY_S / 10, max_delay_s=RESOLVE_EVERY_S)
+        known_addresses = _limit_per_family(filter(is_address, known_addresses))
         was_missing = False
         while True:
             async with self._slots:
-                lookup = asyncio.wrap_future(self._start(name, known_addresses))
+                lookup = asyncio.wrap_future(self._start(hostname, known_addresses))
                 await asyncio.wait([lookup], timeout=_SLOT_S)
             if not lookup.done() and not (await asyncio.wait([lookup], timeout=RESOLVE_TIMEOUT_S))[0]:
                 on_resolution(Resolution(known_addresses, "name resolution timed out"))
             addresses, error = await lookup
             is_missing = not addresses and not error
             if was_missing or not is_missing:  # one negative answer is not enough
-                known_addresses = _bounded(addresses)
+                known_addresses = _limit_per_family(addresses)
                 on_resolution(Resolution(known_addresses, error))
             was_missing = is_missing
             if addresses and not error:
@@ -106,31 +108,31 @@ class Resolver:
             else:
                 await backoff.wait()
 
-    async def lookup(self, name: str) -> list[str] | None:
+    async def lookup(self, hostname: str) -> list[str] | None:
         """Look a name up once. Returns None if the resolver fails."""
-        resolution = await asyncio.wrap_future(self._start(name, ()))
+        resolution = await asyncio.wrap_future(self._start(hostname, ()))
         return None if resolution.error else list(resolution.addresses)
 
-    def _start(self, name: str, known_addresses: tuple[str, ...]) -> Future[Resolution]:
+    def _start(self, hostname: str, known_addresses: tuple[str, ...]) -> Future[Resolution]:
         result: Future[Resolution] = Future()
         result.set_running_or_notify_cancel()
 
         def run() -> None:
-            result.set_result(self._resolve(name, known_addresses))
+            result.set_result(self._resolve(hostname, known_addresses))
 
         try:
-            threading.Thread(target=run, name=f"resolve {name}", daemon=True).start()
+            threading.Thread(target=run, name=f"resolve {hostname}", daemon=True).start()
         except RuntimeError:  # the process may start no more threads
             result.set_result(Resolution(known_addresses, RESOLVER_FAILED))
         return result
 
-    def _resolve(self, name: str, known_addresses: tuple[str, ...]) -> Resolution:
+    def _resolve(self, hostname: str, known_addresses: tuple[str, ...]) -> Resolution:
         try:
             with unexpected_errors_are_local(OSError):
                 return (
-                    Resolution(tuple(self._lookup(name)))
+                    Resolution(tuple(self._lookup(hostname)))
                     if self._lookup
-                    else system_resolve(name, known_addresses)
+                    else system_resolve(hostname, known_addresses)
                 )
         except OSError:
             return Resolution(known_addresses, RESOLVER_FAILED)
@@ -142,6 +144,6 @@ def _of_family(addresses: Iterable[str], family: int) -> list[str]:
     return [address for address in addresses if (":" in address) == (family == socket.AF_INET6)]
 
 
-def _bounded(addresses: Iterable[str]) -> tuple[str, ...]:
+def _limit_per_family(addresses: Iterable[str]) -> tuple[str, ...]:
     ordered = sorted(set(addresses))
     return tuple(address for family in _FAMILIES for address in _of_family(ordered, family)[:MAX_ADDRESSES])

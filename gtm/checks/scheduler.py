@@ -41,7 +41,7 @@ class _Address(AddressState):
 @dataclass(slots=True)
 class _Target:
     spec: CheckTarget
-    addresses: dict[str, _Address]
+    state_by_address: dict[str, _Address]
     first_delay_s: float = 0.0
 
 
@@ -135,7 +135,7 @@ class CheckScheduler(Generic[Key]):
             elif target.spec is spec or target.spec == spec:
                 continue
             else:
-                old_addresses = target.addresses if target.spec.host == spec.host else {}
+                old_addresses = target.state_by_address if target.spec.host == spec.host else {}
                 before = {
                     address: _Address(old.health, old.confirmed) for address, old in old_addresses.items()
                 }
@@ -159,11 +159,11 @@ class CheckScheduler(Generic[Key]):
         exist, and undecided while the resolver has not answered.
         """
         target = self._targets.get(key)
-        return {address: state.health for address, state in target.addresses.items()} if target else {}
+        return {address: state.health for address, state in target.state_by_address.items()} if target else {}
 
     def unconfirmed(self, key: Key) -> set[str]:
         """Return the addresses of a target that have neither passed a check nor failed `fall` of them."""
-        addresses = self._targets[key].addresses if key in self._targets else {}
+        addresses = self._targets[key].state_by_address if key in self._targets else {}
         return {address for address, state in addresses.items() if state.confirmed is None}
 
     def _restore(self, health: AddressHealth) -> _Address:
@@ -171,11 +171,11 @@ class CheckScheduler(Generic[Key]):
         is_unconfirmed = health.healthy and self._group_of is not None
         return _Address(health, None if is_unconfirmed else health.healthy)
 
-    def _start(self, keys: list[Key]) -> None:
-        window_s = min(len(keys) / _FIRST_CHECKS_PER_S, self._first_within_s)
-        for index, key in enumerate(keys):
+    def _start(self, target_keys: list[Key]) -> None:
+        window_s = min(len(target_keys) / _FIRST_CHECKS_PER_S, self._first_within_s)
+        for index, key in enumerate(target_keys):
             target = self._targets[key]
-            target.first_delay_s = min(window_s, target.spec.check.interval) * index / len(keys)
+            target.first_delay_s = min(window_s, target.spec.check.interval) * index / len(target_keys)
             self._start_addresses(key, target)
             host = target.spec.host
             if is_address(host):
@@ -188,14 +188,14 @@ class CheckScheduler(Generic[Key]):
                 asyncio.get_running_loop().call_soon(self._follow_name, key)
 
     def _start_addresses(self, key: Key, target: _Target) -> None:
-        for address, state in target.addresses.items():
+        for address, state in target.state_by_address.items():
             if state.task is None and address != UNRESOLVED:
                 checks = self._check_forever(key, target, address, state)
                 state.task = self._group.create_task(checks, name=f"check {address}")
 
     def _stop(self, key: Key) -> None:
         target = self._targets[key]
-        for state in target.addresses.values():
+        for state in target.state_by_address.values():
             if state.task:
                 state.task.cancel()
                 state.task = None
@@ -222,19 +222,25 @@ class CheckScheduler(Generic[Key]):
         if target is None or name is None or name.resolution is None:
             return
         before = self.results(key)
-        old = target.addresses
+        old = target.state_by_address
         addresses, error = name.resolution
         if addresses:
             # A name that moves between addresses while it is down must not look healthy after each move.
             down = [health for health in before.values() if health.healthy is False]
-            start = AddressHealth(False, down[0].reason) if len(down) == len(before) else AddressHealth()
-            target.addresses = {address: old.get(address) or self._restore(start) for address in addresses}
+            start = (
+                AddressHealth(False, down[0].last_failure_reason)
+                if len(down) == len(before)
+                else AddressHealth()
+            )
+            target.state_by_address = {
+                address: old.get(address) or self._restore(start) for address in addresses
+            }
         elif not error:
-            target.addresses = {UNRESOLVED: self._restore(AddressHealth(False, "host name not found"))}
+            target.state_by_address = {UNRESOLVED: self._restore(AddressHealth(False, "host name not found"))}
         elif state := old.get(UNRESOLVED):
             state.health = state.health._replace(local_error=error)
         for address, state in old.items():
-            if state.task and address not in target.addresses:
+            if state.task and address not in target.state_by_address:
                 state.task.cancel()
         self._start_addresses(key, target)
         if self.results(key) != before:
@@ -271,25 +277,25 @@ class CheckScheduler(Generic[Key]):
                 # Skip the intervals that were missed entirely. The phase stays, so checks stay spread out.
                 due_at += max(0.0, (loop.time() - due_at) // step_s) * step_s
 
-    def _record_result(self, key: Key, state: _Address, failure: str | None, now: float) -> None:
+    def _record_result(self, key: Key, state: _Address, failure_reason: str | None, now: float) -> None:
         check = self._targets[key].spec.check
         thresholds = Thresholds(rise=check.rise, fall=check.fall)
         before = (state.health, state.confirmed)
         changed = []
         if self._group_of is None:
-            apply_result(state, failure, thresholds)
+            apply_result(state, failure_reason, thresholds)
         else:
             keys = self._keys_by_group[self._group_of(key)]
-            if apply_group_result(state, failure, thresholds, self._checkable_addresses(keys), now):
+            if apply_group_result(state, failure_reason, thresholds, self._checkable_addresses(keys), now):
                 changed = keys
         if not changed and (state.health, state.confirmed) != before:
             changed = [key]
         for changed_key in changed:
             self._on_change(changed_key)
 
-    def _checkable_addresses(self, keys: list[Key]) -> Iterator[_Address]:
-        for key in keys:
-            for address, state in self._targets[key].addresses.items():
+    def _checkable_addresses(self, target_keys: list[Key]) -> Iterator[_Address]:
+        for key in target_keys:
+            for address, state in self._targets[key].state_by_address.items():
                 if address != UNRESOLVED and not state.health.local_error:
                     yield state
 

@@ -28,28 +28,28 @@ class SecretFiles:
         """Return a file's single line. Raises LocalCheckError, whose message never contains the content."""
         return self._cached(name, _MAX_BYTES, require_header_value)
 
-    def read_ca(self, name: str) -> str:
+    def read_ca(self, file_name: str) -> str:
         """Return a file's PEM certificates. Raises LocalCheckError."""
-        return self._cached(name, _MAX_CA_BYTES, require_ca_certificates)
+        return self._cached(file_name, _MAX_CA_BYTES, require_ca_certificates)
 
-    def _cached(self, name: str, max_bytes: int, validate: Callable[[str], str]) -> str:
+    def _cached(self, file_name: str, max_bytes: int, validate: Callable[[str], str]) -> str:
         if (now := time.monotonic()) >= self._expires:
             self._values = {}
             self._expires = now + _CACHE_S
-        if (name, max_bytes) not in self._values:
+        if (file_name, max_bytes) not in self._values:
             try:
-                self._values[name, max_bytes] = validate(self._read(name, max_bytes))
+                self._values[file_name, max_bytes] = validate(self._read(file_name, max_bytes))
             except OSError as error:
-                raise LocalCheckError(f"secret file {name}: {error.strerror}") from None
+                raise LocalCheckError(f"secret file {file_name}: {error.strerror}") from None
             except ValueError as error:
-                raise LocalCheckError(f"secret file {name}: {error}") from None
-        return self._values[name, max_bytes]
+                raise LocalCheckError(f"secret file {file_name}: {error}") from None
+        return self._values[file_name, max_bytes]
 
-    def _read(self, name: str, max_bytes: int) -> str:
+    def _read(self, file_name: str, max_bytes: int) -> str:
         if self._directory is None:
             raise ValueError("checks.secrets_dir is not set")
         # Kubernetes mounts a Secret as symbolic links that stay inside the directory.
-        path = Path(os.path.realpath(self._directory / name))
+        path = Path(os.path.realpath(self._directory / file_name))
         if not path.is_relative_to(os.path.realpath(self._directory)):
             raise ValueError("is outside checks.secrets_dir")
         if not (text := read_secret(path, max_bytes)):

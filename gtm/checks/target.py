@@ -15,24 +15,26 @@ UNRESOLVED = ""
 class CheckTarget:
     """What to check. `host` is an IP address or a host name, and `port` is the port to connect to.
 
-    `default_host` is the Host header and SNI if the check sets none. If it is empty too, `host` is used.
+    `default_host_header` is the Host header and SNI if the check sets none. If it is empty too, `host` is
+    used.
     """
 
     check: HealthCheck
     host: str
     port: int
-    default_host: str = ""
+    default_host_header: str = ""
 
 
 class AddressHealth(NamedTuple):
     """The health of one address, after rise and fall. `healthy` is None until it is decided.
 
-    `reason` is the last failure while the address was unhealthy, and stays after it recovers. `local_error`
-    says why this process cannot check the address at present; the other fields then keep their values.
+    `last_failure_reason` is the last failure while the address was unhealthy, and stays after it recovers.
+    `local_error` says why this process cannot check the address at present; the other fields then keep their
+    values.
     """
 
     healthy: bool | None = None
-    reason: str = ""
+    last_failure_reason: str = ""
     local_error: str = ""
 
 

@@ -126,7 +126,7 @@ def _not_after(tls: ssl.SSLSocket) -> float:
 
 
 @lru_cache(maxsize=1024)
-def _context(ca: str | None, skip_verify: bool, alpn: str | None, offer: Offer) -> ssl.SSLContext:
+def _context(ca_pem: str | None, skip_verify: bool, alpn: str | None, offer: Offer) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.options |= ssl.OP_NO_RENEGOTIATION
     if alpn:
@@ -138,16 +138,16 @@ def _context(ca: str | None, skip_verify: bool, alpn: str | None, offer: Offer) 
     if skip_verify:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         return context
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # `ca` may be an intermediate CA
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # `ca_pem` may be an intermediate CA
     system = ssl.get_default_verify_paths()
     try:
-        if ca:
-            context.load_verify_locations(cadata=b"".join(pem_certificates(ca)))
+        if ca_pem:
+            context.load_verify_locations(cadata=b"".join(pem_certificates(ca_pem)))
         elif system.cafile or system.capath:
             # Unlike load_default_certs, this reports a file that cannot be opened.
             context.load_verify_locations(system.cafile, system.capath)
         else:
             raise LocalCheckError("the system has no CA certificates; install them or set tls.ca")
     except OSError:
-        raise LocalCheckError(f"cannot load {'tls.ca' if ca else 'the CA certificates'}") from None
+        raise LocalCheckError(f"cannot load {'tls.ca' if ca_pem else 'the CA certificates'}") from None
     return context

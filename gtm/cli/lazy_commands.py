@@ -72,8 +72,8 @@ class FileListCommand(TyperCommand):
         return super().parse_args(ctx, expanded)
 
 
-def group_of(command_table: Verbs, sections: Mapping[str, Verbs] | None = None) -> type[TyperGroup]:
-    """Return a group class with these commands, in this order. Its help lists them under `sections`."""
+def group_of(command_table: Verbs, help_sections: Mapping[str, Verbs] | None = None) -> type[TyperGroup]:
+    """Return a group class with these commands, in this order. Its help lists them under `help_sections`."""
 
     class Group(TyperGroup):
         """A group that takes its commands from the command table instead of its constructor."""
@@ -94,7 +94,7 @@ def group_of(command_table: Verbs, sections: Mapping[str, Verbs] | None = None) 
 
         def format_commands(self, _context: _TyperObject, formatter: _TyperObject) -> None:
             width = max(map(len, command_table))
-            for title, members in (sections or {"Commands": command_table}).items():
+            for title, members in (help_sections or {"Commands": command_table}).items():
                 with formatter.section(title):
                     formatter.write_dl([(name.ljust(width), entry[2]) for name, entry in members.items()])
 

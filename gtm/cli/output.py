@@ -161,10 +161,11 @@ def _saved_fleet_client(identity_dir: Path | None, token_file: Path | None) -> "
     return FleetClient(fleet, identity_dir, token_file)
 
 
-def local_instance(addresses: Sequence[str] = ()) -> Instance | None:
+def local_instance(api_addresses: Sequence[str] = ()) -> Instance | None:
     """Return the `gtm up` that a command is meant for, or None. Raises ConfigError if that is ambiguous.
 
-    `addresses` from --api decide first, then GTM_STATE_DIR, then the current directory, then a running lab.
+    `api_addresses` from --api decide first, then GTM_STATE_DIR, then the current directory, then a running
+    lab.
     """
     state_dir = os.environ.get("GTM_STATE_DIR")
     instances = (
@@ -172,8 +173,8 @@ def local_instance(addresses: Sequence[str] = ()) -> Instance | None:
         if state_dir
         else running_instances()
     )
-    if addresses:
-        normalized = [address.replace("localhost:", "127.0.0.1:") for address in addresses]
+    if api_addresses:
+        normalized = [address.replace("localhost:", "127.0.0.1:") for address in api_addresses]
         return next(
             (instance for instance in [*instances, *running_instances()] if [instance.api] == normalized),
             None,
@@ -189,11 +190,11 @@ def local_dns_servers() -> tuple[str, ...]:
     return running.dns if running else ()
 
 
-def _break_glass_client(identity: Path | None) -> "ApiClient":
+def _break_glass_client(identity_dir: Path | None) -> "ApiClient":
     from gtm.manager.break_glass import BreakGlassClient  # lazy: it imports the planner
 
     text = os.environ.get("GTM_ETCD", "")
-    directory = resolve_identity_dir(identity)
+    directory = resolve_identity_dir(identity_dir)
     if not text or directory is None:
         raise ConfigError(
             [
@@ -220,9 +221,9 @@ def resolve_identity_dir(identity_dir: Path | None) -> Path | None:
     return identity_dir or (Path(context.identity) if context else None)
 
 
-def split_addresses(values: Sequence[str] | None) -> list[str]:
+def split_addresses(option_values: Sequence[str] | None) -> list[str]:
     """Return the addresses of a repeatable option whose values may be comma-separated lists."""
-    entries = ",".join(values or ()).split(",")
+    entries = ",".join(option_values or ()).split(",")
     return [entry.strip() for entry in entries if entry.strip()]
 
 

@@ -39,13 +39,13 @@ Value = TypeVar("Value")
 
 async def watch(
     client: ApiClient,
-    path: str,
+    api_path: str,
     print_table: Callable[[Value, Console], None],
     to_lines: Callable[[Value], dict[str, str]],
     output: Output,
-    select: Callable[[Value], Value] = lambda value: value,
+    filter_response: Callable[[Value], Value] = lambda value: value,
 ) -> None:
-    """Print the response of `path` on every change. `to_lines` turns a response into one line per named item.
+    """Print the response of a path on every change. `to_lines` turns a response into one line per named item.
 
     Runs until Ctrl-C or until the reader closes the pipe. It keeps running while the managers are
     unreachable.
@@ -59,7 +59,7 @@ async def watch(
             changed.clear()
             text = ""
             try:
-                value = select(await client.get(path))
+                value = filter_response(await client.get(api_path))
                 text = _frame(value, print_table, to_lines(value), previous_lines, output)
                 previous_lines = to_lines(value)
                 last_error = ""
@@ -75,19 +75,19 @@ async def watch(
         listener_task.cancel()
 
 
-async def _listen(client: ApiClient, changed: asyncio.Event) -> None:
-    """Set `changed` at every event, and about once a second while the event stream is down."""
+async def _listen(client: ApiClient, change_event: asyncio.Event) -> None:
+    """Set `change_event` at every event, and about once a second while the event stream is down."""
     backoff = Backoff(_MIN_INTERVAL_S, _MAX_RETRY_DELAY_S)
     while True:
         retry_after_s = None
         try:
             async for _state in client.events():
                 backoff.reset()
-                changed.set()
+                change_event.set()
         except ApiThrottled as error:
             retry_after_s = error.retry_after_s
         except GtmError:
-            changed.set()  # the request for the table reports the error
+            change_event.set()  # the request for the table reports the error
         await backoff.wait(retry_after_s)
 
 
@@ -110,15 +110,17 @@ def _frame(
     )
 
 
-def changed_lines(before: dict[str, str], after: dict[str, str]) -> list[str]:
+def changed_lines(previous_lines: dict[str, str], current_lines: dict[str, str]) -> list[str]:
     """Return one line for each item that was added, changed or removed."""
-    lines = [_format_line(name, text) for name, text in after.items() if before.get(name) != text]
-    return lines + [f"gone: {name}" for name in before if name not in after]
+    lines = [
+        _format_line(name, text) for name, text in current_lines.items() if previous_lines.get(name) != text
+    ]
+    return lines + [f"gone: {name}" for name in previous_lines if name not in current_lines]
 
 
-def print_lines(console: Console, lines: dict[str, str]) -> None:
+def print_lines(console: Console, line_by_item: dict[str, str]) -> None:
     """Print items as lines, for terminals that are too narrow for a table."""
-    for name, text in lines.items():
+    for name, text in line_by_item.items():
         console.print(_format_line(name, text))
 
 

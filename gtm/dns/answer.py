@@ -150,49 +150,53 @@ def respond(
 
 
 def _respond_signed(
-    header: _Query, query: bytes, client: IPAddress, table: AnswerTable, now: float, draw: int
+    query_header: _Query, query: bytes, client: IPAddress, table: AnswerTable, now: float, draw: int
 ) -> Response:
     """Verify TSIG before any other check (RFC 8945 section 5.2), and sign the response if it is valid."""
-    secrets = header.secrets
+    secrets = query_header.secrets
     try:
         signed_query = tsig_from_wire(query)
         if signed_query is None:
-            return _respond(header, query, client, table, now, draw)
+            return _respond(query_header, query, client, table, now, draw)
         error = verify_tsig(signed_query, secrets.tsig_keys, now)
-        header = replace(header, question=question_from_wire(query))
+        query_header = replace(query_header, question=question_from_wire(query))
     except MalformedMessageError:
-        return _empty_response(header, Rcode.NOTIMP if header.flags & _OPCODE_MASK else Rcode.FORMERR)
+        return _empty_response(
+            query_header, Rcode.NOTIMP if query_header.flags & _OPCODE_MASK else Rcode.FORMERR
+        )
     if error is not TsigError.NOERROR:
-        response = _empty_response(header, Rcode.NOTAUTH)
+        response = _empty_response(query_header, Rcode.NOTAUTH)
         return replace(
             response, wire=append_tsig_error(response.wire, signed_query, error, secrets.tsig_keys, now)
         )
     signer = TsigSigner(secrets.tsig_keys[signed_query.key_name], signed_query.mac)
-    header = replace(
-        header, question=None, tsig_key_name=signed_query.key_name, tsig_size=signer.signature_size
+    query_header = replace(
+        query_header, question=None, tsig_key_name=signed_query.key_name, tsig_size=signer.signature_size
     )
-    response = _respond(header, query[:2] + signed_query.message[2:], client, table, now, draw)
+    response = _respond(query_header, query[:2] + signed_query.message[2:], client, table, now, draw)
     return replace(response, wire=signer.sign(response.wire, now), is_repeatable=False)
 
 
 def _respond(
-    header: _Query, query: bytes, client: IPAddress, table: AnswerTable, now: float, draw: int
+    query_header: _Query, query: bytes, client: IPAddress, table: AnswerTable, now: float, draw: int
 ) -> Response:
-    """Respond to a query that has no TSIG record. `header` holds its header."""
+    """Respond to a query that has no TSIG record. `query_header` holds its header."""
     _, flags, questions, answers, authorities, additionals = HEADER.unpack_from(query)
-    secrets = header.secrets
+    secrets = query_header.secrets
     opcode = flags & _OPCODE_MASK
-    parsed = header
+    parsed = query_header
     try:
         if questions == 1:
-            parsed = replace(header, question=question_from_wire(query))
+            parsed = replace(query_header, question=question_from_wire(query))
         elif not opcode and questions:
             return _empty_response(parsed, Rcode.FORMERR)
         offset = parsed.question.end if parsed.question else 12
         records, end = records_from_wire(query, offset, answers + authorities + additionals)
-        edns = read_edns(records, header.transport)
+        edns = read_edns(records, query_header.transport)
     except MalformedMessageError:
-        return _empty_response(header, Rcode.NOTIMP) if opcode else _empty_response(parsed, Rcode.FORMERR)
+        return (
+            _empty_response(query_header, Rcode.NOTIMP) if opcode else _empty_response(parsed, Rcode.FORMERR)
+        )
     cookie = None
     if edns is not None and edns.cookie and secrets.cookies is not None:
         cookie = check_cookie(edns.cookie, unmapped(client).packed, now, secrets.cookies)
@@ -409,13 +413,13 @@ def _to_wire_with_header(
     rcode: int,
     flags: int,
     section_counts: tuple[int, int, int],
-    opt: bytes,
+    opt_record: bytes,
 ) -> bytes:
     """Write the header: set QR, copy the opcode, RD and CD from the query, and clear RA, AD and Z."""
     flags |= QR | (query.flags & _OPCODE_MASK) | (query.flags & (RD | CD)) | (rcode & 0xF)
     answers, authorities, additionals = section_counts
     HEADER.pack_into(
         writer.buffer, 0, query.message_id, flags, 1 if query.question else 0,
-        answers, authorities, additionals + (1 if opt else 0),
+        answers, authorities, additionals + (1 if opt_record else 0),
     )  # fmt: skip
-    return bytes(writer.buffer) + opt
+    return bytes(writer.buffer) + opt_record

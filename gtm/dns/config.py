@@ -106,12 +106,15 @@ class ServerOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkerOptions:
-    """A worker's command line. With `is_stale`, it answers SERVFAIL until a table is published."""
+    """A worker's command line.
+
+    With `is_saved_table_stale`, it answers SERVFAIL until a table is published.
+    """
 
     listen: tuple[tuple[str, int], ...]
     state_dir: Path
     worker_index: int
-    is_stale: bool
+    is_saved_table_stale: bool
     server: ServerOptions = ServerOptions()
 
     @classmethod
@@ -128,7 +131,7 @@ class WorkerOptions:
             listen=tuple(arguments.listen),
             state_dir=arguments.state_dir,
             worker_index=arguments.slot,
-            is_stale=arguments.stale,
+            is_saved_table_stale=arguments.stale,
             server=arguments.options,
         )
 

@@ -106,21 +106,24 @@ def compile_table(
 
 
 def _with_transfers(
-    tables: Mapping[bytes, ZoneTable], zones: Sequence[Zone], localities: Sequence[str], default_locality: str
+    tables_by_origin: Mapping[bytes, ZoneTable],
+    zones: Sequence[Zone],
+    locality_names: Sequence[str],
+    default_locality: str,
 ) -> dict[bytes, ZoneTable]:
     """Add each zone's transfer rules. A locality that is not in the client map becomes the default one."""
-    updated_tables = dict(tables)
+    updated_tables = dict(tables_by_origin)
     for zone in zones:
         transfer = zone.transfer
         rules = None
         if transfer is not None:
             locality = (
-                transfer.client_locality if transfer.client_locality in localities else default_locality
+                transfer.client_locality if transfer.client_locality in locality_names else default_locality
             )
             rules = TransferRules(
                 tuple([(client.address, _key_name(client.key)) for client in transfer.allow]),
                 tuple([(*server.host_and_port, _key_name(server.key)) for server in transfer.notify]),
-                localities.index(locality),
+                locality_names.index(locality),
             )
         if updated_tables[zone.key].transfer != rules:
             updated_tables[zone.key] = msgspec.structs.replace(updated_tables[zone.key], transfer=rules)
@@ -161,7 +164,7 @@ def _build_zone_tables(
             cnames.rewrite(key, service)
         for key, service in aliases.service_by_alias.items():
             if service:
-                cnames.rewrite(key, service, flatten=True)
+                cnames.rewrite(key, service, always_flatten=True)
         findings += tuple(dict.fromkeys(cnames.findings))
         layout = NameLayout(
             zones=tuple(zones),
@@ -226,12 +229,12 @@ def _zone_table(zone: Zone) -> ZoneTable:
     return ZoneTable(zone.origin, zone.serial_derived, nodes, zone.client_subnet, zone.signing)
 
 
-def _fill_catalogs(tables: Mapping[bytes, ZoneTable], zones: Sequence[Zone]) -> None:
+def _fill_catalogs(tables_by_origin: Mapping[bytes, ZoneTable], zones: Sequence[Zone]) -> None:
     members = [zone.key for zone in zones if zone.transfer is not None and not zone.catalog]
     for zone in zones:
         if zone.catalog:
             for owner, rtype, records in catalog_records(zone.key, members):
-                tables[zone.key].nodes[owner] = Node(sets={rtype: records})
+                tables_by_origin[zone.key].nodes[owner] = Node(sets={rtype: records})
 
 
 def _fill_empty_non_terminals(table: ZoneTable) -> None:

@@ -169,9 +169,9 @@ class Worker:
             self._udp.answer_misses(self._udp_sockets[fd], misses)
         return [(fd, events) for fd, events in self._poller.poll(0) if fd not in self._udp_sockets]
 
-    def _handle_event(self, fd: int, events: int) -> None:
+    def _handle_event(self, fd: int, event_mask: int) -> None:
         if fd in self._tcp:
-            self._tcp.handle(fd, events, time.monotonic())
+            self._tcp.handle(fd, event_mask, time.monotonic())
         elif fd in self._listeners:
             listener, certificate, trusted_proxies = self._listeners[fd]
             self._tcp.accept(listener, time.monotonic(), certificate, trusted_proxies)

@@ -169,11 +169,15 @@ def _build(origin: bytes, records: Sequence[ZoneRecord], errors: Iterable[str]) 
     )
 
 
-def _can_ignore(out_of_zone: Sequence[ZoneRecord], in_zone: Sequence[ZoneRecord]) -> bool:
+def _can_ignore(out_of_zone_records: Sequence[ZoneRecord], in_zone_records: Sequence[ZoneRecord]) -> bool:
     """Return whether out-of-zone records are stray lines of a zone file, such as glue, which BIND ignores
     too. A file that belongs to another zone must not replace this one."""
-    are_stray_lines = all(record.location and record.rtype != Type.SOA for record in out_of_zone)
-    return not out_of_zone or (are_stray_lines and any(record.location for record in in_zone))
+    are_stray_lines = all(
+        record.source_location and record.rtype != Type.SOA for record in out_of_zone_records
+    )
+    return not out_of_zone_records or (
+        are_stray_lines and any(record.source_location for record in in_zone_records)
+    )
 
 
 def _record_set(rdata_ttl_pairs: Collection[tuple[bytes, int]]) -> RecordSet:

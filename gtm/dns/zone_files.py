@@ -22,23 +22,23 @@ def zone_file_text(path: Path) -> str:
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
-def includes_from(directory: Path) -> Include:
+def make_include_reader(directory: Path) -> Include:
     """Return a reader that rejects files outside `directory`. It resolves symbolic links first."""
     root = directory.resolve()
 
-    def read(name: str) -> str:
+    def read(file_name: str) -> str:
         try:
-            path = (root / name).resolve()
+            path = (root / file_name).resolve()
             if not path.is_relative_to(root):
-                raise IncludeError(f"$INCLUDE {name}: is outside the zone's directory; move it there")
+                raise IncludeError(f"$INCLUDE {file_name}: is outside the zone's directory; move it there")
             if not path.is_file():
-                raise IncludeError(f"$INCLUDE {name}: no such file in the zone's directory")
+                raise IncludeError(f"$INCLUDE {file_name}: no such file in the zone's directory")
             if path.stat().st_size > _MAX_INCLUDE_BYTES:
-                raise IncludeError(f"$INCLUDE {name}: is larger than {_MAX_INCLUDE_BYTES} bytes")
+                raise IncludeError(f"$INCLUDE {file_name}: is larger than {_MAX_INCLUDE_BYTES} bytes")
             return zone_file_text(path)
         except (OSError, ValueError) as error:
             if isinstance(error, IncludeError):
                 raise
-            raise IncludeError(f"$INCLUDE {name}: can't be read: {error}") from error
+            raise IncludeError(f"$INCLUDE {file_name}: can't be read: {error}") from error
 
     return read

@@ -5,7 +5,7 @@ import asyncio
 import time
 from contextlib import suppress
 
-from gtm.drill.manager_api import MANAGER_TIMEOUT_S, Control, ManagerStatus
+from gtm.drill.manager_api import MANAGER_TIMEOUT_S, DrillControl, ManagerStatus
 from gtm.model.errors import GtmError
 
 POLL_INTERVAL_S = 0.2
@@ -17,7 +17,7 @@ class Watch:
     Changes between `mark` and `release` are attributed to the fault.
     """
 
-    def __init__(self, control: Control) -> None:
+    def __init__(self, control: DrillControl) -> None:
         self.status: ManagerStatus | None = None
         self.seen_at = 0.0
         self.detected_s: float | None = None

@@ -25,7 +25,7 @@ from gtm.model.ledger import ServiceLedger
 from gtm.model.override import Action, Override
 from gtm.model.plan import Route, RoutingPlan, SourceKind
 from gtm.model.world import World
-from gtm.routing.compute import Replanned, replan
+from gtm.routing.compute import ReplanResult, replan
 from gtm.routing.simulation.impact import ForecastBaseline, compute_impact, forecast_baseline
 from gtm.routing.simulation.plan_diff import Comparison, compare_with_baseline
 from gtm.routing.simulation.scenarios import mark_cluster_lost, mark_links_down, settle_and_plan
@@ -114,7 +114,7 @@ def _expected_shifts(world: World, spec: DrillPlanSpec) -> Iterator[Override]:
 class DrillBaseline:
     """The current plan and baseline, computed once and shared by several forecasts."""
 
-    replanned: Replanned
+    replanned: ReplanResult
     baseline: ForecastBaseline
     returning_percent: float
 
@@ -129,17 +129,18 @@ def forecast(world: World, spec: DrillPlanSpec, *, is_lab: bool = False) -> Fore
     return forecast_from(drill_baseline(world), spec, is_lab=is_lab)
 
 
-def forecast_from(start: DrillBaseline, spec: DrillPlanSpec, *, is_lab: bool) -> Forecast:
+def forecast_from(prepared_baseline: DrillBaseline, spec: DrillPlanSpec, *, is_lab: bool) -> Forecast:
     after, replanned = settle_and_plan(
-        start.replanned.memory, world_during(start.baseline.comparison.world, spec, is_lab=is_lab)
+        prepared_baseline.replanned.memory,
+        world_during(prepared_baseline.baseline.comparison.world, spec, is_lab=is_lab),
     )
     plan = replanned.plan
-    changes = compare_with_baseline(start.baseline.comparison, after, plan)
+    changes = compare_with_baseline(prepared_baseline.baseline.comparison, after, plan)
     return Forecast(
-        **asdict(compute_impact(start.baseline, after, plan, changes)),
+        **asdict(compute_impact(prepared_baseline.baseline, after, plan, changes)),
         changes=changes,
         shares=_without_callers(shares_of(plan), _cut_link_clusters(spec)),
-        returning=start.returning_percent,
+        returning=prepared_baseline.returning_percent,
     )
 
 
@@ -154,7 +155,7 @@ def trim_forecast(full_forecast: Forecast) -> Forecast:
     )
 
 
-def _returning_percent(baseline: ForecastBaseline, planned: Replanned) -> float:
+def _returning_percent(baseline: ForecastBaseline, replanned: ReplanResult) -> float:
     """Return the percentage of all traffic that will move before every ramp-up ends."""
     world = baseline.comparison.world
     ramped = {key: _after_ramps(ledger) for key, ledger in world.service_ledgers.items()}
@@ -162,7 +163,7 @@ def _returning_percent(baseline: ForecastBaseline, planned: Replanned) -> float:
     if not changed:
         return 0.0
     later = world.evolve(service_ledgers=world.service_ledgers.update(changed))
-    plan = replan(planned.memory, later).plan
+    plan = replan(replanned.memory, later).plan
     return compute_impact(
         baseline, later, plan, compare_with_baseline(baseline.comparison, later, plan)
     ).moved.percent
@@ -231,8 +232,8 @@ def _cut_link_clusters(spec: DrillPlanSpec) -> frozenset[str]:
     return frozenset(name for name in names if name)
 
 
-def _without_callers(all_shares: Shares, clusters: frozenset[str]) -> Shares:
-    suffixes = tuple(f" from {SourceKind.CLUSTER.value}:{name}" for name in clusters)
+def _without_callers(all_shares: Shares, caller_clusters: frozenset[str]) -> Shares:
+    suffixes = tuple(f" from {SourceKind.CLUSTER.value}:{name}" for name in caller_clusters)
     return {label: shares for label, shares in all_shares.items() if not label.endswith(suffixes)}
 
 

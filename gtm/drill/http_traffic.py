@@ -18,7 +18,7 @@ from gtm.xds.resources.names import CLUSTER_HEADER
 REQUEST_INTERVAL_S = 0.1
 
 
-class Visits:
+class HttpProbeTraffic:
     """A `Traffic` that sends up to ten sequential requests per second for each probe."""
 
     def __init__(self, probes: Sequence[ProbePart]) -> None:
@@ -26,7 +26,7 @@ class Visits:
         self._probes = tuple(probes)
 
     @classmethod
-    def of(cls, spec: DrillPlanSpec) -> "Visits | None":
+    def of(cls, spec: DrillPlanSpec) -> "HttpProbeTraffic | None":
         """Return a generator for the scenario's `http` probes, or None if it has none."""
         probes = spec.steady_state_hypothesis.probes
         http_probes = [probe for probe in probes if isinstance(probe.provider, HttpProvider)]
@@ -40,12 +40,14 @@ class Visits:
 
     async def _repeat_probe(self, session: aiohttp.ClientSession, probe: ProbePart) -> None:
         while True:
-            sample, _ = await visit(session, probe, "visit")
+            sample, _ = await send_http_probe(session, probe, "visit")
             self.samples.append(sample)
             await asyncio.sleep(max(0.0, sample.at + REQUEST_INTERVAL_S - time.monotonic()))
 
 
-async def visit(session: aiohttp.ClientSession, probe: ProbePart, sample_kind: str) -> tuple[Sample, str]:
+async def send_http_probe(
+    session: aiohttp.ClientSession, probe: ProbePart, sample_kind: str
+) -> tuple[Sample, str]:
     """Send one probe request. Return the sample and the failure reason, which is empty on success."""
     provider = probe.provider
     started = time.monotonic()

@@ -30,7 +30,7 @@ _HARMLESS_KINDS = {"recovering", "rollout-paused", "rollout-rolled-back", "resou
 _PROCESS_KINDS = {"etcd-unreachable", "etcd-space", "no-state", "process-down", "agent-unserved"}
 
 
-class GatewaySeen(msgspec.Struct, frozen=True, kw_only=True):
+class ReportedGateway(msgspec.Struct, frozen=True, kw_only=True):
     """A gateway as the status shows it."""
 
     gateway: str
@@ -45,20 +45,24 @@ class ManagerStatus(msgspec.Struct, frozen=True, kw_only=True):
     alarms: tuple[str, ...] = ()
     settled: bool = False
     digests: dict[str, object] = {}
-    gateways: tuple[GatewaySeen, ...] = ()
+    """Digests of the manager's plan and outputs, by name."""
+    gateways: tuple[ReportedGateway, ...] = ()
     incidents: tuple[Incident, ...] = ()
     """One for each of `alarms`. Empty from a manager of release 0.2.0."""
 
-    def blocking_alerts(self, accepted: Sequence[Incident] = ()) -> list[tuple[str, Incident | None]]:
+    def blocking_alerts(
+        self, accepted_incidents: Sequence[Incident] = ()
+    ) -> list[tuple[str, Incident | None]]:
         """Return the alerts that make a drill unsafe, each with its incident if the manager sent one.
 
-        The `accepted` incidents are left out, unless they have become worse.
+        The `accepted_incidents` incidents are left out, unless they have become worse.
         """
         pairs = zip_longest(self.alarms, self.incidents[: len(self.alarms)])
         return [
             (alert, incident)
             for alert, incident in pairs
-            if not incident or not (incident.kind in _HARMLESS_KINDS or _is_among(incident, accepted))
+            if not incident
+            or not (incident.kind in _HARMLESS_KINDS or _is_among(incident, accepted_incidents))
         ]
 
     def accepted_incidents(self, spec: DrillPlanSpec, *, is_lab: bool) -> list[Incident]:
@@ -74,9 +78,10 @@ class ManagerStatus(msgspec.Struct, frozen=True, kw_only=True):
         ]
 
 
-def _is_among(incident: Incident, accepted: Sequence[Incident]) -> bool:
+def _is_among(incident: Incident, accepted_incidents: Sequence[Incident]) -> bool:
     return incident.may_be_intended and any(
-        incident.id == known.id and set(incident.services) <= set(known.services) for known in accepted
+        incident.id == known.id and set(incident.services) <= set(known.services)
+        for known in accepted_incidents
     )
 
 
@@ -85,30 +90,30 @@ def _stops_dns(spec: DrillPlanSpec) -> bool:
     return any(isinstance(fault, ProcessFault | ClockFault) and fault.process == "dns" for fault in faults)
 
 
-class Control(Protocol):
+class DrillControl(Protocol):
     """Manager operations for one drill. All may raise GtmError, such as StoreUnavailable or GuardRefused."""
 
     async def begin(self) -> State:
         """Take the lock."""
         ...
 
-    async def approved(self, drill: str) -> str:
+    async def approved(self, drill_id: str) -> str:
         """Return the approver, or an empty string."""
         ...
 
-    async def enter(self, drill: str, phase: int) -> Sequence[str]:
+    async def enter(self, drill_id: str, phase_number: int) -> Sequence[str]:
         """Repeat the safety checks, then apply the phase's overrides and agent faults and describe them."""
         ...
 
     async def beat(
-        self, drill: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
+        self, drill_id: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
     ) -> str:
         """Send a heartbeat. Return the reason to abort, or an empty string."""
         ...
 
-    async def restore(self, drill: str) -> None: ...
+    async def restore(self, drill_id: str) -> None: ...
 
-    async def finish(self, drill: str, outcome: str, report: Mapping[str, object]) -> None: ...
+    async def finish(self, drill_id: str, outcome: str, report: Mapping[str, object]) -> None: ...
 
     async def status(self) -> ManagerStatus: ...
 
@@ -137,7 +142,7 @@ def unserved_sources(routes: Iterable[Mapping[str, object]]) -> list[str]:
 
 
 def unexplained_alerts(
-    status: ManagerStatus, spec: DrillPlanSpec, *, is_lab: bool, accepted: Sequence[Incident] = ()
+    status: ManagerStatus, spec: DrillPlanSpec, *, is_lab: bool, accepted_incidents: Sequence[Incident] = ()
 ) -> list[str]:
     """Return the active alerts that the drill cannot have caused.
 
@@ -155,10 +160,12 @@ def unexplained_alerts(
     has_clock_fault = any(isinstance(fault, ClockFault) for fault in faults)
     has_backend_fault = any(isinstance(fault, BackendFault) for fault in faults)
     unexplained = []
-    for alert, incident in status.blocking_alerts(accepted):
+    for alert, incident in status.blocking_alerts(accepted_incidents):
         words = set(alert.replace(":", " ").replace(",", " ").split())
         kind, subjects = (
-            (incident.kind, _subjects(incident, words)) if incident else (_kind_from(words), words)
+            (incident.kind, _alert_clusters(incident, words))
+            if incident
+            else (_guess_alert_kind(words), words)
         )
         is_silence_expected = may_disrupt_managers(spec, is_lab=is_lab) or (
             _stops_dns(spec) and kind == "process-down"
@@ -175,12 +182,12 @@ def unexplained_alerts(
     return unexplained
 
 
-def _subjects(incident: Incident, alert_words: set[str]) -> set[str]:
+def _alert_clusters(incident: Incident, alert_words: set[str]) -> set[str]:
     """Return an incident's clusters. Its text also names the clusters that took over, so it comes last."""
     return set(incident.clusters) or alert_words
 
 
-def _kind_from(alert_words: set[str]) -> str:
+def _guess_alert_kind(alert_words: set[str]) -> str:
     """Guess the kind of an alert from a manager that sends no incidents."""
     kinds = {"etcd": "etcd-unreachable", "clock": "clock-skew", "impaired": "impaired"}
     return next((kind for word, kind in kinds.items() if word in alert_words), "")
@@ -196,13 +203,13 @@ def may_disrupt_managers(spec: DrillPlanSpec, *, is_lab: bool) -> bool:
     )
 
 
-def unrestored_shares(before: Targets, current: Targets, clusters: Iterable[str]) -> list[str]:
-    """Describe each share of `clusters` that has not returned to its value in `before`."""
+def unrestored_shares(shares_before: Targets, current_shares: Targets, clusters: Iterable[str]) -> list[str]:
+    """Describe each share of `clusters` that has not returned to its value in `shares_before`."""
     descriptions = []
-    for label, shares in before.items():
+    for label, shares in shares_before.items():
         for name in clusters:
             percent_before = shares.get(name, 0)
-            percent_now = current.get(label, {}).get(name, 0)
+            percent_now = current_shares.get(label, {}).get(name, 0)
             if abs(percent_before - percent_now) > RESTORED_TOLERANCE_POINTS:
                 descriptions.append(f"{label} sends {percent_now} % to {name}, was {percent_before} %")
     return descriptions

@@ -8,7 +8,7 @@ from typing import Protocol
 
 import aiohttp
 
-from gtm.drill.http_traffic import visit
+from gtm.drill.http_traffic import send_http_probe
 from gtm.drill.report.measurements import GatewayCounts, Sample
 from gtm.model.document.drill_plan import (
     DrainFault,
@@ -24,7 +24,7 @@ Unserved = Callable[[str], Awaitable[Sequence[str]]]
 """Sources of a service for which the plan has no healthy cluster."""
 
 
-class Faults(Protocol):
+class FaultInjector(Protocol):
     """Injects the faults that neither overrides nor agents can. Only a lab supports them."""
 
     @property
@@ -47,7 +47,7 @@ class Faults(Protocol):
         ...
 
 
-class Traffic(Protocol):
+class TrafficGenerator(Protocol):
     """Generates requests during a drill."""
 
     samples: list[Sample]
@@ -55,8 +55,8 @@ class Traffic(Protocol):
     async def run(self) -> None: ...
 
 
-class NoLab:
-    """The `Faults` implementation for a real fleet, which supports only overrides and agent faults."""
+class NoLabFaultInjector:
+    """The `FaultInjector` implementation for a real fleet, which supports only overrides and agent faults."""
 
     lab = False
 
@@ -111,7 +111,7 @@ class Probes:
     async def _run_probe(self, probe: ProbePart) -> str:
         """Return the reason why the probe failed, or an empty string."""
         if isinstance(probe.provider, HttpProvider):
-            sample, failure = await visit(self._session, probe, "probe")
+            sample, failure = await send_http_probe(self._session, probe, "probe")
             self.samples.append(sample)
             return failure
         unserved_sources = await self._get_unserved_sources(probe.provider.service)

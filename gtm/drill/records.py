@@ -23,11 +23,12 @@ class DrillLock(msgspec.Struct, frozen=True, kw_only=True):
     """`drills/_lock`: identifies the running drill. Valid until `expires_at`."""
 
     drill: str
+    """The ID of the running drill."""
     owner: str
     expires_at: float
 
 
-class Stop(msgspec.Struct, frozen=True, kw_only=True):
+class DrillKillSwitch(msgspec.Struct, frozen=True, kw_only=True):
     """`drills/_stop`: the kill switch. It aborts running drills and blocks new ones."""
 
     owner: str
@@ -95,18 +96,20 @@ class ReportChainHead(msgspec.Struct, frozen=True):
     digest: str = ""
 
 
-def state_key(drill: str) -> str:
-    return keys.drill(f"{drill}/state")
+def state_key(drill_id: str) -> str:
+    return keys.drill(f"{drill_id}/state")
 
 
-def report_key(drill: str) -> str:
-    return keys.drill(f"{drill}/report")
+def report_key(drill_id: str) -> str:
+    return keys.drill(f"{drill_id}/report")
 
 
-def chain(head: ReportChainHead, drill: str, report: Mapping[str, object]) -> tuple[bytes, ReportChainHead]:
+def append_to_report_chain(
+    head: ReportChainHead, drill_id: str, report: Mapping[str, object]
+) -> tuple[bytes, ReportChainHead]:
     """Return the encoded report, linked to `head`, and the new head."""
     encoded = msgspec.json.encode({**report, "sequence": head.count + 1, "previous": head.digest})
-    return encoded, ReportChainHead(head.count + 1, drill, _digest(encoded))
+    return encoded, ReportChainHead(head.count + 1, drill_id, _digest(encoded))
 
 
 class ReportChainLink(msgspec.Struct, frozen=True):
@@ -134,12 +137,14 @@ def check_history(values_by_store_key: Mapping[str, bytes]) -> list[str]:
 
 
 def check_links(
-    links: Mapping[str, ReportChainLink | str], stored_head: bytes | None, stored_checkpoint: bytes | None
+    links_by_store_key: Mapping[str, ReportChainLink | str],
+    stored_head: bytes | None,
+    stored_checkpoint: bytes | None,
 ) -> list[str]:
     """Like `check_history`. The checkpoint is the head as it was after the last pruned report."""
     reports: dict[int, tuple[str, ReportChainLink]] = {}
     errors = []
-    for key, link in sorted(links.items()):
+    for key, link in sorted(links_by_store_key.items()):
         if isinstance(link, str):
             errors.append(f"{key}: cannot be decoded: {link}")
             continue

@@ -16,19 +16,19 @@ import msgspec
 from msgspec.structs import replace
 
 from gtm.drill.detection_times import Watch
-from gtm.drill.http_traffic import Visits
+from gtm.drill.http_traffic import HttpProbeTraffic
 from gtm.drill.manager_api import (
     MANAGER_TIMEOUT_S,
-    Control,
+    DrillControl,
     Targets,
     may_disrupt_managers,
     unexplained_alerts,
     unrestored_shares,
 )
-from gtm.drill.probes import Faults, Probes, Traffic, Unserved
+from gtm.drill.probes import FaultInjector, Probes, TrafficGenerator, Unserved
 from gtm.drill.records import Event, State
 from gtm.drill.report import measurements
-from gtm.drill.report.build import DrillObservations, build_drill_report
+from gtm.drill.report.build import DrillRunObservations, build_drill_report
 from gtm.drill.report.result import Outcome, Report, Times
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import DrainFault, WithdrawFault, agent_fault_name
@@ -51,7 +51,7 @@ MAX_SILENCE_S = 8.0
 _UNDO_TIMEOUT_S = 60.0
 
 
-class Ended(Exception):
+class DrillEnded(Exception):
     """Ends the drill early with an outcome and a reason."""
 
     def __init__(self, outcome: Outcome, reason: str) -> None:
@@ -67,9 +67,9 @@ class Runner:
 
     def __init__(
         self,
-        control: Control,
-        faults: Faults,
-        traffic: Traffic | None,
+        control: DrillControl,
+        faults: FaultInjector,
+        traffic: TrafficGenerator | None,
         on_event: Callable[[str], None],
         on_progress: Callable[[str, dict[str, object]], None] = lambda _phase, _progress: None,
         *,
@@ -102,7 +102,7 @@ class Runner:
         self._record_event(f"{state.id} started: {state.title}")
         spec = DrillPlanSpec.model_validate(state.scenario)
         if self._traffic is None:
-            self._traffic = Visits.of(spec)
+            self._traffic = HttpProbeTraffic.of(spec)
         async with aiohttp.ClientSession() as session:
             probes = Probes(spec.steady_state_hypothesis.probes, session, self._service_probe(spec))
             tasks = [asyncio.create_task(self._watch.run())]
@@ -122,7 +122,7 @@ class Runner:
             shares_before = await self._wait_for_steady_state(drill)
             counts_before = await self._gateway_counts()
             await self._run_phases(drill)
-        except Ended as ended:
+        except DrillEnded as ended:
             outcome, reason = ended.outcome, str(ended)
         except GuardRefused as rejection:
             outcome, reason = Outcome.ABORTED, str(rejection)
@@ -163,7 +163,7 @@ class Runner:
     # Before.
 
     async def _wait_for_steady_state(self, drill: "_Drill") -> Targets:
-        """Wait up to 15 s for the steady state and return the shares. Raise Ended on timeout."""
+        """Wait up to 15 s for the steady state and return the shares. Raise DrillEnded on timeout."""
         if self._needs_approval:
             await self._wait_for_approval(drill)
         reasons: list[str] = []
@@ -176,7 +176,7 @@ class Runner:
                 return await self._control.targets()
             await self._send_heartbeat(drill)
             await asyncio.sleep(TICK_S)
-        raise Ended(Outcome.REFUSED, f"no steady state to begin with: {'; '.join(reasons)}")
+        raise DrillEnded(Outcome.REFUSED, f"no steady state to begin with: {'; '.join(reasons)}")
 
     async def _wait_for_approval(self, drill: "_Drill") -> None:
         self.phase = "approval"
@@ -184,7 +184,7 @@ class Runner:
         deadline = time.monotonic() + APPROVED_WITHIN_S
         while not (approver := await self._control.approved(drill.state.id)):
             if time.monotonic() > deadline:
-                raise Ended(Outcome.REFUSED, "nobody approved it")
+                raise DrillEnded(Outcome.REFUSED, "nobody approved it")
             await self._send_heartbeat(drill)
             await asyncio.sleep(TICK_S)
         drill.state = replace(drill.state, approved_by=approver)
@@ -225,10 +225,10 @@ class Runner:
                 await self._inject(drill)
             await self._hold(drill, phase.hold)
 
-    async def _enter_phase(self, drill: "_Drill", number: int) -> Sequence[str]:
+    async def _enter_phase(self, drill: "_Drill", phase_number: int) -> Sequence[str]:
         """Enter a phase. If another override is written at the same moment, run the safety checks again."""
         return await Backoff(0.1, 0.2).call(
-            lambda: self._control.enter(drill.state.id, number), retry_on=StaleWrite, attempts=10
+            lambda: self._control.enter(drill.state.id, phase_number), retry_on=StaleWrite, max_attempts=10
         )
 
     async def _inject(self, drill: "_Drill") -> None:
@@ -241,22 +241,24 @@ class Runner:
             await self._hold(drill, action.pauses.after)
 
     async def _hold(self, drill: "_Drill", seconds: float) -> None:
-        """Wait for `seconds`, checking probes and alerts every second. Raise Ended to abort."""
+        """Wait for `seconds`, checking probes and alerts every second. Raise DrillEnded to abort."""
         deadline = time.monotonic() + seconds
         while (remaining_s := deadline - time.monotonic()) > 0:
             started = time.monotonic()
             broken, _ = await asyncio.gather(drill.probes.run_all(), self._send_heartbeat(drill))
             if broken:
-                raise Ended(Outcome.ABORTED, f"a probe failed: {'; '.join(broken)}")
+                raise DrillEnded(Outcome.ABORTED, f"a probe failed: {'; '.join(broken)}")
             status = self._watch.status
             is_lab = self._faults.lab
             alerts = (
-                unexplained_alerts(status, drill.spec, is_lab=is_lab, accepted=self._accepted_incidents)
+                unexplained_alerts(
+                    status, drill.spec, is_lab=is_lab, accepted_incidents=self._accepted_incidents
+                )
                 if status
                 else []
             )
             if alerts:
-                raise Ended(Outcome.ABORTED, f"an incident: {alerts[0]}")
+                raise DrillEnded(Outcome.ABORTED, f"an incident: {alerts[0]}")
             elapsed_s = time.monotonic() - started
             await asyncio.sleep(max(0.0, min(remaining_s, TICK_S) - elapsed_s))
 
@@ -269,13 +271,13 @@ class Runner:
         except (GtmError, TimeoutError) as error:
             silent_s = time.monotonic() - self._last_response_at
             if silent_s > MAX_SILENCE_S and not may_disrupt_managers(drill.spec, is_lab=self._faults.lab):
-                raise Ended(
+                raise DrillEnded(
                     Outcome.ABORTED, f"no manager has responded for {silent_s:.0f} s: {error}"
                 ) from error
             return
         self._last_response_at = time.monotonic()
         if abort_reason:
-            raise Ended(Outcome.ABORTED, abort_reason)
+            raise DrillEnded(Outcome.ABORTED, abort_reason)
 
     def _service_probe(self, spec: DrillPlanSpec) -> Unserved:
         """Return a service probe that tolerates manager outages caused by the drill."""
@@ -299,7 +301,7 @@ class Runner:
         return {
             "requests": counts.total,
             "failed": counts.lost + counts.failed,
-            "shares": measurements.shares(recent),
+            "shares": measurements.measured_shares(recent),
         }
 
     # After.
@@ -309,7 +311,7 @@ class Runner:
 
         `counts_before` holds the gateways' counts from before the first phase.
         """
-        drill.envoy = _difference(counts_before, await self._gateway_counts())
+        drill.envoy = _counter_increases(counts_before, await self._gateway_counts())
         self.phase = "restoring"
         self._record_event("restoring")
         errors = []
@@ -337,7 +339,7 @@ class Runner:
         limit_s = max(RESTORED_WITHIN_S, drill.spec.expect.restored or 0.0)
         stable_since_s = None
         while (elapsed_s := time.monotonic() - self._fault_ended_at) < limit_s + STABLE_FOR_S:
-            with suppress(GtmError, Ended):
+            with suppress(GtmError, DrillEnded):
                 reasons = await self._steady_state_violations(drill)
                 reasons += unrestored_shares(
                     shares_before, await self._control.targets(), drill.spec.clusters
@@ -380,7 +382,12 @@ class Runner:
         self._record_event(f"the report could not be stored: {last_error}")
 
     def _report(
-        self, drill: "_Drill", outcome: Outcome, reason: str, shares_before: Targets, restored_s: float | None
+        self,
+        drill: "_Drill",
+        outcome: Outcome,
+        outcome_reason: str,
+        shares_before: Targets,
+        restored_s: float | None,
     ) -> Report:
         watch = self._watch
         times = Times(
@@ -389,21 +396,21 @@ class Runner:
             gateways=dict(sorted(watch.gateway_synced_s.items())),
             restored=restored_s,
         )
-        observations = DrillObservations(
+        observations = DrillRunObservations(
             state=drill.state,
             spec=drill.spec,
-            began=self._started_at,
+            started_at=self._started_at,
             fault_at=self._fault_at,
-            held_until=self._fault_ended_at,
-            ended=time.monotonic(),
-            before=shares_before,
-            noticed=times,
-            amiss=self._restore_error,
+            fault_ended_at=self._fault_ended_at,
+            ended_at=time.monotonic(),
+            shares_before=shares_before,
+            observed_times=times,
+            restore_error=self._restore_error,
             samples=self._samples(drill),
             events=self._events,
-            envoy=drill.envoy,
+            counts_by_gateway=drill.envoy,
         )
-        return build_drill_report(observations, outcome, reason)
+        return build_drill_report(observations, outcome, outcome_reason)
 
     async def _gateway_counts(self) -> dict[str, measurements.GatewayCounts]:
         with suppress(GtmError, OSError):
@@ -465,13 +472,13 @@ def _has_overrides(spec: DrillPlanSpec) -> bool:
     return any(isinstance(action.provider, DrainFault | WithdrawFault) for action in spec.method)
 
 
-def _difference(
-    before: dict[str, measurements.GatewayCounts], after: dict[str, measurements.GatewayCounts]
+def _counter_increases(
+    counts_before: dict[str, measurements.GatewayCounts], counts_after: dict[str, measurements.GatewayCounts]
 ) -> dict[str, measurements.GatewayCounts]:
     """Return each gateway's counter increase. A restarted gateway counts from zero."""
     increases = {}
-    for name, old in before.items():
-        new = after.get(name)
+    for name, old in counts_before.items():
+        new = counts_after.get(name)
         if new is not None:
             old = old if old.total <= new.total else measurements.GatewayCounts()
             increases[name] = measurements.GatewayCounts(

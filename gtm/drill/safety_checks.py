@@ -21,7 +21,7 @@ MAX_RETURNING_PERCENT = 3.0
 """Forecasts have a tolerance of 3 points, so no more traffic than that may already be shifting."""
 
 
-def unknown_names(world: World, spec: DrillPlanSpec) -> list[str]:
+def unknown_name_errors(world: World, spec: DrillPlanSpec) -> list[str]:
     """Return an error for each unknown cluster or service in the scenario."""
     clusters = world.cluster_names()
     services = [str(key) for key in world.global_services()]

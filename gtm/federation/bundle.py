@@ -121,10 +121,16 @@ def parse_bundle_map(text: str | bytes) -> dict[str, Bundle]:
     return bundles
 
 
-def render_bundle_map(bundles: Mapping[str, Bundle]) -> str:
+def render_bundle_map(bundles_by_trust_domain: Mapping[str, Bundle]) -> str:
     """Render bundles, keyed by trust domain, as a bundle map without refresh hints."""
     return json.dumps(
-        {"trust_domains": {name: _bundle_to_dict(bundles[name]) for name in sorted(bundles)}}, indent=1
+        {
+            "trust_domains": {
+                name: _bundle_to_dict(bundles_by_trust_domain[name])
+                for name in sorted(bundles_by_trust_domain)
+            }
+        },
+        indent=1,
     )
 
 
@@ -208,21 +214,21 @@ def _integer(document: Mapping[str, object], member_name: str) -> int | None:
     return value
 
 
-def _parse_authority(index: int, jwk: object) -> bytes | None:
+def _parse_authority(key_index: int, jwk: object) -> bytes | None:
     if not isinstance(jwk, dict):
-        raise WireError(f"bundle: keys[{index}] must be an object")
+        raise WireError(f"bundle: keys[{key_index}] must be an object")
     if jwk.get("kty") not in KNOWN_KEY_TYPES or jwk.get("use") != USE_X509:
         return None
     chain = jwk.get("x5c")
     if chain is None or chain == []:
         return None
     if not isinstance(chain, list) or not isinstance(chain[0], str):
-        raise WireError(f"bundle: keys[{index}].x5c must be a list of base64 strings")
+        raise WireError(f"bundle: keys[{key_index}].x5c must be a list of base64 strings")
     try:
         certificate = load_certificate(base64.b64decode(chain[0], validate=True))
         check_authority(certificate)
     except (binascii.Error, ValueError, WireError) as error:
-        raise WireError(f"bundle: keys[{index}].x5c[0]: {error}") from error
+        raise WireError(f"bundle: keys[{key_index}].x5c[0]: {error}") from error
     return certificate.public_bytes(Encoding.DER)
 
 

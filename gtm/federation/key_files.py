@@ -16,7 +16,9 @@ from gtm.model.errors import ConfigError
 DATA = "..data"
 
 
-def replace_files_atomically(directory: Path, files: Mapping[str, tuple[bytes, int]]) -> None:
+def replace_files_atomically(
+    directory: Path, content_and_mode_by_name: Mapping[str, tuple[bytes, int]]
+) -> None:
     """Atomically replace a set of files in `directory`, given as name: (content, mode). Raises OSError.
 
     Each name is a symlink through `..data`, which is swapped by a rename. A reader that resolves it first
@@ -25,14 +27,14 @@ def replace_files_atomically(directory: Path, files: Mapping[str, tuple[bytes, i
     new_version = directory / f"..{time.time_ns():020d}.{secrets.token_hex(4)}"
     new_version.mkdir(mode=0o700)
     try:
-        for name, (content, mode) in files.items():
+        for name, (content, mode) in content_and_mode_by_name.items():
             write_file(new_version / name, content, mode)
         previous_version = os.path.realpath(directory / DATA)
         _relink(directory / DATA, new_version.name)
     except BaseException:
         shutil.rmtree(new_version, ignore_errors=True)
         raise
-    for name in files:
+    for name in content_and_mode_by_name:
         if not (directory / name).is_symlink():
             _relink(directory / name, f"{DATA}/{name}")
     for old in directory.glob("..[0-9]*"):

@@ -55,7 +55,7 @@ class SigningIdentity(Protocol):
 def sign(signer: SigningIdentity, purpose: str, text: str) -> SignedText:
     """Sign `text`. The signature is bound to `purpose` and is invalid for any other."""
     key = load_pem_private_key(signer.key_pem, password=None)
-    content = _content(purpose, text)
+    content = _bytes_to_sign(purpose, text)
     match key:
         case ec.EllipticCurvePrivateKey():
             signature = key.sign(content, ec.ECDSA(SHA256()))
@@ -92,13 +92,13 @@ def verify_signed_text(signed: SignedText, purpose: str, bundle: Bundle, now: da
     return signer
 
 
-def _content(purpose: str, text: str) -> bytes:
+def _bytes_to_sign(purpose: str, text: str) -> bytes:
     return f"gtm {purpose}\0{text}".encode()
 
 
 def _check_signature(leaf: x509.Certificate, signed: SignedText, purpose: str) -> None:
     key = leaf.public_key()
-    content = _content(purpose, signed.text)
+    content = _bytes_to_sign(purpose, signed.text)
     try:
         signature = base64.b64decode(signed.signature, validate=True)
         match key:

@@ -100,12 +100,12 @@ def certificate_trust_domains(certificate: x509.Certificate) -> frozenset[str]:
         raise WireError(f"certificate extensions can't be read: {error}") from error
 
 
-def chains_to_anchor(chain: Iterable[x509.Certificate], anchors: Iterable[x509.Certificate]) -> bool:
+def chains_to_anchor(chain: Iterable[x509.Certificate], trusted_roots: Iterable[x509.Certificate]) -> bool:
     """Return whether each certificate is signed by the next, and the last is an anchor or signed by one.
 
     This checks only issuers and signatures. TLS does its own full path validation.
     """
-    links, roots = list(chain), list(anchors)
+    links, roots = list(chain), list(trusted_roots)
     for child, parent in pairwise(links):
         if not _signed_by(child, parent):
             return False
@@ -162,8 +162,8 @@ def _check_purposes(extensions: x509.Extensions) -> None:
         raise WireError("extended key usage must include both serverAuth and clientAuth")
 
 
-def _find(extensions: x509.Extensions, kind: type[E]) -> x509.Extension[E] | None:
+def _find(extensions: x509.Extensions, extension_type: type[E]) -> x509.Extension[E] | None:
     try:
-        return extensions.get_extension_for_class(kind)
+        return extensions.get_extension_for_class(extension_type)
     except x509.ExtensionNotFound:
         return None

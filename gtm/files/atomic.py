@@ -29,18 +29,20 @@ def replace_file(path: Path, content: bytes, mode: int) -> None:
     replace_files([(path, content, mode)])
 
 
-def replace_files(files: Sequence[tuple[Path, bytes, int]]) -> None:
+def replace_files(path_content_mode_triples: Sequence[tuple[Path, bytes, int]]) -> None:
     """Replace several files, given as (path, content, mode), in order.
 
     All files are written and synced before the first rename, so readers see a mix of versions for only
     microseconds. Raises OSError, and leaves no temporary file behind.
     """
     with ExitStack() as renames:
-        for path, content, mode in reversed(files):  # the stack renames the last entry first
+        for path, content, mode in reversed(
+            path_content_mode_triples
+        ):  # the stack renames the last entry first
             write_file(renames.enter_context(replacing(path)), content, mode)
 
 
-def write_file(path: Path, content: bytes, mode: int | None = None, *, sync: bool = True) -> None:
+def write_file(path: Path, content: bytes, mode: int | None = None, *, fsync: bool = True) -> None:
     """Write a file that no reader uses yet. Raises OSError.
 
     With a `mode`, the file must not exist, and it gets exactly that mode whatever the umask is.
@@ -50,7 +52,7 @@ def write_file(path: Path, content: bytes, mode: int | None = None, *, sync: boo
         if mode is not None:
             os.fchmod(file.fileno(), mode)
         file.write(content)
-        if sync:
+        if fsync:
             file.flush()
             os.fsync(file.fileno())
 

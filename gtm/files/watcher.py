@@ -74,11 +74,11 @@ class FileWatcher:
             self._was_replaced = is_another_file(before, self._last_stamp)
         return before == self._last_stamp
 
-    def may_be_partial(self, previous: AnyStr, current: AnyStr) -> bool:
-        """Return whether `current`, which was just read, may be only the first part of a new version."""
-        if previous != current and previous.startswith(current):
+    def may_be_partial(self, previous_content: AnyStr, current_content: AnyStr) -> bool:
+        """Return whether the content, which was just read, may be only the first part of a new version."""
+        if previous_content != current_content and previous_content.startswith(current_content):
             return True
-        return not self._was_replaced and _lost_its_ending(previous, current)
+        return not self._was_replaced and _lost_its_ending(previous_content, current_content)
 
     async def confirm(self, *, may_be_partial: bool) -> bool:
         """Return whether the version that was just read is still current. If not, wait for the next one.
@@ -112,9 +112,9 @@ class FileWatcher:
         return True
 
 
-def _lost_its_ending(previous: AnyStr, current: AnyStr) -> bool:
-    """Return False if `current` only adds lines to `previous`, or ends as `previous` does."""
-    old_lines, new_lines = previous.splitlines(), current.splitlines()
+def _lost_its_ending(previous_content: AnyStr, current_content: AnyStr) -> bool:
+    """Return False if `current_content` only adds lines to `previous_content`, or ends in the same way."""
+    old_lines, new_lines = previous_content.splitlines(), current_content.splitlines()
     remaining = iter(new_lines)
     if all(line in remaining for line in old_lines):
         return False

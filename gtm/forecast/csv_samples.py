@@ -29,13 +29,13 @@ _NUMBERS = {
 
 
 def read_samples(
-    data: bytes, *, rate_column_title: str = "", default_timezone: tzinfo = UTC
+    csv_bytes: bytes, *, rate_column_title: str = "", default_timezone: tzinfo = UTC
 ) -> list[tuple[float, float]]:
     """Return (Unix time, rate) for each row with a rate. Raises ConfigError.
 
     `rate_column_title` is the title of the rates, and `default_timezone` applies to times without an offset.
     """
-    rows = _rows(_decode(data))
+    rows = _rows(_decode(csv_bytes))
     start = next(number for number, (_, cells) in enumerate(rows) if _is_data(cells))
     time_column = next(number for number, cell in enumerate(rows[start][1]) if _is_time(cell))
     while start and any(map(_is_time, rows[start - 1][1][time_column : time_column + 1])):
@@ -55,18 +55,18 @@ def read_samples(
     decimal = _decimal_separator([(line, cells[rate_column]) for line, cells in rows])
     return [
         (
-            _time(line, cells[time_column], default_timezone, day_first=day_first),
-            _rate(line, cells[rate_column], decimal),
+            _parse_time(line, cells[time_column], default_timezone, day_first=day_first),
+            _parse_rate(line, cells[rate_column], decimal),
         )
         for line, cells in rows
     ]
 
 
-def _decode(data: bytes) -> str:
-    if data.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")):
+def _decode(csv_bytes: bytes) -> str:
+    if csv_bytes.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")):
         raise ConfigError(["this is a workbook or an archive; save it as CSV"])
-    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    text = data.decode("utf-16" if is_wide else "utf-8", errors="replace")
+    is_wide = csv_bytes.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    text = csv_bytes.decode("utf-16" if is_wide else "utf-8", errors="replace")
     return _ascii_digits(re.sub("[\u00a0\u202f]", " ", re.sub("[\ufeff\u200b\0\x1a]", "", text)))
 
 
@@ -106,9 +106,11 @@ def _is_data(cells: Sequence[str]) -> bool:
     return any(cell and (cell.lower() in _MISSING or _is_number(cell.split()[0])) for cell in others)
 
 
-def _rate_column(titles: Sequence[str], rows: Sequence[_Row], time_column: int, requested_title: str) -> int:
-    lowered = [title.lower() for title in titles]
-    known_titles = ", ".join(filter(None, titles)) or "none"
+def _rate_column(
+    column_titles: Sequence[str], rows: Sequence[_Row], time_column: int, requested_title: str
+) -> int:
+    lowered = [title.lower() for title in column_titles]
+    known_titles = ", ".join(filter(None, column_titles)) or "none"
     accepted_titles = (requested_title.lower(),) if requested_title else _RATE_TITLES
     for title in accepted_titles:
         if lowered.count(title) == 1:
@@ -155,13 +157,13 @@ def _decimal_separator(line_cell_pairs: Sequence[tuple[int, str]]) -> str:
     return "," if comma > point else "."
 
 
-def _time(line: int, cell: str, zone: tzinfo, *, day_first: bool) -> float:
+def _parse_time(line_number: int, cell: str, default_timezone: tzinfo, *, day_first: bool) -> float:
     if _EPOCH.fullmatch(cell):
         per_second = 1000.0 ** max(0, (len(cell) - 10) // 3) if cell.isdigit() else 1.0
         return float(cell.replace(",", ".")) / per_second
     date = _DATE.fullmatch(cell)
     clock = _CLOCK.fullmatch((date[5] or "0:00").upper()) if date else None
-    error = ConfigError([f"line {line}: {cell[:60]!r} is not a time such as 2026-03-01T12:00:00Z"])
+    error = ConfigError([f"line {line_number}: {cell[:60]!r} is not a time such as 2026-03-01T12:00:00Z"])
     if date is None or clock is None:
         raise error
     year, month, day = date[1], date[3], date[4]
@@ -173,15 +175,15 @@ def _time(line: int, cell: str, zone: tzinfo, *, day_first: bool) -> float:
         parsed = datetime.fromisoformat(
             f"{'20' * (len(year) == 2)}{year}-{month:0>2}-{day:0>2}T{hour:02}{clock[2]}{offset}"
         )
-        return parsed.replace(tzinfo=parsed.tzinfo or zone).timestamp()
+        return parsed.replace(tzinfo=parsed.tzinfo or default_timezone).timestamp()
     except (ValueError, OverflowError):
         raise error from None
 
 
-def _rate(line: int, cell: str, decimal_separator: str) -> float:
+def _parse_rate(line_number: int, cell: str, decimal_separator: str) -> float:
     if _NUMBERS[decimal_separator].fullmatch(cell) and re.match(r"\+?[.,]?\d", cell):
         rate = float(re.sub(f"[^-+0-9eE{decimal_separator}]", "", cell).replace(",", "."))
         if rate <= MAX_REQUEST_RATE:
             return rate
     expected = f"a rate from 0 to {MAX_REQUEST_RATE:g} requests per second, without a unit"
-    raise ConfigError([f"line {line}: {cell[:60]!r} is not {expected}"])
+    raise ConfigError([f"line {line_number}: {cell[:60]!r} is not {expected}"])

@@ -25,19 +25,19 @@ class Headroom:
 
     service: str
     route_by_source: Mapping[str, Route]
-    demand_by_source: Mapping[str, float]
+    rps_by_source: Mapping[str, float]
     max_rps_by_cluster: Mapping[str, float] | None
 
     @property
     def demand(self) -> float:
         """The current demand of all sources."""
-        return sum(self.demand_by_source.values())
+        return sum(self.rps_by_source.values())
 
     def demand_fractions(self) -> dict[str, float]:
         """Return each source's fraction of the demand. Without demand, all clusters count equally."""
         rates = {
             source: rate
-            for source, rate in self.demand_by_source.items()
+            for source, rate in self.rps_by_source.items()
             if rate and source in self.route_by_source
         }
         callers = [
@@ -63,7 +63,7 @@ class Headroom:
         """
         routes = [
             (rate, self.route_by_source[name])
-            for name, rate in self.demand_by_source.items()
+            for name, rate in self.rps_by_source.items()
             if rate and name in self.route_by_source
         ]
         routes = [(rate, route) for rate, route in routes if route.targets]
@@ -92,16 +92,22 @@ def headrooms(world: World, plan: RoutingPlan, services: Container[str]) -> Iter
         service_name = str(service.key)
         if service_name in plan.services:
             routes = {str(route.source): route for route in plan.services[service_name].routes}
-            yield Headroom(service_name, routes, offered_load(demand, service_name), _limits(service, routes))
+            yield Headroom(
+                service_name, routes, offered_load(demand, service_name), _max_rps_by_cluster(service, routes)
+            )
 
 
-def _limits(service: ServiceInputs, routes: Mapping[str, Route]) -> dict[str, float] | None:
+def _max_rps_by_cluster(
+    service: ServiceInputs, route_by_source: Mapping[str, Route]
+) -> dict[str, float] | None:
     capacity = service.spec.capacity
     rates = endpoint_rates(service, capacity)
-    if capacity is None or not any(service.counts[name].total for name in rates):
+    if capacity is None or not any(service.counts_by_cluster[name].total for name in rates):
         return None
-    usable = {target.cluster for route in routes.values() if not route.outcome for target in route.targets}
-    usable |= {fallback.cluster for route in routes.values() for fallback in route.fallbacks}
+    usable = {
+        target.cluster for route in route_by_source.values() if not route.outcome for target in route.targets
+    }
+    usable |= {fallback.cluster for route in route_by_source.values() for fallback in route.fallbacks}
     limits = {
         name: round(load_limits_of(service, capacity, rates[name], name, 100).soft_limit_rps, 3)
         for name in service.cluster_names

@@ -44,13 +44,13 @@ _EPSILON = 1e-9
 class Prediction:
     """The values of some steps, and the model with the most weight in each.
 
-    `low` and `high` are NaN where the history is too short to know the error at that horizon.
+    `lower_bound` and `upper_bound` are NaN where the history is too short to know the error at that horizon.
     """
 
     steps: Steps
     expected: Values
-    low: Values
-    high: Values
+    lower_bound: Values
+    upper_bound: Values
     top_model_per_step: list[str]
 
 
@@ -71,7 +71,7 @@ def predict(series: Series, steps: Steps) -> Prediction:
         weights = _weights(backtest(min(horizon, longest)), backtest(min(HOUR, longest)))
         expected[at_horizon] = _blend(candidates[:, at_horizon], weights)
         best[at_horizon] = np.argmax(weights[:, None] * ~np.isnan(candidates[:, at_horizon]), axis=0)
-        low[at_horizon], high[at_horizon] = _interval(
+        low[at_horizon], high[at_horizon] = _prediction_interval(
             expected[at_horizon], _blend(tested.predicted, weights), tested.actual
         )
     known = steps <= series.last_step
@@ -164,16 +164,18 @@ def _median(rows: Values) -> Values:
     return median
 
 
-def _weights(tested: _Backtest, short_horizon: _Backtest) -> Values:
+def _weights(backtest: _Backtest, short_horizon_backtest: _Backtest) -> Values:
     """Weigh the models by their errors at a horizon. Without evidence, use the latest value.
 
     The usual error ranks the models, and the recent error follows a change in the traffic. Errors at a long
-    horizon show a change late, so a model also loses weight if its `short_horizon` errors are unusually high.
+    horizon show a change late, so a model also loses weight if its `short_horizon_backtest` errors are
+    unusually high.
     """
     penalty = np.nan_to_num(
-        _USUAL_POWER * np.log(tested.usual_error)
-        + _RECENT_POWER * np.log(tested.recent_error)
-        + _SURPRISE_POWER * np.nan_to_num(np.log(short_horizon.recent_error / short_horizon.usual_error)),
+        _USUAL_POWER * np.log(backtest.usual_error)
+        + _RECENT_POWER * np.log(backtest.recent_error)
+        + _SURPRISE_POWER
+        * np.nan_to_num(np.log(short_horizon_backtest.recent_error / short_horizon_backtest.usual_error)),
         nan=np.inf,
     )
     weights: Values = np.exp(min(penalty.min(), 1 / _EPSILON) - penalty)
@@ -187,7 +189,9 @@ def _blend(model_predictions: Values, weights: Values) -> Values:
     return blended
 
 
-def _interval(expected: Values, backtest_predicted: Values, backtest_actual: Values) -> tuple[Values, Values]:
+def _prediction_interval(
+    expected: Values, backtest_predicted: Values, backtest_actual: Values
+) -> tuple[Values, Values]:
     """Return the bounds around `expected` that held in the backtest, with errors relative to the level."""
     if len(backtest_actual) < _MIN_SCORED:
         return np.full_like(expected, np.nan), np.full_like(expected, np.nan)

@@ -8,7 +8,7 @@ from gtm.forecast.headroom import Headroom
 from gtm.forecast.models import INTERVAL_PERCENT, Prediction, predict
 from gtm.forecast.results import DemandForecast, ForecastPoint, PredictedOverload
 from gtm.forecast.series import Series, Steps, Values
-from gtm.forecast.steps import STEP_S, step_at, utc
+from gtm.forecast.steps import STEP_S, format_utc_minute, step_at
 from gtm.routing.arrays import np
 
 
@@ -48,7 +48,9 @@ def fleet_overloads(headroom: Headroom, prediction: Prediction, now_s: float) ->
     total_limit = sum(headroom.max_rps_by_cluster.values())
     largest = max(headroom.max_rps_by_cluster, key=headroom.max_rps_by_cluster.__getitem__)
     overloads = [
-        PredictedOverload("fleet", "", total_limit, *_crossings(prediction, 1.0, total_limit, now_s))
+        PredictedOverload(
+            "fleet", "", total_limit, *_limit_crossing_times(prediction, 1.0, total_limit, now_s)
+        )
     ]
     if len(headroom.max_rps_by_cluster) > 1:
         remaining_limit = total_limit - headroom.max_rps_by_cluster[largest]
@@ -57,7 +59,7 @@ def fleet_overloads(headroom: Headroom, prediction: Prediction, now_s: float) ->
                 "without-largest",
                 largest,
                 remaining_limit,
-                *_crossings(prediction, 1.0, remaining_limit, now_s),
+                *_limit_crossing_times(prediction, 1.0, remaining_limit, now_s),
             )
         )
     return overloads
@@ -74,10 +76,14 @@ def forecast_demand(
     total = predict(history, steps_between(now_s, now_s + horizon_s))
     shares = headroom.loads(source_fractions(headroom, source_histories, total.steps))
     clusters = [
-        PredictedOverload("cluster", name, limit, *_crossings(total, shares.get(name, 0.0), limit, now_s))
+        PredictedOverload(
+            "cluster", name, limit, *_limit_crossing_times(total, shares.get(name, 0.0), limit, now_s)
+        )
         for name, limit in (headroom.max_rps_by_cluster or {}).items()
     ]
-    rows = np.round([total.steps * STEP_S, total.expected, total.low, total.high], 3).T.tolist()
+    rows = np.round(
+        [total.steps * STEP_S, total.expected, total.lower_bound, total.upper_bound], 3
+    ).T.tolist()
     return DemandForecast(
         service=headroom.service,
         history_from=history.first_step * STEP_S,
@@ -96,14 +102,19 @@ def drain_warning(headroom: Headroom, prediction: Prediction, cluster: str, now_
     remaining_limit = sum(
         limit for name, limit in (headroom.max_rps_by_cluster or {}).items() if name != cluster
     )
-    expected_at, earliest_at = _crossings(prediction, 1.0, remaining_limit, now_s)
+    expected_at, earliest_at = _limit_crossing_times(prediction, 1.0, remaining_limit, now_s)
     limit = f"the limit of {remaining_limit:.0f}/s without {cluster}"
     if expected_at is not None:
         peak = f"peak at {prediction.expected.max():.0f}/s"
-        return f"{headroom.service}: demand is expected to exceed {limit} from {utc(expected_at)}, and {peak}"
+        return (
+            f"{headroom.service}: demand is expected to exceed {limit} from "
+            f"{format_utc_minute(expected_at)}, and {peak}"
+        )
     if earliest_at is not None:
-        peak = f"reach {np.nanmax(prediction.high):.0f}/s"
-        return f"{headroom.service}: demand may exceed {limit} from {utc(earliest_at)}, and {peak}"
+        peak = f"reach {np.nanmax(prediction.upper_bound):.0f}/s"
+        return (
+            f"{headroom.service}: demand may exceed {limit} from {format_utc_minute(earliest_at)}, and {peak}"
+        )
     return None
 
 
@@ -119,23 +130,24 @@ def overload_alert(headroom: Headroom, overloads: list[PredictedOverload]) -> st
             "all its clusters" if overload.scope == "fleet" else f"its clusters if {overload.cluster} is lost"
         )
         return (
-            f"{headroom.service}: demand is forecast to overload {clusters} from {utc(overload.expected_at)} "
+            f"{headroom.service}: demand is forecast to overload {clusters} from "
+            f"{format_utc_minute(overload.expected_at)} "
             f"(limit {overload.limit:.0f}/s). Add capacity; see `gtm forecast {headroom.service}`"
         )
     return None
 
 
-def _crossings(
-    total_demand: Prediction, share: Values | float, limit_rps: float, now_s: float
+def _limit_crossing_times(
+    total_demand: Prediction, demand_fraction: Values | float, limit_rps: float, now_s: float
 ) -> tuple[float | None, float | None]:
     """Return when this share of the expected demand, and of the interval's upper end, exceeds a limit."""
 
     def first_crossing(values: Values) -> float | None:
-        over = total_demand.steps[values * share > limit_rps]
+        over = total_demand.steps[values * demand_fraction > limit_rps]
         return max(now_s, float(over[0] * STEP_S)) if len(over) else None
 
     return first_crossing(total_demand.expected), first_crossing(
-        np.fmax(total_demand.expected, total_demand.high)
+        np.fmax(total_demand.expected, total_demand.upper_bound)
     )
 
 

@@ -48,13 +48,13 @@ def merge(histories: Sequence[Series], now_step: int) -> Series | None:
     return Series(first + int(known[0]), values[known[0] : known[-1] + 1]) if len(known) else None
 
 
-def resample(samples: Sequence[tuple[float, float]], now_step: int) -> Series | None:
+def resample(time_rate_pairs: Sequence[tuple[float, float]], now_step: int) -> Series | None:
     """Return the history up to step `now_step` from (Unix time, rate) samples in any order.
 
     The samples of one step are averaged. If samples are further apart than a step, each one lasts for their
     usual spacing. Longer gaps stay empty.
     """
-    times, rates = np.array(samples, dtype=np.float64).reshape(-1, 2).T
+    times, rates = np.array(time_rate_pairs, dtype=np.float64).reshape(-1, 2).T
     first = now_step - HISTORY_STEPS + 1
     steps = times // STEP_S - first
     inside = (steps >= 0) & (steps < HISTORY_STEPS)

@@ -17,6 +17,6 @@ def step_at(time_s: float) -> int:
     return int(time_s // STEP_S)
 
 
-def utc(time_s: float) -> str:
+def format_utc_minute(time_s: float) -> str:
     """Format a Unix time to the minute."""
     return f"{datetime.fromtimestamp(time_s, UTC):%Y-%m-%d %H:%M} UTC"

@@ -136,7 +136,7 @@ def _view(world: World, name: str, cluster: Cluster) -> ClusterView:
     ledger = world.cluster_ledgers.get(name, ClusterLedger())
     state = liveness(world, name)
     own_vantage = world.vantages[name].get(name) if name in world.vantages else None
-    usable = {side: _usable(profile, ledger, own_vantage, side) for side in Side}
+    usable = {side: _usable_gateways(profile, ledger, own_vantage, side) for side in Side}
     coordinates = cluster.spec.coordinates
     return ClusterView(
         name=name,
@@ -172,7 +172,7 @@ def _view(world: World, name: str, cluster: Cluster) -> ClusterView:
     )
 
 
-def _usable(
+def _usable_gateways(
     profile: ClusterProfile, ledger: ClusterLedger, own_vantage: Vantage | None, side: Side
 ) -> tuple[str, ...]:
     """Return the gateways that are neither withdrawn by quorum nor failing their own agent's probe.

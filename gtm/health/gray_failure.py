@@ -49,22 +49,22 @@ def wilson_interval(count: float, total: float, z_score: float) -> tuple[float, 
     ) / (total + z_score * z_score)
 
 
-def pool(signals: Iterable[Signal]) -> Signal:
+def pool_signals(signals: Iterable[Signal]) -> Signal:
     """Add samples. The result has their total request rate."""
     return add_signals(signals)
 
 
-def evidence_of(signal: Signal, peers: Signal, symptom: Symptom) -> ImpairmentEvidence:
+def evidence_of(signal: Signal, peer_signal: Signal, symptom: Symptom) -> ImpairmentEvidence:
     """Return the rounded numbers of a comparison."""
-    latency, peer_latency = signal.latency_ms(QUANTILE), peers.latency_ms(QUANTILE)
+    latency, peer_latency = signal.latency_ms(QUANTILE), peer_signal.latency_ms(QUANTILE)
     return ImpairmentEvidence(
         symptom=symptom,
         attempts=signal.attempts,
         requests_per_second=round(signal.requests_per_second, 3),
         error_ratio=round(signal.error_ratio, 4),
         latency_ms=latency and round(latency, 1),
-        peer_attempts=peers.attempts,
-        peer_error_ratio=round(peers.error_ratio, 4),
+        peer_attempts=peer_signal.attempts,
+        peer_error_ratio=round(peer_signal.error_ratio, 4),
         peer_latency_ms=peer_latency and round(peer_latency, 1),
     )
 
@@ -88,76 +88,89 @@ class GrayFailureDetector:
             min(self.settings.factor * usual_error_ratio, (1 + usual_error_ratio) / 2),
         )
 
-    def latency_limit_ms(self, usual_ms: float | None) -> float:
-        """Return the 90th percentile above which a cluster is impaired. It is infinite without `usual_ms`."""
-        if usual_ms is None:
+    def latency_limit_ms(self, usual_latency_ms: float | None) -> float:
+        """Return the 90th percentile above which a cluster is impaired.
+
+        It is infinite without `usual_latency_ms`.
+        """
+        if usual_latency_ms is None:
             return math.inf
         return max(
-            1000 * self.settings.latency, self.settings.factor * max(usual_ms, self.baseline_p90_ms or 0)
+            1000 * self.settings.latency,
+            self.settings.factor * max(usual_latency_ms, self.baseline_p90_ms or 0),
         )
 
-    def outliers(self, signals: Mapping[str, Signal]) -> list[str]:
+    def outliers(self, signal_by_cluster: Mapping[str, Signal]) -> list[str]:
         """Return the clusters that may be impaired. This cheap test spares the others a comparison."""
-        latencies = {name: signal.latency_ms(QUANTILE) or 0.0 for name, signal in signals.items()}
+        latencies = {name: signal.latency_ms(QUANTILE) or 0.0 for name, signal in signal_by_cluster.items()}
         limit = self.latency_limit_ms(min(filter(None, latencies.values()), default=None))
         floor = self.settings.error_rate
         return [
-            name for name, signal in signals.items() if signal.error_ratio > floor or latencies[name] > limit
+            name
+            for name, signal in signal_by_cluster.items()
+            if signal.error_ratio > floor or latencies[name] > limit
         ]
 
-    def peers_of(self, cluster_name: str, signals: Mapping[str, Signal]) -> Signal:
+    def peers_of(self, cluster_name: str, signal_by_cluster: Mapping[str, Signal]) -> Signal:
         """Pool the other clusters' samples, without the bad ones, unless those are the majority.
 
         Otherwise two impaired clusters would hide each other.
         """
-        peers = [signal for cluster, signal in signals.items() if cluster != cluster_name]
+        peers = [signal for cluster, signal in signal_by_cluster.items() if cluster != cluster_name]
         latencies = [latency_ms for peer in peers if (latency_ms := peer.latency_ms(QUANTILE)) is not None]
         typical_ms = median_low(latencies) if latencies else None
         healthy_peers = [peer for peer in peers if self.exceeds(peer, 0.0, typical_ms, STRICT_Z) is None]
-        return pool(healthy_peers if 2 * len(healthy_peers) >= len(peers) else peers)
+        return pool_signals(healthy_peers if 2 * len(healthy_peers) >= len(peers) else peers)
 
     def exceeds(
-        self, signal: Signal, usual_error_ratio: float, usual_ms: float | None, z_score: float
+        self, signal: Signal, usual_error_ratio: float, usual_latency_ms: float | None, z_score: float
     ) -> Symptom | None:
         """Return how a sample is, with confidence, above the limits that follow from the usual numbers."""
         if signal.attempts < min(MIN_SAMPLE, self.settings.min_requests):
             return None
         if wilson_interval(signal.errors, signal.attempts, z_score)[0] > self.error_limit(usual_error_ratio):
             return Symptom.ERRORS
-        slow_interval = _slow_interval(signal, self.latency_limit_ms(usual_ms), z_score)
+        slow_interval = _slow_fraction_interval(signal, self.latency_limit_ms(usual_latency_ms), z_score)
         return Symptom.LATENCY if slow_interval[0] > 1 - QUANTILE else None
 
-    def compare(self, signal: Signal, peers: Signal) -> Symptom | None:
+    def compare(self, signal: Signal, peer_signal: Signal) -> Symptom | None:
         """Return how a cluster is impaired, or None if it is not or if the samples cannot show it."""
-        if signal.attempts < self.settings.min_requests or not peers.attempts:
+        if signal.attempts < self.settings.min_requests or not peer_signal.attempts:
             return None
         lower_bound = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
-        peers_upper_bound = wilson_interval(peers.errors, peers.attempts, STRICT_Z)[1]
-        if lower_bound > max(self.error_limit(peers.error_ratio), peers_upper_bound):
+        peers_upper_bound = wilson_interval(peer_signal.errors, peer_signal.attempts, STRICT_Z)[1]
+        if lower_bound > max(self.error_limit(peer_signal.error_ratio), peers_upper_bound):
             return Symptom.ERRORS
-        limit = self.latency_limit_ms(peers.latency_ms(QUANTILE))
-        lower_bound = _slow_interval(signal, limit, STRICT_Z)[0]
+        limit = self.latency_limit_ms(peer_signal.latency_ms(QUANTILE))
+        lower_bound = _slow_fraction_interval(signal, limit, STRICT_Z)[0]
         # The second term keeps a slow mode that all clusters have from counting when it is near a tenth.
         usual_slow_ratio = (
-            self.settings.factor * count_slower(peers.latency, limit) / max(1, sum(peers.latency))
+            self.settings.factor * count_slower(peer_signal.latency, limit) / max(1, sum(peer_signal.latency))
         )
-        is_slow = lower_bound > max(1 - QUANTILE, usual_slow_ratio, _slow_interval(peers, limit, STRICT_Z)[1])
+        is_slow = lower_bound > max(
+            1 - QUANTILE, usual_slow_ratio, _slow_fraction_interval(peer_signal, limit, STRICT_Z)[1]
+        )
         return Symptom.LATENCY if is_slow else None
 
-    def is_marginal(self, signal: Signal, peers: Signal) -> bool:
+    def is_marginal(self, signal: Signal, peer_signal: Signal) -> bool:
         """Return whether a sample fails to show twice the allowed errors or slow requests with confidence."""
         errors = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
-        slow = _slow_interval(signal, self.latency_limit_ms(peers.latency_ms(QUANTILE)), STRICT_Z)[0]
-        return errors <= 2 * self.error_limit(peers.error_ratio) and slow <= 2 * (1 - QUANTILE)
+        slow = _slow_fraction_interval(
+            signal, self.latency_limit_ms(peer_signal.latency_ms(QUANTILE)), STRICT_Z
+        )[0]
+        return errors <= 2 * self.error_limit(peer_signal.error_ratio) and slow <= 2 * (1 - QUANTILE)
 
-    def recheck(self, signal: Signal, peers: Signal, evidence: ImpairmentEvidence) -> TrafficHealth:
+    def recheck(self, signal: Signal, peer_signal: Signal, evidence: ImpairmentEvidence) -> TrafficHealth:
         """Evaluate a cluster that was impaired. Without a sample of the peers, their old numbers apply.
 
         Peers that get worse can make the result unsure, but never healthy.
         """
         usual_error_ratio, usual_ms = evidence.peer_error_ratio, evidence.peer_latency_ms
-        if peers.attempts >= self.settings.min_requests:
-            usual_error_ratio, usual_ms = peers.error_ratio, peers.latency_ms(QUANTILE) or usual_ms
+        if peer_signal.attempts >= self.settings.min_requests:
+            usual_error_ratio, usual_ms = (
+                peer_signal.error_ratio,
+                peer_signal.latency_ms(QUANTILE) or usual_ms,
+            )
         if self.exceeds(signal, usual_error_ratio, usual_ms, LENIENT_Z) is not None:
             return TrafficHealth.BAD
         peer_errors = evidence.peer_error_ratio * evidence.peer_attempts
@@ -180,7 +193,9 @@ class GrayFailureDetector:
             if signal.after_recovery and signal.attempts < PARTIAL_RECOVERY_SAMPLE:
                 # One error can be a leftover of the failure, such as a late timeout.
                 lower_bound = wilson_interval(max(0, signal.errors - 1), signal.attempts, LENIENT_Z)[0]
-                is_better &= lower_bound <= wilson_interval(peers.errors, peers.attempts, LENIENT_Z)[1]
+                is_better &= (
+                    lower_bound <= wilson_interval(peer_signal.errors, peer_signal.attempts, LENIENT_Z)[1]
+                )
         is_healthy = (
             is_better
             and signal.attempts >= MIN_SAMPLE
@@ -190,19 +205,19 @@ class GrayFailureDetector:
         return TrafficHealth.HEALTHY if is_healthy else TrafficHealth.UNSURE
 
     def other_cause(
-        self, cluster_name: str, signals: Mapping[str, Signal], symptom: Symptom
+        self, cluster_name: str, signal_by_cluster: Mapping[str, Signal], symptom: Symptom
     ) -> ShiftBlocker | None:
         """Return whether one class of callers or one subset explains a cluster's symptom."""
-        signal = signals[cluster_name]
+        signal = signal_by_cluster[cluster_name]
         if symptom is Symptom.ERRORS and len(signal.callers) > 1:
             attempts, errors = max(signal.callers.values(), key=lambda counts: counts[1])
             rest_attempts = sum(n for n, _ in signal.callers.values()) - attempts
             rest_errors = sum(n for _, n in signal.callers.values()) - errors
             if self._is_spared(rest_errors, rest_attempts, errors / max(1, attempts)):
                 return ShiftBlocker.ONE_CALLER
-        peers = [peer for cluster, peer in signals.items() if cluster != cluster_name]
+        peers = [peer for cluster, peer in signal_by_cluster.items() if cluster != cluster_name]
         for subset, subset_signal in signal.subsets.items():
-            elsewhere = pool(peer.subsets.get(subset, NO_TRAFFIC) for peer in peers)
+            elsewhere = pool_signals(peer.subsets.get(subset, NO_TRAFFIC) for peer in peers)
             # A canary that has replaced the old version in one cluster has no sibling to be compared with.
             is_only_here = not elsewhere.attempts and any(peer.attempts for peer in peers)
             is_new = is_only_here and 2 * subset_signal.requests_per_second > signal.requests_per_second
@@ -213,54 +228,62 @@ class GrayFailureDetector:
                 return ShiftBlocker.ONE_SUBSET
         return None
 
-    def _is_confined(self, total: Signal, subset: Signal, symptom: Symptom) -> bool:
+    def _is_confined(self, cluster_signal: Signal, subset_signal: Signal, symptom: Symptom) -> bool:
         """Return whether only one subset has the symptom. The two samples may cover different windows."""
-        rest = pool(sibling for sibling in total.subsets.values() if sibling is not subset)
+        rest = pool_signals(
+            sibling for sibling in cluster_signal.subsets.values() if sibling is not subset_signal
+        )
         if symptom is Symptom.ERRORS and not rest.attempts:  # the other requests are routed to no subset
-            has_most = 2 * subset.error_ratio * subset.requests_per_second > total.errors / total.window_s
-            return has_most and subset.error_ratio > 2 * total.error_ratio
+            has_most = (
+                2 * subset_signal.error_ratio * subset_signal.requests_per_second
+                > cluster_signal.errors / cluster_signal.window_s
+            )
+            return has_most and subset_signal.error_ratio > 2 * cluster_signal.error_ratio
         if symptom is Symptom.ERRORS:
-            return self._is_spared(rest.errors, rest.attempts, subset.error_ratio)
+            return self._is_spared(rest.errors, rest.attempts, subset_signal.error_ratio)
         limit = self.latency_limit_ms(rest.latency_ms(QUANTILE))
-        return rest.attempts >= MIN_SAMPLE and (subset.latency_ms(QUANTILE) or 0.0) > limit
+        return rest.attempts >= MIN_SAMPLE and (subset_signal.latency_ms(QUANTILE) or 0.0) > limit
 
-    def _is_spared(self, errors: int, attempts: int, worst_ratio: float) -> bool:
-        """Return whether a part of the traffic clearly does not share the error ratio `worst_ratio`."""
+    def _is_spared(self, error_count: int, attempt_count: int, worst_error_ratio: float) -> bool:
+        """Return whether a part of the traffic clearly does not share the error ratio `worst_error_ratio`."""
         return (
-            attempts >= MIN_SAMPLE
-            and self.settings.factor * errors / attempts < worst_ratio
-            and wilson_interval(errors, attempts, LENIENT_Z)[1] < worst_ratio
+            attempt_count >= MIN_SAMPLE
+            and self.settings.factor * error_count / attempt_count < worst_error_ratio
+            and wilson_interval(error_count, attempt_count, LENIENT_Z)[1] < worst_error_ratio
         )
 
-    def have_degraded(self, receivers: Collection[Signal], evidence: ImpairmentEvidence) -> bool:
+    def have_degraded(self, receiver_signals: Collection[Signal], evidence: ImpairmentEvidence) -> bool:
         """Return whether the clusters that took shifted traffic became bad, weighted by their traffic."""
         usual_error_ratio, usual_ms = evidence.peer_error_ratio, evidence.peer_latency_ms
         degraded = [
             receiver
-            for receiver in receivers
+            for receiver in receiver_signals
             if self.exceeds(receiver, usual_error_ratio, usual_ms, LENIENT_Z) is not None
         ]
-        return 2 * pool(degraded).requests_per_second > pool(receivers).requests_per_second
+        return (
+            2 * pool_signals(degraded).requests_per_second
+            > pool_signals(receiver_signals).requests_per_second
+        )
 
 
 def errors_followed(
-    receivers: Collection[Signal], evidence: ImpairmentEvidence, moved_fraction: float
+    receiver_signals: Collection[Signal], evidence: ImpairmentEvidence, moved_fraction: float
 ) -> bool:
     """Return whether half of the errors that a shift should have avoided now occur in the receiving clusters.
 
     `moved_fraction` is the shifted fraction of the traffic. This catches errors that a large cluster dilutes.
     """
     avoided = moved_fraction * evidence.error_ratio * evidence.requests_per_second
-    return evidence.symptom is Symptom.ERRORS and 2 * added_error_rate(receivers, evidence) > avoided
+    return evidence.symptom is Symptom.ERRORS and 2 * added_error_rate(receiver_signals, evidence) > avoided
 
 
-def added_error_rate(receivers: Collection[Signal], evidence: ImpairmentEvidence) -> float:
+def added_error_rate(receiver_signals: Collection[Signal], evidence: ImpairmentEvidence) -> float:
     """Return the receiving clusters' errors per second beyond their usual ones, or 0 if it may be chance."""
-    pooled = pool(receivers)
+    pooled = pool_signals(receiver_signals)
     lower_bound = wilson_interval(pooled.errors, pooled.attempts, STRICT_Z)[0]
     has_risen = lower_bound > max(2 * evidence.peer_error_ratio, evidence.peer_error_ratio + 0.01)
     return (pooled.error_ratio - evidence.peer_error_ratio) * pooled.requests_per_second if has_risen else 0.0
 
 
-def _slow_interval(signal: Signal, limit_ms: float, z_score: float) -> tuple[float, float]:
+def _slow_fraction_interval(signal: Signal, limit_ms: float, z_score: float) -> tuple[float, float]:
     return wilson_interval(count_slower(signal.latency, limit_ms), sum(signal.latency), z_score)

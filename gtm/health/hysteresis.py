@@ -37,17 +37,17 @@ class ProbeState:
 UNKNOWN = ProbeState()
 
 
-def next_probe_state(state: ProbeState, ok: bool, thresholds: Thresholds) -> ProbeState:
+def next_probe_state(state: ProbeState, probe_passed: bool, thresholds: Thresholds) -> ProbeState:
     """Return the state after one more probe result.
 
     A first success marks a new target up immediately. Every other change must reach its threshold, because
     one lost probe says little even about a new target.
     """
-    if state.up is None and ok:
+    if state.up is None and probe_passed:
         return ProbeState(up=True)
-    if ok == state.up:
+    if probe_passed == state.up:
         return ProbeState(up=state.up) if state.streak else state
     streak = state.streak + 1
-    if streak >= (thresholds.rise if ok else thresholds.fall):
-        return ProbeState(up=ok)
+    if streak >= (thresholds.rise if probe_passed else thresholds.fall):
+        return ProbeState(up=probe_passed)
     return ProbeState(up=state.up, streak=streak)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Keeps a cluster's usual latency in its `baseline` record. Pure.
+"""Keeps a cluster's usual latency in its `baseline_record` record. Pure.
 
 A cluster is slow only if it is also slower than its own past. The record is written when the cluster first
 has a sample, and then only when its latency halves or doubles, so a healthy fleet causes almost no writes.
@@ -19,17 +19,21 @@ ADOPT_S = 1800.0
 _DRIFT, _DRIFT_ENDS = 2.0, 1.5
 
 
-def baseline(usual_ms: float | None, now: float) -> Impairment:
+def baseline_record(usual_latency_ms: float | None, now: float) -> Impairment:
     """Return the record of a healthy cluster."""
-    evidence = ImpairmentEvidence(latency_ms=usual_ms)
-    return Impairment(state=ImpairmentState.BASELINE, since=now, evidence=evidence, usual_latency_ms=usual_ms)
+    evidence = ImpairmentEvidence(latency_ms=usual_latency_ms)
+    return Impairment(
+        state=ImpairmentState.BASELINE, since=now, evidence=evidence, usual_latency_ms=usual_latency_ms
+    )
 
 
-def shared_slowdown(signals: Mapping[str, Signal], records: Mapping[str, Impairment]) -> float:
+def shared_slowdown(
+    signal_by_cluster: Mapping[str, Signal], impairment_by_cluster: Mapping[str, Impairment]
+) -> float:
     """Return how many times slower than usual a typical one of these clusters is, but at least 1."""
     slowdowns = []
-    for name, record in records.items():
-        latency_ms = signals[name].latency_ms(QUANTILE) if name in signals else None
+    for name, record in impairment_by_cluster.items():
+        latency_ms = signal_by_cluster[name].latency_ms(QUANTILE) if name in signal_by_cluster else None
         if latency_ms is not None and record.usual_latency_ms:
             slowdowns.append(latency_ms / record.usual_latency_ms)
     return max(1.0, median_low(slowdowns)) if slowdowns else 1.0
@@ -38,7 +42,7 @@ def shared_slowdown(signals: Mapping[str, Signal], records: Mapping[str, Impairm
 def next_baseline(
     detector: GrayFailureDetector, record: Impairment | None, signal: Signal, now: float
 ) -> Impairment | None:
-    """Return a `baseline` or `recovered` record after a new sample.
+    """Return a `baseline_record` or `recovered` record after a new sample.
 
     After a comparison with an idle cluster, the evidence holds the bad numbers, so that the comparison is not
     repeated at once. They are dropped when the traffic improves.
@@ -47,27 +51,27 @@ def next_baseline(
     has_latency = sum(signal.latency) >= settings.min_requests
     latency_ms = round(signal.latency_ms(QUANTILE) or 0.0, 1) if has_latency else None
     if record is None:
-        return baseline(latency_ms, now) if has_latency else None
+        return baseline_record(latency_ms, now) if has_latency else None
     usual_ms, evidence = record.usual_latency_ms, record.evidence
     if usual_ms is None and latency_ms is not None:
         return replace(record, usual_latency_ms=latency_ms)
     if record.state is not ImpairmentState.BASELINE:
         return record
     if signal.error_ratio < CLEAR_BELOW * settings.error_rate < evidence.error_ratio:
-        return baseline(usual_ms, now)
+        return baseline_record(usual_ms, now)
     if usual_ms is None or latency_ms is None:
         return record
     if _DRIFT * latency_ms < max(usual_ms, evidence.latency_ms or 0.0):
-        return _adopt(record, min(usual_ms, latency_ms), now)
+        return _with_new_baseline(record, min(usual_ms, latency_ms), now)
     if record.unsure_since is None:
         return replace(record, unsure_since=now) if latency_ms > _DRIFT * usual_ms else record
     if latency_ms < _DRIFT_ENDS * usual_ms:
         return replace(record, unsure_since=None)
-    return _adopt(record, latency_ms, now) if now - record.unsure_since >= ADOPT_S else record
+    return _with_new_baseline(record, latency_ms, now) if now - record.unsure_since >= ADOPT_S else record
 
 
-def _adopt(record: Impairment, usual_ms: float, now: float) -> Impairment:
+def _with_new_baseline(record: Impairment, usual_latency_ms: float, now: float) -> Impairment:
     if record.evidence.symptom is Symptom.LATENCY:
-        return baseline(usual_ms, now)
-    evidence = replace(record.evidence, latency_ms=usual_ms)
-    return replace(record, evidence=evidence, usual_latency_ms=usual_ms, unsure_since=None)
+        return baseline_record(usual_latency_ms, now)
+    evidence = replace(record.evidence, latency_ms=usual_latency_ms)
+    return replace(record, evidence=evidence, usual_latency_ms=usual_latency_ms, unsure_since=None)

@@ -33,24 +33,26 @@ def liveness(world: World, cluster: str) -> Liveness:
 @dataclass(slots=True)
 class _LastHeartbeat:
     heartbeat: Heartbeat | None
-    quiet_s: float = 0.0
+    age_s: float = 0.0
 
 
-class SilenceWatch:
-    """Proposes `silent` after `silence_after_s` without a new heartbeat, and clears it at the next one.
+class HeartbeatLossWatch:
+    """Proposes `silent` after `heartbeat_timeout_s` without a new heartbeat, and clears it at the next one.
 
     It covers every registered witness. A heartbeat ends a silence only if it was written after the ledger.
     The write that recorded the silence compared the heartbeat's revision, so an old heartbeat cannot end it.
     """
 
-    def __init__(self, silence_after_s: float = SILENCE_AFTER_S) -> None:
-        self._silence_after_s = silence_after_s
+    def __init__(self, heartbeat_timeout_s: float = SILENCE_AFTER_S) -> None:
+        self._silence_after_s = heartbeat_timeout_s
         self._last_heartbeats: dict[str, _LastHeartbeat] = {}
         self._stopwatch = _Stopwatch()
 
-    def observe(self, world: World, monotonic_s: float, connected: bool = True) -> tuple[LedgerWrite, ...]:
+    def observe(
+        self, world: World, monotonic_s: float, is_etcd_connected: bool = True
+    ) -> tuple[LedgerWrite, ...]:
         """Return the proposed writes. Call this on every state change, and at least every few seconds."""
-        elapsed_s = self._stopwatch.lap(monotonic_s, connected)
+        elapsed_s = self._stopwatch.lap(monotonic_s, is_etcd_connected)
         witnesses = world.witnesses()
         self._last_heartbeats = {
             name: last for name, last in self._last_heartbeats.items() if name in witnesses
@@ -58,15 +60,15 @@ class SilenceWatch:
         writes = []
         for name in witnesses:
             last = self._track_heartbeat(world, name, elapsed_s)
-            write = self._propose(world, name, last) if connected else None
+            write = self._propose(world, name, last) if is_etcd_connected else None
             if write is not None:
                 writes.append(write)
         return tuple(writes)
 
-    def quiet_s(self, witness: str) -> float:
+    def quiet_s(self, witness_name: str) -> float:
         """Return the seconds since this watch last saw a new heartbeat from a witness."""
-        last = self._last_heartbeats.get(witness)
-        return last.quiet_s if last is not None else 0.0
+        last = self._last_heartbeats.get(witness_name)
+        return last.age_s if last is not None else 0.0
 
     def _track_heartbeat(self, world: World, witness_name: str, elapsed_s: float) -> _LastHeartbeat:
         heartbeat = world.heartbeats.get(witness_name)
@@ -74,16 +76,16 @@ class SilenceWatch:
         if last is None:
             last = self._last_heartbeats[witness_name] = _LastHeartbeat(heartbeat)
         elif heartbeat is not None and heartbeat != last.heartbeat:
-            last.heartbeat, last.quiet_s = heartbeat, 0.0
+            last.heartbeat, last.age_s = heartbeat, 0.0
         else:
             last.heartbeat = heartbeat
-            last.quiet_s += elapsed_s
+            last.age_s += elapsed_s
         return last
 
     def _propose(self, world: World, witness_name: str, last: _LastHeartbeat) -> LedgerWrite | None:
         ledger = world.cluster_ledgers.get(witness_name, ClusterLedger())
         if ledger.silent is None:
-            if last.quiet_s < self._silence_after_s:
+            if last.age_s < self._silence_after_s:
                 return None
             rounds = {witness: heartbeat.round for witness, heartbeat in sorted(world.heartbeats.items())}
             record = replace(ledger, silent=HeartbeatLoss(at=world.clock, rounds=rounds))
@@ -139,18 +141,18 @@ class ClockWatch:
         self._last_proposal: tuple[float, float] | None = None
 
     def observe(
-        self, world: World, monotonic_s: float, connected: bool = True, *, extra_delay_s: float = 0.0
+        self, world: World, monotonic_s: float, is_etcd_connected: bool = True, *, extra_delay_s: float = 0.0
     ) -> ClockAdvance | None:
         """Propose an advance at most every `interval_s`, waiting `extra_delay_s` longer to let others go
         first.
         """
-        elapsed_s = self._stopwatch.lap(monotonic_s, connected)
+        elapsed_s = self._stopwatch.lap(monotonic_s, is_etcd_connected)
         revision = world.revisions.get(keys.CLOCK, 0)
         self._unchanged_s += elapsed_s
         if self._last_clock != (world.clock, revision):
             self._restart_timer(world.clock, revision)
         proposed_at_s = self._last_proposal[1] if self._last_proposal is not None else 0.0
-        if not connected or self._unchanged_s - proposed_at_s < self._interval_s + extra_delay_s:
+        if not is_etcd_connected or self._unchanged_s - proposed_at_s < self._interval_s + extra_delay_s:
             return None
         agreed = agreed_wall_time(world, self._clock_tolerance_s)
         plan_time = world.clock + min(self._unchanged_s, LONGEST_STEP_S)
@@ -207,10 +209,10 @@ class _Stopwatch:
         self._last_s: float | None = None
         self._was_connected = False
 
-    def lap(self, monotonic_s: float, connected: bool) -> float:
+    def lap(self, monotonic_s: float, is_etcd_connected: bool) -> float:
         last_s, self._last_s = self._last_s, monotonic_s
-        stayed_connected = connected and self._was_connected
-        self._was_connected = connected
+        stayed_connected = is_etcd_connected and self._was_connected
+        self._was_connected = is_etcd_connected
         if last_s is None or not stayed_connected:
             return 0.0
         return min(max(0.0, monotonic_s - last_s), LONGEST_STEP_S)

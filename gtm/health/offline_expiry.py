@@ -14,9 +14,9 @@ class OfflineExpiry:
     def __init__(self) -> None:
         self._disconnected_at_s: float | None = None
 
-    def observe(self, world: World, now_s: float, connected: bool) -> World | None:
+    def observe(self, world: World, now_s: float, is_etcd_connected: bool) -> World | None:
         """Return the state without drill overrides that expired during the outage, or None if none did."""
-        if connected:
+        if is_etcd_connected:
             self._disconnected_at_s = None
             return None
         if self._disconnected_at_s is None:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import msgspec
 
 from gtm.model.ids import Side
-from gtm.model.override import Action, Override, names_address
+from gtm.model.override import Action, Override, is_address_or_host_name
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,7 +33,7 @@ class ActiveOverrides:
 NO_OVERRIDES = ActiveOverrides()
 
 
-def in_force(override: Override, plan_time: float) -> bool:
+def is_unexpired(override: Override, plan_time: float) -> bool:
     return override.expires_at is None or plan_time < override.expires_at
 
 
@@ -42,21 +42,21 @@ def address_drains(overrides: Iterable[Override], service: str, plan_time: float
     return {
         override.cluster: msgspec.structs.replace(override, step=1.0)
         for override in overrides
-        if names_address(override.cluster)
+        if is_address_or_host_name(override.cluster)
         and override.action is Action.DRAIN
         and override.service in ("", service)
-        and in_force(override, plan_time)
+        and is_unexpired(override, plan_time)
     }
 
 
 def resolve_overrides(
-    overrides: Sequence[tuple[str, Override]], service: str, plan_time: float
+    id_override_pairs: Sequence[tuple[str, Override]], service: str, plan_time: float
 ) -> ActiveOverrides:
-    """Resolve one cluster's `overrides`, given with their ids, for one service."""
+    """Resolve one cluster's `id_override_pairs`, given with their ids, for one service."""
     active = [
         override
-        for _, override in sorted(overrides, key=lambda item: (item[1].created_at, item[0]))
-        if override.service in ("", service) and in_force(override, plan_time)
+        for _, override in sorted(id_override_pairs, key=lambda item: (item[1].created_at, item[0]))
+        if override.service in ("", service) and is_unexpired(override, plan_time)
     ]
     if not active:
         return NO_OVERRIDES

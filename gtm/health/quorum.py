@@ -99,7 +99,7 @@ def lost_sites(world: World, clusters: Mapping[str, Cluster]) -> frozenset[str]:
     return frozenset(lost - alive)
 
 
-def isolated_by(world: World, lost_site_names: Collection[str]) -> frozenset[str]:
+def witnesses_isolated_by(world: World, lost_site_names: Collection[str]) -> frozenset[str]:
     """Return the witnesses that would reach no other site, and so could not vote, if these sites were lost.
 
     A site can be reached at an active cluster's gateways, or at a Witness's `ready` address.
@@ -121,16 +121,16 @@ def probers(electorate: Electorate, cluster: str, cluster_site: str) -> tuple[Re
     queues = [
         (
             name
-            for name in _ranked(electorate.witnesses_by_region[region], cluster)
+            for name in _rank_witnesses(electorate.witnesses_by_region[region], cluster)
             if registered[name].site != cluster_site
         )
-        for region in _ranked(frozenset(electorate.witnesses_by_region), cluster)
+        for region in _rank_witnesses(frozenset(electorate.witnesses_by_region), cluster)
     ]
     interleaved = filter(None, chain.from_iterable(zip_longest(*queues)))
     return tuple(registered[name] for name in sorted(islice(interleaved, MAX_COUNTED_WITNESSES)))
 
 
-def probed_by(world: World, witness: str) -> tuple[str, ...]:
+def clusters_probed_by(world: World, witness: str) -> tuple[str, ...]:
     """Return the active clusters that a witness must probe, sorted. It has no vote on its own site."""
     witnesses = electorate(world)
     return tuple(
@@ -161,7 +161,7 @@ def tally(
     probe_result_of: Callable[[str], bool | None],
     *,
     is_cluster_stale: bool,
-    silence: HeartbeatLoss | None,
+    heartbeat_loss: HeartbeatLoss | None,
 ) -> Tally:
     """Count one vote. `probe_result_of` returns a witness's probe result, or None if it has none.
 
@@ -172,7 +172,7 @@ def tally(
     for witness in witnesses:
         completed_round = electorate.completed_round_by_voter.get(witness.name)
         if completed_round is None or (
-            is_cluster_stale and not _begun_after(silence, witness.name, completed_round)
+            is_cluster_stale and not _round_began_after_loss(heartbeat_loss, witness.name, completed_round)
         ):
             continue
         is_reachable = probe_result_of(witness.name)
@@ -194,20 +194,20 @@ def _spans_failure_domains(electorate: Electorate, voters: Sequence[RegisteredWi
     return len({witness.site for witness in voters}) > 1
 
 
-def _begun_after(silence: HeartbeatLoss | None, witness: str, completed_round: int) -> bool:
-    if silence is None:
+def _round_began_after_loss(heartbeat_loss: HeartbeatLoss | None, witness: str, completed_round: int) -> bool:
+    if heartbeat_loss is None:
         return False
-    base = silence.rounds.get(witness, 0)
+    base = heartbeat_loss.rounds.get(witness, 0)
     if completed_round < base:  # the witness restarted, which reset its round counter
         base = 0
     return completed_round >= base + ROUNDS_AFTER_SILENCE
 
 
 @lru_cache(maxsize=1 << 15)
-def _ranked(members: frozenset[str], cluster: str) -> tuple[str, ...]:
+def _rank_witnesses(witness_names: frozenset[str], cluster: str) -> tuple[str, ...]:
     """Rank members for a cluster by rendezvous hash. A new or removed witness re-ranks only its region."""
-    return tuple(sorted(members, key=lambda member: (_affinity(member, cluster), member)))
+    return tuple(sorted(witness_names, key=lambda member: (_affinity(member, cluster), member)))
 
 
-def _affinity(member: str, cluster: str) -> bytes:
-    return blake2b(f"{member}\0{cluster}".encode(), digest_size=8).digest()
+def _affinity(witness_name: str, cluster: str) -> bytes:
+    return blake2b(f"{witness_name}\0{cluster}".encode(), digest_size=8).digest()

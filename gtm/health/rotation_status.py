@@ -35,18 +35,18 @@ SIDES: dict[Access, Side] = {Access.INGRESS: Side.INGRESS, Access.PUBLIC: Side.P
 class RotationStatus:
     """Whether a cluster is in rotation. `because` says why it is out, or that it is stale or forced up.
 
-    `addressable` means that it would be in rotation if endpoint health were ignored. Only addressable
-    clusters are used when all clusters are down. If there is none, DNS uses the clusters that are
-    `only_unreachable`: they are out only because their public gateways fail health checks.
+    `is_usable_when_all_down` means that it would be in rotation if endpoint health were ignored. Only
+    addressable clusters are used when all clusters are down. If there is none, DNS uses the clusters that are
+    `is_only_unreachable`: they are out only because their public gateways fail health checks.
     """
 
     is_in_rotation: bool
-    addressable: bool
+    is_usable_when_all_down: bool
     because: Because | None = None
-    only_unreachable: bool = False
+    is_only_unreachable: bool = False
 
 
-IN = RotationStatus(is_in_rotation=True, addressable=True)
+IN = RotationStatus(is_in_rotation=True, is_usable_when_all_down=True)
 
 
 # | liveness / votes                                            | result                             |
@@ -76,27 +76,36 @@ def evaluate_rotation(
     `source_cluster` is the calling cluster for `ingress` access.
     """
     side = SIDES.get(access)
-    out_reason = _nothing_to_address(view, report, side)
+    out_reason = _unaddressable_reason(view, report, side)
     if out_reason is None and side is not None and report is not None:
-        out_reason = _by_votes(view, side, source_cluster) or _unserved(view, report, side)
+        out_reason = _vote_withdrawal_reason(view, side, source_cluster) or _no_usable_gateway_reason(
+            view, report, side
+        )
     if out_reason is None and (down := overrides.down(side)) is not None:
-        out_reason = _forced(Reason.FORCED_DOWN, view, down)
+        out_reason = _override_reason(Reason.FORCED_DOWN, view, down)
     if out_reason is not None or report is None:
         is_last_resort = side is Side.PUBLIC and _is_only_unreachable(view, report, overrides)
         return RotationStatus(
-            is_in_rotation=False, addressable=False, because=out_reason, only_unreachable=is_last_resort
+            is_in_rotation=False,
+            is_usable_when_all_down=False,
+            because=out_reason,
+            is_only_unreachable=is_last_resort,
         )
     if overrides.force_up is not None:
         return RotationStatus(
-            is_in_rotation=True, addressable=True, because=_forced(Reason.FORCED_UP, view, overrides.force_up)
+            is_in_rotation=True,
+            is_usable_when_all_down=True,
+            because=_override_reason(Reason.FORCED_UP, view, overrides.force_up),
         )
     if report.healthy <= 0 and report.degraded <= 0:
         out_reason = Because(Reason.NO_HEALTHY, {"cluster": view.name, "total": str(report.total)})
-        return RotationStatus(is_in_rotation=False, addressable=True, because=out_reason)
+        return RotationStatus(is_in_rotation=False, is_usable_when_all_down=True, because=out_reason)
     if view.verdict.liveness is Liveness.FRESH:
         return IN
     return RotationStatus(
-        is_in_rotation=True, addressable=True, because=Because(Reason.STALE, {"cluster": view.name})
+        is_in_rotation=True,
+        is_usable_when_all_down=True,
+        because=Because(Reason.STALE, {"cluster": view.name}),
     )
 
 
@@ -105,32 +114,34 @@ def evaluate_targets(
 ) -> RotationStatus:
     """Decide whether DNS may return a cluster's targets. `view` is the cluster without its agent."""
     details = {"cluster": view.name}
-    addressable = any(address.value for address in destinations.all)
+    addressable = any(address.address_or_cname for address in destinations.all)
     if not view.active:
         out_reason = Because(Reason.NOT_ACTIVE, details | {"state": view.lifecycle_state})
     elif (down := overrides.down(Side.PUBLIC)) is not None:
-        out_reason = _forced(Reason.FORCED_DOWN, view, down)
-    elif not addressable and not any(address.sites for address in destinations.all):
+        out_reason = _override_reason(Reason.FORCED_DOWN, view, down)
+    elif not addressable and not any(address.voting_site_count for address in destinations.all):
         out_reason = Because(Reason.UNRESOLVED, details)
     elif addressable and overrides.force_up is not None:
-        forced = _forced(Reason.FORCED_UP, view, overrides.force_up)
-        return RotationStatus(is_in_rotation=True, addressable=True, because=forced)
+        forced = _override_reason(Reason.FORCED_UP, view, overrides.force_up)
+        return RotationStatus(is_in_rotation=True, is_usable_when_all_down=True, because=forced)
     else:
-        return IN if destinations.healthy else all_failing(view, destinations)
-    return RotationStatus(is_in_rotation=False, addressable=False, because=out_reason)
+        return IN if destinations.healthy else all_failing_status(view, destinations)
+    return RotationStatus(is_in_rotation=False, is_usable_when_all_down=False, because=out_reason)
 
 
-def all_failing(view: ClusterView, destinations: ClusterDestinations) -> RotationStatus:
+def all_failing_status(view: ClusterView, destinations: ClusterDestinations) -> RotationStatus:
     """Return the status of a cluster whose targets or external gateways all fail their health check."""
     out_reason = Because(Reason.NO_HEALTHY, {"cluster": view.name, "total": str(len(destinations.all))})
     return RotationStatus(
         is_in_rotation=False,
-        addressable=any(address.value for address in destinations.all),
+        is_usable_when_all_down=any(address.address_or_cname for address in destinations.all),
         because=out_reason,
     )
 
 
-def _nothing_to_address(view: ClusterView, report: ServiceReport | None, side: Side | None) -> Because | None:
+def _unaddressable_reason(
+    view: ClusterView, report: ServiceReport | None, side: Side | None
+) -> Because | None:
     if not view.active:
         return Because(Reason.NOT_ACTIVE, {"cluster": view.name, "state": view.lifecycle_state})
     if report is None:
@@ -141,28 +152,32 @@ def _nothing_to_address(view: ClusterView, report: ServiceReport | None, side: S
         return None
     if not view.offers(side):
         return Because(Reason.NO_GATEWAY, {"cluster": view.name})
-    if not _served(report, side):
+    if not _acknowledged_gateways(report, side):
         return Because(Reason.NOT_SERVED, {"cluster": view.name})
     return None
 
 
 def _is_only_unreachable(view: ClusterView, report: ServiceReport | None, overrides: ActiveOverrides) -> bool:
     side = Side.PUBLIC
-    has_addresses = _nothing_to_address(view, report, None) is None and view.offers(side)
-    return has_addresses and overrides.down(side) is None and _by_votes(view, side, None) is not None
+    has_addresses = _unaddressable_reason(view, report, None) is None and view.offers(side)
+    return (
+        has_addresses
+        and overrides.down(side) is None
+        and _vote_withdrawal_reason(view, side, None) is not None
+    )
 
 
 def usable_gateways(view: ClusterView, report: ServiceReport, side: Side) -> tuple[str, ...]:
     """Return the gateways that are not withdrawn and have acknowledged this service's routes."""
-    served, names = _served(report, side), view.gateways(side)
+    served, names = _acknowledged_gateways(report, side), view.gateways(side)
     return names if names == served else tuple([name for name in names if name in served])
 
 
-def _served(report: ServiceReport, side: Side) -> tuple[str, ...]:
+def _acknowledged_gateways(report: ServiceReport, side: Side) -> tuple[str, ...]:
     return report.served.ingress if side is Side.INGRESS else report.served.public
 
 
-def _by_votes(view: ClusterView, side: Side, source_cluster: str | None) -> Because | None:
+def _vote_withdrawal_reason(view: ClusterView, side: Side, source_cluster: str | None) -> Because | None:
     ledger, self_probe = view.ledger, view.self_probe_failed_listeners
     if ledger.lost is None and not (ledger.sides or ledger.links or self_probe):
         return None
@@ -179,11 +194,11 @@ def _by_votes(view: ClusterView, side: Side, source_cluster: str | None) -> Beca
     return None
 
 
-def _unserved(view: ClusterView, report: ServiceReport, side: Side) -> Because | None:
+def _no_usable_gateway_reason(view: ClusterView, report: ServiceReport, side: Side) -> Because | None:
     if usable_gateways(view, report, side):
         return None
     return Because(Reason.NOT_SERVED, {"cluster": view.name})
 
 
-def _forced(reason: Reason, view: ClusterView, override: Override) -> Because:
+def _override_reason(reason: Reason, view: ClusterView, override: Override) -> Because:
     return Because(reason, {"cluster": view.name, "owner": override.owner, "why": override.reason})

@@ -20,15 +20,15 @@ class ShiftContext:
     detector: GrayFailureDetector
     ramp: RampPart
     clusters_in_rotation: Collection[str]
-    signals: Mapping[str, Signal]
-    forced_up: Collection[str]
+    signal_by_cluster: Mapping[str, Signal]
+    forced_up_clusters: Collection[str]
     is_idle: Callable[[str], bool]
     """Whether a cluster lacks a signal only because the plan sends it no requests."""
     receivers_of: Callable[[str], Collection[str]]
     """The clusters that take the traffic that a cluster loses, or would take it."""
     utilisation_without: Callable[[str, Collection[str]], float]
     """How full a cluster's alternatives would be with its traffic, not counting the given clusters."""
-    may_return: Callable[[Impairment], bool]
+    may_fail_back: Callable[[Impairment], bool]
     """Whether flap damping and the failback policy let a recovered cluster ramp up."""
     min_percent_for_share: Callable[[str, float], int] = lambda _name, share: math.ceil(100 * share)
     """The lowest percentage that leaves a cluster with this fraction of its requests."""
@@ -38,9 +38,13 @@ class ShiftContext:
     @cached_property
     def outliers(self) -> list[str]:
         """The clusters that may be impaired."""
-        return self.detector.outliers(self.signals)
+        return self.detector.outliers(self.signal_by_cluster)
 
     @cached_property
     def busiest(self) -> str | None:
         """The cluster with the most requests."""
-        return max(self.signals, key=lambda name: self.signals[name].requests_per_second, default=None)
+        return max(
+            self.signal_by_cluster,
+            key=lambda name: self.signal_by_cluster[name].requests_per_second,
+            default=None,
+        )

@@ -16,7 +16,7 @@ from gtm.health.gray_failure import (
     QUANTILE,
     STRICT_Z,
     GrayFailureDetector,
-    pool,
+    pool_signals,
     wilson_interval,
 )
 from gtm.model.impairment import ImpairmentEvidence
@@ -31,17 +31,21 @@ CLEARLY_FASTER = 1.5
 
 
 def client_error_outliers(
-    detector: GrayFailureDetector, signals: Mapping[str, Signal], known_outliers: Collection[str] = ()
+    detector: GrayFailureDetector,
+    signal_by_cluster: Mapping[str, Signal],
+    known_outliers: Collection[str] = (),
 ) -> Iterator[tuple[str, Signal]]:
     """Yield each cluster that answers far more 4xx than the others, with the others' pooled sample.
 
     A `known_outliers` outlier needs no new proof, because any change of the traffic briefly shortens the
     samples.
     """
-    for name, own in signals.items():
+    for name, own in signal_by_cluster.items():
         if own.client_error_ratio <= FAR_MORE:
             continue
-        peers = pool(signal for cluster, signal in signals.items() if cluster != name and signal.by_outcome)
+        peers = pool_signals(
+            signal for cluster, signal in signal_by_cluster.items() if cluster != name and signal.by_outcome
+        )
         if name in known_outliers:
             is_outlier = own.client_error_ratio > peers.client_error_ratio + FAR_MORE / 2
         else:
@@ -51,84 +55,98 @@ def client_error_outliers(
             yield name, peers
 
 
-def with_all_failures(detector: GrayFailureDetector, signal: Signal, reference: Signal) -> Signal:
-    """Return a sample whose errors include the 4xx and hung attempts that `reference` does not share."""
+def with_all_failures(detector: GrayFailureDetector, signal: Signal, reference_signal: Signal) -> Signal:
+    """Return a sample whose errors include the 4xx and hung attempts that the reference does not share."""
     failures = signal.errors
-    if _is_far_more(detector, (signal.hung, signal.attempts), (reference.hung, reference.attempts)):
+    if _is_far_more(
+        detector, (signal.hung, signal.attempts), (reference_signal.hung, reference_signal.attempts)
+    ):
         failures = max(failures, signal.hung)  # an attempt that times out is in both counts
-    if _has_far_more_client_errors(detector, signal, reference):
+    if _has_far_more_client_errors(detector, signal, reference_signal):
         failures += signal.client_errors
     return replace(signal, errors=min(signal.attempts, failures))
 
 
-def fails_more(detector: GrayFailureDetector, receiver: Signal, source: Signal) -> bool:
-    """Return whether a request is clearly more likely to fail in `receiver` than in `source`."""
-    source_failures = with_all_failures(detector, source, receiver).errors
-    source_at_most = wilson_interval(source_failures, source.attempts, LENIENT_Z)[1]
-    return _failure_ratio_lower_bound(detector, receiver, source) > max(
+def fails_more(detector: GrayFailureDetector, receiver_signal: Signal, source_signal: Signal) -> bool:
+    """Return whether a request is clearly more likely to fail in the receiver than in the source."""
+    source_failures = with_all_failures(detector, source_signal, receiver_signal).errors
+    source_at_most = wilson_interval(source_failures, source_signal.attempts, LENIENT_Z)[1]
+    return _failure_ratio_lower_bound(detector, receiver_signal, source_signal) > max(
         detector.settings.error_rate, source_at_most
     )
 
 
-def fails_as_often(detector: GrayFailureDetector, receiver: Signal, source: Signal) -> bool:
-    """Return whether `receiver` fails too many requests to be clearly better than `source`."""
-    source_ratio = with_all_failures(detector, source, receiver).error_ratio
+def fails_as_often(detector: GrayFailureDetector, receiver_signal: Signal, source_signal: Signal) -> bool:
+    """Return whether `receiver_signal` fails too many requests to be clearly better than `source_signal`."""
+    source_ratio = with_all_failures(detector, source_signal, receiver_signal).error_ratio
     limit = max(detector.settings.error_rate, CLEAR_BELOW * source_ratio)
-    return _failure_ratio_lower_bound(detector, receiver, source) > limit
+    return _failure_ratio_lower_bound(detector, receiver_signal, source_signal) > limit
 
 
 def fails_more_than_slow_source(
-    detector: GrayFailureDetector, receiver: Signal, source: Signal, evidence: ImpairmentEvidence
+    detector: GrayFailureDetector,
+    receiver_signal: Signal,
+    source_signal: Signal,
+    evidence: ImpairmentEvidence,
 ) -> bool:
-    """Return whether `receiver` fails even slightly more requests than a source that is only slow.
+    """Return whether `receiver_signal` fails even slightly more requests than a source that is only slow.
 
     The source's trickle is a small sample, so its requests from before the shift count too.
     """
-    if receiver.attempts < MIN_SAMPLE:
+    if receiver_signal.attempts < MIN_SAMPLE:
         return False
     errors, attempts = (
-        source.errors + evidence.error_ratio * evidence.attempts,
-        source.attempts + evidence.attempts,
+        source_signal.errors + evidence.error_ratio * evidence.attempts,
+        source_signal.attempts + evidence.attempts,
     )
-    source_at_most = max(source.error_ratio, wilson_interval(errors, attempts, LENIENT_Z)[1])
-    failures = max(receiver.errors, receiver.hung if receiver.window_s >= HANG_WINDOW_S else 0)
-    if wilson_interval(failures, receiver.attempts, STRICT_Z)[0] > source_at_most + SLIGHTLY_MORE:
+    source_at_most = max(source_signal.error_ratio, wilson_interval(errors, attempts, LENIENT_Z)[1])
+    failures = max(
+        receiver_signal.errors, receiver_signal.hung if receiver_signal.window_s >= HANG_WINDOW_S else 0
+    )
+    if wilson_interval(failures, receiver_signal.attempts, STRICT_Z)[0] > source_at_most + SLIGHTLY_MORE:
         return True
     # The callers of two regions differ more in their 4xx responses than in their errors.
-    usual_at_most = wilson_interval(source.client_errors, source.attempts, LENIENT_Z)[1]
-    return source.by_outcome and receiver.client_error_ratio > usual_at_most + detector.settings.error_rate
+    usual_at_most = wilson_interval(source_signal.client_errors, source_signal.attempts, LENIENT_Z)[1]
+    return (
+        source_signal.by_outcome
+        and receiver_signal.client_error_ratio > usual_at_most + detector.settings.error_rate
+    )
 
 
-def _failure_ratio_lower_bound(detector: GrayFailureDetector, receiver: Signal, source: Signal) -> float:
-    if receiver.attempts < MIN_SAMPLE:
+def _failure_ratio_lower_bound(
+    detector: GrayFailureDetector, receiver_signal: Signal, source_signal: Signal
+) -> float:
+    if receiver_signal.attempts < MIN_SAMPLE:
         return 0.0
-    if receiver.window_s < HANG_WINDOW_S:
-        receiver = replace(receiver, answered_late=receiver.unanswered)
-    failures = with_all_failures(detector, receiver, source).errors
-    return wilson_interval(failures, receiver.attempts, LENIENT_Z)[0]
+    if receiver_signal.window_s < HANG_WINDOW_S:
+        receiver_signal = replace(receiver_signal, answered_late=receiver_signal.unanswered)
+    failures = with_all_failures(detector, receiver_signal, source_signal).errors
+    return wilson_interval(failures, receiver_signal.attempts, LENIENT_Z)[0]
 
 
-def is_no_faster(detector: GrayFailureDetector, receiver: Signal, source: Signal) -> bool:
-    """Return whether `receiver` is about as slow as `source`, and does not make up for it by failing less."""
-    latency_ms, source_ms = receiver.latency_ms(QUANTILE), source.latency_ms(QUANTILE)
+def is_no_faster(detector: GrayFailureDetector, receiver_signal: Signal, source_signal: Signal) -> bool:
+    """Return whether the receiver is about as slow as the source, and does not fail less often."""
+    latency_ms, source_ms = receiver_signal.latency_ms(QUANTILE), source_signal.latency_ms(QUANTILE)
     if latency_ms is None or source_ms is None:
         return False
-    return CLEARLY_FASTER * latency_ms > source_ms and not fails_more(detector, source, receiver)
+    return CLEARLY_FASTER * latency_ms > source_ms and not fails_more(
+        detector, source_signal, receiver_signal
+    )
 
 
-def for_moved_traffic(receiver: Signal) -> Signal:
+def for_moved_traffic(receiver_signal: Signal) -> Signal:
     """Return a sample with the error ratio that moved requests get. They never count as local callers."""
-    attempts, errors = _remote_counts([receiver])
+    attempts, errors = _remote_counts([receiver_signal])
     if attempts < MIN_SAMPLE:
-        return receiver
-    return replace(receiver, errors=round(receiver.attempts * errors / attempts))
+        return receiver_signal
+    return replace(receiver_signal, errors=round(receiver_signal.attempts * errors / attempts))
 
 
-def local_callers_fail_too(receivers: Collection[Signal]) -> bool:
+def local_callers_fail_too(receiver_signals: Collection[Signal]) -> bool:
     """Return whether the receivers' own callers share their errors, which then did not come with a shift."""
-    local = [signal.callers.get(CallerClass.LOCAL, (0, 0)) for signal in receivers]
+    local = [signal.callers.get(CallerClass.LOCAL, (0, 0)) for signal in receiver_signals]
     attempts, errors = sum(counts[0] for counts in local), sum(counts[1] for counts in local)
-    remote_attempts, remote_errors = _remote_counts(receivers)
+    remote_attempts, remote_errors = _remote_counts(receiver_signals)
     return attempts >= MIN_SAMPLE and 3 * errors * remote_attempts >= remote_errors * attempts
 
 
@@ -143,21 +161,23 @@ def _remote_counts(signals: Collection[Signal]) -> tuple[int, int]:
     return sum(attempts for attempts, _ in remote), sum(errors for _, errors in remote)
 
 
-def _has_far_more_client_errors(detector: GrayFailureDetector, sample: Signal, reference: Signal) -> bool:
+def _has_far_more_client_errors(
+    detector: GrayFailureDetector, sample: Signal, reference_signal: Signal
+) -> bool:
     """Compare shares of the responses, because a request that fails or hangs cannot get a 4xx.
 
-    If `reference` has too few responses to show what is usual, only a majority of 4xx counts.
+    If `reference_signal` has too few responses to show what is usual, only a majority of 4xx counts.
     """
     responses, reference_responses = (
-        signal.attempts - max(signal.errors, signal.hung) for signal in (sample, reference)
+        signal.attempts - max(signal.errors, signal.hung) for signal in (sample, reference_signal)
     )
-    if reference_responses < MIN_SAMPLE <= reference.attempts:
+    if reference_responses < MIN_SAMPLE <= reference_signal.attempts:
         return wilson_interval(sample.client_errors, responses, STRICT_Z)[0] > 0.5
     counts, reference_counts = (
         (sample.client_errors, responses),
-        (reference.client_errors, reference_responses),
+        (reference_signal.client_errors, reference_responses),
     )
-    return reference.by_outcome and _is_far_more(detector, counts, reference_counts)
+    return reference_signal.by_outcome and _is_far_more(detector, counts, reference_counts)
 
 
 def _is_far_more(

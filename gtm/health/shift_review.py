@@ -18,7 +18,7 @@ from gtm.health.gray_failure import (
     QUANTILE,
     added_error_rate,
     errors_followed,
-    pool,
+    pool_signals,
     wilson_interval,
 )
 from gtm.health.shift_context import ShiftContext
@@ -44,7 +44,7 @@ QUEUE_SLOWDOWN = 2.0
 """Receiving clusters that fail requests are overloaded if they have also become this much slower."""
 
 
-def follow_s(record: Impairment) -> float:
+def error_follow_window_s(record: Impairment) -> float:
     """Return the time in which errors show in the clusters that the traffic has moved to, or has left."""
     seconds = FOLLOW_REQUESTS / max(1e-3, record.evidence.requests_per_second)
     return max(MIN_FOLLOW_S, min(FOLLOW_S - MIN_FOLLOW_S, seconds))
@@ -54,22 +54,26 @@ class ShiftReview:
     """The reasons against one cluster's shift. `others` holds the other clusters' records."""
 
     def __init__(
-        self, context: ShiftContext, cluster: str, record: Impairment, peer_records: Mapping[str, Impairment]
+        self,
+        context: ShiftContext,
+        cluster: str,
+        record: Impairment,
+        peer_impairments: Mapping[str, Impairment],
     ) -> None:
         self._context, self._cluster, self._record, self._peer_records = (
             context,
             cluster,
             record,
-            peer_records,
+            peer_impairments,
         )
         self._detector, self._settings = context.detector, context.detector.settings
-        self._signal = context.signals.get(cluster, NO_TRAFFIC)
+        self._signal = context.signal_by_cluster.get(cluster, NO_TRAFFIC)
 
     def reason_to_stop(self, max_utilisation: float = 1.0) -> ShiftBlocker | None:
         """Return a reason that both prevents a shift and ends one."""
         if self._settings.action != "shift":
             return ShiftBlocker.ALERT_ONLY
-        if self._cluster in self._context.forced_up:
+        if self._cluster in self._context.forced_up_clusters:
             return ShiftBlocker.FORCED_UP
         shifted = [name for name, record in self._competing_records.items() if record.percent < 100]
         is_full = self._context.utilisation_without(self._cluster, shifted) > max_utilisation
@@ -82,7 +86,9 @@ class ShiftReview:
             return ShiftBlocker.TOO_MANY
         if self._may_hold_moved_errors() or self._are_receivers_worse() or self._are_receivers_as_bad():
             return ShiftBlocker.PEERS_DEGRADED
-        return self._detector.other_cause(self._cluster, self._context.signals, self._record.evidence.symptom)
+        return self._detector.other_cause(
+            self._cluster, self._context.signal_by_cluster, self._record.evidence.symptom
+        )
 
     def reason_to_undo(self) -> ShiftBlocker | None:
         """Return a reason to undo the current shift, based on the receiving clusters' signals."""
@@ -95,7 +101,7 @@ class ShiftReview:
             has_new_errors = age_s < OVERLOAD_S and added_error_rate(receivers, record.evidence) > 0
             if (adds_errors or (has_new_errors and self._are_receivers_worse())) and self._have_queues():
                 return ShiftBlocker.NO_CAPACITY
-            may_follow = age_s < follow_s(record) and not local_callers_fail_too(receivers)
+            may_follow = age_s < error_follow_window_s(record) and not local_callers_fail_too(receivers)
             if may_follow and errors_followed(receivers, record.evidence, moved_fraction):
                 return ShiftBlocker.FOLLOWED
             if adds_errors:
@@ -105,7 +111,7 @@ class ShiftReview:
     def were_errors_shared(self) -> bool:
         """Return whether later samples refute that errors followed a shift, as a small one suggested."""
         record = self._record
-        is_recent = self._context.now - record.stepped_at < follow_s(record) + MIN_FOLLOW_S
+        is_recent = self._context.now - record.stepped_at < error_follow_window_s(record) + MIN_FOLLOW_S
         if record.blocker is not ShiftBlocker.FOLLOWED or not is_recent:
             return False
         receivers = self._receivers_that_were_healthy
@@ -128,7 +134,7 @@ class ShiftReview:
         }
 
     def _loses_requests(self, cluster: str, record: Impairment) -> bool:
-        signal = self._context.signals.get(cluster, NO_TRAFFIC)
+        signal = self._context.signal_by_cluster.get(cluster, NO_TRAFFIC)
         hangs = signal.hung > self._settings.error_rate * signal.attempts
         # An overloaded cluster is slow first, so its evidence can be older than its errors.
         error_ratio = wilson_interval(signal.errors, signal.attempts, LENIENT_Z)[0]
@@ -137,7 +143,7 @@ class ShiftReview:
 
     @cached_property
     def _receivers(self) -> dict[str, Signal]:
-        signals = self._context.signals
+        signals = self._context.signal_by_cluster
         return {name: signals[name] for name in self._context.receivers_of(self._cluster) if name in signals}
 
     @cached_property
@@ -155,19 +161,19 @@ class ShiftReview:
         """Return whether this cluster's sample may still have the errors of another's undone shift."""
         return any(
             record.blocker is ShiftBlocker.FOLLOWED
-            and self._context.now - record.stepped_at < follow_s(record) + MIN_FOLLOW_S
+            and self._context.now - record.stepped_at < error_follow_window_s(record) + MIN_FOLLOW_S
             for record in self._peer_records.values()
         )
 
     def _are_receivers_as_bad(self) -> bool:
-        receivers = pool(map(for_moved_traffic, self._receivers_that_were_healthy))
+        receivers = pool_signals(map(for_moved_traffic, self._receivers_that_were_healthy))
         return fails_as_often(self._detector, receivers, self._signal)
 
     def _are_receivers_worse(self) -> bool:
         """Return whether the receivers fail more than this cluster, or have become as slow as it is."""
         if self._signal.attempts < MIN_SAMPLE:
             return False
-        moved = pool(map(for_moved_traffic, self._receivers.values()))
+        moved = pool_signals(map(for_moved_traffic, self._receivers.values()))
         if fails_more(self._detector, moved, self._signal):
             return True
         if self._loses_requests(self._cluster, self._record):
@@ -177,7 +183,7 @@ class ShiftReview:
         detector = dataclasses.replace(self._detector, baseline_p90_ms=self._receivers_usual_ms)
         receivers = [replace(signal, errors=0) for signal in self._receivers_that_were_healthy]
         have_slowed = detector.have_degraded(receivers, self._record.evidence)
-        return have_slowed and is_no_faster(detector, pool(receivers), self._signal)
+        return have_slowed and is_no_faster(detector, pool_signals(receivers), self._signal)
 
     @cached_property
     def _receivers_usual_ms(self) -> float:
@@ -193,13 +199,13 @@ class ShiftReview:
             min(signal, for_moved_traffic(signal), key=lambda sample: sample.errors)
             for signal in self._receivers_that_were_healthy
         ]
-        source = with_all_failures(self._detector, self._signal, pool(receivers))
+        source = with_all_failures(self._detector, self._signal, pool_signals(receivers))
         avoided = (
             moved_fraction * max(evidence.error_ratio, source.error_ratio) * evidence.requests_per_second
         )
-        is_above_floor = pool(receivers).error_ratio > self._settings.error_rate
+        is_above_floor = pool_signals(receivers).error_ratio > self._settings.error_rate
         return is_above_floor and added_error_rate(receivers, evidence) > avoided
 
     def _have_queues(self) -> bool:
-        latency_ms = pool(self._receivers_that_were_healthy).latency_ms(QUANTILE) or 0.0
+        latency_ms = pool_signals(self._receivers_that_were_healthy).latency_ms(QUANTILE) or 0.0
         return latency_ms > QUEUE_SLOWDOWN * self._receivers_usual_ms > 0

@@ -15,7 +15,7 @@ from statistics import median_low
 from msgspec.structs import replace
 
 from gtm.health.gray_failure import NO_TRAFFIC, STRICT_Z, TrafficHealth, evidence_of
-from gtm.health.latency_baseline import ADOPT_S, baseline, next_baseline, shared_slowdown
+from gtm.health.latency_baseline import ADOPT_S, baseline_record, next_baseline, shared_slowdown
 from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import fails_more, with_all_failures
 from gtm.health.shift_review import FOLLOW_S, ShiftReview
@@ -63,19 +63,23 @@ COMPARE_PERCENT, COMPARE_S, MIN_COMPARE_RATE = 80, 60.0, 2.0
 _State = ImpairmentState
 
 
-def next_impairments(context: ShiftContext, records: Mapping[str, Impairment]) -> dict[str, Impairment]:
+def next_impairments(
+    context: ShiftContext, impairment_by_cluster: Mapping[str, Impairment]
+) -> dict[str, Impairment]:
     """Return a service's records after at most one step for each cluster."""
-    names = {*records, *context.outliers}
+    names = {*impairment_by_cluster, *context.outliers}
     keeps_baselines = context.detector.settings.action == "shift"
     if keeps_baselines:
-        names.update(context.signals)
-    result = {name: record for name, record in records.items() if name in context.clusters_in_rotation}
-    for name, record in records.items():
+        names.update(context.signal_by_cluster)
+    result = {
+        name: record for name, record in impairment_by_cluster.items() if name in context.clusters_in_rotation
+    }
+    for name, record in impairment_by_cluster.items():
         # A cluster that leaves the rotation keeps only its usual latency.
         has_baseline = keeps_baselines and record.usual_latency_ms is not None
         if name not in result and name in context.all_clusters and has_baseline:
             is_healthy = record.state is _State.BASELINE
-            result[name] = record if is_healthy else baseline(record.usual_latency_ms, context.now)
+            result[name] = record if is_healthy else baseline_record(record.usual_latency_ms, context.now)
     for name in sorted(names.intersection(context.clusters_in_rotation)):
         # Each cluster sees the steps of those before it, so two shifts never count on the same capacity.
         advanced = _ClusterSteps(context, name, result).advance()
@@ -124,11 +128,13 @@ def may_be_due(record: Impairment, last_checked_at: float, now: float) -> bool:
 class _ClusterSteps:
     """The transitions of one cluster's record."""
 
-    def __init__(self, context: ShiftContext, cluster_name: str, records: Mapping[str, Impairment]) -> None:
+    def __init__(
+        self, context: ShiftContext, cluster_name: str, impairment_by_cluster: Mapping[str, Impairment]
+    ) -> None:
         self._context, self._cluster, self._now = context, cluster_name, context.now
-        self._record = records.get(cluster_name)
+        self._record = impairment_by_cluster.get(cluster_name)
         self._settings = context.detector.settings
-        self._signal = context.signals.get(cluster_name)
+        self._signal = context.signal_by_cluster.get(cluster_name)
         self._keeps_baseline = self._settings.action == "shift"
         is_healthy = self._record is None or self._record.state in (_State.BASELINE, _State.RECOVERED)
         if self._keeps_baseline and is_healthy and self._signal is not None:
@@ -138,18 +144,18 @@ class _ClusterSteps:
             past_ms = self._signal.usual_latency_ms
         self._detector = dataclasses.replace(context.detector, baseline_p90_ms=past_ms)
         self._peer_records = {
-            cluster: record for cluster, record in records.items() if cluster != cluster_name
+            cluster: record for cluster, record in impairment_by_cluster.items() if cluster != cluster_name
         }
 
     @cached_property
     def _peers(self) -> Signal:
-        return self._context.detector.peers_of(self._cluster, self._context.signals)
+        return self._context.detector.peers_of(self._cluster, self._context.signal_by_cluster)
 
     def _symptom(self, signal: Signal) -> Symptom | None:
         """Return how the cluster is worse than its peers. A slowdown that they share does not count."""
         detector = self._detector
         if detector.baseline_p90_ms is not None:
-            slowdown = shared_slowdown(self._context.signals, self._peer_records)
+            slowdown = shared_slowdown(self._context.signal_by_cluster, self._peer_records)
             detector = dataclasses.replace(detector, baseline_p90_ms=detector.baseline_p90_ms * slowdown)
         return detector.compare(signal, self._peers)
 
@@ -196,8 +202,8 @@ class _ClusterSteps:
     def _enter(self, record: Impairment, state: ImpairmentState) -> Impairment:
         return replace(record, state=state, since=self._now, unsure_since=None)
 
-    def _has_waited(self, record: Impairment, since: float, base_wait_s: float) -> bool:
-        return self._now - since >= damped_wait_s(record, base_wait_s)
+    def _has_waited(self, record: Impairment, wait_started_at: float, base_wait_s: float) -> bool:
+        return self._now - wait_started_at >= damped_wait_s(record, base_wait_s)
 
     def _watch(self, record: Impairment | None) -> Impairment | None:
         """Handle a cluster that has its whole share and is not confirmed to be impaired."""
@@ -236,13 +242,15 @@ class _ClusterSteps:
 
     def _forget(self, record: Impairment) -> Impairment | None:
         usual_ms = record.usual_latency_ms
-        return baseline(usual_ms, self._now) if self._keeps_baseline and usual_ms is not None else None
+        return baseline_record(usual_ms, self._now) if self._keeps_baseline and usual_ms is not None else None
 
-    def _confirm_s(self, own: Signal) -> float:
-        peers = {name: signal for name, signal in self._context.signals.items() if name != self._cluster}
+    def _confirm_s(self, cluster_signal: Signal) -> float:
+        peers = {
+            name: signal for name, signal in self._context.signal_by_cluster.items() if name != self._cluster
+        }
         shifted = {name for name, record in self._peer_records.items() if record.percent < 100}
         rates = [peers[name].requests_per_second for name in peers.keys() - shifted or peers]
-        slowest = max(1e-9, min(own.requests_per_second, median_low(rates)))
+        slowest = max(1e-9, min(cluster_signal.requests_per_second, median_low(rates)))
         return max(CONFIRM_S, min(MAX_CONFIRM_S, CONFIRM_REQUESTS / slowest))
 
     def _is_convincing(self, signal: Signal, symptom: Symptom, waited_s: float) -> bool:
@@ -287,7 +295,7 @@ class _ClusterSteps:
             bool(others)
             and signal.requests_per_second >= max(MIN_COMPARE_RATE, 100 * self._peers.requests_per_second)
             and self._peers.attempts < self._settings.min_requests
-            and all(name in context.signals or context.is_idle(name) for name in others)
+            and all(name in context.signal_by_cluster or context.is_idle(name) for name in others)
         )
 
     def _start_comparison(self, record: Impairment | None, signal: Signal) -> Impairment | None:
@@ -339,7 +347,9 @@ class _ClusterSteps:
     def _has_recovered_peer(self) -> bool:
         """Return whether a peer has reported a recovery, which this cluster may be about to report too."""
         return any(
-            peer.after_recovery for name, peer in self._context.signals.items() if name != self._cluster
+            peer.after_recovery
+            for name, peer in self._context.signal_by_cluster.items()
+            if name != self._cluster
         )
 
     def _has_ended(self, signal: Signal, evidence: ImpairmentEvidence) -> bool:
@@ -394,7 +404,7 @@ class _ClusterSteps:
             return record
         if record.percent >= 100:
             return record if self._may_be_masked(record) else self._finish(record)
-        if not self._context.may_return(record):
+        if not self._context.may_fail_back(record):
             return record
         percent = min(100, 2 * record.percent)
         trickle = max(record.trickle, min(MAX_TRICKLE, percent))
@@ -432,7 +442,7 @@ class _ClusterSteps:
             return record
         ramp = self._context.ramp
         if record.percent < 100:
-            if self._now - record.stepped_at < ramp.every or not self._context.may_return(record):
+            if self._now - record.stepped_at < ramp.every or not self._context.may_fail_back(record):
                 return record
             step = max(1, round(100 * ramp.step))
             percent = min(100, (record.percent // step + 1) * step)

@@ -91,7 +91,7 @@ def _with_default_host(check: HealthCheck | None, host: str | None) -> HealthChe
     return check.model_copy(update={"host": host.replace("*", "www")})
 
 
-def undetected_loss(
+def undetected_loss_reason(
     spec: GlobalServiceSpec, cluster: str, surviving_site_count: int, site_count: int
 ) -> str | None:
     """Return why DNS would keep returning a lost cluster's targets, or None if it would not.
@@ -117,10 +117,13 @@ def undetected_loss(
     return None
 
 
-def undetected_live_loss(
+def undetected_live_loss_reason(
     world: World, voters: TargetVoters, document: GlobalService, cluster: str, lost_sites: Collection[str]
 ) -> str | None:
-    """Like `undetected_loss`, for a running fleet. A witness that cannot run a check detects nothing."""
+    """Like `undetected_loss_reason`, for a running fleet.
+
+    A witness that cannot run a check detects nothing.
+    """
     spec, votes = document.spec, world.target_votes.get(document.service)
     checked = [target.key for target in spec.targets or () if target.cluster == cluster and target.check]
 
@@ -136,7 +139,7 @@ def undetected_live_loss(
     }
     unable = sorted(filter(cannot_check, surviving_voters)) if spec.health_check is not None else []
     surviving_sites = {voters.site_by_witness[name] for name in surviving_voters.difference(unable)}
-    reason = undetected_loss(
+    reason = undetected_loss_reason(
         spec,
         cluster,
         len(surviving_sites),

@@ -51,33 +51,41 @@ def awaits_first_check(world: World) -> bool:
     for key, service in world.global_services().items():
         votes = ServiceVotes(service.spec, voters, world.target_votes.get(key, {}))
         addresses = (address for cluster in votes.of_targets().values() for address in cluster.all)
-        if any(address.provisional and (address.healthy or not address.value) for address in addresses):
+        if any(
+            address.is_health_provisional and (address.healthy or not address.address_or_cname)
+            for address in addresses
+        ):
             return True
     return False
 
 
-class TargetAddress(msgspec.Struct, frozen=True, gc=False, kw_only=True):
+class DnsDestination(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """An address or CNAME that DNS can return, and its health.
 
-    `target` is its key in votes. `value` is UNRESOLVED for a host name without addresses. `sites` is the
-    number of sites that voted on it. `provisional` means that witnesses have yet to confirm its health.
-    `weight` is its target's configured weight, and `drain` the active drain of the address or its target.
+    `target_key` is its key in votes. `address_or_cname` is UNRESOLVED for a host name without addresses.
+    `voting_site_count` is the number of sites that voted on it. `is_health_provisional` means that witnesses
+    have yet to confirm its health. `weight` is its target's configured weight, and `drain` the active drain
+    of the address or its target.
     """
 
-    target: str
-    value: str
+    target_key: str
+    address_or_cname: str
     is_cname: bool = False
-    checked: bool = False
+    has_health_check: bool = False
     healthy: bool = True
-    sites: int = 0
-    provisional: bool = False
+    voting_site_count: int = 0
+    is_health_provisional: bool = False
     weight: int | None = None
     drain: Override | None = None
 
     @property
     def id(self) -> str:
         """Identifies it in the service's ledger."""
-        return self.target if self.value in {self.target, UNRESOLVED} else f"{self.target} {self.value}"
+        return (
+            self.target_key
+            if self.address_or_cname in {self.target_key, UNRESOLVED}
+            else f"{self.target_key} {self.address_or_cname}"
+        )
 
     def result_of(self, vote: TargetVotes) -> AddressVote | None:
         """Return one witness's result, or None if it has none.
@@ -85,11 +93,11 @@ class TargetAddress(msgspec.Struct, frozen=True, gc=False, kw_only=True):
         Witnesses may resolve a name to different addresses. One that lacks this address has an opinion only
         if all of its addresses fail.
         """
-        results = vote.targets.get(self.target)
+        results = vote.targets.get(self.target_key)
         if not results:
             return None
-        if self.value in results:
-            return results[self.value]
+        if self.address_or_cname in results:
+            return results[self.address_or_cname]
         passing = next((result for result in results.values() if result.healthy), None)
         if passing is None:
             return results[min(results)]
@@ -99,7 +107,7 @@ class TargetAddress(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 class ClusterDestinations(msgspec.Struct, frozen=True, gc=False):
     """What DNS can return for one cluster: its targets, or else the addresses of its public gateways."""
 
-    all: tuple[TargetAddress, ...]
+    all: tuple[DnsDestination, ...]
     are_targets: bool = True
 
     @property
@@ -110,10 +118,10 @@ class ClusterDestinations(msgspec.Struct, frozen=True, gc=False):
     @property
     def is_provisional(self) -> bool:
         """Whether witnesses have yet to confirm the health of some destination."""
-        return any(address.provisional for address in self.all)
+        return any(address.is_health_provisional for address in self.all)
 
     @property
-    def usable(self) -> Sequence[TargetAddress]:
+    def usable(self) -> Sequence[DnsDestination]:
         """The healthy destinations that are not drained, or else the drained ones as a last resort."""
         healthy = [address for address in self.all if address.healthy]
         return [address for address in healthy if address.drain is None] or healthy
@@ -143,38 +151,38 @@ class ClusterDestinations(msgspec.Struct, frozen=True, gc=False):
             return {}
         return _weights([*self._answers(), *self._failed_family()])
 
-    def _answers(self) -> list[TargetAddress]:
+    def _answers(self) -> list[DnsDestination]:
         return _best_of_each_family(self.usable or self.all)
 
-    def _failed_family(self) -> list[TargetAddress]:
-        families = {":" in address.value for address in self.usable}
-        others = [address for address in self.all if (":" in address.value) not in families]
+    def _failed_family(self) -> list[DnsDestination]:
+        families = {":" in address.address_or_cname for address in self.usable}
+        others = [address for address in self.all if (":" in address.address_or_cname) not in families]
         return _best_of_each_family(others) if families else []
 
 
-def _best_of_each_family(addresses: Sequence[TargetAddress]) -> list[TargetAddress]:
+def _best_of_each_family(addresses: Sequence[DnsDestination]) -> list[DnsDestination]:
     """Prefer healthy addresses, then undrained ones, then those whose weight is not 0. Keep the order."""
 
-    def rank(address: TargetAddress) -> tuple[bool, bool, bool]:
+    def rank(address: DnsDestination) -> tuple[bool, bool, bool]:
         return address.healthy, address.drain is None, address.weight != 0
 
-    resolved = [address for address in addresses if address.value]
-    best = {":" in address.value: rank(address) for address in sorted(resolved, key=rank)}
-    return [address for address in resolved if rank(address) == best[":" in address.value]]
+    resolved = [address for address in addresses if address.address_or_cname]
+    best = {":" in address.address_or_cname: rank(address) for address in sorted(resolved, key=rank)}
+    return [address for address in resolved if rank(address) == best[":" in address.address_or_cname]]
 
 
-def _weights(addresses: Sequence[TargetAddress]) -> dict[str, float]:
+def _weights(addresses: Sequence[DnsDestination]) -> dict[str, float]:
     """Return the weights by address, heaviest first. Without any weight, the configured order stays.
 
     A host name's addresses of one family share its weight. Standbys that are in use have equal weights.
     """
     if all(address.weight is None for address in addresses):
-        return dict.fromkeys((address.value for address in addresses), 1.0)
-    sharing = Counter((address.target, ":" in address.value) for address in addresses)
+        return dict.fromkeys((address.address_or_cname for address in addresses), 1.0)
+    sharing = Counter((address.target_key, ":" in address.address_or_cname) for address in addresses)
     weights: dict[str, float] = {}
     for address in addresses:
-        share = (address.weight or 1) / sharing[address.target, ":" in address.value]
-        weights[address.value] = weights.get(address.value, 0) + share
+        share = (address.weight or 1) / sharing[address.target_key, ":" in address.address_or_cname]
+        weights[address.address_or_cname] = weights.get(address.address_or_cname, 0) + share
     return dict(sorted(weights.items(), key=lambda item: -item[1]))
 
 
@@ -188,17 +196,19 @@ class ServiceVotes:
     spec: GlobalServiceSpec
     voters: TargetVoters = field(default_factory=TargetVoters)
     votes_by_witness: Mapping[str, TargetVotes] = field(default_factory=dict)
-    recorded_failures: Collection[str] = ()
+    recorded_failed_ids: Collection[str] = ()
     drain_by_address: Mapping[str, Override] = field(default_factory=dict)
 
     def of_targets(self) -> dict[str, ClusterDestinations]:
-        by_cluster: dict[str, list[TargetAddress]] = {}
+        by_cluster: dict[str, list[DnsDestination]] = {}
         weighted = {target.cluster for target in self.spec.targets or () if target.weight is not None}
         for target in self.spec.targets or ():
             default_weight = 1 if target.cluster in weighted else None
             weight = default_weight if target.weight is None else target.weight
             for address in self._destinations(target):
-                drain = self.drain_by_address.get(address.value) or self.drain_by_address.get(target.name)
+                drain = self.drain_by_address.get(address.address_or_cname) or self.drain_by_address.get(
+                    target.name
+                )
                 by_cluster.setdefault(target.cluster, []).append(
                     msgspec.structs.replace(address, weight=weight, drain=drain)
                 )
@@ -208,29 +218,39 @@ class ServiceVotes:
         """Return the addresses of these gateways. `healthCheck` applies to the external ones."""
         has_check = self.spec.health_check is not None
         addresses = [
-            TargetAddress(target=address, value=address, checked=has_check and gateway.is_foreign)
+            DnsDestination(
+                target_key=address,
+                address_or_cname=address,
+                has_health_check=has_check and gateway.is_foreign,
+            )
             for gateway in sorted(gateways, key=lambda gateway: gateway.name)
             for address in gateway.addresses
             if is_address(address)
         ]
         return ClusterDestinations(tuple(map(self._decide, addresses)), are_targets=False)
 
-    def _destinations(self, target: ServiceTargetPart) -> Iterator[TargetAddress]:
+    def _destinations(self, target: ServiceTargetPart) -> Iterator[DnsDestination]:
         key, checked = target.key, target.check and self.spec.health_check is not None
         if target.cname is not None or target.is_ip:
             is_cname = target.cname is not None
             yield self._decide(
-                TargetAddress(target=key, value=target.name, is_cname=is_cname, checked=checked)
+                DnsDestination(
+                    target_key=key, address_or_cname=target.name, is_cname=is_cname, has_health_check=checked
+                )
             )
             return
         witness_results = self._results(key, self.voters.voting_witnesses)
         addresses = _addresses(witness_results) or _addresses(self._results(key, self.voters.site_by_witness))
         if not addresses:
-            unresolved = TargetAddress(
-                target=key, value=UNRESOLVED, checked=checked, healthy=False, sites=len(witness_results)
+            unresolved = DnsDestination(
+                target_key=key,
+                address_or_cname=UNRESOLVED,
+                has_health_check=checked,
+                healthy=False,
+                voting_site_count=len(witness_results),
             )
             yield msgspec.structs.replace(
-                unresolved, provisional=bool(self.voters.site_by_witness) and not witness_results
+                unresolved, is_health_provisional=bool(self.voters.site_by_witness) and not witness_results
             )
         passing = {
             address for results in witness_results for address, result in results.items() if result.healthy
@@ -242,9 +262,13 @@ class ServiceVotes:
                 and address not in passing
                 and not all(address in results for results in witness_results)
             ):
-                yield TargetAddress(target=key, value=address, checked=checked, healthy=not checked)
+                yield DnsDestination(
+                    target_key=key, address_or_cname=address, has_health_check=checked, healthy=not checked
+                )
             else:
-                yield self._decide(TargetAddress(target=key, value=address, checked=checked))
+                yield self._decide(
+                    DnsDestination(target_key=key, address_or_cname=address, has_health_check=checked)
+                )
 
     def _results(self, target_key: str, witnesses: Collection[str]) -> list[Mapping[str, AddressVote]]:
         witness_results = (
@@ -252,8 +276,8 @@ class ServiceVotes:
         )
         return [results for results in witness_results if results]
 
-    def _decide(self, destination: TargetAddress) -> TargetAddress:
-        if not destination.checked:
+    def _decide(self, destination: DnsDestination) -> DnsDestination:
+        if not destination.has_health_check:
             return destination
         results = [
             (self.voters.site_by_witness[witness], result)
@@ -267,27 +291,29 @@ class ServiceVotes:
             )
         else:
             lenient = [(site, result.healthy or result.provisional) for site, result in results]
-            provisional = destination.id not in self.recorded_failures and self._is_healthy(
+            provisional = destination.id not in self.recorded_failed_ids and self._is_healthy(
                 destination, lenient
             )
         sites = len({site for site, _ in results})
-        return msgspec.structs.replace(destination, healthy=healthy, sites=sites, provisional=provisional)
+        return msgspec.structs.replace(
+            destination, healthy=healthy, voting_site_count=sites, is_health_provisional=provisional
+        )
 
-    def _is_healthy(self, destination: TargetAddress, site_results: Iterable[tuple[str, bool]]) -> bool:
+    def _is_healthy(self, destination: DnsDestination, site_passed_pairs: Iterable[tuple[str, bool]]) -> bool:
         """Count the results, each of which is a witness's site and whether the check passes."""
         balance: dict[str, int] = {}
-        for site, passes in site_results:
+        for site, passes in site_passed_pairs:
             balance[site] = balance.get(site, 0) + (1 if passes else -1)
         failing = sum(net_votes < 0 for net_votes in balance.values())
         passing = len(balance) - failing
         decides_alone = self.voters.is_single_site and self.spec.without_quorum != "hold"
         fails = failing > passing and (failing >= QUORUM_SITES or decides_alone)
         has_recovered = passing > 0 and passing >= failing
-        stays_failed = destination.id in self.recorded_failures and not has_recovered
+        stays_failed = destination.id in self.recorded_failed_ids and not has_recovered
         return not (fails or stays_failed)
 
 
-def after_restart(votes: TargetVotes) -> TargetVotes:
+def with_provisional_passes(votes: TargetVotes) -> TargetVotes:
     """Return saved votes with their passes marked as provisional, because they may be very old."""
     return TargetVotes(
         targets={

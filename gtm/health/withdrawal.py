@@ -42,7 +42,7 @@ def unreachable_reports(world: World, previous: UnreachableReports | None = None
 
 
 def cluster_writes(
-    world: World, fleet: Mapping[str, ClusterView], reports: UnreachableReports | None = None
+    world: World, view_by_cluster: Mapping[str, ClusterView], reports: UnreachableReports | None = None
 ) -> tuple[LedgerWrite, ...]:
     """Return one write for each active cluster whose ledger needs to change.
 
@@ -53,7 +53,7 @@ def cluster_writes(
     unreachable_by_witness = {
         witness: clusters for witness, (_, clusters) in current_reports.items() if clusters
     }
-    if not unreachable_by_witness and not any(map(_has_record, fleet.values())):
+    if not unreachable_by_witness and not any(map(_has_record, view_by_cluster.values())):
         return ()
     witnesses = electorate(world)
     reporters: dict[str, set[str]] = {}
@@ -61,17 +61,17 @@ def cluster_writes(
         for cluster in unreachable_by_witness[witness]:
             reporters.setdefault(cluster, set()).add(witness)
     writes = [
-        _cluster_write(world, fleet, view, witnesses, reporters.get(view.name, ()))
-        for view in fleet.values()
+        _cluster_write(world, view_by_cluster, view, witnesses, reporters.get(view.name, ()))
+        for view in view_by_cluster.values()
         if view.active and (view.name in reporters or _has_record(view))
     ]
     return tuple(write for write in writes if write is not None)
 
 
-def _unreachable_clusters(vantages: Map[str, Vantage]) -> frozenset[str]:
+def _unreachable_clusters(vantage_by_cluster: Map[str, Vantage]) -> frozenset[str]:
     return frozenset(
         cluster
-        for cluster, vantage in vantages.items()
+        for cluster, vantage in vantage_by_cluster.items()
         if any(probe.ingress is False or probe.public is False for probe in vantage.gateways.values())
     )
 
@@ -90,7 +90,7 @@ class _ClusterVote:
     electorate: Electorate
     counted_witnesses: tuple[RegisteredWitness, ...]
     profile: ClusterProfile
-    reasons: list[str] = field(default_factory=list)
+    change_reasons: list[str] = field(default_factory=list)
     voters: set[str] = field(default_factory=set)
 
     @property
@@ -107,25 +107,25 @@ class _ClusterVote:
             self.counted_witnesses,
             lambda witness: self.probe_result(witness, gateway_names, side),
             is_cluster_stale=self.is_stale,
-            silence=self.view.ledger.silent,
+            heartbeat_loss=self.view.ledger.silent,
         )
 
     def withdraw(self, subject: str, voters: tuple[str, ...]) -> Withdrawal:
-        self.reasons.append(f"{self.view.name} {subject}: unreachable for {', '.join(voters)}")
+        self.change_reasons.append(f"{self.view.name} {subject}: unreachable for {', '.join(voters)}")
         self.voters.update(voters)
         return Withdrawal(at=self.world.clock, voters=voters)
 
     def end(self, subject: str, voters: tuple[str, ...], reason: str = "reachable again") -> None:
-        self.reasons.append(f"{self.view.name} {subject}: {reason}")
+        self.change_reasons.append(f"{self.view.name} {subject}: {reason}")
         self.voters.update(voters)
 
 
 def _cluster_write(
     world: World,
-    fleet: Mapping[str, ClusterView],
+    view_by_cluster: Mapping[str, ClusterView],
     view: ClusterView,
     witnesses: Electorate,
-    reporters: Collection[str],
+    reporting_witnesses: Collection[str],
 ) -> LedgerWrite | None:
     vote = _ClusterVote(
         world=world,
@@ -143,8 +143,8 @@ def _cluster_write(
         view.ledger,
         sides=_listener_withdrawals(vote, tallies),
         gateways=_gateway_withdrawals(vote),
-        links=_link_withdrawals(vote, fleet, reporters),
-        lost=_lost(vote, tallies),
+        links=_link_withdrawals(vote, view_by_cluster, reporting_witnesses),
+        lost=_lost_withdrawal(vote, tallies),
     )
     if record == view.ledger:
         return None
@@ -152,7 +152,7 @@ def _cluster_write(
         key=keys.cluster_ledger(view.name),
         record=record,
         compares=_revisions_to_compare(vote),
-        reason="; ".join(vote.reasons),
+        reason="; ".join(vote.change_reasons),
     )
 
 
@@ -173,38 +173,38 @@ def _gateway_withdrawals(vote: _ClusterVote) -> dict[str, Withdrawal]:
 
 
 def _update_withdrawals(
-    vote: _ClusterVote, before: dict[str, Withdrawal], tallies: Mapping[str, Tally]
+    vote: _ClusterVote, previous_withdrawals: dict[str, Withdrawal], tallies: Mapping[str, Tally]
 ) -> dict[str, Withdrawal]:
     """Return the withdrawals after the vote, dropping those whose subject does not exist any more."""
     after = {}
     for subject, count in tallies.items():
-        withdrawal = before.get(subject)
+        withdrawal = previous_withdrawals.get(subject)
         if withdrawal is None and count.has_quorum:
             after[subject] = vote.withdraw(subject, count.voted_unreachable)
         elif withdrawal is not None and count.ends_withdrawal:
             vote.end(subject, count.voted_reachable)
         elif withdrawal is not None:
             after[subject] = withdrawal
-    for subject in sorted(before.keys() - tallies.keys()):
+    for subject in sorted(previous_withdrawals.keys() - tallies.keys()):
         vote.end(subject, (), "no longer offered")
     return after
 
 
 def _link_withdrawals(
-    vote: _ClusterVote, fleet: Mapping[str, ClusterView], reporters: Collection[str]
+    vote: _ClusterVote, view_by_cluster: Mapping[str, ClusterView], reporting_witnesses: Collection[str]
 ) -> dict[str, Withdrawal]:
     """Return the sources that cannot reach any ingress gateway, by a valid vote of their own agent."""
     view = vote.view
     names = gateways_with_listener(vote.profile.gateways, Side.INGRESS)
     after = dict(view.ledger.links)
     changed = 0
-    for source in sorted({*after, *reporters}):
+    for source in sorted({*after, *reporting_witnesses}):
         is_reachable = (
             vote.probe_result(source, names, Side.INGRESS)
             if source in vote.electorate.completed_round_by_voter
             else None
         )
-        is_active_peer = source in fleet and fleet[source].active and source != view.name
+        is_active_peer = source in view_by_cluster and view_by_cluster[source].active and source != view.name
         if source in after and (is_reachable or not is_active_peer or not names):
             del after[source]
             vote.end(f"link from {source}", (source,) if is_reachable else ())
@@ -218,7 +218,7 @@ def _link_withdrawals(
     return after
 
 
-def _lost(vote: _ClusterVote, tallies: Mapping[Side, Tally]) -> Withdrawal | None:
+def _lost_withdrawal(vote: _ClusterVote, tallies: Mapping[Side, Tally]) -> Withdrawal | None:
     view = vote.view
     if view.ledger.lost is not None:
         if view.ledger.silent is None and view.name in vote.world.heartbeats:

@@ -16,9 +16,9 @@ def live_planners(world: World) -> frozenset[str]:
     return frozenset(name for name in world.planners() if name in world.heartbeats)
 
 
-def is_first_writer(planner: str, store_key: str, planners: frozenset[str]) -> bool:
+def is_first_writer(planner_name: str, store_key: str, planner_names: frozenset[str]) -> bool:
     """Return whether it is this planner's turn to write a key. It always is if no planner is known."""
-    return not planners or planner == rank_by_affinity(planners, store_key)[0]
+    return not planner_names or planner_name == rank_by_affinity(planner_names, store_key)[0]
 
 
 def rank_by_affinity(names: Iterable[str], hash_key: str) -> tuple[str, ...]:

@@ -3,9 +3,9 @@
 
 from collections.abc import Iterator
 
-from gtm.health.overrides import in_force
+from gtm.health.overrides import is_unexpired
 from gtm.model.incident import Activity
-from gtm.model.override import DRILL_PREFIX, Action, Override, names_address
+from gtm.model.override import DRILL_PREFIX, Action, Override, is_address_or_host_name
 from gtm.model.rollout import RolloutPhase
 from gtm.model.syntax.quantity import humanize_duration
 from gtm.model.world import World
@@ -30,7 +30,7 @@ def rollout_activity(world: World) -> Iterator[Activity]:
 def override_activity(world: World) -> Iterator[Activity]:
     """Yield the overrides that are in effect, including those of drills."""
     for override_id, override in sorted(world.overrides.items()):
-        if not in_force(override, world.clock):
+        if not is_unexpired(override, world.clock):
             continue
         is_drill = override_id.startswith(DRILL_PREFIX)
         scope = f" for {override.service}" if override.service else ""
@@ -39,18 +39,19 @@ def override_activity(world: World) -> Iterator[Activity]:
         yield Activity(
             kind="drill" if is_drill else override.action.value,
             started_s=override.created_at,
-            summary=f"{override.cluster} {_state(override, world.clock)}{scope} by {override.owner}"
+            summary=f"{override.cluster} "
+            f"{_describe_override_state(override, world.clock)}{scope} by {override.owner}"
             f"{' in a drill' if is_drill else ''}: {override.reason}{end}",
             services=(override.service,) if override.service else (),
-            clusters=() if names_address(override.cluster) else (override.cluster,),
+            clusters=() if is_address_or_host_name(override.cluster) else (override.cluster,),
         )
 
 
-def _state(override: Override, now: float) -> str:
+def _describe_override_state(override: Override, now: float) -> str:
     if override.action is Action.WEIGHT:
         return f"is set to weight {override.weight}"
     if override.action is not Action.DRAIN:
         return "is forced up" if override.action is Action.FORCE_UP else "is forced down"
     remaining_percent = 100 - StepRamp(override.created_at, override.step, override.every_s).percent(now)
-    is_done = remaining_percent <= 0 or names_address(override.cluster)
+    is_done = remaining_percent <= 0 or is_address_or_host_name(override.cluster)
     return "is drained" if is_done else f"is being drained ({remaining_percent} % left)"

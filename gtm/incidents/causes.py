@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from gtm.incidents.wording import name_some
+from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Incident, IncidentSeverity
 
 _CLUSTER_FAILURES = ("cluster-lost", "cluster-out", "listener-out")
@@ -53,13 +53,17 @@ def merge_by_cause(incidents: Sequence[Incident]) -> list[Incident]:
     return [incident for incident in merged if incident.id not in absorbed]
 
 
-def _without_failover(failure: Incident, down: Sequence[Incident]) -> Incident:
-    names = name_some([incident.services[0] for incident in down])
-    other_reactions = "" if len(down) == len(failure.services) else f" {failure.reaction}"
+def _without_failover(cluster_incident: Incident, service_down_incidents: Sequence[Incident]) -> Incident:
+    names = abbreviate_names([incident.services[0] for incident in service_down_incidents])
+    other_reactions = (
+        ""
+        if len(service_down_incidents) == len(cluster_incident.services)
+        else f" {cluster_incident.reaction}"
+    )
     return replace(
-        failure,
+        cluster_incident,
         severity=IncidentSeverity.CRITICAL,
         may_be_intended=False,
         effect=f"Requests for {names} probably fail, because there is no other cluster to use.",
-        reaction=f"{down[0].summary}.{other_reactions}",
+        reaction=f"{service_down_incidents[0].summary}.{other_reactions}",
     )

@@ -4,7 +4,7 @@
 from collections.abc import Iterator
 
 from gtm.incidents.figures import TrafficSplit
-from gtm.incidents.wording import fingerprint, name_some, services_in, where_traffic_goes
+from gtm.incidents.wording import abbreviate_names, describe_traffic_split, fingerprint, services_in
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.ledger import ClusterLedger
 from gtm.model.plan import ClusterVerdict, Liveness, RoutingPlan
@@ -22,22 +22,24 @@ def cluster_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             continue
         ledger = world.cluster_ledgers.get(name, ClusterLedger())
         if verdict.liveness is Liveness.LOST:
-            yield _lost(plan, split, name, verdict)
+            yield _cluster_lost_incident(plan, split, name, verdict)
             continue
         is_starting = verdict.silent_since is None and name not in world.profiles
         if verdict.liveness is Liveness.STALE and not is_starting:
-            yield _silent(plan, name, verdict)
+            yield _heartbeat_lost_incident(plan, name, verdict)
         if verdict.sides_out:
-            yield _listener_out(plan, split, name, verdict, ledger)
+            yield _listener_out_incident(plan, split, name, verdict, ledger)
         else:
-            yield from _partly_unreachable(plan, name, verdict, ledger)
-    yield from _empty_signals(world, plan)
+            yield from _gateway_and_link_incidents(plan, name, verdict, ledger)
+    yield from _empty_signal_incidents(world, plan)
     for name in sorted(world.gateways):
         if name not in plan.clusters or plan.clusters[name].liveness is not Liveness.LOST:
-            yield from _rejections(world, name)
+            yield from _nack_incidents(world, name)
 
 
-def _lost(plan: RoutingPlan, split: TrafficSplit, cluster: str, verdict: ClusterVerdict) -> Incident:
+def _cluster_lost_incident(
+    plan: RoutingPlan, split: TrafficSplit, cluster: str, verdict: ClusterVerdict
+) -> Incident:
     services = services_in(plan, cluster)
     return Incident(
         id=f"cluster-lost/{cluster}",
@@ -48,12 +50,12 @@ def _lost(plan: RoutingPlan, split: TrafficSplit, cluster: str, verdict: Cluster
         services=services,
         clusters=(cluster,),
         effect=f"{cluster} is out of rotation until its agent reports again.",
-        reaction=where_traffic_goes(split, services),
+        reaction=describe_traffic_split(split, services),
         next_step=f"Restore {cluster}. `gtm witnesses` shows what the witnesses cannot reach.",
     )
 
 
-def _silent(plan: RoutingPlan, cluster: str, verdict: ClusterVerdict) -> Incident:
+def _heartbeat_lost_incident(plan: RoutingPlan, cluster: str, verdict: ClusterVerdict) -> Incident:
     return Incident(
         id=f"agent-silent/{cluster}",
         kind="agent-silent",
@@ -68,7 +70,7 @@ def _silent(plan: RoutingPlan, cluster: str, verdict: ClusterVerdict) -> Inciden
     )
 
 
-def _listener_out(
+def _listener_out_incident(
     plan: RoutingPlan, split: TrafficSplit, cluster: str, verdict: ClusterVerdict, ledger: ClusterLedger
 ) -> Incident:
     services = services_in(plan, cluster)
@@ -81,12 +83,12 @@ def _listener_out(
         services=services,
         clusters=(cluster,),
         effect="The listener is out of rotation until its gateways respond again.",
-        reaction=where_traffic_goes(split, services),
+        reaction=describe_traffic_split(split, services),
         next_step=f"Check the gateways of {cluster} and the network. `gtm witnesses` names the voters.",
     )
 
 
-def _partly_unreachable(
+def _gateway_and_link_incidents(
     plan: RoutingPlan, cluster: str, verdict: ClusterVerdict, ledger: ClusterLedger
 ) -> Iterator[Incident]:
     """Yield the incidents of single gateways and of single links."""
@@ -97,7 +99,7 @@ def _partly_unreachable(
             kind="gateway-out",
             severity=IncidentSeverity.WARNING,
             started_s=min(withdrawal.at for withdrawal in ledger.gateways.values()),
-            summary=f"{cluster}: the witnesses cannot reach gateway {name_some(gateways)}",
+            summary=f"{cluster}: the witnesses cannot reach gateway {abbreviate_names(gateways)}",
             services=services_in(plan, cluster),
             clusters=(cluster,),
             effect=f"{cluster} has less gateway capacity.",
@@ -115,16 +117,16 @@ def _partly_unreachable(
             kind="link-down",
             severity=IncidentSeverity.WARNING,
             started_s=min((withdrawal.at for withdrawal in ledger.links.values()), default=None),
-            summary=f"{cluster} is unreachable from {name_some(sources)}",
+            summary=f"{cluster} is unreachable from {abbreviate_names(sources)}",
             services=services_in(plan, cluster),
             clusters=(cluster, *sources),
-            effect=f"Callers in {name_some(sources)} cannot use {cluster}.",
+            effect=f"Callers in {abbreviate_names(sources)} cannot use {cluster}.",
             reaction="Their requests go to the other clusters.",
             next_step="Check the network between them. `gtm witnesses` shows the failing paths.",
         )
 
 
-def _empty_signals(world: World, plan: RoutingPlan) -> Iterator[Incident]:
+def _empty_signal_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
     """Yield an incident for each cluster whose probes or signal queries give no result."""
     by_cluster = {
         name: dict(heartbeat.empty_signals)
@@ -142,7 +144,7 @@ def _empty_signals(world: World, plan: RoutingPlan) -> Iterator[Incident]:
                 id=f"signal-empty/{cluster}",
                 kind="signal-empty",
                 severity=IncidentSeverity.WARNING,
-                summary=f"{cluster} has no signal for {name_some(services)}: {reasons[services[0]]}",
+                summary=f"{cluster} has no signal for {abbreviate_names(services)}: {reasons[services[0]]}",
                 services=tuple(services),
                 clusters=(cluster,),
                 effect="gtm could miss a failure there.",
@@ -151,7 +153,7 @@ def _empty_signals(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             )
 
 
-def _rejections(world: World, cluster: str) -> Iterator[Incident]:
+def _nack_incidents(world: World, cluster: str) -> Iterator[Incident]:
     """Yield one incident for each cause, with all the gateways that reject it."""
     by_cause: dict[str, list[tuple[str, Nack]]] = {}
     for gateway, status in sorted(world.gateways[cluster].items()):
@@ -168,7 +170,7 @@ def _rejections(world: World, cluster: str) -> Iterator[Incident]:
             id=f"config-rejected/{cluster}/{cause}",
             kind="config-rejected",
             severity=IncidentSeverity.WARNING,
-            summary=f"gateway {name_some(gateways)} of {cluster} rejects configuration"
+            summary=f"gateway {abbreviate_names(gateways)} of {cluster} rejects configuration"
             f"{source if nack.documents else ''}: {nack.message}",
             clusters=(cluster,),
             next_step="Correct the resource. `gtm xds status` has the details.",

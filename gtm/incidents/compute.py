@@ -29,7 +29,7 @@ from gtm.incidents.resources import resource_incidents, unknown_cluster_incident
 from gtm.incidents.rollouts import rollout_incidents
 from gtm.incidents.rotation import return_activity, rotation_incidents
 from gtm.incidents.services import down_incidents
-from gtm.incidents.wording import name_some
+from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Activity, Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
@@ -144,7 +144,7 @@ def _fold_excess(incidents: Iterable[Incident]) -> Iterator[Incident]:
         yield replace(
             rest[0],
             id=f"{kind}/more",
-            summary=f"{len(rest)} more incidents of the kind {kind}: {name_some(services)}",
+            summary=f"{len(rest)} more incidents of the kind {kind}: {abbreviate_names(services)}",
             services=tuple(services),
             clusters=tuple(sorted({cluster for incident in rest for cluster in incident.clusters})),
             effect="",

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from msgspec import UNSET
 
 from gtm.incidents.facts import ProcessFacts
-from gtm.incidents.wording import FILE_REJECTED, RUNBOOK, fingerprint, sentence
+from gtm.incidents.wording import FILE_REJECTED, RUNBOOK, as_sentence, fingerprint
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import Liveness, RoutingPlan
 from gtm.model.vote import Heartbeat
@@ -29,7 +29,7 @@ def etcd_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
             kind="etcd-space",
             severity=IncidentSeverity.CRITICAL if shortage.is_full else IncidentSeverity.WARNING,
             summary=shortage.problem,
-            next_step=sentence(shortage.fix),
+            next_step=as_sentence(shortage.fix),
         )
     if not facts.is_etcd_connected:
         yield Incident(
@@ -88,9 +88,11 @@ def process_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
     for error in facts.errors:
         path, is_file, _ = error.partition(FILE_REJECTED)
         fix = (
-            f"Correct {path}. gtm loads it when you save it." if is_file else f"See the log of {facts.name}."
+            f"Correct {path}. gtm loads it when you save it."
+            if is_file
+            else f"See the log of {facts.process_name}."
         )
-        yield incident_from_text("process-fault", facts.name, error, fix)
+        yield incident_from_text("process-fault", facts.process_name, error, fix)
     for alert in facts.forecast_alerts:
         yield incident_from_text("capacity-forecast", "demand", alert, f"See {RUNBOOK}.")
 
@@ -102,7 +104,7 @@ def dead_process_incidents(world: World, plan: RoutingPlan, facts: ProcessFacts)
     lost_sites = {witnesses[name].site for name in lost if name in witnesses}
     for name in world.planners():
         ledger, site = world.cluster_ledgers.get(name), witnesses[name].site
-        if ledger is None or ledger.silent is None or name == facts.name or site in lost_sites:
+        if ledger is None or ledger.silent is None or name == facts.process_name or site in lost_sites:
             continue
         if world.clock - ledger.silent.at < RETIRED_AFTER_S:
             yield Incident(
@@ -172,7 +174,7 @@ def _heartbeat_problems(
         summary = f"witness {process_name} cannot check {heartbeat.check_error}"
         next_step = "Check its `checks` settings and its resolver."
         yield "check-error", process_name, summary, "It would not see that target fail.", next_step
-    if process_name == facts.name:
+    if process_name == facts.process_name:
         return  # This process reports the remaining problems as its own errors.
     for alert in (heartbeat.secondary_alerts or {}).values():
         subject = f"{process_name}/{fingerprint(alert)}"

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from difflib import get_close_matches
 
 from gtm.incidents.facts import ProcessFacts
-from gtm.incidents.wording import name_some
+from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.vote import LocalAnswer
 from gtm.model.world import World
@@ -22,7 +22,7 @@ def local_answers_by_node(world: World, facts: ProcessFacts) -> dict[str, tuple[
         if facts.is_etcd_connected and heartbeat.local_answers
     }
     if facts.local_answers is not None:
-        nodes[facts.name] = facts.local_answers, len(facts.local_answers)
+        nodes[facts.process_name] = facts.local_answers, len(facts.local_answers)
     return dict(sorted(nodes.items()))
 
 
@@ -34,10 +34,11 @@ def local_answer_incident(node: str, answers: Sequence[LocalAnswer]) -> Incident
         id=f"local-answers/{node}/{cluster}",
         kind="local-answers",
         severity=IncidentSeverity.WARNING,
-        summary=f"{name_some(services)}: DNS node {node} differs from the plan",
+        summary=f"{abbreviate_names(services)}: DNS node {node} differs from the plan",
         services=tuple(services),
         clusters=(cluster,),
-        reaction=f"No quorum can decide, so it drops {name_some(addresses)} of cluster {cluster} by its own "
+        reaction=f"No quorum can decide, so it drops {abbreviate_names(addresses)} of cluster "
+        f"{cluster} by its own "
         f"health checks ({answers[0].reason}).",
         next_step=f"Check that cluster and the node's path to it: `gtm explain {services[0]}`.",
     )
@@ -60,14 +61,16 @@ def removed_name_incidents(world: World) -> Iterator[Incident]:
             id="name-removed",
             kind="name-removed",
             severity=IncidentSeverity.CRITICAL,
-            summary=f"a change removed {name_some(sorted(queries))} from DNS, but clients still ask for it",
+            summary=f"a change removed {abbreviate_names(sorted(queries))} from DNS, but "
+            "clients still ask for it",
             effect=f"{queries.total()} queries got no address, so those clients cannot connect.",
             reaction="gtm serves the resources as written, and does not restore a name.",
-            next_step=f"If this is a mistake, {_fix(world, min(queries))}. `gtm audit` shows the change.",
+            next_step=f"If this is a mistake, {_restore_host_advice(world, min(queries))}. `gtm "
+            "audit` shows the change.",
         )
 
 
-def _fix(world: World, removed_host: str) -> str:
+def _restore_host_advice(world: World, removed_host: str) -> str:
     """Say where to restore a name. A service with nearly the same host probably has a typo."""
     owners = {
         host: document.key

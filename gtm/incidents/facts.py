@@ -10,7 +10,7 @@ from gtm.policy.finding import Finding
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EtcdShortage:
+class EtcdSpaceAlert:
     """etcd is full, or soon will be."""
 
     problem: str
@@ -22,7 +22,7 @@ class EtcdShortage:
 class ProcessFacts:
     """What only the responding process knows. The defaults describe a healthy process."""
 
-    name: str = ""
+    process_name: str = ""
     now_s: float | None = None
     """The process's Unix time. Without it, plan time counts as Unix time and no clock is checked."""
     state_age_s: float = 0.0
@@ -31,7 +31,7 @@ class ProcessFacts:
     """Whether etcd is reachable."""
     has_loaded_state: bool = True
     """Whether any state has been loaded."""
-    etcd_shortage: EtcdShortage | None = None
+    etcd_shortage: EtcdSpaceAlert | None = None
     errors: Sequence[str] = ()
     """The process's failures to load, plan, build or publish."""
     forecast_alerts: Sequence[str] = ()

@@ -140,7 +140,9 @@ def arrival_percentages(
 
 
 def arrival_percentage(
-    percentages: Mapping[str, float], cluster: str, silent: SilentClusters
+    percent_by_cluster: Mapping[str, float], cluster: str, silent: SilentClusters
 ) -> float | None:
     """Return one cluster's value. A reporting cluster at which no client arrives has 0, which is not None."""
-    return percentages.get(cluster, 0.0) if percentages and not silent.includes(cluster) else None
+    return (
+        percent_by_cluster.get(cluster, 0.0) if percent_by_cluster and not silent.includes(cluster) else None
+    )

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from gtm.health.overrides import ActiveOverrides, resolve_overrides
 from gtm.health.target_quorum import ServiceVotes, target_voters
 from gtm.incidents.figures import TrafficSplit
-from gtm.incidents.wording import name_some, where_traffic_goes
+from gtm.incidents.wording import abbreviate_names, describe_traffic_split
 from gtm.model.ids import ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.override import Action
@@ -28,12 +28,12 @@ def forced_up_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
         )
         if not services:
             continue
-        shares = where_traffic_goes(TrafficSplit(world, plan), services)
+        shares = describe_traffic_split(TrafficSplit(world, plan), services)
         yield Incident(
             id=f"forced-up-failing/{cluster}",
             kind="forced-up-failing",
             severity=IncidentSeverity.CRITICAL,
-            summary=f"{cluster} fails its health checks for {name_some(services)}, but is forced up",
+            summary=f"{cluster} fails its health checks for {abbreviate_names(services)}, but is forced up",
             services=tuple(services),
             clusters=(cluster,),
             effect=f"Requests that go to {cluster} probably fail.",

@@ -3,7 +3,7 @@
 
 from collections.abc import Iterator
 
-from gtm.incidents.wording import name_some
+from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import Route, RoutingPlan, SourceKind
 from gtm.model.reason import Reason
@@ -28,7 +28,7 @@ def policy_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             summary = f"{name} is down: its routing policy excludes every cluster that has the service"
         else:
             kind, subject, severity = "resource-warning", str(resource.key), IncidentSeverity.WARNING
-            callers = name_some([_describe_callers(route) for route in blocked])
+            callers = abbreviate_names([_describe_callers(route) for route in blocked])
             summary = f"{name}: its routing policy leaves no cluster for {callers}"
         yield Incident(
             id=f"{kind}/{subject}",

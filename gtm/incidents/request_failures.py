@@ -5,11 +5,11 @@ from collections.abc import Collection, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from gtm.health.gray_failure import LENIENT_Z, pool, wilson_interval
+from gtm.health.gray_failure import LENIENT_Z, pool_signals, wilson_interval
 from gtm.health.shift_harm import FAR_MORE, client_error_outliers
 from gtm.incidents.advice import advise_move
 from gtm.incidents.figures import TrafficSplit
-from gtm.incidents.wording import name_some, where_traffic_goes
+from gtm.incidents.wording import abbreviate_names, describe_traffic_split
 from gtm.model.ids import ServiceKey
 from gtm.model.impairment import Impairment, ImpairmentState, ShiftBlocker, Symptom
 from gtm.model.incident import Incident, IncidentSeverity
@@ -53,7 +53,7 @@ def impairment_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             verb = "are"
         else:
             verb = "is"
-        subject = f"{name_some(services)} {verb} impaired in {cluster}"
+        subject = f"{abbreviate_names(services)} {verb} impaired in {cluster}"
         example = "" if len(services) == 1 else f"for {services[0]}, "
         failing = [
             record for name, record in records.items() if _loses_requests(world, name, cluster, record)
@@ -73,7 +73,7 @@ def impairment_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             clusters=(cluster,),
             effect=f"Requests that reach {cluster} {'fail' if failing else 'are slow'}, although its health "
             "checks pass.",
-            reaction=f"In {cluster}, {first.effect}. {where_traffic_goes(split, services)}",
+            reaction=f"In {cluster}, {first.effect}. {describe_traffic_split(split, services)}",
             next_step=next_step,
         )
 
@@ -86,14 +86,14 @@ def _loses_requests(world: World, service_name: str, cluster: str, record: Impai
     signal, service = world.current_signals(key).get(cluster), world.global_services().get(key)
     if signal is None or service is None:
         return False
-    failures = _failures(signal, is_ongoing=False, was_reported=False)
+    failures = _failed_attempt_count(signal, is_ongoing=False, was_reported=False)
     error_limit = detector_of(service.spec).settings.error_rate
     return wilson_interval(failures, signal.attempts, LENIENT_Z)[0] > error_limit
 
 
-def client_error_incidents(world: World, previous: Collection[Incident] = ()) -> Iterator[Incident]:
+def client_error_incidents(world: World, previous_incidents: Collection[Incident] = ()) -> Iterator[Incident]:
     """Yield an incident for each service and cluster that answers far more 4xx than the other clusters."""
-    ongoing = {incident.id for incident in previous}
+    ongoing = {incident.id for incident in previous_incidents}
     for key, service in world.global_services().items():
         samples = world.signals.get(key, {}).values()
         if not any(sum(sample.statuses.values()) > FAR_MORE * sample.attempts for sample in samples):
@@ -124,16 +124,19 @@ def error_incidents(
     world: World,
     plan: RoutingPlan,
     explained_service_clusters: Collection[tuple[str, str]],
-    previous: Collection[Incident],
+    previous_incidents: Collection[Incident],
 ) -> Iterator[Incident]:
     """Yield an incident for each service whose requests fail, if no single cluster is to blame.
 
-    `explained_service_clusters` has the (service, cluster) pairs of other incidents, and `previous` is the
-    last list.
+    `explained_service_clusters` has the (service, cluster) pairs of other incidents, and `previous_incidents`
+    is the last list.
     """
-    ongoing = {incident.id for incident in previous}
+    ongoing = {incident.id for incident in previous_incidents}
     reported = {
-        service for incident in previous if incident.kind in _ERROR_KINDS for service in incident.services
+        service
+        for incident in previous_incidents
+        if incident.kind in _ERROR_KINDS
+        for service in incident.services
     }
     for key, service in world.global_services().items():
         settings = detector_of(service.spec).settings
@@ -143,10 +146,10 @@ def error_incidents(
             continue
         name = str(key)
         is_ongoing, was_reported = f"service-errors/{name}" in ongoing, name in reported
-        suspects = set() if was_reported else _suspects(world, key)
+        suspects = set() if was_reported else _suspect_clusters(world, key)
         signals = {
             cluster: replace(
-                signal, errors=_failures(signal, is_ongoing=is_ongoing, was_reported=was_reported)
+                signal, errors=_failed_attempt_count(signal, is_ongoing=is_ongoing, was_reported=was_reported)
             )
             for cluster, signal in _live_signals(world, key).items()
             if signal.attempts
@@ -168,7 +171,7 @@ def error_incidents(
             continue
         failing = [cluster for cluster, signal in signals.items() if signal.error_ratio > floor]
         is_everywhere = len(failing) > 1 and set(failing) >= set(world.services.get(key, ()))
-        location = f"all {len(failing)} clusters" if is_everywhere else name_some(failing)
+        location = f"all {len(failing)} clusters" if is_everywhere else abbreviate_names(failing)
         advice = advise_move(world, plan, name, failing[0]) if len(failing) == 1 else ""
         window_s = max(signal.window_s for signal in signals.values())
         yield Incident(
@@ -195,13 +198,13 @@ def _live_signals(world: World, key: ServiceKey) -> Mapping[str, Signal]:
         return signals
     for cluster, signal in signals.items():
         if rollout.new_subset in signal.subsets:
-            signals[cluster] = pool(
+            signals[cluster] = pool_signals(
                 sample for name, sample in signal.subsets.items() if name != rollout.new_subset
             )
     return signals
 
 
-def _failures(signal: Signal, *, is_ongoing: bool, was_reported: bool) -> int:
+def _failed_attempt_count(signal: Signal, *, is_ongoing: bool, was_reported: bool) -> int:
     """Return the attempts that failed or hang. An attempt that times out is in both counts.
 
     A short window cannot tell hung attempts from slow ones, so they only prolong a reported problem.
@@ -212,13 +215,13 @@ def _failures(signal: Signal, *, is_ongoing: bool, was_reported: bool) -> int:
         hung = signal.unanswered - signal.answered_late
     failures = max(signal.errors, hung)
     for subset in signal.subsets.values():
-        in_subset = _failures(subset, is_ongoing=is_ongoing, was_reported=was_reported)
+        in_subset = _failed_attempt_count(subset, is_ongoing=is_ongoing, was_reported=was_reported)
         if in_subset >= _MIN_ERRORS and HANG_WINDOW_S <= subset.window_s < signal.window_s:
             failures = max(failures, round(in_subset * signal.window_s / subset.window_s))
     return min(signal.attempts, failures)
 
 
-def _suspects(world: World, key: ServiceKey) -> set[str]:
+def _suspect_clusters(world: World, key: ServiceKey) -> set[str]:
     ledger = world.service_ledgers.get(key)
     if ledger is None or not ledger.impaired:
         return set()

@@ -4,7 +4,7 @@
 from collections.abc import Collection, Iterable, Iterator
 
 from gtm.incidents.figures import TrafficSplit
-from gtm.incidents.wording import fingerprint, name_some, where_traffic_goes
+from gtm.incidents.wording import abbreviate_names, describe_traffic_split, fingerprint
 from gtm.model.document import Routing
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan, ServicePlan
@@ -66,7 +66,7 @@ def unknown_cluster_incidents(world: World, plan: RoutingPlan) -> Iterator[Incid
         routing, service = document.spec.routing, plan.services.get(str(key))
         unknown = [name for name in (*routing.order, *routing.weights) if name not in plan.clusters]
         for name in unknown:
-            if service is not None and (passed_over := _passed_over(routing, service, name)):
+            if service is not None and (passed_over := _bypassed_clusters(routing, service, name)):
                 by_name.setdefault(name, {})[str(key)] = passed_over
     split = TrafficSplit(world, plan)
     for name, by_service in by_name.items():
@@ -78,18 +78,18 @@ def unknown_cluster_incidents(world: World, plan: RoutingPlan) -> Iterator[Incid
             id=f"unknown-cluster/{name}",
             kind="unknown-cluster",
             severity=IncidentSeverity.WARNING,
-            summary=f"{name_some(services)}: spec.routing names {name}, but there is no such cluster",
+            summary=f"{abbreviate_names(services)}: spec.routing names {name}, but there is no such cluster",
             services=tuple(services),
             clusters=tuple(clusters),
             effect=f"The traffic that was meant for {name} goes elsewhere. Not listed, and therefore only a "
-            f"fallback: {name_some(clusters)}.",
-            reaction=where_traffic_goes(split, services),
+            f"fallback: {abbreviate_names(clusters)}.",
+            reaction=describe_traffic_split(split, services),
             next_step=f"Correct the name in the order or weights of {services[0]} ({hint}). "
             "`gtm analyze --live` shows the field.",
         )
 
 
-def _passed_over(routing: Routing, service: ServicePlan, unknown_cluster: str) -> list[str]:
+def _bypassed_clusters(routing: Routing, service: ServicePlan, unknown_cluster: str) -> list[str]:
     """Return the unlisted clusters that would have traffic if `unknown_cluster` were their name.
 
     If all clusters are listed, the name is left over from a removed cluster and changes nothing.

@@ -3,7 +3,7 @@
 
 from collections.abc import Iterator
 
-from gtm.incidents.wording import sentence
+from gtm.incidents.wording import as_sentence
 from gtm.model.ids import DocumentKey
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.rollout import PauseCause, RolloutPhase
@@ -31,7 +31,7 @@ def rollout_incidents(world: World) -> Iterator[Incident]:
             and DocumentKey("Rollout", service.namespace, record.name) in world.documents
         ):
             kind, state, started_s = "rollout-rolled-back", "was rolled back", record.finished_at
-            effect = sentence(f"the new version, {record.new_version}, is not released")
+            effect = as_sentence(f"the new version, {record.new_version}, is not released")
             reaction = f"Its traffic went back to {record.old_version}."
             next_step += ", correct the new version, and start the rollout again."
         else:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from gtm.health.overrides import address_drains, resolve_overrides
 from gtm.incidents.figures import TrafficSplit
 from gtm.incidents.forced_up import fails_health_checks
-from gtm.incidents.wording import name_some, where_traffic_goes
+from gtm.incidents.wording import abbreviate_names, describe_traffic_split
 from gtm.model.document import GlobalServiceSpec
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.impairment import ImpairmentState
@@ -32,7 +32,7 @@ FAILBACK_OVERRIDE_S = 10
 
 
 @dataclass(frozen=True, slots=True)
-class _Absence:
+class _RotationState:
     """One service's state in one cluster. `detail` is a phrase that explains it."""
 
     incident_kind: str
@@ -42,17 +42,19 @@ class _Absence:
     is_empty: bool = False
 
 
-def rotation_incidents(world: World, plan: RoutingPlan, previous: Sequence[Incident]) -> Iterator[Incident]:
+def rotation_incidents(
+    world: World, plan: RoutingPlan, previous_incidents: Sequence[Incident]
+) -> Iterator[Incident]:
     """Yield one incident for each cluster and state. Lost and drained clusters have none here."""
     services, overrides = world.global_services(), overrides_by_cluster(world)
     failed_before: dict[str, list[frozenset[str]]] = {}
-    for incident in previous:
+    for incident in previous_incidents:
         if incident.kind not in _FAILURE_KINDS:
             continue
         affected = frozenset(incident.services)
         for cluster in incident.clusters:
             failed_before.setdefault(cluster, []).append(affected)
-    groups: dict[tuple[str, str], dict[str, _Absence]] = {}
+    groups: dict[tuple[str, str], dict[str, _RotationState]] = {}
     for key, ledger in world.service_ledgers.items():
         name = str(key)
         if key not in services or name not in plan.services:
@@ -72,8 +74,8 @@ def rotation_incidents(world: World, plan: RoutingPlan, previous: Sequence[Incid
                 _failed_recently(world, key, ledger, cluster, paths)
                 or any(name in affected for affected in failed_before.get(cluster, ()))
             ):
-                absence = _ramping(world.clock, spec, ledger, paths)
-            absence = absence or _partly_out(world, name, spec, service, ledger, cluster)
+                absence = _ramp_up_state(world.clock, spec, ledger, paths)
+            absence = absence or _partial_rotation_state(world, name, spec, service, ledger, cluster)
             if absence is None or (
                 absence.incident_kind == "listener-out" and plan.clusters[cluster].sides_out
             ):
@@ -94,7 +96,7 @@ def return_activity(world: World, incidents: Sequence[Incident]) -> Iterator[Act
         for cluster in incident.clusters
         for service in incident.services
     }
-    ramps: dict[str, dict[str, _Absence]] = {}
+    ramps: dict[str, dict[str, _RotationState]] = {}
     for key, ledger in world.service_ledgers.items():
         paths_by_cluster: dict[str, list[str]] = {}
         for path in ledger.returned.keys() - ledger.out.keys() - ledger.drains.keys():
@@ -105,7 +107,7 @@ def return_activity(world: World, incidents: Sequence[Incident]) -> Iterator[Act
             )
             if key not in services or is_failure:
                 continue
-            if ramp := _ramping(world.clock, services[key].spec, ledger, paths):
+            if ramp := _ramp_up_state(world.clock, services[key].spec, ledger, paths):
                 ramps.setdefault(cluster, {})[str(key)] = ramp
     for cluster, by_service in sorted(ramps.items()):
         names = sorted(by_service)
@@ -114,7 +116,8 @@ def return_activity(world: World, incidents: Sequence[Incident]) -> Iterator[Act
         yield Activity(
             kind="return",
             started_s=ramp.since,
-            summary=f"{cluster} is back in rotation for {name_some(names)}, and is {ramp.detail}{scope}",
+            summary=f"{cluster} is back in rotation for {abbreviate_names(names)}, and is "
+            f"{ramp.detail}{scope}",
             services=tuple(names),
             clusters=(cluster,),
         )
@@ -144,29 +147,29 @@ def _out_of_rotation(
     ledger: ServiceLedger,
     cluster: str,
     ledger_entry_keys: Sequence[str],
-) -> _Absence | None:
+) -> _RotationState | None:
     out = {path: ledger.out[path] for path in ledger_entry_keys if path in ledger.out}
     failures = {path: record for path, record in out.items() if record.reason not in DELIBERATE_ABSENCES}
     if not failures:
         grouped = [record.at for record in out.values() if record.reason == Reason.GROUPED]
-        return _Absence("grouped", min(grouped), "") if grouped else None
+        return _RotationState("grouped", min(grouped), "") if grouped else None
     since = min(record.at for record in failures.values())
     counts = service.clusters[cluster]
     is_standby = _is_standby(spec, service, cluster)
     if failures.keys() <= ledger.returned.keys():
         if spec.routing.failback == "manual":
-            return _Absence("awaiting-failback", since, "", is_standby)
-        return _Absence("recovering", since, "waiting for its failback delay or for flap damping")
+            return _RotationState("awaiting-failback", since, "", is_standby)
+        return _RotationState("recovering", since, "waiting for its failback delay or for flap damping")
     if not counts.total:
-        return _Absence("cluster-out", since, "it lists no endpoints", is_standby, is_empty=True)
+        return _RotationState("cluster-out", since, "it lists no endpoints", is_standby, is_empty=True)
     if not (counts.healthy or counts.degraded):
         noun = "targets" if counts.has_targets else "endpoints"
-        return _Absence("cluster-out", since, f"0 of {counts.total} {noun} are healthy", is_standby)
+        return _RotationState("cluster-out", since, f"0 of {counts.total} {noun} are healthy", is_standby)
     if any(record.reason == Reason.NO_HEALTHY for record in failures.values()) and ledger.failed:
-        return _Absence("cluster-out", since, "its load balancers fail their health check", is_standby)
+        return _RotationState("cluster-out", since, "its load balancers fail their health check", is_standby)
     if any(record.reason in (Reason.UNREACHABLE, Reason.LOST) for record in failures.values()):
-        return _Absence("listener-out", since, "its gateways do not serve", is_standby)
-    return _Absence("recovering", since, "about to return to rotation")
+        return _RotationState("listener-out", since, "its gateways do not serve", is_standby)
+    return _RotationState("recovering", since, "about to return to rotation")
 
 
 def _is_standby(spec: GlobalServiceSpec, service: ServicePlan, cluster: str) -> bool:
@@ -190,9 +193,9 @@ def _failed_recently(
     )
 
 
-def _ramping(
+def _ramp_up_state(
     now: float, spec: GlobalServiceSpec, ledger: ServiceLedger, ledger_entry_keys: Sequence[str]
-) -> _Absence | None:
+) -> _RotationState | None:
     ramp = spec.routing.ramp
     starts = [ledger.returned[path] for path in ledger_entry_keys if path in ledger.returned]
     levels = [StepRamp(start, ramp.step, ramp.every).percent(now) for start in starts]
@@ -201,28 +204,34 @@ def _ramping(
     )
     if level >= 100:
         return None
-    return _Absence("recovering", min(starts, default=None), f"ramping up, now at {level} %")
+    return _RotationState("recovering", min(starts, default=None), f"ramping up, now at {level} %")
 
 
-def _partly_out(
+def _partial_rotation_state(
     world: World,
     service_name: str,
     spec: GlobalServiceSpec,
     service: ServicePlan,
     ledger: ServiceLedger,
     cluster: str,
-) -> _Absence | None:
+) -> _RotationState | None:
     shift, counts = (service.impaired or {}).get(cluster), service.clusters[cluster]
     if shift and shift.state is ImpairmentState.RECOVERING and shift.percent < 100:
         if spec.routing.failback == "manual" and shift.percent <= shift.trickle:
-            return _Absence("awaiting-failback", shift.since, "")
-        return _Absence("recovering", shift.since, f"at {shift.percent} % of its share after a gray failure")
+            return _RotationState("awaiting-failback", shift.since, "")
+        return _RotationState(
+            "recovering", shift.since, f"at {shift.percent} % of its share after a gray failure"
+        )
     if ledger.failed and counts.has_targets:
         failing = _failing_addresses(world, service_name, spec, ledger.failed, cluster)
-        return _Absence("address-failing", None, name_some(failing)) if failing and counts.healthy else None
+        return (
+            _RotationState("address-failing", None, abbreviate_names(failing))
+            if failing and counts.healthy
+            else None
+        )
     if cluster in ledger.declined and 0 < 2 * counts.healthy < counts.total:
         detail = f"{counts.healthy} of {counts.total} endpoints are healthy"
-        return _Absence("cluster-degraded", ledger.declined[cluster], detail)
+        return _RotationState("cluster-degraded", ledger.declined[cluster], detail)
     return None
 
 
@@ -248,21 +257,21 @@ def _failing_addresses(
 
 
 def _incident(
-    split: TrafficSplit, kind: str, cluster: str, absence_by_service: Mapping[str, _Absence]
+    split: TrafficSplit, incident_kind: str, cluster: str, absence_by_service: Mapping[str, _RotationState]
 ) -> Incident:
     services = sorted(absence_by_service)
-    names, first = name_some(services), services[0]
+    names, first = abbreviate_names(services), services[0]
     detail = absence_by_service[first].detail + ("" if len(services) == 1 else f" for {first}")
-    reaction = where_traffic_goes(split, services)
+    reaction = describe_traffic_split(split, services)
     next_step = f"Repair {cluster}. `gtm explain {first}` shows the failing checks."
     summary = f"{cluster} is out of rotation for {names}: {detail}"
     effect = f"{cluster} gets none of that traffic."
     is_standby = all(absence.is_standby for absence in absence_by_service.values())
-    if kind in ("cluster-out", "listener-out") and is_standby:
+    if incident_kind in ("cluster-out", "listener-out") and is_standby:
         summary = f"the standby {summary}"
         effect = f"No request is affected, but traffic cannot fail over to {cluster}."
         reaction = f"A preferred cluster serves. {reaction}"
-    elif kind == "awaiting-failback":
+    elif incident_kind == "awaiting-failback":
         summary = f"{cluster} is healthy again, but waits for a manual failback of {names}"
         effect = "The traffic stays on the standby until you fail back."
         if is_standby:
@@ -272,23 +281,23 @@ def _incident(
             f"To fail back, run `gtm override set {cluster} force-up{scope} --for {FAILBACK_OVERRIDE_S}s "
             f"--reason failback`. gtm ignores the health checks of {cluster} for that time."
         )
-    elif kind == "recovering":
+    elif incident_kind == "recovering":
         summary = f"{cluster} has recovered for {names}, and is {detail}"
         effect = "Some or all of its traffic is still served elsewhere."
         next_step = f"Wait. `gtm explain {first}` shows when the traffic returns."
-    elif kind == "address-failing":
+    elif incident_kind == "address-failing":
         summary = f"{names}: failing health checks in {cluster}: {detail}"
         effect = f"{cluster} stays in rotation with its other addresses."
         reaction = "DNS answers omit the failing addresses."
         next_step = f"Repair the target. `gtm explain {first}` shows why its check fails."
-    elif kind == "cluster-degraded":
+    elif incident_kind == "cluster-degraded":
         summary = f"{cluster} has lost most of its endpoints for {names}: {detail}"
         effect = f"{cluster} stays in rotation with less capacity."
-    elif kind == "grouped":
+    elif incident_kind == "grouped":
         summary = f"{cluster} is out of rotation for {names}"
     return Incident(
-        id=f"{kind}/{cluster}",
-        kind=kind,
+        id=f"{incident_kind}/{cluster}",
+        kind=incident_kind,
         severity=IncidentSeverity.WARNING,
         started_s=min(
             (absence.since for absence in absence_by_service.values() if absence.since is not None),

@@ -3,7 +3,7 @@
 
 from collections.abc import Iterator
 
-from gtm.incidents.wording import name_some
+from gtm.incidents.wording import abbreviate_names
 from gtm.model.ids import ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan, ServicePlan
@@ -62,22 +62,22 @@ def down_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
         affected, effect = sorted(service.clusters), "Its requests probably fail."
         if clusters := fail_open_clusters(service):
             summary = f"{name} fails open: no cluster is in rotation"
-            reaction = f"There is no healthy cluster, so traffic goes to {name_some(clusters)} anyway."
+            reaction = f"There is no healthy cluster, so traffic goes to {abbreviate_names(clusters)} anyway."
             next_step += " If the service works, fix its health check."
             if _policy_strands_some_callers(service):
                 summary = (
                     f"{name} fails open for some callers: their routing policy allows no healthy cluster"
                 )
                 affected, effect = clusters, "Their requests probably fail."
-                reaction = f"Their traffic goes to {name_some(clusters)} anyway."
+                reaction = f"Their traffic goes to {abbreviate_names(clusters)} anyway."
         elif len(failed := _failed_clusters_in_panic(service)) > 1:
-            summary = f"{name} is in panic mode: it has no healthy endpoint in {name_some(failed)}"
+            summary = f"{name} is in panic mode: it has no healthy endpoint in {abbreviate_names(failed)}"
             reaction = (
                 "Too many clusters failed at once, so gtm distrusts the checks and sends traffic anyway."
             )
             next_step += " If the service works, fix its health check."
             if failed != affected:
-                healthy = name_some([cluster for cluster in affected if cluster not in failed])
+                healthy = abbreviate_names([cluster for cluster in affected if cluster not in failed])
                 affected, effect = (
                     failed,
                     f"Requests probably fail there, unless gateways retry in {healthy}.",

@@ -30,12 +30,12 @@ def fingerprint(text: str) -> str:
     return f"{zlib.crc32(words.encode(errors='replace')):08x}"
 
 
-def sentence(text: str) -> str:
+def as_sentence(text: str) -> str:
     """Capitalize a phrase and end it with a period."""
     return f"{text[:1].upper()}{text[1:].rstrip('.')}."
 
 
-def name_some(names: Sequence[str]) -> str:
+def abbreviate_names(names: Sequence[str]) -> str:
     """For example `a, b, c and 4 more`."""
     rest = len(names) - MAX_NAMED
     return ", ".join(names[:MAX_NAMED]) + (f" and {rest} more" if rest > 0 else "")
@@ -46,13 +46,13 @@ def services_in(plan: RoutingPlan, cluster: str) -> tuple[str, ...]:
     return tuple(sorted(name for name, service in plan.services.items() if cluster in service.clusters))
 
 
-def _describe_shares(shares: Mapping[str, int]) -> str:
+def _describe_shares(percent_by_cluster: Mapping[str, int]) -> str:
     """For example `us 60 %, ap 40 %`."""
-    ranked = sorted(shares, key=lambda cluster: (-shares[cluster], cluster))
-    return name_some([f"{cluster} {shares[cluster]} %" for cluster in ranked])
+    ranked = sorted(percent_by_cluster, key=lambda cluster: (-percent_by_cluster[cluster], cluster))
+    return abbreviate_names([f"{cluster} {percent_by_cluster[cluster]} %" for cluster in ranked])
 
 
-def where_traffic_goes(split: "TrafficSplit", services: Iterable[str]) -> str:
+def describe_traffic_split(split: "TrafficSplit", services: Iterable[str]) -> str:
     """Describe the planned shares of the first few services. Those with equal shares are named together."""
     names = list(services)
     by_shares: dict[str, list[str]] = {}

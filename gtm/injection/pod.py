@@ -22,10 +22,10 @@ EXCLUDE_OUTBOUND_PORTS = "gtm.internal/exclude-outbound-ports"
 EXCLUDE_OUTBOUND_NETWORKS = "gtm.internal/exclude-outbound-networks"
 
 
-def inject_sidecar(original: Manifest, template: SidecarTemplate) -> Manifest:
+def inject_sidecar(original_pod: Manifest, template: SidecarTemplate) -> Manifest:
     """Return a copy with the sidecar. Raises ConfigError for an invalid annotation or a conflict."""
     # Unlike deepcopy, this separates probes that share a YAML anchor.
-    pod: Manifest = json.loads(json.dumps(original))
+    pod: Manifest = json.loads(json.dumps(original_pod))
     metadata = pod["metadata"] = pod.get("metadata") or {}
     annotations = metadata.get("annotations") or {}
     excluded_inbound_ports = _annotated_ports(annotations, EXCLUDE_INBOUND_PORTS)
@@ -69,25 +69,27 @@ def _conflicts(pod: Manifest, probe_ports: Iterable[int]) -> Iterator[str]:
                 yield f"container {container['name']} uses the port {port['containerPort']}"
 
 
-def _annotated_items(annotations: Mapping[str, str], name: str) -> list[str]:
-    return [item.strip() for item in str(annotations.get(name) or "").split(",") if item.strip()]
+def _annotated_items(annotations: Mapping[str, str], annotation_key: str) -> list[str]:
+    return [item.strip() for item in str(annotations.get(annotation_key) or "").split(",") if item.strip()]
 
 
-def _annotated_ports(annotations: Mapping[str, str], name: str) -> tuple[int, ...]:
+def _annotated_ports(annotations: Mapping[str, str], annotation_key: str) -> tuple[int, ...]:
     ports = []
-    for item in _annotated_items(annotations, name):
+    for item in _annotated_items(annotations, annotation_key):
         if (port := parse_port(item)) is None:
             raise ConfigError(
-                [f"annotation {name}: {item[:80]!r} is not a port; list numbers, as in 80,5432"]
+                [f"annotation {annotation_key}: {item[:80]!r} is not a port; list numbers, as in 80,5432"]
             )
         ports.append(port)
     return tuple(ports)
 
 
-def _annotated_networks(annotations: Mapping[str, str], name: str) -> tuple[str, ...]:
+def _annotated_networks(annotations: Mapping[str, str], annotation_key: str) -> tuple[str, ...]:
     try:
-        return tuple(str(ip_network(item, strict=False)) for item in _annotated_items(annotations, name))
+        return tuple(
+            str(ip_network(item, strict=False)) for item in _annotated_items(annotations, annotation_key)
+        )
     except ValueError as error:
         raise ConfigError(
-            [f"annotation {name}: {error}; list networks, as in 10.0.0.0/8,fd00::/8"]
+            [f"annotation {annotation_key}: {error}; list networks, as in 10.0.0.0/8,fd00::/8"]
         ) from error

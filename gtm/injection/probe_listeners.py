@@ -89,10 +89,10 @@ def _resource_name(listener_port: int) -> str:
     return f"probe-{listener_port}"
 
 
-def _extension(package: str, message: str, fields: Manifest) -> Manifest:
+def _extension(proto_package: str, message_type: str, config_fields: Manifest) -> Manifest:
     return {
-        "name": f"envoy.{package}",
-        "typed_config": {"@type": f"{_TYPES}.{package}.v3.{message}", **fields},
+        "name": f"envoy.{proto_package}",
+        "typed_config": {"@type": f"{_TYPES}.{proto_package}.v3.{message_type}", **config_fields},
     }
 
 

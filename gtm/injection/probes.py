@@ -43,11 +43,11 @@ class ProbeRewriter:
             path = _request_path(annotations.get("prometheus.io/path") or "/metrics")
             annotations[_SCRAPE_PORT] = str(self._listener_port(ProbeTarget("metrics", port, path)))
 
-    def _rewrite_handler(self, handler: Manifest, ports: dict[str, int]) -> None:
+    def _rewrite_handler(self, handler: Manifest, port_by_name: dict[str, int]) -> None:
         action = handler.get("httpGet") or handler.get("grpc") or handler.get("tcpSocket")
         if not action or action.get("host"):
             return
-        port = parse_port(ports.get(action["port"], action["port"]))
+        port = parse_port(port_by_name.get(action["port"], action["port"]))
         if port is None or port in self._excluded_ports:
             return
         if handler.get("httpGet"):

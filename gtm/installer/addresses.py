@@ -51,8 +51,8 @@ async def wait_for_addresses(
     return _to_addresses(hosts)
 
 
-def _to_addresses(hosts: Mapping[str, str]) -> ClusterAddresses:
-    return ClusterAddresses(**{_SERVICE_FIELDS[service]: host for service, host in hosts.items()})
+def _to_addresses(host_by_service: Mapping[str, str]) -> ClusterAddresses:
+    return ClusterAddresses(**{_SERVICE_FIELDS[service]: host for service, host in host_by_service.items()})
 
 
 async def _service_hosts(cluster: ClusterClient) -> dict[str, str]:

@@ -66,9 +66,9 @@ class ClusterClient:
         output = await self.kubectl("get", kind, name, "--ignore-not-found", "--output=json")
         return json.loads(output) if output.strip() else None
 
-    async def list_objects(self, kinds: str, *flags: str) -> list[Manifest]:
+    async def list_objects(self, resource_kinds: str, *flags: str) -> list[Manifest]:
         """Return the objects of comma-separated kinds."""
-        return list(json.loads(await self.kubectl("get", kinds, *flags, "--output=json"))["items"])
+        return list(json.loads(await self.kubectl("get", resource_kinds, *flags, "--output=json"))["items"])
 
     async def apply(self, *manifests: Manifest) -> None:
         """Create or update objects. Server-side apply keeps their content out of annotations and errors."""

@@ -45,14 +45,14 @@ _HANDSHAKE_TIMEOUT_S = 10.0
 def connect_fleet(fleet: FleetFile) -> ApiClient:
     """Return a client that connects at its first request. GTM_IDENTITY replaces a missing Secret."""
     identity = os.environ.get("GTM_IDENTITY")
-    return FleetClient(fleet, fallback_identity=Path(identity) if identity else None)
+    return FleetClient(fleet, fallback_identity_dir=Path(identity) if identity else None)
 
 
 @dataclass(frozen=True, slots=True)
 class _Connection:
     cluster_name: str
     client: ApiClient
-    resources: AsyncExitStack
+    exit_stack: AsyncExitStack
 
 
 class FleetClient(ApiClient):
@@ -61,15 +61,15 @@ class FleetClient(ApiClient):
     def __init__(
         self,
         fleet: FleetFile,
-        identity: Path | None = None,
+        identity_dir: Path | None = None,
         token_file: Path | None = None,
         *,
-        fallback_identity: Path | None = None,
+        fallback_identity_dir: Path | None = None,
     ) -> None:
         super().__init__([spec.name for spec in fleet.control_plane_clusters], None)
         self._fleet = fleet
-        self._identity = identity
-        self._fallback_identity = fallback_identity
+        self._identity = identity_dir
+        self._fallback_identity = fallback_identity_dir
         self._token_file = token_file
         self._connection: _Connection | None = None
         self._connecting = asyncio.Lock()
@@ -149,18 +149,18 @@ class FleetClient(ApiClient):
     async def _close(self, connection: _Connection) -> None:
         if self._connection is connection:
             self._connection = None
-            await connection.resources.aclose()
+            await connection.exit_stack.aclose()
 
-    async def _connect(self, failures: dict[str, str]) -> _Connection | None:
-        """Return the current connection, or open one to a cluster that is not in `failures`."""
-        waiting = [spec for spec in self._fleet.control_plane_clusters if spec.name not in failures]
+    async def _connect(self, error_by_cluster: dict[str, str]) -> _Connection | None:
+        """Return the current connection, or open one to a cluster that is not in `error_by_cluster`."""
+        waiting = [spec for spec in self._fleet.control_plane_clusters if spec.name not in error_by_cluster]
         attempts = set[asyncio.Task[None]]()
         async with self._connecting:
             try:
                 while self._connection is None and (waiting or attempts):
                     if waiting:
                         cluster = ClusterClient(waiting.pop(0), self._fleet.namespace)
-                        attempts.add(asyncio.create_task(self._try_cluster(cluster, failures)))
+                        attempts.add(asyncio.create_task(self._try_cluster(cluster, error_by_cluster)))
                     finished, attempts = await asyncio.wait(
                         attempts, timeout=_HEAD_START_S, return_when=asyncio.FIRST_COMPLETED
                     )
@@ -171,8 +171,8 @@ class FleetClient(ApiClient):
                 await asyncio.gather(*attempts, return_exceptions=True)
             return self._connection
 
-    async def _try_cluster(self, cluster: ClusterClient, failures: dict[str, str]) -> None:
-        """Set the connection unless another cluster was faster, or add the reason to `failures`."""
+    async def _try_cluster(self, cluster: ClusterClient, error_by_cluster: dict[str, str]) -> None:
+        """Set the connection unless another cluster was faster, or add the reason to `error_by_cluster`."""
         async with AsyncExitStack() as resources:
             try:
                 async with asyncio.timeout(_CONNECT_TIMEOUT_S):
@@ -180,10 +180,10 @@ class FleetClient(ApiClient):
                     tunnel = port_forward(cluster, "service/gtm-manager", _API_PORT)
                     address = await resources.enter_async_context(tunnel)
             except InstallError as error:
-                failures[cluster.name] = str(error)
+                error_by_cluster[cluster.name] = str(error)
                 return
             except TimeoutError:
-                failures[cluster.name] = f"cluster {cluster.name}: its API server does not respond"
+                error_by_cluster[cluster.name] = f"cluster {cluster.name}: its API server does not respond"
                 return
             client = ApiClient([address], identity, self._token_file)
             client.connect_s = _HANDSHAKE_TIMEOUT_S
@@ -191,18 +191,18 @@ class FleetClient(ApiClient):
             if self._connection is None:
                 self._connection = _Connection(cluster.name, client, resources.pop_all())
 
-    async def _fetch_identity(self, cluster: ClusterClient, resources: AsyncExitStack) -> Path:
-        """Copy the operator's identity to a private directory that lasts as long as `resources`."""
+    async def _fetch_identity(self, cluster: ClusterClient, exit_stack: AsyncExitStack) -> Path:
+        """Copy the operator's identity to a private directory that lasts as long as `exit_stack`."""
         source = f"cluster {cluster.name}: Secret {_OPERATOR_IDENTITY}"
         secret = await cluster.get("secret", _OPERATOR_IDENTITY)
         if secret is None:
             if self._fallback_identity:
                 return self._fallback_identity
             raise InstallError(f"{source} does not exist; run `gtm fleet apply`, or set GTM_IDENTITY")
-        directory = Path(resources.enter_context(TemporaryDirectory(prefix="gtm-operator-")))
+        directory = Path(exit_stack.enter_context(TemporaryDirectory(prefix="gtm-operator-")))
         for key, file_name in zip(SECRET_NAMES, SVID_FILE_NAMES, strict=True):
             content = base64.b64decode(secret.get("data", {}).get(key, ""))
-            write_file(directory / file_name, content, 0o600, sync=False)
+            write_file(directory / file_name, content, 0o600, fsync=False)
         try:
             trust_domain = IdentityFiles(directory).load().bundle.trust_domain
         except ConfigError as error:

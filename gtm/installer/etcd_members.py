@@ -30,38 +30,40 @@ class EtcdMembers:
         self._stub = rpc_pb2_grpc.ClusterStub(channel)
         self._promote = channel.unary_unary("/etcdserverpb.Cluster/MemberPromote")
 
-    async def add_learner(self, name: str, url: str) -> dict[str, str]:
+    async def add_learner(self, name: str, member_peer_url: str) -> dict[str, str]:
         """Add a member unless it exists. Return the hosts of all members by name, for its first start."""
-        if await self._member_id(url) is None:
-            request = rpc_pb2.MemberAddRequest(peerURLs=[url])
+        if await self._member_id(member_peer_url) is None:
+            request = rpc_pb2.MemberAddRequest(peerURLs=[member_peer_url])
             request.MergeFromString(_AS_LEARNER)
             await self._stub.MemberAdd(request, timeout=_REQUEST_TIMEOUT_S)
         hosts = {}
         for member in await self._list():
             # A member has no name until it has started.
-            member_name = name if url in member.peerURLs else member.name or f"member-{member.ID:x}"
+            member_name = (
+                name if member_peer_url in member.peerURLs else member.name or f"member-{member.ID:x}"
+            )
             hosts[member_name] = str(urlsplit(member.peerURLs[0]).hostname)
         return hosts
 
-    async def promote(self, url: str) -> None:
+    async def promote(self, member_peer_url: str) -> None:
         """Give a learner its vote. Only the leader can, because followers do not forward a certificate."""
         # MemberPromoteRequest has the same single field as MemberRemoveRequest.
-        request = rpc_pb2.MemberRemoveRequest(ID=await self._member_id(url))
+        request = rpc_pb2.MemberRemoveRequest(ID=await self._member_id(member_peer_url))
         try:
             await self._promote(request.SerializeToString(), timeout=_REQUEST_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
             if not (error.details() or "").endswith("can only promote a learner member"):
                 raise
 
-    async def remove(self, url: str) -> None:
+    async def remove(self, member_peer_url: str) -> None:
         """Remove a member if it exists. etcd rejects a removal that leaves no healthy quorum."""
-        if (member_id := await self._member_id(url)) is not None:
+        if (member_id := await self._member_id(member_peer_url)) is not None:
             await self._stub.MemberRemove(
                 rpc_pb2.MemberRemoveRequest(ID=member_id), timeout=_REQUEST_TIMEOUT_S
             )
 
-    async def _member_id(self, url: str) -> int | None:
-        return next((member.ID for member in await self._list() if url in member.peerURLs), None)
+    async def _member_id(self, member_peer_url: str) -> int | None:
+        return next((member.ID for member in await self._list() if member_peer_url in member.peerURLs), None)
 
     async def _list(self) -> list[rpc_pb2.Member]:
         response = await self._stub.MemberList(rpc_pb2.MemberListRequest(), timeout=_REQUEST_TIMEOUT_S)

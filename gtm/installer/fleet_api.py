@@ -31,7 +31,7 @@ from gtm.installer.resources import (
     obsolete_witnesses,
     zone_resource,
 )
-from gtm.installer.state import Member
+from gtm.installer.state import FleetMember
 from gtm.model.errors import GuardRefused, StaleWrite, StoreUnavailable
 from gtm.retry import Backoff
 
@@ -58,7 +58,7 @@ class FleetApi:
     track_drain: Callable[[ApiClient, str], DrainTracker]
     progress: Progress
     timeout_s: float
-    quiet_s: float = 20.0
+    incident_free_s: float = 20.0
     """How long the fleet must be free of new incidents after an upgrade. It exceeds a heartbeat's lease."""
 
     async def register_clusters(self) -> None:
@@ -96,13 +96,16 @@ class FleetApi:
 
         return await self._call(read)
 
-    async def require_no_new_incident(self, cluster_name: str, known: IncidentBaseline) -> None:
-        """Return after `quiet_s` with only known incidents. Raises InstallError if a new one persists."""
+    async def require_no_new_incident(self, cluster_name: str, known_incidents: IncidentBaseline) -> None:
+        """Return after `incident_free_s` with only known incidents.
+
+        Raises InstallError if a new one persists.
+        """
 
         async def observe(client: ApiClient) -> str:
-            quiet_until = time.monotonic() + self.quiet_s
+            quiet_until = time.monotonic() + self.incident_free_s
             while True:
-                if summaries := new_incident_summaries(await _status(client), known):
+                if summaries := new_incident_summaries(await _status(client), known_incidents):
                     return f"new incident after the upgrade of {cluster_name}: {'; '.join(summaries)}"
                 if time.monotonic() >= quiet_until:
                     return ""
@@ -115,34 +118,36 @@ class FleetApi:
         timeout_s = min(self.timeout_s, _MAX_INCIDENT_WAIT_S)
         await wait_until_clear(partial(self._call, observe), timeout_s, self.progress, fix)
 
-    async def check_drain(self, name: str) -> None:
+    async def check_drain(self, cluster_name: str) -> None:
         """Raise GuardRefused if the safety checks would reject the cluster's drain."""
 
         async def check(client: ApiClient) -> None:
-            if await _is_active(client, name):
-                response = await client.post("overrides", {**_drain_request(name), "dry_run": True})
+            if await _is_active(client, cluster_name):
+                response = await client.post("overrides", {**_drain_request(cluster_name), "dry_run": True})
                 if reasons := "; ".join(response["refused"]):
-                    raise GuardRefused(f"cluster {name} cannot be drained: {reasons}. Nothing was changed.")
+                    raise GuardRefused(
+                        f"cluster {cluster_name} cannot be drained: {reasons}. Nothing was changed."
+                    )
 
         await self._call(check)
 
-    async def drain(self, name: str, *, force: bool) -> None:
+    async def drain(self, cluster_name: str, *, force: bool) -> None:
         """Drain a cluster and wait until its traffic is gone. With `force`, a timeout is only a warning."""
 
         async def drain(client: ApiClient) -> None:
-            if not await _is_active(client, name):
+            if not await _is_active(client, cluster_name):
                 return
-            tracker = self.track_drain(client, name)
+            tracker = self.track_drain(client, cluster_name)
             await tracker.poll()  # DNS answers from before the drain may still be cached.
-            if not await _drain_ids(client, [name]):
-                await client.post("overrides", {**_drain_request(name), "force": force})
+            if not await _drain_ids(client, [cluster_name]):
+                await client.post("overrides", {**_drain_request(cluster_name), "force": force})
             async with asyncio.timeout(self.timeout_s):
                 await tracker.wait_until_drained()
 
         try:
             await self._call(drain)
         except TimeoutError:
-            message = f"cluster {name} still gets traffic after {self.timeout_s:g} s"
+            message = f"cluster {cluster_name} still gets traffic after {self.timeout_s:g} s"
             if not force:
                 raise InstallError(
                     f"{message}. It stays drained and installed. Stop the clients that use its address "
@@ -150,7 +155,7 @@ class FleetApi:
                 ) from None
             self.progress(f"warning: {message}")
 
-    async def deregister(self, member: Member, addresses: FleetAddresses) -> None:
+    async def deregister(self, member: FleetMember, addresses: FleetAddresses) -> None:
         """Delete a cluster's name server, Witnesses, drain and Cluster resource."""
 
         async def deregister(client: ApiClient) -> None:
@@ -181,12 +186,12 @@ async def _status(client: ApiClient) -> FleetStatus:
     return msgspec.convert(await client.get("status"), FleetStatus)
 
 
-def _drain_request(name: str) -> dict[str, object]:
-    return {"cluster": name, "action": "drain", "reason": _REASON}
+def _drain_request(cluster_name: str) -> dict[str, object]:
+    return {"cluster": cluster_name, "action": "drain", "reason": _REASON}
 
 
-async def _is_active(client: ApiClient, name: str) -> bool:
-    clusters = await client.get("documents", kind="Cluster", name=name)
+async def _is_active(client: ApiClient, cluster_name: str) -> bool:
+    clusters = await client.get("documents", kind="Cluster", name=cluster_name)
     return any(cluster["spec"].get("state") == "active" for cluster in clusters)
 
 

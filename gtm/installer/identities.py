@@ -54,7 +54,11 @@ async def ensure_identities(
 
 
 def plan_secrets(
-    fleet: FleetFile, domains: Sequence[TrustDomain], stored: FleetSecrets, *, import_dir: Path | None = None
+    fleet: FleetFile,
+    domains: Sequence[TrustDomain],
+    stored_secrets: FleetSecrets,
+    *,
+    import_dir: Path | None = None,
 ) -> dict[SecretRef, SecretData]:
     """Return all Secrets. A stored CA overrides `import_dir`, because it may have been rotated."""
     if import_dir and not import_dir.is_dir():
@@ -62,18 +66,18 @@ def plan_secrets(
     now = datetime.now(UTC)
     desired: dict[SecretRef, SecretData] = {}
     for domain in domains:
-        authority = stored_ca(domain, stored) or _import_ca(domain, import_dir)
+        authority = stored_ca(domain, stored_secrets) or _import_ca(domain, import_dir)
         if authority is None:
-            _check_unused(fleet, domain, stored)
+            _check_unused(fleet, domain, stored_secrets)
             authority = VersionedCa(CaSecret.create(domain.name, now))
-        desired |= desired_secrets(domain, authority, stored, now)
+        desired |= desired_secrets(domain, authority, stored_secrets, now)
     return desired
 
 
 def _import_ca(domain: TrustDomain, import_dir: Path | None) -> VersionedCa | None:
-    if import_dir is None or not (import_dir / domain.owner).is_dir():
+    if import_dir is None or not (import_dir / domain.cluster_or_control).is_dir():
         return None
-    key_store = CaKeyStore.open(import_dir / domain.owner)
+    key_store = CaKeyStore.open(import_dir / domain.cluster_or_control)
     if len(key_store.bundle.x509_authorities) > 1:
         raise ConfigError([f"{key_store.directory}: a root rotation is in progress; let it finish first"])
     ca = CaSecret((key_store.root.certificate,), key_store.root.key)
@@ -84,13 +88,13 @@ def _import_ca(domain: TrustDomain, import_dir: Path | None) -> VersionedCa | No
     return VersionedCa(ca)
 
 
-def _check_unused(fleet: FleetFile, domain: TrustDomain, stored: FleetSecrets) -> None:
+def _check_unused(fleet: FleetFile, domain: TrustDomain, stored_secrets: FleetSecrets) -> None:
     """Raise ConfigError if existing processes would not trust a new CA."""
-    fix = f"pass --import-keys DIR, where DIR/{domain.owner} is that CA's directory"
+    fix = f"pass --import-keys DIR, where DIR/{domain.cluster_or_control} is that CA's directory"
     for secret in domain.secrets:
-        if secret in stored:
+        if secret in stored_secrets:
             cause = f"{secret} exists, but no cluster has the key of the CA of {domain.name}"
             raise ConfigError([f"{cause}; {fix} (for install.sh, DIR is its GTM_WORK)"])
-    if fleet.etcd and domain.owner == CONTROL:
+    if fleet.etcd and domain.cluster_or_control == CONTROL:
         cause = f"etcd: an existing etcd must already trust the CA of {domain.name}"
         raise ConfigError([f"{cause}; {fix} (see docs/operations/existing-etcd.md)"])

@@ -34,7 +34,7 @@ async def check_image_pulls(
             for name in image.get("names") or ()
         }
         pods = {
-            container["image"]: _pull_pod(spec, container, fleet.namespace)
+            container["image"]: _image_pull_pod(spec, container, fleet.namespace)
             for spec in pod_specs(await preview_manifests(fleet, cluster))
             for container in spec["containers"]
             if _short_name(container["image"]) not in cached
@@ -69,12 +69,14 @@ async def _run_pods(
 
 
 async def _wait_for_pulls(
-    cluster: ClusterClient, names: Sequence[str], selector: str, progress: Progress, timeout_s: float
+    cluster: ClusterClient, pod_names: Sequence[str], selector_flag: str, progress: Progress, timeout_s: float
 ) -> None:
     async def find_obstacle() -> str:
-        pods = await cluster.list_objects("pods", selector)
+        pods = await cluster.list_objects("pods", selector_flag)
         pending = [
-            pod for pod in pods if f"pod/{pod['metadata']['name']}" in names and not _is_pulled(cluster, pod)
+            pod
+            for pod in pods
+            if f"pod/{pod['metadata']['name']}" in pod_names and not _is_pulled(cluster, pod)
         ]
         if not pending:
             return ""
@@ -97,7 +99,7 @@ def _is_pulled(cluster: ClusterClient, pod: Manifest) -> bool:
     return not waiting or waiting.get("reason") in _START_FAILURES
 
 
-def _pull_pod(spec: Manifest, container: Manifest, fleet_namespace: str) -> Manifest:
+def _image_pull_pod(pod_spec: Manifest, container: Manifest, fleet_namespace: str) -> Manifest:
     check: Manifest = {
         "name": "check",
         "command": ["true"],
@@ -117,7 +119,7 @@ def _pull_pod(spec: Manifest, container: Manifest, fleet_namespace: str) -> Mani
             "restartPolicy": "Never",
             "automountServiceAccountToken": False,
             "containers": [check],
-            **{key: spec[key] for key in _INHERITED_FIELDS if key in spec},
+            **{key: pod_spec[key] for key in _INHERITED_FIELDS if key in pod_spec},
         },
     }
 

@@ -25,12 +25,12 @@ class IncidentBaseline(msgspec.Struct, frozen=True, kw_only=True):
     """The plan time at which an older manager was asked. It reported only some kinds of incident."""
 
 
-def incident_baseline(status: FleetStatus, expected_ids: Iterable[str] = ()) -> IncidentBaseline:
+def incident_baseline(status: FleetStatus, expected_incident_ids: Iterable[str] = ()) -> IncidentBaseline:
     if status.incidents is None:
-        known = frozenset({*status.alarms, *expected_ids})
+        known = frozenset({*status.alarms, *expected_incident_ids})
         return IncidentBaseline(incident_ids=known, unreported_until_s=status.plan_time)
     active_ids = (incident.id for incident in status.incidents)
-    return IncidentBaseline(incident_ids=frozenset({*active_ids, *expected_ids}))
+    return IncidentBaseline(incident_ids=frozenset({*active_ids, *expected_incident_ids}))
 
 
 def new_incident_summaries(status: FleetStatus, baseline: IncidentBaseline) -> list[str]:

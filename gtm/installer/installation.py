@@ -17,7 +17,14 @@ from gtm.installer.incident_baseline import (
 from gtm.installer.plan import FleetState, InstallPlan, check_helm_ownership, desired_values, plan_changes
 from gtm.installer.preflight import check_clusters
 from gtm.installer.releases import InstalledRelease, Release, install_release
-from gtm.installer.state import ClusterState, FleetRecord, Member, UnverifiedUpgrade, read_state, write_record
+from gtm.installer.state import (
+    ClusterState,
+    FleetMember,
+    FleetRecord,
+    UnverifiedUpgrade,
+    read_state,
+    write_record,
+)
 from gtm.installer.uninstall_checks import injected_pod_warnings
 from gtm.installer.workloads import wait_for_workloads
 from gtm.model.errors import ConfigError
@@ -42,7 +49,7 @@ class ApplyOptions:
     stop_after: Stage | None = None
     wait: bool = True
     force: bool = False
-    forgotten: frozenset[str] = frozenset()
+    forgotten_clusters: frozenset[str] = frozenset()
 
     @property
     def changes_workloads(self) -> bool:
@@ -51,7 +58,7 @@ class ApplyOptions:
 
 @dataclass(slots=True, kw_only=True)
 class Installation:
-    """A fleet during a change. The stages keep `states` and `removals` up to date."""
+    """A fleet during a change. The stages keep `states` and `pending_removals` up to date."""
 
     fleet: FleetFile
     options: ApplyOptions
@@ -59,7 +66,7 @@ class Installation:
     progress: Progress
     plan: InstallPlan
     states: FleetState
-    removals: list[Member]
+    pending_removals: list[FleetMember]
     """The clusters that are still to be removed."""
     removed_states: Mapping[str, ClusterState] = field(default_factory=dict)
     known_incidents: IncidentBaseline | None = None
@@ -77,7 +84,7 @@ class Installation:
         """Return the clusters with an installed etcd member, including those still to be removed."""
         leaving = [
             member.client(self.fleet.namespace)
-            for member in self.removals
+            for member in self.pending_removals
             if member.name in self.removed_states and self.removed_states[member.name].etcd_member
         ]
         return [cluster for cluster in self.clusters if self.states[cluster.name].etcd_member] + leaving
@@ -86,7 +93,11 @@ class Installation:
         """Return the cluster that manages etcd's users: one that is installed already, if there is one."""
         sites = [cluster for cluster in self.clusters if cluster.spec.control_plane]
         return min(
-            sites, key=lambda site: (site.name in self.plan.joining_etcd, site.name in self.plan.added)
+            sites,
+            key=lambda site: (
+                site.name in self.plan.clusters_joining_etcd,
+                site.name in self.plan.added_clusters,
+            ),
         )
 
     def values(self, cluster: ClusterClient, release: Release) -> HelmValues:
@@ -125,19 +136,19 @@ class Installation:
         record = FleetRecord(
             domain=self.fleet.domain,
             cluster=cluster.name,
-            members=(*self._members(), *self.removals) if cluster.spec.control_plane else (),
+            members=(*self._members(), *self.pending_removals) if cluster.spec.control_plane else (),
             unverified_upgrade=unverified_upgrade,
         )
         if record != self.states[cluster.name].record:
             await write_record(cluster, record)
             self.states[cluster.name].record = record
 
-    def _members(self) -> list[Member]:
+    def _members(self) -> list[FleetMember]:
         return [
-            Member(
+            FleetMember(
                 name=spec.name,
                 region=spec.region,
-                uid=self.states[spec.name].uid,
+                uid=self.states[spec.name].kube_system_uid,
                 context=spec.context,
                 kubeconfig=str(spec.kubeconfig) if spec.kubeconfig else None,
                 control_plane=spec.control_plane,
@@ -155,19 +166,19 @@ async def inspect_fleet(
     for warning in await check_clusters(fleet, clusters):
         progress(f"warning: {warning}")
     states = await in_parallel(clusters, read_state)
-    plan = plan_changes(fleet, states, options.forgotten)
+    plan = plan_changes(fleet, states, options.forgotten_clusters)
     removed_states = {
         member.name: await _read_removed_state(fleet, member, states)
-        for member in plan.removed
-        if member.name not in options.forgotten
+        for member in plan.removed_members
+        if member.name not in options.forgotten_clusters
     }
     if options.changes_workloads:
         check_helm_ownership({**states, **removed_states})
-    if not options.wait and (plan.removed or plan.joining_etcd):
+    if not options.wait and (plan.removed_members or plan.clusters_joining_etcd):
         raise ConfigError(["--no-wait: removing a cluster or adding an etcd member requires waiting"])
     await check_identities(fleet, clusters, import_dir=options.import_dir)
     # An added cluster may take over the traffic, so the drain is then checked only when it starts.
-    if plan.is_live and not plan.added and not options.force:
+    if plan.is_fleet_live and not plan.added_clusters and not options.force:
         for name in removed_states:
             await api.check_drain(name)
     return Installation(
@@ -177,7 +188,7 @@ async def inspect_fleet(
         progress=progress,
         plan=plan,
         states=states,
-        removals=list(plan.removed),
+        pending_removals=list(plan.removed_members),
         removed_states=removed_states,
     )
 
@@ -185,27 +196,31 @@ async def inspect_fleet(
 async def plan_warnings(installation: Installation) -> list[str]:
     """Return the risks to traffic that the operator must see before the first change."""
     warnings = []
-    if installation.plan.is_live and installation.options.changes_workloads and not installation.options.wait:
+    if (
+        installation.plan.is_fleet_live
+        and installation.options.changes_workloads
+        and not installation.options.wait
+    ):
         warnings.append(
             "with --no-wait, an upgrade restarts pods in all clusters at once. etcd can lose its quorum, "
             "and requests can fail. Omit the flag to upgrade one cluster at a time."
         )
-    for member in installation.removals:
+    for member in installation.pending_removals:
         if member.name in installation.removed_states:
             warnings += await injected_pod_warnings(member.client(installation.fleet.namespace))
     return warnings
 
 
-async def _read_removed_state(fleet: FleetFile, member: Member, states: FleetState) -> ClusterState:
+async def _read_removed_state(fleet: FleetFile, member: FleetMember, states: FleetState) -> ClusterState:
     try:
         state = await read_state(member.client(fleet.namespace))
     except CommandFailed as error:
         problem = f"is unreachable: {error.stderr}"
     else:
-        is_reused = any(other.uid == state.uid for other in states.values())
+        is_reused = any(other.kube_system_uid == state.kube_system_uid for other in states.values())
         if state.record and (state.record.cluster, state.record.domain) != (member.name, fleet.domain):
             is_reused = True
-        if state.uid == member.uid and not is_reused:
+        if state.kube_system_uid == member.uid and not is_reused:
             return state
         problem = "now points to another cluster or installation"
     raise ConfigError(

@@ -41,26 +41,26 @@ def _describe_region_losses(fleet: FleetFile) -> Iterator[str]:
             yield _describe_loss(f"region {region}", _consequences(fleet, names))
 
 
-def _describe_loss(subject: str, consequences: str) -> str:
+def _describe_loss(lost_cluster_or_region: str, consequences: str) -> str:
     if consequences:
-        return f"warning: if {subject} is lost, {consequences}"
-    return f"This layout survives the loss of {subject}, with automatic failover."
+        return f"warning: if {lost_cluster_or_region} is lost, {consequences}"
+    return f"This layout survives the loss of {lost_cluster_or_region}, with automatic failover."
 
 
-def _consequences(fleet: FleetFile, lost: Collection[str]) -> str:
+def _consequences(fleet: FleetFile, lost_clusters: Collection[str]) -> str:
     """Return the effects of losing these clusters, or '' if the fleet keeps working."""
     dns_sites = {site.name for site in fleet.control_plane_clusters if process_names(fleet, site, "dns")}
-    obstacle = _failover_obstacle(fleet, lost)
-    if dns_sites and dns_sites.issubset(lost):
+    obstacle = _failover_obstacle(fleet, lost_clusters)
+    if dns_sites and dns_sites.issubset(lost_clusters):
         return f"{obstacle} No name server remains." if obstacle else "no name server remains."
     if obstacle and dns_sites:
         return f"{obstacle} DNS answers still move, except for services with `withoutQuorum: hold`."
     return obstacle
 
 
-def _failover_obstacle(fleet: FleetFile, lost: Collection[str]) -> str:
-    survivors = [cluster for cluster in fleet.clusters if cluster.name not in lost]
-    members = [cluster for cluster in fleet.etcd_clusters if cluster.name not in lost]
+def _failover_obstacle(fleet: FleetFile, lost_clusters: Collection[str]) -> str:
+    survivors = [cluster for cluster in fleet.clusters if cluster.name not in lost_clusters]
+    members = [cluster for cluster in fleet.etcd_clusters if cluster.name not in lost_clusters]
     if fleet.etcd_clusters and 2 * len(members) <= len(fleet.etcd_clusters):
         return "etcd loses its quorum. The other gateways keep serving with their last routing plan."
     if not any(cluster.control_plane for cluster in survivors):

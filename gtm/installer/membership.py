@@ -13,7 +13,7 @@ from gtm.installer.etcd_members import EtcdMembers, connect_to_member, peer_url
 from gtm.installer.installation import Installation
 from gtm.installer.polling import wait_until_clear
 from gtm.installer.releases import MANAGER
-from gtm.installer.state import Member
+from gtm.installer.state import FleetMember
 from gtm.installer.tunnel import port_forward
 from gtm.installer.uninstall import uninstall_cluster
 from gtm.installer.values import ETCD_CLIENT_PORT, with_initial_cluster
@@ -43,10 +43,10 @@ async def join_etcd(installation: Installation, cluster: ClusterClient) -> None:
     await _change_members(installation, [*voters, cluster], lambda members: members.promote(url))
 
 
-async def remove_cluster(installation: Installation, member: Member) -> None:
+async def remove_cluster(installation: Installation, member: FleetMember) -> None:
     """Drain and uninstall a cluster. It stays in the records until the end, so the next run can continue."""
     options, progress = installation.options, installation.progress
-    is_reachable = member.name not in options.forgotten
+    is_reachable = member.name not in options.forgotten_clusters
     if is_reachable:
         progress(f"  {member.name}: draining")
         await installation.api.drain(member.name, force=options.force)
@@ -61,7 +61,7 @@ async def remove_cluster(installation: Installation, member: Member) -> None:
     job = await etcd_users.remove_agent_job(site, installation.values(site, MANAGER), member.name)
     await etcd_users.start_job(site, job)
     await etcd_users.finish_job(installation.fleet, site, options.timeout_s, progress)
-    installation.removals.remove(member)
+    installation.pending_removals.remove(member)
     await installation.save_records()
     progress(f"  {member.name}: removed")
     if member.control_plane:
@@ -70,7 +70,7 @@ async def remove_cluster(installation: Installation, member: Member) -> None:
         )
 
 
-async def remove_etcd_member(installation: Installation, member: Member) -> None:
+async def remove_etcd_member(installation: Installation, member: FleetMember) -> None:
     if member.addresses.etcd:
         voters = [voter for voter in installation.etcd_clusters() if voter.name != member.name]
         await _change_members(
@@ -81,7 +81,7 @@ async def remove_etcd_member(installation: Installation, member: Member) -> None
 async def _change_members(
     installation: Installation,
     clusters: Sequence[ClusterClient],
-    change: Callable[[EtcdMembers], Awaitable[None]],
+    apply_change: Callable[[EtcdMembers], Awaitable[None]],
 ) -> None:
     """Send a change to each member in turn, until one accepts it."""
     credentials = await _root_credentials(installation)
@@ -94,7 +94,7 @@ async def _change_members(
                     port_forward(cluster, f"pod/{_ETCD_POD}", ETCD_CLIENT_PORT) as address,
                     connect_to_member(address, credentials) as members,
                 ):
-                    await change(members)
+                    await apply_change(members)
                 return ""
             except grpc.aio.AioRpcError as error:
                 errors.append(f"{cluster.name}: {error.details()}")

@@ -71,13 +71,13 @@ async def uninstall_permission_errors(cluster: ClusterClient, manifests: Sequenc
 
 
 async def _is_cluster_admin(cluster: ClusterClient) -> bool:
-    return not await _denied(cluster, [Permission("*", "*.*")])
+    return not await _denied_permissions(cluster, [Permission("*", "*.*")])
 
 
 async def _permission_errors(cluster: ClusterClient, resource_verbs: Iterable[tuple[str, str]]) -> list[str]:
     required = {Permission(verb, resource) for resource, verbs in resource_verbs for verb in verbs.split()}
     denied_verbs = defaultdict[str, list[str]](list)
-    for verb, resource in await _denied(cluster, sorted(required)):
+    for verb, resource in await _denied_permissions(cluster, sorted(required)):
         denied_verbs[resource].append(verb)
     if not denied_verbs:
         return []
@@ -94,15 +94,15 @@ async def _escalation_errors(cluster: ClusterClient, manifests: Sequence[Manifes
         return []
     try:
         await cluster.kubectl(
-            "apply", "--dry-run=server", "--validate=false", "--filename=-", stdin=_as_list(roles)
+            "apply", "--dry-run=server", "--validate=false", "--filename=-", stdin=_to_list_json(roles)
         )
     except CommandFailed as error:
         return [f"your user may not grant the permissions that gtm's pods need: {error.stderr}"]
     return []
 
 
-async def _denied(cluster: ClusterClient, permissions: Sequence[Permission]) -> list[Permission]:
-    reviews = _as_list([_access_review(permission, cluster.namespace) for permission in permissions])
+async def _denied_permissions(cluster: ClusterClient, permissions: Sequence[Permission]) -> list[Permission]:
+    reviews = _to_list_json([_access_review(permission, cluster.namespace) for permission in permissions])
     template = '--output=jsonpath={.status.allowed}{"\\n"}'
     output = await cluster.kubectl("create", "--filename=-", "--validate=false", template, stdin=reviews)
     results = zip(permissions, output.split(), strict=True)
@@ -133,5 +133,5 @@ def _resource_name(manifest: Manifest) -> str:
     return f"{plural}.{group}" if group else plural
 
 
-def _as_list(manifests: Sequence[Manifest]) -> str:
+def _to_list_json(manifests: Sequence[Manifest]) -> str:
     return json.dumps({"apiVersion": "v1", "kind": "List", "items": manifests})

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from gtm.installer.addresses import FleetAddresses
 from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
 from gtm.installer.releases import AGENT, MANAGER, Release
-from gtm.installer.state import ClusterState, Member
+from gtm.installer.state import ClusterState, FleetMember
 from gtm.installer.values import override_errors, release_values, with_initial_cluster
 from gtm.model.errors import ConfigError, GuardRefused
 
@@ -19,17 +19,19 @@ FleetState = Mapping[str, ClusterState]
 class InstallPlan:
     """The membership changes that make the fleet match its file."""
 
-    is_live: bool
+    is_fleet_live: bool
     """Whether any agent is installed. A live fleet changes one cluster at a time."""
-    added: tuple[str, ...]
+    added_clusters: tuple[str, ...]
     """The clusters whose installation is missing or incomplete."""
-    joining_etcd: tuple[str, ...]
+    clusters_joining_etcd: tuple[str, ...]
     """The clusters whose member joins a running etcd, instead of founding one."""
-    removed: tuple[Member, ...]
+    removed_members: tuple[FleetMember, ...]
 
 
-def plan_changes(fleet: FleetFile, states: FleetState, forgotten: Collection[str] = ()) -> InstallPlan:
-    """Return the plan. `forgotten` names removed clusters that no longer exist.
+def plan_changes(
+    fleet: FleetFile, states: FleetState, forgotten_clusters: Collection[str] = ()
+) -> InstallPlan:
+    """Return the plan. `forgotten_clusters` names removed clusters that no longer exist.
 
     Raises ConfigError if the file contradicts the installation, and GuardRefused if it endangers etcd.
     """
@@ -53,13 +55,15 @@ def plan_changes(fleet: FleetFile, states: FleetState, forgotten: Collection[str
     if is_live:
         errors += _endpoint_errors(fleet, states)
     errors += [
-        f"--forget {name}: remove it from the fleet file first" for name in forgotten if name in states
+        f"--forget {name}: remove it from the fleet file first"
+        for name in forgotten_clusters
+        if name in states
     ]
     if errors:
         raise ConfigError(errors)
     removed = tuple(member for name, member in members.items() if name not in states)
     if is_live:
-        _check_quorum(states, removed, forgotten)
+        _check_quorum(states, removed, forgotten_clusters)
     if not members:
         _check_adoption(states)
     added = tuple(
@@ -70,16 +74,21 @@ def plan_changes(fleet: FleetFile, states: FleetState, forgotten: Collection[str
     joining_etcd = tuple(
         spec.name
         for spec in fleet.etcd_clusters
-        if spec.name in added and not _is_founder(spec.name, states, is_live=is_live)
+        if spec.name in added and not _is_initial_etcd_member(spec.name, states, is_fleet_live=is_live)
     )
-    return InstallPlan(is_live=is_live, added=added, joining_etcd=joining_etcd, removed=removed)
+    return InstallPlan(
+        is_fleet_live=is_live,
+        added_clusters=added,
+        clusters_joining_etcd=joining_etcd,
+        removed_members=removed,
+    )
 
 
 def check_helm_ownership(states: FleetState) -> None:
     """Raise GuardRefused if another tool deployed the pods. The quorum checks read only Helm's releases."""
     for name, state in states.items():
         for release in (MANAGER, AGENT):
-            if release.name in state.workload_instances and not state.workload_values(release):
+            if release.name in state.workload_release_names and not state.workload_values(release):
                 raise GuardRefused(
                     f"cluster {name}: another tool, such as Argo CD, deployed {release.chart}, so this "
                     "command cannot protect etcd's quorum. Nothing was changed. "
@@ -92,7 +101,7 @@ def desired_values(
 ) -> dict[Release, HelmValues]:
     """Return a cluster's values. The initial etcd cluster stays fixed, so new members restart no others."""
     values = release_values(fleet, spec, addresses)
-    installed = states[spec.name].etcd_member or _first_founder(states)
+    installed = states[spec.name].etcd_member or _first_initial_etcd_member(states)
     if installed and spec in fleet.etcd_clusters:
         values[MANAGER] = with_initial_cluster(values[MANAGER], installed["members"], installed["state"])
     return values
@@ -102,7 +111,7 @@ def describe_plan(fleet: FleetFile, states: FleetState, plan: InstallPlan) -> It
     """Yield the action for each cluster, and its warnings."""
     addresses = {name: state.addresses for name, state in states.items()}
     for spec in fleet.clusters:
-        if spec.name in plan.added:
+        if spec.name in plan.added_clusters:
             parts = ["an etcd member"] if spec in fleet.etcd_clusters else []
             parts += ["managers", "DNS nodes"] if spec.control_plane else []
             yield f"{spec.name}: install {', '.join([*parts, 'the agent'])} and gateways"
@@ -110,7 +119,7 @@ def describe_plan(fleet: FleetFile, states: FleetState, plan: InstallPlan) -> It
             yield from _describe_upgrade(
                 spec.name, states[spec.name], desired_values(fleet, spec, states, addresses)
             )
-    for member in plan.removed:
+    for member in plan.removed_members:
         etcd_step = ", remove its etcd member" if member.addresses.etcd else ""
         yield f"{member.name}: drain{etcd_step}, uninstall, and delete its volumes and keys"
         if member.addresses.dns:
@@ -118,24 +127,29 @@ def describe_plan(fleet: FleetFile, states: FleetState, plan: InstallPlan) -> It
                 f"warning: the name server at {member.addresses.dns} will stop. "
                 f"Remove it from the delegation of {fleet.zone_origin} first."
             )
-    if fleet.etcd and not plan.is_live:
+    if fleet.etcd and not plan.is_fleet_live:
         yield "existing etcd: create gtm's users and enable authentication"
         yield "warning: etcd will then reject every other client that has no etcd user."
 
 
-def _describe_upgrade(name: str, state: ClusterState, desired: Mapping[Release, HelmValues]) -> Iterator[str]:
+def _describe_upgrade(
+    cluster_name: str, state: ClusterState, desired: Mapping[Release, HelmValues]
+) -> Iterator[str]:
     changed = {
         release: values
         for release, values in desired.items()
         if not state.releases[release].matches(release, values)
     }
     if not changed:
-        yield f"{name}: up to date"
+        yield f"{cluster_name}: up to date"
     for release, values in changed.items():
         action = "upgrade" if state.record else "adopt and upgrade"
-        yield f"{name}: {action} {release.chart} (image tag {values['image']['tag']})"
+        yield f"{cluster_name}: {action} {release.chart} (image tag {values['image']['tag']})"
         if dropped := ", ".join(_dropped_paths(state.releases[release].values, values)):
-            yield f"warning: {name}: these Helm values are not in the file, and will be reset: {dropped}"
+            yield (
+                f"warning: {cluster_name}: these Helm values are not in the file, and will be "
+                f"reset: {dropped}"
+            )
 
 
 def _dropped_paths(installed: HelmValues, desired: HelmValues) -> Iterator[str]:
@@ -147,7 +161,7 @@ def _dropped_paths(installed: HelmValues, desired: HelmValues) -> Iterator[str]:
 
 
 def _identity_errors(
-    fleet: FleetFile, spec: FleetCluster, state: ClusterState, member: Member | None
+    fleet: FleetFile, spec: FleetCluster, state: ClusterState, member: FleetMember | None
 ) -> Iterator[str]:
     installed = state.workload_values(AGENT).get("trustDomain")
     if state.record:
@@ -157,7 +171,7 @@ def _identity_errors(
             f"its context points to the installation {installed}, not {fleet.trust_domain(spec.name)}. "
             "Correct the context. The name and domain of an installed cluster cannot change."
         )
-    elif member and member.uid != state.uid:
+    elif member and member.uid != state.kube_system_uid:
         yield (
             "its context points to another Kubernetes cluster than before. Correct the context. If the "
             f"cluster was rebuilt, apply the file without it and with `--forget {spec.name}`, then add it."
@@ -203,17 +217,19 @@ def _endpoint_errors(fleet: FleetFile, states: FleetState) -> Iterator[str]:
         )
 
 
-def _check_quorum(states: FleetState, removed: Collection[Member], forgotten: Collection[str]) -> None:
+def _check_quorum(
+    states: FleetState, removed_members: Collection[FleetMember], forgotten_clusters: Collection[str]
+) -> None:
     if not any(state.workload_values(MANAGER) for state in states.values()):
         raise GuardRefused(
             "the file keeps none of the installed control plane clusters, which would break etcd's quorum. "
             "Nothing was changed. Add the new clusters first, then remove the old ones one at a time."
         )
-    leaving = sorted(member.name for member in removed if member.addresses.etcd)
+    leaving = sorted(member.name for member in removed_members if member.addresses.etcd)
     staying = sum(1 for state in states.values() if state.etcd_member)
     if not leaving or staying > len(leaving):
         return
-    if staying == len(leaving) == 1 and leaving[0] not in forgotten:
+    if staying == len(leaving) == 1 and leaving[0] not in forgotten_clusters:
         return  # Both members are present to agree on the removal.
     raise GuardRefused(
         f"the file removes {len(leaving)} of {staying + len(leaving)} etcd members ({', '.join(leaving)}), "
@@ -235,13 +251,13 @@ def _check_adoption(states: FleetState) -> None:
         )
 
 
-def _first_founder(states: FleetState) -> HelmValues:
+def _first_initial_etcd_member(states: FleetState) -> HelmValues:
     members = (state.etcd_member for state in states.values())
     return next((member for member in members if member.get("state") == "new"), {})
 
 
-def _is_founder(name: str, states: FleetState, *, is_live: bool) -> bool:
-    if member := states[name].etcd_member:
+def _is_initial_etcd_member(cluster_name: str, states: FleetState, *, is_fleet_live: bool) -> bool:
+    if member := states[cluster_name].etcd_member:
         return bool(member["state"] == "new")
-    founder = _first_founder(states)
-    return not is_live and (not founder or name in founder["members"])
+    founder = _first_initial_etcd_member(states)
+    return not is_fleet_live and (not founder or cluster_name in founder["members"])

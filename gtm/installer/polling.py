@@ -12,9 +12,9 @@ _REPORT_S = 30.0
 
 
 async def wait_until_clear(
-    find_obstacle: Callable[[], Awaitable[str]], timeout_s: float, progress: Progress, fix: str
+    find_obstacle: Callable[[], Awaitable[str]], timeout_s: float, progress: Progress, fix_hint: str
 ) -> None:
-    """Call `find_obstacle` until it returns ''. Raises InstallError with the last obstacle and `fix`."""
+    """Call `find_obstacle` until it returns ''. Raises InstallError with the last obstacle and `fix_hint`."""
     started_at = reported_at = time.monotonic()
     while True:
         try:
@@ -25,7 +25,7 @@ async def wait_until_clear(
             return
         now = time.monotonic()
         if now - started_at >= timeout_s:
-            raise InstallError(f"{obstacle}\nStopped after {timeout_s:g} s. {fix}")
+            raise InstallError(f"{obstacle}\nStopped after {timeout_s:g} s. {fix_hint}")
         if now - reported_at >= _REPORT_S:
             progress(f"  waiting: {obstacle}")
             reported_at = now

@@ -82,9 +82,9 @@ async def _check_distinct(clusters: Sequence[ClusterClient]) -> None:
             raise ConfigError([f"{problem}. Correct their contexts. Nothing was changed."])
 
 
-async def _list_if_allowed(cluster: ClusterClient, kinds: str) -> list[Manifest]:
+async def _list_if_allowed(cluster: ClusterClient, resource_kinds: str) -> list[Manifest]:
     try:
-        return await cluster.list_objects(kinds, "--all-namespaces")
+        return await cluster.list_objects(resource_kinds, "--all-namespaces")
     except CommandFailed as error:
         if "forbidden" not in error.stderr:
             raise

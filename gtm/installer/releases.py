@@ -54,7 +54,7 @@ class InstalledRelease:
     status: str = "deployed"
     description: str = ""
     revision: int = 1
-    started_s: float = 0.0
+    started_at: float = 0.0
 
     def matches(self, release: Release, values: HelmValues) -> bool:
         return self.status == "deployed" and self.description == release.description(values)
@@ -84,7 +84,7 @@ async def read_release(cluster: ClusterClient, release: Release) -> InstalledRel
         status=status["info"]["status"],
         description=status["info"].get("description", ""),
         revision=status["version"],
-        started_s=datetime.fromisoformat(status["info"]["last_deployed"]).timestamp(),
+        started_at=datetime.fromisoformat(status["info"]["last_deployed"]).timestamp(),
     )
 
 
@@ -108,22 +108,22 @@ async def _discard_abandoned_revision(cluster: ClusterClient, release: Release) 
     pending = await read_release(cluster, release)
     if pending is None or not pending.status.startswith("pending"):
         return
-    age_s = max(0.0, time.time() - pending.started_s)
+    age_s = max(0.0, time.time() - pending.started_at)
     await asyncio.sleep(max(0.0, _ABANDONED_AFTER_S - age_s))
     selector = f"owner=helm,name={release.name},version={pending.revision},status={pending.status}"
     await cluster.kubectl("delete", "secrets", f"--selector={selector}")
 
 
-async def parse_set_flag(flag: str, assignments: str) -> HelmValues:
+async def parse_set_flag(flag_name: str, assignments: str) -> HelmValues:
     """Return the values that Helm's `--set` makes of `assignments`. Raises ConfigError."""
     if not assignments:
         return {}
     with tempfile.TemporaryDirectory() as directory:
         _write_echo_chart(Path(directory))
         try:
-            output = await run_program(["helm", "template", directory, f"--set={assignments}"], flag)
+            output = await run_program(["helm", "template", directory, f"--set={assignments}"], flag_name)
         except CommandFailed as error:
-            raise ConfigError([f"{flag}: {error.stderr}"]) from None
+            raise ConfigError([f"{flag_name}: {error.stderr}"]) from None
     return dict(yaml.safe_load(output)["values"])
 
 

@@ -99,12 +99,12 @@ def _cluster_documents(
     fleet: FleetFile,
     spec: FleetCluster,
     addresses: FleetAddresses,
-    live: Mapping[str, _LiveCluster],
+    live_clusters: Mapping[str, _LiveCluster],
     progress: Progress,
 ) -> dict[str, list[Manifest]]:
     releases = release_values(fleet, spec, addresses)
     if spec in fleet.etcd_clusters:
-        releases[MANAGER] = _with_live_membership(releases[MANAGER], spec.name, live, progress)
+        releases[MANAGER] = _with_live_membership(releases[MANAGER], spec.name, live_clusters, progress)
     syncs_resources = MANAGER.with_defaults(releases.get(MANAGER, {}))["documents"]["enabled"]
     namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": fleet.namespace}}
     documents = {f"{release.name}-values.yaml": [values] for release, values in releases.items()}
@@ -113,16 +113,18 @@ def _cluster_documents(
 
 
 def _with_live_membership(
-    values: HelmValues, name: str, live: Mapping[str, _LiveCluster], progress: Progress
+    values: HelmValues, cluster_name: str, live_clusters: Mapping[str, _LiveCluster], progress: Progress
 ) -> HelmValues:
     """Keep an installed member's flags, so that a new member does not restart all others at once."""
-    if flags := live[name].etcd_flags:
+    if flags := live_clusters[cluster_name].etcd_flags:
         return with_initial_cluster(values, _initial_members(flags), flags["--initial-cluster-state"])
     member = values["etcd"]["member"]
-    installed = [_initial_members(cluster.etcd_flags) for cluster in live.values() if cluster.etcd_flags]
+    installed = [
+        _initial_members(cluster.etcd_flags) for cluster in live_clusters.values() if cluster.etcd_flags
+    ]
     if all(members == member["members"] for members in installed):
         return values
-    progress(f"warning: {name} joins a running etcd. Run `etcdctl member add` before you sync it.")
+    progress(f"warning: {cluster_name} joins a running etcd. Run `etcdctl member add` before you sync it.")
     return with_initial_cluster(values, member["members"], "existing")
 
 
@@ -131,14 +133,14 @@ def _initial_members(etcd_flags: Mapping[str, str]) -> dict[str, str]:
     return {name: urlsplit(url).hostname or "" for name, url in peers}
 
 
-def _write_files(directory: Path, texts: Mapping[str, str]) -> None:
-    for name, text in texts.items():
+def _write_files(directory: Path, text_by_file_name: Mapping[str, str]) -> None:
+    for name, text in text_by_file_name.items():
         if "PRIVATE KEY-----" in " ".join(text.split()):
             raise ConfigError(
                 [f"{name} would contain a private key. Move it from the Helm values to a Secret."]
             )
     try:
-        for name, text in texts.items():
+        for name, text in text_by_file_name.items():
             (directory / name).parent.mkdir(parents=True, exist_ok=True)
             (directory / name).write_text(text, encoding="utf-8")
         for release in (MANAGER, AGENT):

@@ -19,12 +19,12 @@ _IMAGE_REFERENCE = re.compile(
 )
 
 
-def version_errors(program: str, version: str, minimum: str) -> list[str]:
+def version_errors(program: str, version: str, min_version: str) -> list[str]:
     actual, required = (
-        [int(number) for number in re.findall(r"\d+", text)[:2]] for text in (version, minimum)
+        [int(number) for number in re.findall(r"\d+", text)[:2]] for text in (version, min_version)
     )
     if actual and actual < required:
-        return [f"{program} {version} is too old. Upgrade it to {minimum} or later."]
+        return [f"{program} {version} is too old. Upgrade it to {min_version} or later."]
     return []
 
 
@@ -34,10 +34,10 @@ def api_errors(manifests: Sequence[Manifest], api_versions: Collection[str]) -> 
             yield f"the Helm values need the kind {kind} ({version}). Install its operator first."
 
 
-def storage_errors(manifests: Sequence[Manifest], storage: Sequence[Manifest]) -> Iterator[str]:
-    """`storage` holds the cluster's StorageClasses and PersistentVolumes, and the namespace's claims."""
-    claims = {item["metadata"]["name"] for item in storage if item["kind"] == "PersistentVolumeClaim"}
-    classes = set(_usable_storage_classes(storage))
+def storage_errors(manifests: Sequence[Manifest], storage_objects: Sequence[Manifest]) -> Iterator[str]:
+    """`storage_objects` holds the StorageClasses and PersistentVolumes, and the namespace's claims."""
+    claims = {item["metadata"]["name"] for item in storage_objects if item["kind"] == "PersistentVolumeClaim"}
+    classes = set(_usable_storage_classes(storage_objects))
     available = ", ".join(sorted(classes - {""})) or "none"
     for manifest in manifests:
         workload = manifest["metadata"]["name"]
@@ -51,9 +51,9 @@ def storage_errors(manifests: Sequence[Manifest], storage: Sequence[Manifest]) -
                 )
 
 
-def _usable_storage_classes(storage: Sequence[Manifest]) -> Iterator[str]:
+def _usable_storage_classes(storage_objects: Sequence[Manifest]) -> Iterator[str]:
     """Yield the class names for which a claim gets a volume, and '' if a claim without a class does."""
-    for item in storage:
+    for item in storage_objects:
         if item["kind"] == "StorageClass":
             yield item["metadata"]["name"]
             annotations = item["metadata"].get("annotations", {})
@@ -84,9 +84,11 @@ def sidecar_ca_errors(manifests: Sequence[Manifest], secret_names: Collection[st
                 )
 
 
-def load_balancer_warnings(manifests: Sequence[Manifest], services: Sequence[Manifest]) -> Iterator[str]:
+def load_balancer_warnings(
+    manifests: Sequence[Manifest], existing_services: Sequence[Manifest]
+) -> Iterator[str]:
     """Only the existing Services show whether a cluster has a load balancer controller."""
-    balancers = _load_balancers(services)
+    balancers = _load_balancers(existing_services)
     has_address = any(service["status"].get("loadBalancer", {}).get("ingress") for service in balancers)
     if _load_balancers(manifests) and balancers and not has_address:
         yield "no Service of type LoadBalancer has an address. Check that a load balancer controller runs."

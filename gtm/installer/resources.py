@@ -18,17 +18,22 @@ _WITNESS_NAME = re.compile(rf"(?P<cluster>.+)-{MANAGER.name}-(manager|dns)-\d+")
 
 
 def fleet_resources(
-    fleet: FleetFile, addresses: FleetAddresses, stored: Sequence[Manifest] = ()
+    fleet: FleetFile, addresses: FleetAddresses, stored_resources: Sequence[Manifest] = ()
 ) -> list[Manifest]:
-    """Return the fleet's resources. Fields that the installer does not set keep their values in `stored`."""
-    resources = [_installed_cluster(fleet, spec, stored) for spec in fleet.clusters]
+    """Return the fleet's resources.
+
+    Fields that the installer does not set keep their values in `stored_resources`.
+    """
+    resources = [_installed_cluster(fleet, spec, stored_resources) for spec in fleet.clusters]
     for spec in fleet.control_plane_clusters:
         resources += [
-            merge_values(find_resource(stored, "Witness", witness["metadata"]["name"]) or {}, witness)
+            merge_values(
+                find_resource(stored_resources, "Witness", witness["metadata"]["name"]) or {}, witness
+            )
             for witness in _witnesses(fleet, spec, addresses)
         ]
     if name_servers(fleet, addresses):
-        resources.append(zone_resource(fleet, addresses, stored))
+        resources.append(zone_resource(fleet, addresses, stored_resources))
     return resources
 
 
@@ -39,23 +44,25 @@ def find_resource(resources: Sequence[Manifest], kind: str, name: str) -> Manife
     return None
 
 
-def cluster_resource(fleet: FleetFile, spec: FleetCluster, state: str) -> Manifest:
+def cluster_resource(fleet: FleetFile, spec: FleetCluster, lifecycle_state: str) -> Manifest:
     fields: Manifest = {
         "locality": {"region": spec.region},
         "trustDomain": fleet.trust_domain(spec.name),
-        "state": state,
+        "state": lifecycle_state,
     }
     if spec.coordinates:
         fields["coordinates"] = spec.coordinates.model_dump(mode="json", by_alias=True)
     resource = _resource("Cluster", spec.name, fields)
-    if state == "joining":
+    if lifecycle_state == "joining":
         resource["metadata"]["annotations"] = {_PENDING_ANNOTATION: "true"}
     return resource
 
 
-def _installed_cluster(fleet: FleetFile, spec: FleetCluster, stored: Sequence[Manifest]) -> Manifest:
+def _installed_cluster(
+    fleet: FleetFile, spec: FleetCluster, stored_resources: Sequence[Manifest]
+) -> Manifest:
     """Return an active Cluster, unless an operator has set another state."""
-    previous = find_resource(stored, "Cluster", spec.name)
+    previous = find_resource(stored_resources, "Cluster", spec.name)
     resource = merge_values(previous or {}, cluster_resource(fleet, spec, "active"))
     is_pending = resource["metadata"].get("annotations", {}).pop(_PENDING_ANNOTATION, None)
     if previous:
@@ -76,18 +83,18 @@ def name_servers(fleet: FleetFile, addresses: FleetAddresses) -> dict[str, str]:
 def zone_resource(
     fleet: FleetFile,
     addresses: FleetAddresses,
-    stored: Sequence[Manifest],
-    removed: FleetAddresses | None = None,
+    stored_resources: Sequence[Manifest],
+    removed_addresses: FleetAddresses | None = None,
 ) -> Manifest:
-    """Return the zone with the fleet's name servers, and without those of the `removed` clusters."""
+    """Return the zone with the fleet's name servers, and without those of the removed clusters."""
     origin = fleet.zone_origin
     servers = name_servers(fleet, addresses)
-    retired = {_name_server(fleet, name, hosts.dns) for name, hosts in (removed or {}).items()}
+    retired = {_name_server(fleet, name, hosts.dns) for name, hosts in (removed_addresses or {}).items()}
     replaced = {*servers, *retired}
     zone = _resource("DnsZone", origin.partition(".")[0], {"origin": origin})
-    if find_resource(stored, "DnsZone", zone["metadata"]["name"]):
+    if find_resource(stored_resources, "DnsZone", zone["metadata"]["name"]):
         zone["metadata"]["name"] = origin.replace(".", "-")
-    for resource in stored:
+    for resource in stored_resources:
         if resource["kind"] == "DnsZone" and resource["spec"]["origin"].rstrip(".") == origin:
             zone = merge_values(resource)
     spec = zone["spec"]
@@ -116,7 +123,9 @@ def zone_resource(
     return zone
 
 
-def obsolete_witnesses(fleet: FleetFile, stored: Sequence[Manifest], clusters: Collection[str]) -> list[str]:
+def obsolete_witnesses(
+    fleet: FleetFile, stored_resources: Sequence[Manifest], clusters: Collection[str]
+) -> list[str]:
     """Return the stored Witnesses of `clusters` whose pods are no longer part of the fleet."""
     desired = {
         name
@@ -124,7 +133,7 @@ def obsolete_witnesses(fleet: FleetFile, stored: Sequence[Manifest], clusters: C
         for role in ("manager", "dns")
         for name in process_names(fleet, spec, role)
     }
-    names = {resource["metadata"]["name"] for resource in stored if resource["kind"] == "Witness"}
+    names = {resource["metadata"]["name"] for resource in stored_resources if resource["kind"] == "Witness"}
     matches = (_WITNESS_NAME.fullmatch(name) for name in sorted(names - desired))
     return [match[0] for match in matches if match and match["cluster"] in clusters]
 

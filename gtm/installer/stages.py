@@ -66,19 +66,21 @@ async def _issue_identities(installation: Installation) -> None:
 async def _install_control_plane(installation: Installation) -> None:
     plan = installation.plan
     sites = [cluster for cluster in installation.clusters if cluster.spec.control_plane]
-    new_sites = [site for site in sites if site.name in plan.added or not plan.is_live]
+    new_sites = [site for site in sites if site.name in plan.added_clusters or not plan.is_fleet_live]
     await resume_upgrade(installation)
     # Founding members need each other for a quorum, so none is awaited before all are installed.
     await in_parallel(
-        (site for site in new_sites if site.name not in plan.joining_etcd),
+        (site for site in new_sites if site.name not in plan.clusters_joining_etcd),
         lambda site: installation.install(site, MANAGER),
     )
     await _create_etcd_users(installation)
-    for member in installation.removals:
-        if member.name in installation.options.forgotten:  # etcd accepts no new member while one is down.
+    for member in installation.pending_removals:
+        if (
+            member.name in installation.options.forgotten_clusters
+        ):  # etcd accepts no new member while one is down.
             await remove_etcd_member(installation, member)
     for site in new_sites:
-        if site.name in plan.joining_etcd:
+        if site.name in plan.clusters_joining_etcd:
             await join_etcd(installation, site)
     await in_parallel(new_sites, lambda site: installation.wait_until_ready(site, MANAGER))
     for site in sites:
@@ -124,7 +126,7 @@ async def _apply_resources(installation: Installation) -> None:
         return
     await _update_addresses(installation)  # An upgrade may have added a Service.
     await installation.api.activate_clusters(installation.addresses)
-    for member in installation.plan.removed:
+    for member in installation.plan.removed_members:
         await remove_cluster(installation, member)
 
 

@@ -17,7 +17,7 @@ _MAX_NAME_LENGTH = 40
 _REGION_TEMPLATE = r"--output=jsonpath={.items[*].metadata.labels.topology\.kubernetes\.io/region}"
 
 
-async def discover_clusters(contexts: Sequence[str], warn: Progress) -> list[FleetCluster]:
+async def discover_clusters(kube_contexts: Sequence[str], warn: Progress) -> list[FleetCluster]:
     """Return a cluster for each context. The default is all contexts. Raises ConfigError."""
     try:
         config = json.loads(
@@ -30,7 +30,7 @@ async def discover_clusters(contexts: Sequence[str], warn: Progress) -> list[Fle
         raise ConfigError(
             ["the kubeconfig has no contexts. Set KUBECONFIG to your clusters' kubeconfig files."]
         )
-    if unknown := ", ".join(context for context in contexts if context not in known):
+    if unknown := ", ".join(context for context in kube_contexts if context not in known):
         raise ConfigError([f"the kubeconfig has no context {unknown}. Its contexts are: {', '.join(known)}"])
 
     async def read_region(cluster: ClusterClient) -> str:
@@ -43,7 +43,7 @@ async def discover_clusters(contexts: Sequence[str], warn: Progress) -> list[Fle
             warn(f"warning: cluster {cluster.name}: set its region in the file ({cause})")
         return regions[0] if regions else cluster.name
 
-    names = cluster_names(contexts or known)
+    names = cluster_names(kube_contexts or known)
     specs = [FleetCluster(name=name, region=name, context=context) for context, name in names.items()]
     regions = await in_parallel((ClusterClient(spec, "default") for spec in specs), read_region)
     sites = choose_control_plane(regions)
@@ -53,10 +53,10 @@ async def discover_clusters(contexts: Sequence[str], warn: Progress) -> list[Fle
     ]
 
 
-def cluster_names(contexts: Sequence[str]) -> dict[str, str]:
+def cluster_names(kube_contexts: Sequence[str]) -> dict[str, str]:
     """Return a unique name for each context, without the prefixes of EKS, GKE, kubeadm and kind."""
     names: dict[str, str] = {}
-    for context in dict.fromkeys(contexts):
+    for context in dict.fromkeys(kube_contexts):
         short = re.sub(r"^(arn:.*/|gke_.*_|.*@|kind-)|\.eksctl\.io$", "", context).lower()
         name = base = re.sub("[^a-z0-9]+", "-", short)[:_MAX_NAME_LENGTH].strip("-") or "cluster"
         number = 1
@@ -75,8 +75,8 @@ def choose_control_plane(region_by_cluster: Mapping[str, str]) -> list[str]:
     return list(dict.fromkeys([*first_by_region.values(), *region_by_cluster]))[:_CONTROL_PLANE_SIZE]
 
 
-def format_fleet_file(domain: str, registry: str, clusters: Sequence[FleetCluster]) -> str:
-    prefix = f"{registry.rstrip('/')}/" if registry else ""
+def format_fleet_file(domain: str, image_registry: str, clusters: Sequence[FleetCluster]) -> str:
+    prefix = f"{image_registry.rstrip('/')}/" if image_registry else ""
     images = Images()
     sections = {
         "The DNS zone that you delegate to gtm. Certificates contain it, so it cannot change later.": {

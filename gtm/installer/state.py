@@ -18,7 +18,7 @@ RECORD_NAME = "gtm-fleet"
 _RECORD_KEY = "record.json"
 
 
-class Member(msgspec.Struct, frozen=True, kw_only=True):
+class FleetMember(msgspec.Struct, frozen=True, kw_only=True):
     """The facts that are needed to remove a cluster after it has left the fleet file."""
 
     name: str
@@ -26,6 +26,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
     uid: str
     """The UID of the namespace kube-system, which identifies a Kubernetes cluster."""
     context: str | None = None
+    """The name of the kubeconfig context."""
     kubeconfig: str | None = None
     control_plane: bool = True
     addresses: ClusterAddresses = ClusterAddresses()
@@ -45,6 +46,7 @@ class UnverifiedUpgrade(msgspec.Struct, frozen=True, kw_only=True):
     """An upgrade that has not passed the incident check. The next run starts with it."""
 
     release: str
+    """The name of the upgraded Helm release."""
     known_incidents: IncidentBaseline
     """The incidents that were active before the upgrade."""
 
@@ -54,7 +56,8 @@ class FleetRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     domain: str
     cluster: str
-    members: tuple[Member, ...] = ()
+    """The name of the cluster that stores this record."""
+    members: tuple[FleetMember, ...] = ()
     """All clusters of the fleet. Only control plane clusters have this list."""
     unverified_upgrade: UnverifiedUpgrade | None = None
 
@@ -63,11 +66,11 @@ class FleetRecord(msgspec.Struct, frozen=True, kw_only=True):
 class ClusterState:
     """The installation in one cluster."""
 
-    uid: str
+    kube_system_uid: str
     has_namespace: bool = True
     record: FleetRecord | None = None
     releases: dict[Release, InstalledRelease] = field(default_factory=dict)
-    workload_instances: frozenset[str] = frozenset()
+    workload_release_names: frozenset[str] = frozenset()
     """The release names on gtm's StatefulSets, including those that Helm did not install."""
     addresses: ClusterAddresses = ClusterAddresses()
 
@@ -88,11 +91,11 @@ async def read_state(cluster: ClusterClient) -> ClusterState:
         "namespaces", "kube-system", cluster.namespace, "--ignore-not-found"
     )
     uids = {namespace["metadata"]["name"]: namespace["metadata"]["uid"] for namespace in namespaces}
-    state = ClusterState(uid=uids["kube-system"], has_namespace=cluster.namespace in uids)
+    state = ClusterState(kube_system_uid=uids["kube-system"], has_namespace=cluster.namespace in uids)
     if state.has_namespace:
         state.record = await _read_record(cluster)
         state.addresses = await read_addresses(cluster)
-        state.workload_instances = frozenset(
+        state.workload_release_names = frozenset(
             workload["metadata"]["labels"].get("app.kubernetes.io/instance", "")
             for workload in await list_stateful_sets(cluster)
         )

@@ -24,12 +24,12 @@ def clean_up_on_sigterm() -> None:
 
 
 @asynccontextmanager
-async def port_forward(cluster: ClusterClient, target: str, port: int) -> AsyncIterator[str]:
-    """Yield a local `host:port` that reaches `target`, such as `pod/NAME`. Raises CommandFailed."""
+async def port_forward(cluster: ClusterClient, target_resource: str, port: int) -> AsyncIterator[str]:
+    """Yield a local `host:port` that reaches `target_resource`, such as `pod/NAME`. Raises CommandFailed."""
     clean_up_on_sigterm()
-    description = f"cluster {cluster.name}: kubectl port-forward {target}"
+    description = f"cluster {cluster.name}: kubectl port-forward {target_resource}"
     command = cluster.kubectl_command(
-        "port-forward", "--address=127.0.0.1", "--pod-running-timeout=10s", target, f":{port}"
+        "port-forward", "--address=127.0.0.1", "--pod-running-timeout=10s", target_resource, f":{port}"
     )
     try:
         process = await asyncio.create_subprocess_exec(
@@ -56,7 +56,7 @@ async def port_forward(cluster: ClusterClient, target: str, port: int) -> AsyncI
                 await process.wait()
 
 
-async def _read_address(output: asyncio.StreamReader, description: str) -> str:
+async def _read_address(output: asyncio.StreamReader, command_description: str) -> str:
     last_lines = deque[str](maxlen=3)
     try:
         async with asyncio.timeout(_START_TIMEOUT_S):
@@ -66,7 +66,7 @@ async def _read_address(output: asyncio.StreamReader, description: str) -> str:
                     return listening[1]
     except TimeoutError:
         last_lines.append(f"no tunnel after {_START_TIMEOUT_S:g} s")
-    raise CommandFailed(description, "; ".join(last_lines) or "it exited without a message")
+    raise CommandFailed(command_description, "; ".join(last_lines) or "it exited without a message")
 
 
 async def _discard(output: asyncio.StreamReader) -> None:

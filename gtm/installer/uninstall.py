@@ -83,17 +83,17 @@ def _is_independent(item: Manifest) -> bool:
     return not item["metadata"].get("ownerReferences") and "deletionTimestamp" not in item["metadata"]
 
 
-async def _wait_until_gone(cluster: ClusterClient, kinds: str, selector: str) -> None:
+async def _wait_until_gone(cluster: ClusterClient, resource_kinds: str, selector_flag: str) -> None:
     async def find_obstacle() -> str:
-        names = ", ".join(await _names(cluster, kinds, selector))
+        names = ", ".join(await _names(cluster, resource_kinds, selector_flag))
         return f"cluster {cluster.name}: not deleted yet: {names}" if names else ""
 
     fix = "Check their finalizers, their nodes and any GitOps controller, and run the command again."
     await wait_until_clear(find_obstacle, _TIMEOUT_S, lambda _line: None, fix)
 
 
-async def _names(cluster: ClusterClient, kinds: str, *flags: str) -> list[str]:
-    return (await cluster.kubectl("get", kinds, *flags, "--output=name")).split()
+async def _names(cluster: ClusterClient, resource_kinds: str, *flags: str) -> list[str]:
+    return (await cluster.kubectl("get", resource_kinds, *flags, "--output=name")).split()
 
 
 async def _delete(cluster: ClusterClient, *arguments: str) -> None:

@@ -61,12 +61,12 @@ async def traffic_warnings(connect: Callable[[], AbstractAsyncContextManager[Api
     return describe_traffic(rates)
 
 
-def describe_traffic(rates: Mapping[str, float | None]) -> list[str]:
+def describe_traffic(rps_by_service: Mapping[str, float | None]) -> list[str]:
     """Return the warnings for each service's requests per second. None means not measured."""
     warnings = []
-    if busy := [f"{service} ({rate:g} requests/s)" for service, rate in rates.items() if rate]:
+    if busy := [f"{service} ({rate:g} requests/s)" for service, rate in rps_by_service.items() if rate]:
         warnings.append(f"traffic still flows to {_abbreviate(busy)}. These requests will fail.")
-    if unmeasured := [service for service, rate in rates.items() if rate is None]:
+    if unmeasured := [service for service, rate in rps_by_service.items() if rate is None]:
         warnings.append(f"traffic may still flow to {_abbreviate(unmeasured)}: there are no measurements.")
     return warnings
 
@@ -83,12 +83,12 @@ async def injected_pod_warnings(cluster: ClusterClient) -> list[str]:
     return describe_injected_pods(cluster.name, namespaces.split())
 
 
-def describe_injected_pods(cluster_name: str, namespaces: list[str]) -> list[str]:
-    if not namespaces:
+def describe_injected_pods(cluster_name: str, pod_namespaces: list[str]) -> list[str]:
+    if not pod_namespaces:
         return []
     warning = (
         f"cluster {cluster_name}: pods in these namespaces have an injected sidecar, and their requests will "
-        f"fail without gtm: {_abbreviate(sorted(set(namespaces)))}. First remove the label "
+        f"fail without gtm: {_abbreviate(sorted(set(pod_namespaces)))}. First remove the label "
         "gtm.internal/inject, or deploy the workloads without `gtm inject`, and restart the pods. "
         f"`kubectl get pods -A -l {INJECTED_LABEL}` lists them."
     )

@@ -99,10 +99,12 @@ def override_errors(fleet: FleetFile) -> Iterator[str]:
             yield f"{prefix} etcd.member.name. An etcd member has the name of its cluster."
 
 
-def with_initial_cluster(values: HelmValues, members: dict[str, str], state: str) -> HelmValues:
+def with_initial_cluster(
+    values: HelmValues, host_by_member: dict[str, str], initial_cluster_state: str
+) -> HelmValues:
     """Return the values with another initial etcd cluster, which etcd reads only at its first start."""
     changed = merge_values(values)
-    changed["etcd"]["member"].update(members=members, state=state)
+    changed["etcd"]["member"].update(members=host_by_member, state=initial_cluster_state)
     return changed
 
 

@@ -41,8 +41,8 @@ class GatewayProbe:
     def __str__(self) -> str:
         return f"gateway of {self.cluster} ({host_port(self.host, self.port)})"
 
-    def find_error(self, response: str) -> str:
-        return "" if response == "200" else f"HTTP {response}"
+    def find_error(self, http_status: str) -> str:
+        return "" if http_status == "200" else f"HTTP {http_status}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,9 +58,9 @@ class DnsProbe:
     def __str__(self) -> str:
         return f"name server of {self.cluster} ({host_port(self.host, self.port)})"
 
-    def find_error(self, response: str) -> str:
+    def find_error(self, response_hex: str) -> str:
         try:
-            reply = parse_reply(bytes.fromhex(response))
+            reply = parse_reply(bytes.fromhex(response_hex))
         except QueryFailed as error:
             return str(error)
         if "aa" in reply.flags and any(record.type == "SOA" for record in reply.answer):
@@ -106,9 +106,9 @@ async def verify_fleet(
 
 
 def plan_probes(
-    fleet: FleetFile, addresses: FleetAddresses, bundles: Mapping[str, str]
+    fleet: FleetFile, addresses: FleetAddresses, bundle_pem_by_cluster: Mapping[str, str]
 ) -> dict[str, list[Probe]]:
-    """Return the probes by sending cluster. `bundles` has the PEM roots of each east-west listener.
+    """Return the probes by sending cluster. `bundle_pem_by_cluster` has the roots of each east-west listener.
 
     Only a single cluster probes itself, because some load balancers drop connections from their own nodes.
     """
@@ -119,10 +119,10 @@ def plan_probes(
             port=_ingress_port(fleet, spec),
             server_name=gateway_server_name(spec.name),
             spiffe_id=str(gateway_id(fleet.trust_domain(spec.name), spec.name)),
-            trust_bundle=bundles[spec.name],
+            trust_bundle=bundle_pem_by_cluster[spec.name],
         )
         for spec in fleet.clusters
-        if spec.name in bundles
+        if spec.name in bundle_pem_by_cluster
     ]
     query = build_query(fleet.zone_origin, "SOA", message_id=secrets.randbelow(65536)).hex()
     probes: dict[str, list[Probe]] = {spec.name: [] for spec in fleet.clusters}

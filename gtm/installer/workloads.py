@@ -8,12 +8,12 @@ from gtm.installer.polling import wait_until_clear
 
 
 async def wait_for_workloads(
-    cluster: ClusterClient, selector: str, timeout_s: float, progress: Progress
+    cluster: ClusterClient, label_selector: str, timeout_s: float, progress: Progress
 ) -> None:
     """Wait for the StatefulSets and Deployments that match a label selector. Raises InstallError."""
 
     async def find_obstacle() -> str:
-        objects = await cluster.list_objects("statefulsets,deployments,pods", f"--selector={selector}")
+        objects = await cluster.list_objects("statefulsets,deployments,pods", f"--selector={label_selector}")
         pods = [manifest for manifest in objects if manifest["kind"] == "Pod"]
         pending = [
             manifest for manifest in objects if manifest["kind"] != "Pod" and not is_rolled_out(manifest)

@@ -5,7 +5,7 @@
         await api.create("/api/v1/namespaces/shop/configmaps", dict, {"metadata": {"name": "web"}})
         items, revision = await api.list("/api/v1/configmaps", dict, selector="app=web")
 
-Every request raises ApiRefused or one of UNREACHABLE if it fails. The client repeats a request only once, and
+Every request raises KubernetesApiError or one of UNREACHABLE if it fails. The client repeats a request only once, and
 only with reloaded credentials. Callers retry everything else, and pass `retry_after(error)` to their backoff.
 """
 
@@ -40,13 +40,13 @@ _MAX_REASON = 300
 Decoded = TypeVar("Decoded")
 
 
-class ApiRefused(GtmError):
+class KubernetesApiError(GtmError):
     """The API server rejected a request or sent an invalid response. `code` is the HTTP status."""
 
-    def __init__(self, code: int, reason: str, retry_after_s: float | None = None) -> None:
-        self.code = code
+    def __init__(self, status_code: int, reason: str, retry_after_s: float | None = None) -> None:
+        self.code = status_code
         self.retry_after_s = retry_after_s
-        super().__init__(f"HTTP {code}: {reason[:_MAX_REASON]}")
+        super().__init__(f"HTTP {status_code}: {reason[:_MAX_REASON]}")
 
 
 UNREACHABLE = (aiohttp.ClientError, TimeoutError, OSError)
@@ -64,8 +64,8 @@ class KubernetesApi:
     Nothing is opened before the first request. Responses are decoded as `response_type`.
     """
 
-    def __init__(self, kubeconfig: Path | None, context: str | None = None) -> None:
-        self._connections = Connections(kubeconfig, context)
+    def __init__(self, kubeconfig: Path | None, context_name: str | None = None) -> None:
+        self._connections = Connections(kubeconfig, context_name)
         self._borrowed: ApiClient | None = None
 
     @classmethod
@@ -93,11 +93,11 @@ class KubernetesApi:
         return await self.send("GET", path, response_type)
 
     async def list(
-        self, collection_path: str, item_type: type[Decoded], *, selector: str = ""
+        self, collection_path: str, item_type: type[Decoded], *, label_selector: str = ""
     ) -> tuple[builtins.list[Decoded], str]:
         """Return all objects that match a label selector, and the list's resourceVersion."""
         items, revision = [], ""
-        async for page in list_pages(self, collection_path, selector):
+        async for page in list_pages(self, collection_path, label_selector):
             items += [_decode(item, item_type, 200, collection_path) for item in page.items or ()]
             revision = page.metadata.resource_version
         return items, revision
@@ -119,7 +119,7 @@ class KubernetesApi:
         options = {"preconditions": {"resourceVersion": resource_version}} if resource_version else None
         try:
             await self.send("DELETE", path, dict, options)
-        except ApiRefused as error:
+        except KubernetesApiError as error:
             if error.code != NOT_FOUND:
                 raise
             return False
@@ -132,18 +132,20 @@ class KubernetesApi:
         response_type: type[Decoded],
         body: object = None,
         *,
-        accept: str = JSON,
+        accept_header: str = JSON,
         content_type: str = JSON,
     ) -> Decoded:
         """Send any request. `content_type` is the content type of the body."""
-        headers = {"Accept": accept, "Content-Type": content_type}
+        headers = {"Accept": accept_header, "Content-Type": content_type}
         async with self._request(method, path, headers, body, _TIMEOUT_S) as response:
             return _decode(await response.read(), response_type, response.status, path)
 
     @asynccontextmanager
-    async def watch(self, path: str, accept: str, timeout_s: float) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def watch(
+        self, path: str, accept_header: str, timeout_s: float
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
         """Yield the lines of a watch. TCP keepalive detects a lost server within half a minute."""
-        async with self._request("GET", path, {"Accept": accept}, None, timeout_s) as response:
+        async with self._request("GET", path, {"Accept": accept_header}, None, timeout_s) as response:
             _keep_alive(response)
             yield whole_lines(response.content.iter_any())
 
@@ -159,19 +161,21 @@ class KubernetesApi:
         # Repeating is safe for writes too: the server has not acted after a 401 or a failed handshake.
         for may_repeat in (True, False):
             access = await self._connections.access()
-            authorization = {"Authorization": access[1].authorization} if access[1].authorization else {}
+            authorization = (
+                {"Authorization": access[1].authorization_header} if access[1].authorization_header else {}
+            )
             async with AsyncExitStack() as stack:
                 pool = await stack.enter_async_context(self._connections.pool(access))
                 try:
                     response = await _call(pool, method, path, headers | authorization, body, timeout_s)
                 except aiohttp.ClientSSLError:
-                    if may_repeat and await self._connections.renew(access, unauthorized=False):
+                    if may_repeat and await self._connections.renew(access, was_unauthorized=False):
                         continue
                     raise
                 await stack.enter_async_context(response)
                 if response.status != UNAUTHORIZED:
                     self._connections.record_accepted()
-                elif may_repeat and await self._connections.renew(access, unauthorized=True):
+                elif may_repeat and await self._connections.renew(access, was_unauthorized=True):
                     continue
                 await _raise_for_status(response)
                 yield response
@@ -179,30 +183,30 @@ class KubernetesApi:
 
 
 async def list_pages(
-    api: KubernetesApi, collection_path: str, selector: str = "", accept: str = JSON
+    api: KubernetesApi, collection_path: str, label_selector: str = "", accept_header: str = JSON
 ) -> AsyncIterator[RawList]:
     """Yield a list page by page, so that neither side holds all of it in memory."""
     first_page_path = f"{collection_path}?limit={PAGE_SIZE}" + (
-        f"&labelSelector={quote(selector)}" if selector else ""
+        f"&labelSelector={quote(label_selector)}" if label_selector else ""
     )
     path = first_page_path
     while True:
-        page = await api.send("GET", path, RawList, accept=accept)
+        page = await api.send("GET", path, RawList, accept_header=accept_header)
         if not page.metadata.resource_version:
-            raise ApiRefused(0, f"{collection_path}: the list has no resourceVersion")
+            raise KubernetesApiError(0, f"{collection_path}: the list has no resourceVersion")
         yield page
         if not page.metadata.continue_:
             return
         path = f"{first_page_path}&continue={quote(page.metadata.continue_)}"
 
 
-def watch_path(collection_path: str, selector: str, resource_version: str, timeout_s: int) -> str:
+def watch_path(collection_path: str, label_selector: str, resource_version: str, timeout_s: int) -> str:
     """Return the path of a watch that starts after `resource_version` and that the server ends after
     `timeout_s`.
     """
     path = f"{collection_path}?watch=1&allowWatchBookmarks=true&timeoutSeconds={timeout_s}"
     return f"{path}&resourceVersion={resource_version}" + (
-        f"&labelSelector={quote(selector)}" if selector else ""
+        f"&labelSelector={quote(label_selector)}" if label_selector else ""
     )
 
 
@@ -221,14 +225,18 @@ async def _call(
 async def _raise_for_status(response: aiohttp.ClientResponse) -> None:
     if response.status >= 300:
         header = response.headers.get("Retry-After") if response.status in _THROTTLED else None
-        raise ApiRefused(response.status, _message(await response.read()), parse_retry_after(header))
+        raise KubernetesApiError(
+            response.status, _error_message(await response.read()), parse_retry_after(header)
+        )
 
 
-def _decode(content: bytes | msgspec.Raw, response_type: type[Decoded], status: int, path: str) -> Decoded:
+def _decode(
+    response_body: bytes | msgspec.Raw, response_type: type[Decoded], status_code: int, path: str
+) -> Decoded:
     try:
-        return msgspec.json.decode(content, type=response_type)
+        return msgspec.json.decode(response_body, type=response_type)
     except msgspec.MsgspecError as error:
-        raise ApiRefused(status, f"{path}: unexpected response: {error}") from error
+        raise KubernetesApiError(status_code, f"{path}: unexpected response: {error}") from error
 
 
 def check_access(kubeconfig: Path | None, environment: Mapping[str, str]) -> None:
@@ -249,11 +257,11 @@ def check_access(kubeconfig: Path | None, environment: Mapping[str, str]) -> Non
         )
 
 
-def _message(content: bytes) -> str:
+def _error_message(response_body: bytes) -> str:
     try:
-        status = msgspec.json.decode(content, type=ErrorStatus)
+        status = msgspec.json.decode(response_body, type=ErrorStatus)
     except msgspec.MsgspecError:
-        return content.decode(errors="replace")
+        return response_body.decode(errors="replace")
     return status.message or status.reason
 
 

@@ -34,9 +34,9 @@ Access = tuple[Server, Credential]
 class Connections:
     """Provides each request with credentials and with a pool that matches them."""
 
-    def __init__(self, kubeconfig: Path | None, context: str | None) -> None:
+    def __init__(self, kubeconfig: Path | None, context_name: str | None) -> None:
         self._kubeconfig = kubeconfig
-        self._context = context
+        self._context = context_name
         self._config: ClientConfig | None = None
         self._read_at = -math.inf
         self._plugin: CachedPlugin | None = None
@@ -73,9 +73,9 @@ class Connections:
             config = self.reload()
         replaced = self._plugin
         static = config.credential
-        if config.plugin != self._plugin_config:
-            self._plugin = open_plugin(config.plugin) if config.plugin else None
-            self._plugin_config = config.plugin
+        if config.auth_plugin != self._plugin_config:
+            self._plugin = open_plugin(config.auth_plugin) if config.auth_plugin else None
+            self._plugin_config = config.auth_plugin
             if replaced:
                 await replaced.close()
         if self._plugin is None:
@@ -87,15 +87,15 @@ class Connections:
                 raise
             return config.server, static
         certificate = issued.certificate_and_key or static.certificate_and_key
-        return config.server, Credential(issued.authorization, certificate)
+        return config.server, Credential(issued.authorization_header, certificate)
 
-    async def renew(self, failed_access: Access, *, unauthorized: bool) -> bool:
+    async def renew(self, failed_access: Access, *, was_unauthorized: bool) -> bool:
         """Reload after a 401 or a TLS error.
 
         Return whether another attempt would differ from `failed_access`.
         """
         self.reload()
-        if unauthorized and await self.access() == failed_access and self._plugin:
+        if was_unauthorized and await self.access() == failed_access and self._plugin:
             await self._plugin.renew()
         return await self.access() != failed_access
 
@@ -143,8 +143,10 @@ class Connections:
 def _open_pool(server: Server, certificate_and_key: bytes) -> "ApiClient":
     from kubernetes.aio.client import ApiClient, Configuration
 
-    configuration = Configuration(host=server.url, ca_cert_data=server.ca.decode("ascii", "ignore") or None)
-    configuration.verify_ssl = server.verify
+    configuration = Configuration(
+        host=server.url, ca_cert_data=server.ca_pem.decode("ascii", "ignore") or None
+    )
+    configuration.verify_ssl = server.verify_tls
     configuration.tls_server_name = server.tls_server_name
     configuration.proxy = server.proxy_url
     pool = ApiClient(configuration)
@@ -155,9 +157,9 @@ def _open_pool(server: Server, certificate_and_key: bytes) -> "ApiClient":
 def _check_tls(config: ClientConfig) -> None:
     """Reject files that are caught halfway through a rotation, such as a new certificate with the old key."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    if config.server.ca:
+    if config.server.ca_pem:
         try:
-            context.load_verify_locations(cadata=config.server.ca.decode("ascii", "ignore"))
+            context.load_verify_locations(cadata=config.server.ca_pem.decode("ascii", "ignore"))
         except (ssl.SSLError, ValueError) as error:
             raise CredentialsError(f"the cluster CA is invalid: {error}") from error
     _load_certificate(context, config.credential.certificate_and_key)

@@ -23,8 +23,8 @@ from gtm.kubernetes.client import (
     METADATA_ONLY,
     NOT_FOUND,
     UNREACHABLE,
-    ApiRefused,
     KubernetesApi,
+    KubernetesApiError,
     list_pages,
     watch_path,
 )
@@ -150,7 +150,7 @@ class Informer(Generic[Shape]):
                 if self._revision:
                     started_at = loop.time()
                     await self._watch()
-            except ApiRefused as error:
+            except KubernetesApiError as error:
                 min_delay_s = self._handle_rejection(error)
             except UNREACHABLE as error:
                 # Cut off aiohttp's details about the transfer encoding.
@@ -183,7 +183,7 @@ class Informer(Generic[Shape]):
     def _apply_list(
         self,
         resource_versions: dict[ServiceKey, str],
-        changed: dict[ServiceKey, Shape],
+        changed_objects: dict[ServiceKey, Shape],
         list_resource_version: str,
     ) -> None:
         missing = self._versions.keys() - resource_versions.keys()
@@ -198,7 +198,7 @@ class Informer(Generic[Shape]):
         self.is_served = True
         self._missing_versions = 0
         self.responded.set()
-        changes = [ObjectChange(key, decoded) for key, decoded in changed.items()]
+        changes = [ObjectChange(key, decoded) for key, decoded in changed_objects.items()]
         changes += [ObjectChange(key, None) for key in deleted]
         if changes or not self.listed.is_set():
             self._deliver(changes)
@@ -229,9 +229,9 @@ class Informer(Generic[Shape]):
             if event.type == "ERROR":
                 status = msgspec.json.decode(event.object, type=ErrorStatus)
                 wait_s = status.details.retry_after_seconds if status.details else 0
-                raise ApiRefused(status.code, status.message, min(wait_s, MAX_RETRY_AFTER_S) or None)
+                raise KubernetesApiError(status.code, status.message, min(wait_s, MAX_RETRY_AFTER_S) or None)
         except msgspec.MsgspecError as error:
-            raise ApiRefused(GONE, f"unreadable event: {error}") from error
+            raise KubernetesApiError(GONE, f"unreadable event: {error}") from error
         meta = _meta_of(event.object)
         self._revision = meta.resource_version
         if event.type == "BOOKMARK":
@@ -247,16 +247,16 @@ class Informer(Generic[Shape]):
             self._versions[meta.key] = meta.resource_version
         self._deliver([ObjectChange(meta.key, decoded)])
 
-    def _decode(self, text: msgspec.Raw) -> Shape | None:
+    def _decode(self, raw_object: msgspec.Raw) -> Shape | None:
         """Return None if a field has the wrong type. The last valid version then stays in effect."""
         try:
-            return self._decoder.decode(text)
+            return self._decoder.decode(raw_object)
         except msgspec.MsgspecError as error:
             self._errors.inc()
             _log.error("kubernetes_object_rejected", kind=self._resource.name, reason=str(error))
             return None
 
-    def _handle_rejection(self, error: ApiRefused) -> float | None:
+    def _handle_rejection(self, error: KubernetesApiError) -> float | None:
         """Return the shortest delay before the next attempt."""
         self._revision = ""  # the next attempt starts with a list
         if error.code == NOT_FOUND and self._resource.may_be_absent:
@@ -311,20 +311,20 @@ class Informer(Generic[Shape]):
         self.state, self._last_cause = state, cause
 
 
-class _Identity(msgspec.Struct, rename="camel"):
+class _MinimalMetadata(msgspec.Struct, rename="camel"):
     name: str = ""
     namespace: str = ""
     resource_version: str = ""
 
 
-class _Identified(msgspec.Struct):
-    metadata: _Identity = msgspec.field(default_factory=_Identity)
+class _MinimalObject(msgspec.Struct):
+    metadata: _MinimalMetadata = msgspec.field(default_factory=_MinimalMetadata)
 
 
-def _meta_of(text: msgspec.Raw) -> Meta:
+def _meta_of(raw_object: msgspec.Raw) -> Meta:
     """Decode only an object's name and version. Other fields can be null in a bookmark."""
     try:
-        metadata = msgspec.json.decode(text, type=_Identified).metadata
+        metadata = msgspec.json.decode(raw_object, type=_MinimalObject).metadata
         return Meta(metadata.name, metadata.namespace, resource_version=metadata.resource_version)
     except msgspec.MsgspecError as error:
-        raise ApiRefused(GONE, f"an object without metadata: {error}") from error
+        raise KubernetesApiError(GONE, f"an object without metadata: {error}") from error

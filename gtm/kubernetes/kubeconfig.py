@@ -56,11 +56,11 @@ class _User(msgspec.Struct, rename="kebab"):
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """An API server and how to verify it. An empty `ca` selects the system's trust store."""
+    """An API server and how to verify it. An empty `ca_pem` selects the system's trust store."""
 
     url: str
-    ca: bytes = b""
-    verify: bool = True
+    ca_pem: bytes = b""
+    verify_tls: bool = True
     tls_server_name: str | None = None
     proxy_url: str | None = None
 
@@ -69,7 +69,7 @@ class Server:
 class Credential:
     """An `Authorization` header, a client certificate with its key in PEM, or both."""
 
-    authorization: str = field(default="", repr=False)
+    authorization_header: str = field(default="", repr=False)
     certificate_and_key: bytes = field(default=b"", repr=False)
     expires_at: float | None = None
     """Unix time; None if the expiry is unknown."""
@@ -77,20 +77,22 @@ class Credential:
 
 @dataclass(frozen=True, slots=True)
 class ClientConfig:
-    """The result of one read. `plugin` is an exec plugin or an `auth-provider` entry."""
+    """The result of one read. `auth_plugin` is an exec plugin or an `auth-provider` entry."""
 
     server: Server
     credential: Credential
-    plugin: ExecConfig | dict[str, object] | None = field(default=None, repr=False)
-    context: str | None = None
+    auth_plugin: ExecConfig | dict[str, object] | None = field(default=None, repr=False)
+    context_name: str | None = None
 
     @property
     def anonymous(self) -> bool:
         """Whether the configuration names no credential at all."""
-        return self.plugin is None and self.credential == Credential()
+        return self.auth_plugin is None and self.credential == Credential()
 
 
-def read_config(kubeconfig: Path | None, context: str | None, previous: ClientConfig | None) -> ClientConfig:
+def read_config(
+    kubeconfig: Path | None, context_name: str | None, previous: ClientConfig | None
+) -> ClientConfig:
     """Read a kubeconfig, or the pod's service account if `kubeconfig` is None. Raises CredentialsError.
 
     A reload stays on the context of `previous`, so `kubectl config use-context` cannot move a running process
@@ -99,7 +101,9 @@ def read_config(kubeconfig: Path | None, context: str | None, previous: ClientCo
     from kubernetes.aio.config import ConfigException
 
     try:
-        config = _read_kubeconfig(kubeconfig, context, previous) if kubeconfig else _read_service_account()
+        config = (
+            _read_kubeconfig(kubeconfig, context_name, previous) if kubeconfig else _read_service_account()
+        )
     except yaml.YAMLError as error:  # its message quotes the file, which holds secrets
         raise CredentialsError(f"{kubeconfig}: invalid YAML") from error
     except (TypeError, KeyError, AttributeError) as error:  # the library does not validate the structure
@@ -111,7 +115,7 @@ def read_config(kubeconfig: Path | None, context: str | None, previous: ClientCo
     return config
 
 
-def bearer(token: str) -> str:
+def bearer_header(token: str) -> str:
     """Return the `Authorization` header for a token. Raises ValueError."""
     token = token.strip()
     if not token or not token.isprintable():
@@ -126,27 +130,31 @@ def _read_service_account() -> ClientConfig:
     loaded = Configuration()
     load_incluster_config(loaded, try_refresh_token=False)
     token = loaded.api_key["BearerToken"].partition(" ")[2]
-    return ClientConfig(Server(loaded.host, _read(Path(), loaded.ssl_ca_cert)), Credential(bearer(token)))
+    return ClientConfig(
+        Server(loaded.host, _read(Path(), loaded.ssl_ca_cert)), Credential(bearer_header(token))
+    )
 
 
-def _read_kubeconfig(path: Path, context: str | None, previous: ClientConfig | None) -> ClientConfig:
+def _read_kubeconfig(path: Path, context_name: str | None, previous: ClientConfig | None) -> ClientConfig:
     from kubernetes.aio.config.kube_config import KubeConfigMerger
 
     root = KubeConfigMerger(str(path)).config
     if root is None:
         raise ValueError("no such file")
-    name = context or (previous and previous.context) or root["current-context"]
-    renamed = previous is not None and not context and not root["contexts"].get_with_name(name, safe=True)
+    name = context_name or (previous and previous.context_name) or root["current-context"]
+    renamed = (
+        previous is not None and not context_name and not root["contexts"].get_with_name(name, safe=True)
+    )
     if renamed:
         name = root["current-context"]
     selected = root["contexts"].get_with_name(name)["context"]
     cluster = root["clusters"].get_with_name(selected["cluster"])
     server = _server(msgspec.convert(cluster["cluster"].value, _Cluster), Path(cluster.path).parent)
     if renamed and previous and server.url != previous.server.url:
-        raise ValueError(f"context {previous.context} is gone, and {name} is another cluster")
+        raise ValueError(f"context {previous.context_name} is gone, and {name} is another cluster")
     entry = root["users"].get_with_name(selected.safe_get("user"), safe=True)
     if entry is None:
-        return ClientConfig(server, Credential(), context=name)
+        return ClientConfig(server, Credential(), context_name=name)
     user = msgspec.convert(entry.safe_get("user") or {}, _User)
     directory = Path(entry.path).parent
     plugin = user.exec
@@ -165,9 +173,9 @@ def _server(cluster: _Cluster, directory: Path) -> Server:
 def _credential(user: _User, directory: Path) -> Credential:
     authorization = ""
     if user.token_file and (not user.token or (directory / user.token_file).exists()):
-        authorization = bearer(_read(directory, user.token_file).decode())
+        authorization = bearer_header(_read(directory, user.token_file).decode())
     elif user.token:
-        authorization = bearer(user.token)
+        authorization = bearer_header(user.token)
     elif user.username and user.password:
         authorization = "Basic " + base64.b64encode(f"{user.username}:{user.password}".encode()).decode()
     certificate = _read(directory, user.client_certificate, user.client_certificate_data)

@@ -21,7 +21,7 @@ import aiohttp
 import msgspec
 import structlog
 
-from gtm.kubernetes.kubeconfig import Credential, CredentialsError, ExecConfig, bearer
+from gtm.kubernetes.kubeconfig import Credential, CredentialsError, ExecConfig, bearer_header
 from gtm.retry import Backoff
 from gtm.waiting import wait_for_event
 
@@ -188,13 +188,13 @@ def _parse_output(output: bytes, api_version: str) -> Credential:
     if bool(certificate) != bool(key) or not (status.token or certificate):
         raise ValueError("the output needs a token, or clientCertificateData and clientKeyData")
     return Credential(
-        bearer(status.token) if status.token else "",
+        bearer_header(status.token) if status.token else "",
         f"{certificate}\n{key}".encode() if certificate else b"",
         status.expiration_timestamp.timestamp() if status.expiration_timestamp else None,
     )
 
 
-async def _run_auth_provider(entry: dict[str, object]) -> Credential:
+async def _run_auth_provider(provider_config: dict[str, object]) -> Credential:
     from kubernetes.aio.client import Configuration
     from kubernetes.aio.config import ConfigException
     from kubernetes.aio.config.kube_config import KubeConfigLoader
@@ -202,13 +202,13 @@ async def _run_auth_provider(entry: dict[str, object]) -> Credential:
     kubeconfig = {
         "contexts": [{"name": "only", "context": {"cluster": "only", "user": "only"}}],
         "clusters": [{"name": "only", "cluster": {}}],
-        "users": [{"name": "only", "user": {"auth-provider": entry}}],
+        "users": [{"name": "only", "user": {"auth-provider": provider_config}}],
     }
     loaded = Configuration()
     try:
         async with asyncio.timeout(TIMEOUT_S):
             await KubeConfigLoader(kubeconfig, "only").load_and_set(loaded)
     except (ConfigException, aiohttp.ClientError, OSError, ValueError, KeyError, TypeError) as error:
-        raise CredentialsError(f"auth-provider {entry.get('name')}: {error!r}") from error
+        raise CredentialsError(f"auth-provider {provider_config.get('name')}: {error!r}") from error
     # The library refreshes a token in its last five minutes, so asking once a minute is enough.
     return Credential(loaded.api_key.get("BearerToken", ""), expires_at=time.time() + 75)

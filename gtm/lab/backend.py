@@ -54,9 +54,11 @@ class Behavior(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         """Identifies the requests that this behavior applies to. A narrower selector sorts later."""
         return self.endpoint, self.path, self.host_prefix
 
-    def matches(self, endpoint: str, host: str, path: str) -> bool:
+    def matches(self, endpoint_ip: str, host: str, path: str) -> bool:
         return (
-            self.endpoint in {"", endpoint} and self.path in {"", path} and host.startswith(self.host_prefix)
+            self.endpoint in {"", endpoint_ip}
+            and self.path in {"", path}
+            and host.startswith(self.host_prefix)
         )
 
 
@@ -165,7 +167,7 @@ class Backend:
         status = 200 if request.path == HEALTH_PATH else await self._work(request, endpoint)
         return web.Response(status=status, body=msgspec.json.encode(body), content_type="application/json")
 
-    async def _work(self, request: web.Request, endpoint: str) -> int:
+    async def _work(self, request: web.Request, endpoint_ip: str) -> int:
         """Count the request, wait for its completion and return its status."""
         counters = self.counters
         path = request.path
@@ -176,7 +178,7 @@ class Backend:
             counters.by_path[path] += 1
         status = 200
         if queue := next(
-            (candidate for candidate in self._queues if candidate.behavior.matches(endpoint, host, path)),
+            (candidate for candidate in self._queues if candidate.behavior.matches(endpoint_ip, host, path)),
             None,
         ):
             now = time.monotonic()

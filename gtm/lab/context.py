@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 
-class Context(msgspec.Struct, frozen=True):
+class LabContext(msgspec.Struct, frozen=True):
     """The contents of `context.json` in the lab's directory.
 
     `faults` is the fault injection socket. `dashboard` is a URL that includes the lab's token.
@@ -16,8 +16,11 @@ class Context(msgspec.Struct, frozen=True):
     """
 
     managers: tuple[str, ...]
+    """The API address of each manager."""
     dns: tuple[str, ...]
+    """The address of each DNS server."""
     identity: str
+    """The directory of the operator's identity."""
     owner_pid: int
     owner_started: str
     faults: str = ""
@@ -59,10 +62,10 @@ def read_exits(lab_dir: Path) -> list[ExitRecord]:
         return []
 
 
-def read_context(lab_dir: Path) -> Context | None:
+def read_context(lab_dir: Path) -> LabContext | None:
     """Return the context of the lab in `lab_dir`, or None if no lab is running there."""
     try:
-        context = msgspec.json.decode((lab_dir / "context.json").read_bytes(), type=Context)
+        context = msgspec.json.decode((lab_dir / "context.json").read_bytes(), type=LabContext)
     except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
         return None
     return context if context.owner_started == process_start_time(context.owner_pid) else None

@@ -11,7 +11,7 @@ from gtm.lab.lab import Lab
 from gtm.model.errors import ConfigError, GtmError
 
 
-async def keep(lab_dir: Path, progress_fd: int, *, sidecars: bool = False) -> int:
+async def run_lab_until_signalled(lab_dir: Path, progress_fd: int, *, enable_sidecars: bool = False) -> int:
     """Start the lab, write `ready` to the pipe and run until SIGTERM or SIGINT.
 
     Return the exit code, which is 2 for a configuration error.
@@ -29,7 +29,7 @@ async def keep(lab_dir: Path, progress_fd: int, *, sidecars: bool = False) -> in
                 print(text, file=pipe)
 
         try:
-            async with Lab(lab_dir, report, with_capacity=True, sidecars=sidecars):
+            async with Lab(lab_dir, report, with_capacity=True, enable_sidecars=enable_sidecars):
                 cancel_during_start.cancel()
                 pipe.write("ready\n")
                 pipe.close()
@@ -49,7 +49,11 @@ def main() -> None:
     """Entry point: FOLDER PIPE [--sidecars]."""
     try:
         sys.exit(
-            asyncio.run(keep(Path(sys.argv[1]), int(sys.argv[2]), sidecars="--sidecars" in sys.argv[3:]))
+            asyncio.run(
+                run_lab_until_signalled(
+                    Path(sys.argv[1]), int(sys.argv[2]), enable_sidecars="--sidecars" in sys.argv[3:]
+                )
+            )
         )
     except asyncio.CancelledError:
         sys.exit(130)

@@ -21,13 +21,13 @@ from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.federation.mtls.ssl_context import client_ssl_context
 from gtm.lab.binaries import agent_environment, check_binaries, envoy_path
-from gtm.lab.context import Context, ExitRecord, process_start_time, record_exit
+from gtm.lab.context import ExitRecord, LabContext, process_start_time, record_exit
 from gtm.lab.faults.injector import FaultServer
-from gtm.lab.faults.network_partition import Links
+from gtm.lab.faults.network_partition import ClusterLinks
 from gtm.lab.kept_logs import copy_logs
 from gtm.lab.process import LabError, ProcessExit, ProcessSpec, ProcessTable
 from gtm.lab.reaper import Reaper, data_dir, start_reaper
-from gtm.lab.setup.config_files import FreePorts, LabFolder, etcd_command, replace_services, write_lab
+from gtm.lab.setup.config_files import FreePorts, LabPaths, etcd_command, replace_services, write_lab
 from gtm.lab.setup.manifests import CHECKOUT, WEB
 from gtm.lab.setup.sidecars import PAYMENTS_HOST
 from gtm.lab.topology import (
@@ -58,7 +58,7 @@ class LabStartError(LabError):
 class Lab:
     """A lab in `paths`. Use it as an async context manager, which stops and removes everything on exit.
 
-    With `capacity`, its services declare a capacity. With `sidecars`, it also runs three sidecars.
+    With `capacity`, its services declare a capacity. With `enable_sidecars`, it also runs three sidecars.
     """
 
     gateway_memory_bytes = 2 << 30
@@ -67,20 +67,25 @@ class Lab:
     """How long each stage of the start may take."""
 
     def __init__(
-        self, directory: Path, on_progress: Progress, *, with_capacity: bool = False, sidecars: bool = False
+        self,
+        directory: Path,
+        on_progress: Progress,
+        *,
+        with_capacity: bool = False,
+        enable_sidecars: bool = False,
     ) -> None:
         directory = directory.absolute()  # The processes run in other directories.
         self._with_capacity = with_capacity
         self._token = secrets.token_hex(8)
-        self.paths = LabFolder(root=directory, data=data_dir(self._token))
+        self.paths = LabPaths(root=directory, data_dir=data_dir(self._token))
         ports = FreePorts()
         self.topology: Topology = make_topology(ports)
-        if sidecars:
+        if enable_sidecars:
             self.topology = with_sidecars(self.topology, ports)
         self.processes = ProcessTable(self._token, pid_dir=directory / "pids", on_exit=self._report_exit)
         self.explanation: list[dict[str, str]] = []
         """The lines of `gtm explain shop/web` at the last successful call of `explain`."""
-        self.links = Links(self.topology, self._token)
+        self.links = ClusterLinks(self.topology, self._token)
         self._on_progress = on_progress
         self._reaper: Reaper | None = None
         self._faults = FaultServer(self)
@@ -90,7 +95,7 @@ class Lab:
         _create_lab_dir(self.paths.root)
         self._reaper = start_reaper(self._token, self.paths.root)
         try:
-            self.paths.data.mkdir(mode=0o700)
+            self.paths.data_dir.mkdir(mode=0o700)
             await self._start()
         except (LabError, OSError) as error:
             try:
@@ -153,11 +158,11 @@ class Lab:
         self._on_progress("writing identities, settings and manifests")
         await asyncio.to_thread(self.write_files)
         self._on_progress("starting etcd (3 members, mutual TLS, one role per agent)")
-        await asyncio.gather(*(self.start_etcd(member.name) for member in self.topology.etcd))
+        await asyncio.gather(*(self.start_etcd(member.name) for member in self.topology.etcd_members))
         for cluster in self.topology.clusters:  # Backends load while etcd elects a leader.
             for backend in cluster.backends:
                 await self.start_backend(cluster, backend)
-        await self._wait_until_ready("etcd", lambda: restrict_etcd(self.paths, self.topology))
+        await self._wait_until_ready("etcd", lambda: enable_etcd_auth(self.paths, self.topology))
         self._on_progress("starting 2 managers, 2 DNS nodes, 3 agents, 4 Envoys, 6 backends")
         for node in (*self.topology.managers, *self.topology.dns_nodes):
             await self.start_manager(node.name)
@@ -188,14 +193,14 @@ class Lab:
         if self._reaper is not None:
             await asyncio.to_thread(self._reaper.end)
             self._reaper = None
-        for directory in (self.paths.root, self.paths.data):
+        for directory in (self.paths.root, self.paths.data_dir):
             await asyncio.to_thread(shutil.rmtree, directory, True)
 
     # One process each.
 
     async def start_etcd(self, name: str) -> None:
         """Start an etcd member, with its existing data if it has run before."""
-        member = {candidate.name: candidate for candidate in self.topology.etcd}[name]
+        member = {candidate.name: candidate for candidate in self.topology.etcd_members}[name]
         command = etcd_command(self.paths, self.topology, member)
         await self._launch(name, member.site, "etcd", command)
 
@@ -238,7 +243,7 @@ class Lab:
                 trust_domain=cluster.trust_domain,
                 locality=Locality(cluster.name, gateway.zone),
                 agent_address=cluster.agent_xds_address,
-                identity=identity,
+                identity_source=identity,
                 admin_address=f"{gateway.address}:{gateway.admin_port}",
                 secrets_directory=secrets_dir,
                 memory_limit_bytes=self.gateway_memory_bytes,
@@ -282,17 +287,17 @@ class Lab:
 
     async def _launch(
         self,
-        name: str,
+        process_name: str,
         site: str,
         role: str,
         command: Sequence[str],
         environment: Mapping[str, str] | None = None,
     ) -> None:
-        log = self.paths.log(name)
+        log = self.paths.log(process_name)
         group = self.links.group(site)
         await self.processes.start(
             ProcessSpec(
-                name=name,
+                name=process_name,
                 site=site,
                 role=role,
                 command=command,
@@ -320,12 +325,14 @@ class Lab:
         await self.processes.kill(*names, with_descendants=True)
         return names
 
-    async def replace_backends(self, cluster: ClusterSite, *, use_replacements: bool) -> None:
+    async def replace_backends(self, cluster: ClusterSite, *, use_replacement_backends: bool) -> None:
         """Start the other set of backends and update the agent's services. The caller stops the old set."""
-        backends = cluster.replacement_backends if use_replacements else cluster.backends
+        backends = cluster.replacement_backends if use_replacement_backends else cluster.backends
         for backend in backends:
             await self.start_backend(cluster, backend)
-        await asyncio.to_thread(replace_services, self.paths, cluster, use_replacements=use_replacements)
+        await asyncio.to_thread(
+            replace_services, self.paths, cluster, use_replacement_backends=use_replacement_backends
+        )
 
     def pause_callers(self, site: str, *, paused: bool) -> None:
         """Pause or resume a cluster's callers, to simulate that they fail with the cluster."""
@@ -358,7 +365,7 @@ class Lab:
         """Return the name of the etcd leader. Raise LabError if there is none."""
         context = client_ssl_context(IdentityFiles(self.paths.identity("root")))
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=context)) as session:
-            for member in self.topology.etcd:
+            for member in self.topology.etcd_members:
                 if self.processes.pid(member.name) is None:
                     continue
                 url = f"https://{member.address}:{member.client_port}/metrics"
@@ -392,7 +399,7 @@ class Lab:
                 problems += [
                     f"{cluster.name} has no gateway for {service}"
                     for cluster in self.topology.clusters
-                    if not _serves(service_plan["clusters"].get(cluster.name))
+                    if not _is_cluster_serving(service_plan["clusters"].get(cluster.name))
                 ]
         problems += unsteady_reasons(status)
         if problems:
@@ -427,7 +434,7 @@ class Lab:
             ) from error
 
     def _write_context(self) -> None:
-        context = Context(
+        context = LabContext(
             managers=tuple(manager.api_address for manager in self.topology.managers),
             dns=tuple(node.dns_address for node in self.topology.dns_nodes),
             identity=str(self.paths.operator),
@@ -439,7 +446,7 @@ class Lab:
         (self.paths.root / "context.json").write_bytes(msgspec.json.encode(context))
 
 
-async def restrict_etcd(paths: LabFolder, topology: Topology) -> bool:
+async def enable_etcd_auth(paths: LabPaths, topology: Topology) -> bool:
     """Turn on authentication with one user and role for each kind of process, like `gtm bootstrap etcd`.
 
     Returns True when done, and is safe to repeat. Raises StoreUnavailable while etcd doesn't answer.
@@ -475,7 +482,7 @@ def unsteady_reasons(status: Status) -> list[str]:
     return reasons
 
 
-def _serves(cluster_plan: Mapping[str, object] | None) -> bool:
+def _is_cluster_serving(cluster_plan: Mapping[str, object] | None) -> bool:
     """Return whether the cluster has healthy endpoints and both ingress and public gateways."""
     return bool(
         cluster_plan

@@ -36,6 +36,7 @@ class EgressCaller(msgspec.Struct, frozen=True, kw_only=True):
     """The caller's cluster."""
     gateways: tuple[str, ...]
     authorities: tuple[str, ...]
+    """The Host header values that the caller requests."""
     per_second: float
     paused: str
     """The path of a marker file."""
@@ -45,7 +46,7 @@ class EgressCaller(msgspec.Struct, frozen=True, kw_only=True):
     expected_status: int = HTTPStatus.OK
 
 
-class Client(msgspec.Struct, frozen=True, kw_only=True):
+class ExternalClient(msgspec.Struct, frozen=True, kw_only=True):
     """An external client: queries DNS from `address`, then connects to an address in the answer."""
 
     source: str
@@ -63,7 +64,7 @@ class LoadConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The traffic sources and the request log of the load process."""
 
     callers: tuple[EgressCaller, ...]
-    clients: tuple[Client, ...]
+    clients: tuple[ExternalClient, ...]
     nameservers: tuple[str, ...]
     dns_hosts: tuple[str, ...]
     dns_per_second: float
@@ -90,15 +91,16 @@ class Request(msgspec.Struct, kw_only=True, omit_defaults=True):
     hops: list[str] = []
     """The URLs or name servers that were tried, in order."""
     answers: list[str] = []
+    """The addresses in the DNS response."""
     error: str = ""
 
 
-class Load:
+class LoadGenerator:
     """Runs all callers, clients and DNS queries until cancelled."""
 
-    def __init__(self, config: LoadConfig, records: TextIO) -> None:
+    def __init__(self, config: LoadConfig, request_log: TextIO) -> None:
         self._config = config
-        self._records = records
+        self._records = request_log
         self._tls = ssl.create_default_context(cafile=config.ca_file)
         self._avoid_until: dict[str, float] = {}
         self._pending: set[asyncio.Task[None]] = set()
@@ -113,26 +115,28 @@ class Load:
             finally:
                 await asyncio.gather(*self._pending)
 
-    async def _start(self, group: asyncio.TaskGroup, sessions: AsyncExitStack) -> None:
+    async def _start(self, group: asyncio.TaskGroup, exit_stack: AsyncExitStack) -> None:
         for caller in self._config.callers:
             connector = aiohttp.TCPConnector(limit=0)
-            session = await sessions.enter_async_context(aiohttp.ClientSession(connector=connector))
+            session = await exit_stack.enter_async_context(aiohttp.ClientSession(connector=connector))
             group.create_task(self._pace(caller.per_second, self._make_caller(caller, session)))
         for client in self._config.clients:
             # Gateways count clients by source address.
             connector = aiohttp.TCPConnector(limit=0, ssl=self._tls, local_addr=(client.address, 0))
-            session = await sessions.enter_async_context(aiohttp.ClientSession(connector=connector))
+            session = await exit_stack.enter_async_context(aiohttp.ClientSession(connector=connector))
             group.create_task(self._pace(client.per_second, self._make_client(client, session)))
         if self._config.dns_per_second:
             group.create_task(self._pace(self._config.dns_per_second, self._make_dns_client()))
 
-    async def _pace(self, per_second: float, send: Callable[[int], Coroutine[Any, Any, None]]) -> None:
+    async def _pace(
+        self, requests_per_second: float, send: Callable[[int], Coroutine[Any, Any, None]]
+    ) -> None:
         """Open loop: the next request starts on time whether or not the last one is answered."""
         started_at = time.monotonic()
         number = 0
         while True:
             number += 1
-            await asyncio.sleep(max(0.0, started_at + number / per_second - time.monotonic()))
+            await asyncio.sleep(max(0.0, started_at + number / requests_per_second - time.monotonic()))
             if len(self._pending) >= self._config.max_pending:
                 dropped = Request(at=time.monotonic(), kind="dropped", source="", target="")
                 dropped.error = f"{self._config.max_pending} requests were in flight"
@@ -172,7 +176,7 @@ class Load:
         return call
 
     def _make_client(
-        self, client: Client, session: aiohttp.ClientSession
+        self, client: ExternalClient, session: aiohttp.ClientSession
     ) -> Callable[[int], Coroutine[Any, Any, None]]:
         resolver = self._resolver(client.address)
 
@@ -264,10 +268,10 @@ class Load:
         request.error = request.error or "no address"
 
     @staticmethod
-    def note_backend(request: Request, body: bytes) -> bool:
+    def note_backend(request: Request, response_body: bytes) -> bool:
         """Record the responding cluster, zone and endpoint. Return whether a backend responded."""
         try:
-            backend = msgspec.json.decode(body, type=dict[str, str])
+            backend = msgspec.json.decode(response_body, type=dict[str, str])
         except msgspec.DecodeError:
             return False
         request.cluster = backend.get("cluster", "")
@@ -282,7 +286,7 @@ def main() -> None:
     parser.add_argument("config", type=Path)
     config = msgspec.json.decode(parser.parse_args().config.read_bytes(), type=LoadConfig)
     with Path(config.records).open("a") as records:
-        asyncio.run(Load(config, records).run())
+        asyncio.run(LoadGenerator(config, records).run())
 
 
 if __name__ == "__main__":

@@ -75,12 +75,12 @@ class ProcessTable:
 
     def __init__(
         self,
-        token: str,
+        lab_id: str,
         *,
         pid_dir: Path | None = None,
         on_exit: Callable[[ProcessExit], None] = lambda _exit: None,
     ) -> None:
-        self._token = token
+        self._token = lab_id
         self._pid_dir = pid_dir
         self._on_exit = on_exit
         self.specs: dict[str, ProcessSpec] = {}
@@ -163,7 +163,7 @@ class ProcessTable:
             self._expected_exits.add(self._running[name])
         pids = []
         if with_descendants:
-            pids = marked_pids(self._token, name)
+            pids = lab_process_pids(self._token, name)
         elif pid is not None:
             pids = [pid]
         for target_pid in pids:
@@ -217,14 +217,14 @@ def _working_directory(spec: ProcessSpec) -> Path:
     return spec.log.parent / f"{spec.name}.cwd"
 
 
-def marked_pids(token: str, name: str = "") -> list[int]:
+def lab_process_pids(lab_id: str, process_name: str = "") -> list[int]:
     """Return the PIDs of all other processes that have the lab's token in their environment.
 
-    With `name`, return only the process that was started under that name and its descendants.
+    With `process_name`, return only the process that was started under that name and its descendants.
     """
     required_variables = {
-        f"{LAB_ID_VARIABLE}={token}".encode(),
-        *([f"{NAME_VARIABLE}={name}".encode()] if name else []),
+        f"{LAB_ID_VARIABLE}={lab_id}".encode(),
+        *([f"{NAME_VARIABLE}={process_name}".encode()] if process_name else []),
     }
     pids = []
     for entry in Path("/proc").iterdir():
@@ -238,10 +238,10 @@ def marked_pids(token: str, name: str = "") -> list[int]:
     return pids
 
 
-def kill_marked(token: str) -> None:
+def kill_lab_processes(lab_id: str) -> None:
     """Kill every process that carries the lab's token, including descendants."""
     for _ in range(50):  # a process may fork during the scan, so repeat it
-        pids = marked_pids(token)
+        pids = lab_process_pids(lab_id)
         alive = [pid for pid in pids if not _is_zombie(pid)]
         if not alive:
             return

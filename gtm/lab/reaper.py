@@ -16,7 +16,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from gtm.lab.process import kill_marked
+from gtm.lab.process import kill_lab_processes
 
 _MARKER_FILE = "mark"
 _CLEANUP_ATTEMPTS = 5
@@ -74,7 +74,7 @@ def clean_up_leftovers(lab_dir: Path) -> bool:
 def _clean_up(lab_id: str, lab_dir: Path) -> None:
     """Retry for a second: a forking process gets its token late, and a dying one may still write."""
     for _ in range(_CLEANUP_ATTEMPTS):
-        kill_marked(lab_id)
+        kill_lab_processes(lab_id)
         for directory in (lab_dir, data_dir(lab_id)):
             shutil.rmtree(directory, ignore_errors=True)
         time.sleep(_PAUSE_S)

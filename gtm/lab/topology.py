@@ -121,7 +121,7 @@ class ManagerSite:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Topology:
     clusters: tuple[ClusterSite, ...]
-    etcd: tuple[EtcdSite, ...]
+    etcd_members: tuple[EtcdSite, ...]
     managers: tuple[ManagerSite, ...]
     dns_nodes: tuple[ManagerSite, ...]
 
@@ -139,7 +139,7 @@ class Topology:
     @property
     def etcd_endpoints(self) -> list[str]:
         """host:port of every member."""
-        return [f"{member.address}:{member.client_port}" for member in self.etcd]
+        return [f"{member.address}:{member.client_port}" for member in self.etcd_members]
 
 
 _SITES = (
@@ -175,7 +175,7 @@ def make_topology(pick_port: PickPort) -> Topology:
             _cluster(name, net, coordinates, gateway_count, pick_port)
             for name, net, coordinates, gateway_count in _SITES
         ),
-        etcd=tuple(
+        etcd_members=tuple(
             EtcdSite(
                 name=f"etcd-{number}",
                 site=name,
@@ -223,22 +223,22 @@ def _cluster(
 ) -> ClusterSite:
     base = f"127.0.{subnet_octet}"
 
-    def gateway(number: int) -> GatewaySite:
-        address = f"{base}.{number}"
+    def gateway(gateway_number: int) -> GatewaySite:
+        address = f"{base}.{gateway_number}"
         return GatewaySite(
-            name=f"{name}-gw-{number}",
+            name=f"{name}-gw-{gateway_number}",
             address=address,
-            zone="ab"[number - 1],
+            zone="ab"[gateway_number - 1],
             egress_port=pick_port(address),
             ingress_port=pick_port(address),
             public_port=pick_port(address),
             admin_port=pick_port(address),
         )
 
-    def backend(zone: str, first_host_octet: int, suffix: str = "") -> BackendSite:
+    def backend(zone: str, first_host_octet: int, name_suffix: str = "") -> BackendSite:
         addresses = (f"{base}.{first_host_octet}", f"{base}.{first_host_octet + 1}")
         return BackendSite(
-            name=f"{name}-{zone}{suffix}", zone=zone, addresses=addresses, port=pick_port(addresses[0])
+            name=f"{name}-{zone}{name_suffix}", zone=zone, addresses=addresses, port=pick_port(addresses[0])
         )
 
     return ClusterSite(

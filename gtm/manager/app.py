@@ -27,7 +27,7 @@ from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
 from gtm.federation.mtls.ssl_context import public_server_context, server_ssl_context
 from gtm.federation.spiffe_id import AGENT, BUNDLE, DNS, MANAGER, SpiffeId
 from gtm.manager.node import PlanningNode, serve_http
-from gtm.manager.outputs.sharding import Shard, live_managers, withheld_elsewhere
+from gtm.manager.outputs.sharding import Shard, live_managers, withheld_assignment_messages
 from gtm.manager.outputs.xds import AssignmentOutput, assignment_view
 from gtm.manager.outputs.xds_handover import disconnect_agents_while_offline
 from gtm.manager.outputs.xds_placement import PlacementService
@@ -93,7 +93,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         geography_file = GeographyFile()  # shared, because a large file is slow to read
         self._assignments = None
         if settings.xds:
-            shard = Shard(manager=settings.name, standby_count=settings.xds.standby_assignments)
+            shard = Shard(manager_name=settings.name, max_standby_clusters=settings.xds.standby_assignments)
             self._assignments = AssignmentOutput(
                 self._snapshots, registry, geography_file=geography_file, shard=shard
             )
@@ -128,7 +128,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
                 for _, cluster_errors in sorted(self._assignments.faults.items())
                 for error in cluster_errors
             ]
-            errors += withheld_elsewhere(self.world, self._assignments.faults)
+            errors += withheld_assignment_messages(self.world, self._assignments.faults)
         if self._grants and self._grants.load_error:
             errors.append(self._grants.load_error)
         if self._federation:
@@ -206,7 +206,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             position_to_serve=self._serving_position,
             control_plane_id=f"manager/{self.name}",
             max_connection_age_s=settings.max_connection_age,
-            admission=AdmissionRate(
+            admission_rate=AdmissionRate(
                 streams_per_s=settings.streams_per_s, burst=max(1, round(settings.streams_per_s / 2))
             ),
             extra_services=[placement.register],

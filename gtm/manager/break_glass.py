@@ -79,7 +79,7 @@ class BreakGlassBackend:
 
     @property
     def ready(self) -> bool:
-        return bool(self._cycle.digest)
+        return bool(self._cycle.plan_digest)
 
     def state_age_s(self) -> float:
         """Return 0, because the state was just read."""
@@ -90,7 +90,7 @@ class BreakGlassBackend:
 
     def digests(self) -> dict[str, Any]:
         """Return only the plan digest, because no data plane is served."""
-        return {"plan": self._cycle.digest, "table": None, "assignments": {}}
+        return {"plan": self._cycle.plan_digest, "table": None, "assignments": {}}
 
     def settled(self) -> bool:
         """Return whether the plan reflects the latest state."""
@@ -129,7 +129,7 @@ class BreakGlassBackend:
             group.create_task(self._follower.run(self._on_world))
             group.create_task(self._plan())
 
-    def _on_world(self, world: World, _changed: frozenset[str]) -> None:
+    def _on_world(self, world: World, _changed_keys: frozenset[str]) -> None:
         self._latest_world = world
         self._wake.set()
 
@@ -155,22 +155,22 @@ class BreakGlassClient(ApiClient):
 
     scheme = "http"
 
-    def __init__(self, etcd_endpoints: Sequence[str], identity: Path, *, plaintext: bool = False) -> None:
-        super().__init__(["etcd"], identity)
-        files = IdentityFiles(identity)
+    def __init__(self, etcd_endpoints: Sequence[str], identity_dir: Path, *, plaintext: bool = False) -> None:
+        super().__init__(["etcd"], identity_dir)
+        files = IdentityFiles(identity_dir)
         kind, name = files.load().spiffe_id.role() or ("", "")
         if kind != OPERATOR:
             raise ConfigError(
                 [
                     (
-                        f"--break-glass: {identity} isn't an operator's identity; only operators may "
+                        f"--break-glass: {identity_dir} isn't an operator's identity; only operators may "
                         "write to etcd"
                     )
                 ]
             )
         tls = TlsFiles(ca=files.bundle_path, certificate=files.svid_path, key=files.key_path)
         self._options = EtcdOptions(tuple(etcd_endpoints), tls=None if plaintext else tls)
-        self._caller = Caller(name=name, role=Role.ADMIN, proof=Proof.BREAK_GLASS)
+        self._caller = Caller(name=name, role=Role.ADMIN, auth_method=Proof.BREAK_GLASS)
         self._stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:

@@ -56,7 +56,7 @@ class DnsService:
             self.pool,
             registry,
             state_age_s=state_age_s,
-            resolvers=[address.pair for address in dns.resolvers],
+            alias_resolvers=[address.pair for address in dns.resolvers],
             geography_file=geography_file,
             key_directory=dns.dnssec.keys,
             local_answers=self.local_answers,

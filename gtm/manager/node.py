@@ -123,7 +123,7 @@ class PlanningNode(ABC, Generic[Settings]):
     @property
     def ready(self) -> bool:
         """True as soon as any state is served, however old."""
-        return bool(self._planner.cycle.digest)
+        return bool(self._planner.cycle.plan_digest)
 
     def state_age_s(self) -> float:
         """Return the seconds since the state was last known to be current, by the local clock."""
@@ -139,7 +139,7 @@ class PlanningNode(ABC, Generic[Settings]):
     def digests(self) -> dict[str, Any]:
         """Return the plan, answer table and assignment digests. Settled replicas agree at one position."""
         return {
-            "plan": self._planner.cycle.digest,
+            "plan": self._planner.cycle.plan_digest,
             "table": self._answers.digest if self._answers else None,
             "assignments": self.assignment_digests(),
         }
@@ -225,16 +225,16 @@ class PlanningNode(ABC, Generic[Settings]):
 
     def _tasks(self) -> Iterator[Task]:
         """Yield the background tasks."""
-        yield Task("planning", self._planner.run, essential=True)
-        yield Task("witness", self._witness.run, essential=True)
+        yield Task("planning", self._planner.run, is_essential=True)
+        yield Task("witness", self._witness.run, is_essential=True)
         yield Task("incidents", self.incident_tracker.run)
         yield Task("lag", LoopLag(self._registry).run)
         if self._answers:
             yield from self._answers.tasks()
         if self._assignments:
-            yield Task("assignments", self._assignments.run, essential=True)
+            yield Task("assignments", self._assignments.run, is_essential=True)
         if self._publications:
-            yield Task("publications", self._publications.run, essential=True)
+            yield Task("publications", self._publications.run, is_essential=True)
             yield Task("audit log", self._audit.run)
             yield Task("drills", partial(clean_up_drills, self))
             yield Task("rollouts", partial(drive_rollouts, self, self.supervisor))
@@ -260,7 +260,7 @@ class PlanningNode(ABC, Generic[Settings]):
             self._follower,
             outputs,
             node_name=self.name,
-            silence_after_s=self._settings.witness.lease,
+            heartbeat_timeout_s=self._settings.witness.lease,
             registry=self._registry,
         )
 
@@ -289,7 +289,7 @@ class PlanningNode(ABC, Generic[Settings]):
             self._settings.checks.allowed_networks,
             self._registry,
             make_election=lambda role: Election(self.store, role, self.name, self._elections),
-            is_connected=lambda: self._follower.connected,
+            is_store_connected=lambda: self._follower.connected,
             manager_name=self.name,
             list_incidents=self.incident_tracker.update_in_thread,
         )

@@ -48,13 +48,13 @@ class CookieSettings(SettingsPart):
 
     @field_validator("nocookie_size")
     @classmethod
-    def _large_enough(cls, size: int) -> int:
-        if 0 < size < _MIN_RESPONSE_BYTES:
+    def _large_enough(cls, size_bytes: int) -> int:
+        if 0 < size_bytes < _MIN_RESPONSE_BYTES:
             raise ValueError(
-                f"{size} is below {_MIN_RESPONSE_BYTES} bytes, "
+                f"{size_bytes} is below {_MIN_RESPONSE_BYTES} bytes, "
                 "the size that every DNS client must be able to receive"
             )
-        return size
+        return size_bytes
 
 
 class RateLimitSettings(SettingsPart):
@@ -184,12 +184,12 @@ class DnsSettings(SettingsPart):
     def _addresses(cls, addresses: tuple[str, ...]) -> tuple[str, ...]:
         return tuple(str(ip_address(address)) for address in addresses)
 
-    def server_options(self, name: str) -> ServerOptions:
-        """Return the DNS worker options for the process called `name`."""
+    def server_options(self, process_name: str) -> ServerOptions:
+        """Return the DNS worker options for the process called `process_name`."""
         cookies = self.cookies.model_dump() | {"secret_files": tuple(map(str, self.cookies.secret_files))}
         tcp = self.tcp
         return ServerOptions(
-            nsid=name if self.nsid is None else self.nsid,
+            nsid=process_name if self.nsid is None else self.nsid,
             cookies=CookieOptions(**cookies),
             key_files=tuple(map(str, self.tsig_key_files)),
             tls=self._tls_options(),

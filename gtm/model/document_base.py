@@ -63,10 +63,10 @@ def raise_validation_errors(errors: list[str]) -> None:
         raise ValueError("\n".join(errors))
 
 
-def reject_duplicates(field: str, names: Iterable[str]) -> None:
+def reject_duplicates(field_path: str, names: Iterable[str]) -> None:
     """Raise a validation error for each name that a list has more than once."""
     duplicates = sorted(name for name, count in Counter(names).items() if count > 1)
-    raise_validation_errors([f"{field}: {name} is listed twice" for name in duplicates])
+    raise_validation_errors([f"{field_path}: {name} is listed twice" for name in duplicates])
 
 
 class Part(BaseModel):

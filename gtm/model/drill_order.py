@@ -17,6 +17,7 @@ class FaultOrder(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """
 
     drill: str
+    """The ID of the drill."""
     number: int
     cluster: str
     fault: dict[str, object]

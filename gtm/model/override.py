@@ -48,13 +48,13 @@ class Override(msgspec.Struct, frozen=True, kw_only=True):
     """
 
 
-def names_address(subject: str) -> bool:
+def is_address_or_host_name(cluster_or_address: str) -> bool:
     """Return whether an override's `cluster` is an address or a host name. No cluster has a dot or colon.
 
     Sharing the field keeps the record readable for older releases, which find no such cluster and ignore it.
     They would skip a separate field, and drain the whole cluster.
     """
-    return "." in subject or ":" in subject
+    return "." in cluster_or_address or ":" in cluster_or_address
 
 
 class ClearedOverrides(msgspec.Struct, frozen=True, kw_only=True):

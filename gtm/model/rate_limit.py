@@ -15,11 +15,11 @@ ADDRESS = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Limit:
-    """A limit of `requests` per window, with bursts of up to `burst`."""
+class RateLimitRule:
+    """A limit of `requests_per_window` per window, with bursts of up to `burst`."""
 
     name: str
-    requests: int
+    requests_per_window: int
     window_s: float
     burst: int
     matches: tuple[FieldMatch, ...] = ()
@@ -39,6 +39,6 @@ class Limit:
 class ServiceLimits:
     """All rate limits of a service, and the response to a request that exceeds any of them."""
 
-    limits: tuple[Limit, ...] = ()
-    status: int = 429
-    headers: tuple[tuple[str, str], ...] = ()
+    limits: tuple[RateLimitRule, ...] = ()
+    response_status: int = 429
+    response_headers: tuple[tuple[str, str], ...] = ()

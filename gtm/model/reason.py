@@ -122,9 +122,9 @@ class Because(msgspec.Struct, frozen=True, gc=False):
     """The values for the placeholders in the reason's sentence."""
 
     def __str__(self) -> str:
-        return SENTENCES[self.reason].format_map(_Blank(self.values))
+        return SENTENCES[self.reason].format_map(_PlaceholderValues(self.values))
 
 
-class _Blank(dict[str, str]):
+class _PlaceholderValues(dict[str, str]):
     def __missing__(self, key: str) -> str:
         return "?"

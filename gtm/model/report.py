@@ -207,6 +207,7 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     connected: bool
     applied_digest: str = ""
     wanted_digest: str = ""
+    """The digest of the configuration that the gateway should apply."""
     versions: dict[str, str] = {}
     nacks: tuple[Nack, ...] = ()
     since_s: float = 0.0

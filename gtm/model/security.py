@@ -31,16 +31,16 @@ class RequestAttribute(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Check:
+class AttributeMatch:
     """A test of one request attribute. A missing attribute never matches.
 
-    `text` is the value, a part of it, an RE2 expression for all of it, or a CIDR for addresses. IDENTITY is
-    all URI SANs of the certificate together, so a certificate with two matches neither.
+    `match_value` is the value, a part of it, an RE2 expression for all of it, or a CIDR for addresses.
+    IDENTITY is all URI SANs of the certificate together, so a certificate with two matches neither.
     """
 
     attribute: RequestAttribute
-    kind: Literal["exact", "prefix", "suffix", "regex", "present"]
-    text: str = ""
+    match_type: Literal["exact", "prefix", "suffix", "regex", "present"]
+    match_value: str = ""
     key: tuple[str, ...] = ()
 
 
@@ -65,7 +65,7 @@ class Not:
     condition: "Condition"
 
 
-Condition = Check | All | AnyOf | Not
+Condition = AttributeMatch | All | AnyOf | Not
 ALWAYS = All()
 NEVER = AnyOf()
 _CALLER_HEADERS = frozenset({"x-forwarded-client-cert", "x-envoy-downstream-service-cluster"})
@@ -74,19 +74,19 @@ _CALLER_HEADERS = frozenset({"x-forwarded-client-cert", "x-envoy-downstream-serv
 
 def all_of_conditions(conditions: Iterable[Condition]) -> Condition:
     """Return the simplified conjunction of the parts."""
-    return _simplest(All, conditions)
+    return _combine_simplified(All, conditions)
 
 
 def any_of_conditions(conditions: Iterable[Condition]) -> Condition:
     """Return the simplified disjunction of the parts."""
-    return _simplest(AnyOf, conditions)
+    return _combine_simplified(AnyOf, conditions)
 
 
-def _simplest(combinator: type[All | AnyOf], conditions: Iterable[Condition]) -> Condition:
+def _combine_simplified(combinator: type[All | AnyOf], conditions: Iterable[Condition]) -> Condition:
     """Combine parts. An empty part of the same kind is dropped, and one of the other kind is the result."""
     operands = []
     for condition in conditions:
-        if isinstance(condition, (Check, Not)) or condition.conditions:
+        if isinstance(condition, (AttributeMatch, Not)) or condition.conditions:
             operands.append(condition)
         elif not isinstance(condition, combinator):
             return condition
@@ -104,7 +104,7 @@ def restrict_checks(
     condition: Condition, attribute: RequestAttribute, precondition: Condition = NEVER
 ) -> Condition:
     """Simplify a condition, given that checks of one attribute can match only if `precondition` does."""
-    if isinstance(condition, Check):
+    if isinstance(condition, AttributeMatch):
         return all_of_conditions([condition, precondition]) if condition.attribute is attribute else condition
     if isinstance(condition, Not):
         return negate_condition(restrict_checks(condition.condition, attribute, precondition))
@@ -113,7 +113,7 @@ def restrict_checks(
 
 
 def _tests_attribute(condition: Condition, attribute: RequestAttribute) -> bool:
-    if isinstance(condition, Check):
+    if isinstance(condition, AttributeMatch):
         return condition.attribute is attribute
     if isinstance(condition, Not):
         return _tests_attribute(condition.condition, attribute)
@@ -121,10 +121,10 @@ def _tests_attribute(condition: Condition, attribute: RequestAttribute) -> bool:
 
 
 def resolve_unknown_checks(
-    condition: Condition, is_unknown: Callable[[Check], bool], *, assume_match: bool
+    condition: Condition, is_unknown: Callable[[AttributeMatch], bool], *, assume_match: bool
 ) -> Condition:
     """Simplify a condition by resolving each unknown check in favour of a match, or against one."""
-    if isinstance(condition, Check):
+    if isinstance(condition, AttributeMatch):
         if not is_unknown(condition):
             return condition
         return ALWAYS if assume_match else NEVER
@@ -139,7 +139,7 @@ def resolve_unknown_checks(
     return all_of_conditions(operands) if isinstance(condition, All) else any_of_conditions(operands)
 
 
-def _needs_caller_data(check: Check) -> bool:
+def _needs_caller_data(check: AttributeMatch) -> bool:
     """Return whether a check needs data from the calling gateway, including its internal headers."""
     if check.attribute is RequestAttribute.HEADER:
         return check.key[0].startswith(RESERVED_HEADER_PREFIX) or check.key[0] in _CALLER_HEADERS
@@ -249,21 +249,24 @@ class ServiceSecurity:
             jwt_issuers=tuple(dict.fromkeys((*self.jwt_issuers, *other.jwt_issuers))),
         )
 
-    def without_token_headers(self, headers: Collection[str]) -> "ServiceSecurity":
-        """Return the policies as they act once `headers` are stripped.
+    def without_token_headers(self, stripped_headers: Collection[str]) -> "ServiceSecurity":
+        """Return the policies as they act once `stripped_headers` are stripped.
 
         Tokens in those headers are ignored, and all requests are denied if such a token is required.
         """
         if not self.jwt_issuers:
             return self._narrowed(RequestAttribute.CLAIM)
         stripped_issuers = {
-            issuer.issuer for issuer in self.jwt_issuers if not issuer.header_names.isdisjoint(headers)
+            issuer.issuer
+            for issuer in self.jwt_issuers
+            if not issuer.header_names.isdisjoint(stripped_headers)
         }
         remaining_issuers = {issuer.issuer for issuer in self.jwt_issuers} - stripped_issuers
         if not stripped_issuers:
             return self
         from_remaining_issuer = any_of_conditions(
-            Check(RequestAttribute.CLAIM, "exact", issuer, ("iss",)) for issuer in sorted(remaining_issuers)
+            AttributeMatch(RequestAttribute.CLAIM, "exact", issuer, ("iss",))
+            for issuer in sorted(remaining_issuers)
         )
         narrowed = self._narrowed(RequestAttribute.CLAIM, from_remaining_issuer)
         required = any(
@@ -281,7 +284,7 @@ class ServiceSecurity:
         For `for_connections`, the ingress listener does not learn the client's address either.
         """
 
-        def is_unknown(check: Check) -> bool:
+        def is_unknown(check: AttributeMatch) -> bool:
             return _needs_caller_data(check) or (
                 for_connections and check.attribute is RequestAttribute.CLIENT_ADDRESS
             )

@@ -142,12 +142,12 @@ def add_signals(signals: Iterable[Signal]) -> Signal:
     )
 
 
-def drop_fastest(histogram: Sequence[int], count: int) -> tuple[int, ...]:
-    """Remove `count` attempts from the start of a histogram. Returns () if none is left."""
+def drop_fastest(histogram: Sequence[int], attempt_count: int) -> tuple[int, ...]:
+    """Remove `attempt_count` attempts from the start of a histogram. Returns () if none is left."""
     remaining = []
     for size in histogram:
-        remaining.append(max(0, size - count))
-        count = max(0, count - size)
+        remaining.append(max(0, size - attempt_count))
+        attempt_count = max(0, attempt_count - size)
     return tuple(remaining) if any(remaining) else ()
 
 

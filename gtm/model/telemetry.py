@@ -118,11 +118,14 @@ class Tracer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SpanTag:
-    """A tag added to each span. `kind` is literal, environment or header, and defines what `text` means."""
+    """A tag added to each span.
+
+    `kind` is literal, environment or header, and defines what `literal_or_source_name` means.
+    """
 
     name: str
     kind: str
-    text: str
+    literal_or_source_name: str
     default: str = ""
 
 

@@ -27,7 +27,7 @@ class FieldMatch:
     """A match on a header, pseudo-header or query parameter, optionally inverted."""
 
     name: str
-    text: TextMatch
+    value_match: TextMatch
     invert: bool = False
 
 
@@ -35,8 +35,8 @@ class FieldMatch:
 class JwtClaimMatch:
     """A match on a JWT claim, optionally inverted. A list claim matches if any entry does."""
 
-    path: tuple[str, ...]
-    text: TextMatch
+    claim_path: tuple[str, ...]
+    value_match: TextMatch
     invert: bool = False
 
 
@@ -44,8 +44,8 @@ class JwtClaimMatch:
 class Match:
     """Conditions that must all match. `claims` apply to validated tokens, on the public listener only.
 
-    `egress` and `public` select the listeners. `ports` are the service ports that in-cluster callers must
-    have used; empty means all.
+    `on_egress_listener` and `on_public_listener` select the listeners. `caller_ports` are the service ports
+    that in-cluster callers must have used; empty means all.
     """
 
     path: TextMatch | None = None
@@ -54,9 +54,9 @@ class Match:
     query_params: tuple[FieldMatch, ...] = ()
     claims: tuple[JwtClaimMatch, ...] = ()
     grpc_only: bool = False
-    egress: bool = True
-    public: bool = True
-    ports: frozenset[int] = frozenset()
+    on_egress_listener: bool = True
+    on_public_listener: bool = True
+    caller_ports: frozenset[int] = frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,15 +104,18 @@ class Rewrite:
 
     prefix: str | None = None
     full_path: str | None = None
-    regex: tuple[str, str] | None = None
+    regex_and_substitution: tuple[str, str] | None = None
     authority: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Redirect:
-    """A redirect. `path` replaces the whole path, `prefix` the matched part, and `regex` its matches."""
+    """A redirect.
 
-    code: int
+    `path` replaces the whole path, `prefix` the matched part, and `regex_and_substitution` its matches.
+    """
+
+    status_code: int
     scheme: str = ""
     authority: str = ""
     port: int | None = None
@@ -122,11 +125,18 @@ class Redirect:
     """The ports that are preserved if the client used them."""
     path: str = ""
     prefix: str = ""
-    regex: tuple[str, str] | None = None
+    regex_and_substitution: tuple[str, str] | None = None
 
     def narrowed(self, match: Match) -> Match:
         """Limit a scheme-only redirect to requests with the other scheme, to avoid a redirect loop."""
-        if not self.scheme or self.authority or self.port or self.path or self.prefix or self.regex:
+        if (
+            not self.scheme
+            or self.authority
+            or self.port
+            or self.path
+            or self.prefix
+            or self.regex_and_substitution
+        ):
             return match
         other_scheme = FieldMatch(":scheme", TextMatch("exact", self.scheme), invert=True)
         return replace(match, headers=(*match.headers, other_scheme))
@@ -134,17 +144,17 @@ class Redirect:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Retry:
-    """A rule's retry settings. `attempts` excludes the first attempt. Times are in seconds; 0 is no limit.
+    """A rule's retry settings. `max_retries` excludes the first attempt. Times are in seconds; 0 is no limit.
 
-    Without `conditions` or `codes`, the gateway's default conditions apply together with the extra ones.
-    `timeout_only` means that the rule sets `per_try_s` but does not ask for retries.
+    Without `conditions` or `status_codes`, the gateway's default conditions apply together with the extra
+    ones. `timeout_only` means that the rule sets `per_try_timeout_s` but does not ask for retries.
     """
 
-    attempts: int
-    per_try_s: float | None = None
+    max_retries: int
+    per_try_timeout_s: float | None = None
     conditions: tuple[str, ...] = ()
     extra_conditions: tuple[str, ...] = ()
-    codes: tuple[int, ...] = ()
+    status_codes: tuple[int, ...] = ()
     backoff_s: float | None = None
     timeout_only: bool = False
 
@@ -174,7 +184,7 @@ class Mirror:
 class Cors:
     origins: tuple[TextMatch, ...] = ()
     methods: tuple[str, ...] = ()
-    headers: tuple[str, ...] = ()
+    allowed_headers: tuple[str, ...] = ()
     exposed_headers: tuple[str, ...] = ()
     max_age_s: float | None = None
     allow_credentials: bool | None = None
@@ -191,9 +201,9 @@ class FixedResponse:
 class Session:
     """The cookie or header that keeps a client in one cluster. A `max_age_s` of 0 means a session cookie."""
 
-    name: str
+    cookie_or_header_name: str
     is_cookie: bool = True
-    path: str = "/"
+    cookie_path: str = "/"
     max_age_s: int = 0
 
 
@@ -237,15 +247,16 @@ class ConnectionRule:
     """A rule for TCP or TLS connections. All of these must match: a server name (`*.` matches subdomains,
     empty matches any), a destination CIDR, and the source CIDR.
 
-    `egress` and `public` select the listeners. Connections for a destination without a service are closed.
+    `on_egress_listener` and `on_public_listener` select the listeners. Connections for a destination without
+    a service are closed.
     """
 
     destinations: tuple[Destination, ...]
     server_names: tuple[str, ...] = ()
     destination_cidrs: tuple[str, ...] = ()
     source_cidr: str = ""
-    egress: bool = True
-    public: bool = True
+    on_egress_listener: bool = True
+    on_public_listener: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

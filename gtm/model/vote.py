@@ -63,6 +63,7 @@ class GatewayReachability(msgspec.Struct, frozen=True, kw_only=True):
     ingress: bool | None = None
     public: bool | None = None
     changed_round: int = 0
+    """The probe round in which the gateway's reachability last changed."""
 
 
 class Vantage(msgspec.Struct, frozen=True, kw_only=True):

@@ -13,7 +13,7 @@ from gtm.model.security import (
     NEVER,
     AccessPolicy,
     All,
-    Check,
+    AttributeMatch,
     Condition,
     Not,
     RequestAttribute,
@@ -26,7 +26,7 @@ from gtm.model.security import (
 CLUSTER_LOCAL = "cluster.local"
 """In a policy, this trust domain names the workloads of every cluster in the fleet."""
 
-Binder = Callable[[Check, bool], Condition]
+Binder = Callable[[AttributeMatch, bool], Condition]
 """Replaces an identity check. The flag is true if a match helps the caller, and false if it harms."""
 
 _GATEWAY_PATTERN = re.compile(r"^spiffe://[^/]+/gtm/|\*/?(gtm/)?gateway/")
@@ -38,16 +38,16 @@ class WorkloadTrust:
     """The fleet's WorkloadIdentity settings. Each alias is listed with the trust domains that it names."""
 
     enforce: bool = False
-    aliases: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    trust_domains_by_alias: tuple[tuple[str, tuple[str, ...]], ...] = ()
 
-    def with_aliases(self, check: Check) -> Check:
+    def with_aliases(self, check: AttributeMatch) -> AttributeMatch:
         """Widen a check whose trust domain is an alias to the trust domains of that alias."""
-        pattern = check.text if check.kind == "regex" else re.escape(check.text)
-        for alias, domains in self.aliases:
+        pattern = check.match_value if check.match_type == "regex" else re.escape(check.match_value)
+        for alias, domains in self.trust_domains_by_alias:
             if pattern.startswith(head := f"spiffe://{re.escape(alias)}/"):
                 alternatives = "|".join(map(re.escape, dict.fromkeys((alias, *domains))))
                 text = f"spiffe://(?:{alternatives})/{pattern.removeprefix(head)}"
-                return replace(check, kind="regex", text=text)
+                return replace(check, match_type="regex", match_value=text)
         return check
 
 
@@ -63,12 +63,12 @@ def read_workload_trust(
         covered = (domain for name, domain in domains.items() if mesh.covers(name))
         aliases.setdefault(mesh.trust_domain, set()).update(covered)
     listed = tuple((alias, tuple(sorted(alias_domains))) for alias, alias_domains in sorted(aliases.items()))
-    return WorkloadTrust(enforce=document.spec.enforce, aliases=listed)
+    return WorkloadTrust(enforce=document.spec.enforce, trust_domains_by_alias=listed)
 
 
-def names_gateway(check: Check) -> bool:
+def names_gateway(check: AttributeMatch) -> bool:
     """Return whether an identity check spells out a gateway's ID, unlike `*` or a whole trust domain."""
-    return "/sa/" not in check.text and _GATEWAY_PATTERN.search(check.text) is not None
+    return "/sa/" not in check.match_value and _GATEWAY_PATTERN.search(check.match_value) is not None
 
 
 def replace_identity_checks(security: ServiceSecurity, bind: Binder) -> ServiceSecurity:
@@ -90,7 +90,7 @@ def replace_identity_checks(security: ServiceSecurity, bind: Binder) -> ServiceS
 
 
 def _bind_checks(condition: Condition, bind: Binder, *, match_allows: bool) -> Condition:
-    if isinstance(condition, Check):
+    if isinstance(condition, AttributeMatch):
         return (
             bind(condition, match_allows) if condition.attribute is RequestAttribute.IDENTITY else condition
         )
@@ -100,7 +100,7 @@ def _bind_checks(condition: Condition, bind: Binder, *, match_allows: bool) -> C
     return all_of_conditions(parts) if isinstance(condition, All) else any_of_conditions(parts)
 
 
-def _on_workload(check: Check, trust: WorkloadTrust) -> Check:
+def _on_workload(check: AttributeMatch, trust: WorkloadTrust) -> AttributeMatch:
     return replace(trust.with_aliases(check), attribute=RequestAttribute.WORKLOAD)
 
 
@@ -122,7 +122,7 @@ def for_egress(security: ServiceSecurity, trust: WorkloadTrust | None) -> Servic
     if trust is None or not trust.enforce:
         return security.for_unknown_caller()
 
-    def bind(check: Check, match_allows: bool) -> Condition:
+    def bind(check: AttributeMatch, match_allows: bool) -> Condition:
         gateway = (
             NEVER
             if match_allows and not names_gateway(check)
@@ -131,7 +131,7 @@ def for_egress(security: ServiceSecurity, trust: WorkloadTrust | None) -> Servic
         return any_of_conditions([gateway, _on_workload(check, trust)])
 
     bound = replace_identity_checks(security, bind).for_unknown_caller()
-    anonymous = AccessPolicy(_STRICT, Not(Check(RequestAttribute.WORKLOAD, "present")))
+    anonymous = AccessPolicy(_STRICT, Not(AttributeMatch(RequestAttribute.WORKLOAD, "present")))
     return replace(bound, deny=(anonymous, *bound.deny)) if security.strict_mtls else bound
 
 

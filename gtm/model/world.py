@@ -79,18 +79,23 @@ class World:
     """Each resource's creation revision. The older resource wins a conflict."""
     profiles: Map[str, ClusterProfile] = field(default_factory=Map)
     services: Map[ServiceKey, Map[str, ServiceReport]] = field(default_factory=Map)
+    """The service reports, by service and then by cluster."""
     endpoints: Map[ServiceKey, Map[tuple[str, str], EndpointShard]] = field(default_factory=Map)
+    """The endpoint shards, by service and then by (cluster, shard)."""
     loads: Map[str, Map[str, LoadReport]] = field(default_factory=Map)
+    """The load reports, by cluster and then by shard."""
     signal_reports: Map[str, Map[str, SignalReport]] = field(default_factory=Map)
     signals: Map[ServiceKey, Map[str, Signal]] = field(default_factory=Map)
     """The content of `signal_reports` by service, then cluster. Decisions use `current_signals`."""
     gateways: Map[str, Map[str, GatewayStatus]] = field(default_factory=Map)
+    """The gateway statuses, by cluster and then by node."""
     bundles: Map[str, str] = field(default_factory=Map)
     """Each cluster's trust bundle."""
     heartbeats: Map[str, Heartbeat] = field(default_factory=Map)
     vantages: Map[str, Map[str, Vantage]] = field(default_factory=Map)
     """Gateway probe results, by witness and then by cluster."""
     target_votes: Map[ServiceKey, Map[str, TargetVotes]] = field(default_factory=Map)
+    """The health check results for targets, by service and then by witness."""
     overrides: Map[str, Override] = field(default_factory=Map)
     cleared: Map[str, ClearedOverrides] = field(default_factory=Map)
     """When each cluster's overrides last ended."""

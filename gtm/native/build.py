@@ -44,13 +44,16 @@ class Library:
         return self.directory / f"{self.name}-{digest.hexdigest()[:16]}.so"
 
     def compile(
-        self, target: Path, extra_sources: Sequence[Path] = (), flags: Sequence[str] = (*FLAGS, "-shared")
+        self,
+        output_path: Path,
+        extra_sources: Sequence[Path] = (),
+        compiler_flags: Sequence[str] = (*FLAGS, "-shared"),
     ) -> None:
-        """Compile the sources and `extra_sources` into `target`.
+        """Compile the sources and `extra_sources` into `output_path`.
 
         Raises NotBuilt with the compiler's output.
         """
-        command = [find_compiler(), *flags, f"-I{self.directory}", "-o", str(target)]
+        command = [find_compiler(), *compiler_flags, f"-I{self.directory}", "-o", str(output_path)]
         process = subprocess.run(
             [*command, *map(str, (*self.sources(), *extra_sources))],
             capture_output=True,

@@ -17,7 +17,7 @@ from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.plan import Exclusion, Fallback, RoutingPlan, ServicePlan
 from gtm.model.reason import Reason
 from gtm.model.world import World
-from gtm.notify.message import Message, lines, one_line
+from gtm.notify.message import Message, distinct_lines, one_line
 
 MAX_SERVICES = 1000
 """The most service names in one message."""
@@ -55,20 +55,20 @@ _WORDING = {
 }
 
 
-class Changes(msgspec.Struct, frozen=True, kw_only=True):
-    """The conditions at plan time `clock`, and those that began or ended but are in no message yet."""
+class ConditionChanges(msgspec.Struct, frozen=True, kw_only=True):
+    """The conditions at plan time `plan_time`, and those that began or ended but are in no message yet."""
 
-    clock: float
+    plan_time: float
     active: Conditions = {}
-    began: Conditions = {}
-    ended: Conditions = {}
+    unreported_began: Conditions = {}
+    unreported_ended: Conditions = {}
     reasons: Mapping[Condition, tuple[str, ...]] = {}
     """Why conditions began, recorded at once because the plan forgets it when they end."""
 
     def waiting(self) -> dict[str, list[object]]:
         """Return, for each cluster with unreported changes, a value that differs after a further change."""
         by_cluster = defaultdict[str, list[object]](list)
-        for conditions in (self.began, self.ended):
+        for conditions in (self.unreported_began, self.unreported_ended):
             for condition in sorted(conditions):
                 by_cluster[condition.cluster].append(
                     (condition, conditions[condition], self.active.get(condition))
@@ -76,11 +76,11 @@ class Changes(msgspec.Struct, frozen=True, kw_only=True):
         return by_cluster
 
 
-def observe(before: Changes, world: World, plan: RoutingPlan) -> Changes:
+def track_conditions(before: ConditionChanges, world: World, plan: RoutingPlan) -> ConditionChanges:
     """Add the changes since `before`. Returns `before` itself if there are none."""
     active, failed_since = _conditions(world, plan, before)
-    began = dict(before.began)
-    ended = dict(before.ended)
+    began = dict(before.unreported_began)
+    ended = dict(before.unreported_ended)
     reasons = dict(before.reasons)
     changed = False
     for condition in {*active, *before.active, *failed_since}:
@@ -90,27 +90,36 @@ def observe(before: Changes, world: World, plan: RoutingPlan) -> Changes:
         if new:
             began[condition] = began.get(condition, _NONE) | new
             explanations = (*reasons.get(condition, ()), *_reasons(condition, new & current, plan))
-            reasons[condition] = lines(explanations)[:_MAX_EXPLAINED]
+            reasons[condition] = distinct_lines(explanations)[:_MAX_EXPLAINED]
         if recovered := {
             name for name in (previous | new) - current if _still_declared(condition, name, world, plan)
         }:
             ended[condition] = ended.get(condition, _NONE) | recovered
     if not changed:
         return before
-    return Changes(clock=world.clock, active=active, began=began, ended=ended, reasons=reasons)
+    return ConditionChanges(
+        plan_time=world.clock, active=active, unreported_began=began, unreported_ended=ended, reasons=reasons
+    )
 
 
-def report(changes: Changes, cluster: str, plan: RoutingPlan) -> tuple[Changes, list[Message]]:
+def take_cluster_messages(
+    changes: ConditionChanges, cluster: str, plan: RoutingPlan
+) -> tuple[ConditionChanges, list[Message]]:
     """Return the changes without one cluster's, and that cluster's messages. They end with its state now."""
     out = Condition(Trouble.OUT, cluster)
     failed_over = _NONE.union(
-        *(conditions.get(out, _NONE) for conditions in (changes.active, changes.began, changes.ended))
+        *(
+            conditions.get(out, _NONE)
+            for conditions in (changes.active, changes.unreported_began, changes.unreported_ended)
+        )
     )
     messages = []
     for (trouble, begins), (kind, summary) in _WORDING.items():
         services: set[str] = set()
         details: list[str] = []
-        for condition, names in sorted((changes.began if begins else changes.ended).items()):
+        for condition, names in sorted(
+            (changes.unreported_began if begins else changes.unreported_ended).items()
+        ):
             if (condition.trouble, condition.cluster) != (trouble, cluster):
                 continue
             affected = names if begins else names - changes.active.get(condition, _NONE)
@@ -129,14 +138,20 @@ def report(changes: Changes, cluster: str, plan: RoutingPlan) -> tuple[Changes, 
             messages.append(_message(kind, summary, cluster, sorted(services), details))
     remaining = msgspec.structs.replace(
         changes,
-        began={key: names for key, names in changes.began.items() if key.cluster != cluster},
-        ended={key: names for key, names in changes.ended.items() if key.cluster != cluster},
+        unreported_began={
+            key: names for key, names in changes.unreported_began.items() if key.cluster != cluster
+        },
+        unreported_ended={
+            key: names for key, names in changes.unreported_ended.items() if key.cluster != cluster
+        },
         reasons={key: reasons for key, reasons in changes.reasons.items() if key.cluster != cluster},
     )
     return remaining, messages
 
 
-def _message(event_type: str, summary: str, cluster: str, services: list[str], details: list[str]) -> Message:
+def _message(
+    event_type: str, summary_template: str, cluster: str, services: list[str], details: list[str]
+) -> Message:
     count = len(services)
     if count > 1:
         more = f" and {count - _MAX_NAMED} more" if count > _MAX_NAMED else ""
@@ -144,15 +159,15 @@ def _message(event_type: str, summary: str, cluster: str, services: list[str], d
     subject = services[0] if count == 1 else f"{count} services"
     return Message(
         type=event_type,
-        summary=one_line(summary.format(cluster=cluster, services=subject)),
-        details=lines(details),
+        summary=one_line(summary_template.format(cluster=cluster, services=subject)),
+        details=distinct_lines(details),
         cluster=cluster,
         services=tuple(services[:MAX_SERVICES]),
         service_count=count,
     )
 
 
-def _conditions(world: World, plan: RoutingPlan, before: Changes) -> tuple[Conditions, Conditions]:
+def _conditions(world: World, plan: RoutingPlan, before: ConditionChanges) -> tuple[Conditions, Conditions]:
     """Return the current conditions, and the failovers since `before`, even those that are over."""
     active = defaultdict[Condition, set[str]](set)
     failed = defaultdict[Condition, set[str]](set)
@@ -166,7 +181,7 @@ def _conditions(world: World, plan: RoutingPlan, before: Changes) -> tuple[Condi
                 active[out].add(name)
         # A flap penalty has the time of the last failure, and outlasts it by several minutes.
         for path, (failed_at, _) in ledger.penalty.items():
-            if before.clock < failed_at <= world.clock:
+            if before.plan_time < failed_at <= world.clock:
                 failed[Condition(Trouble.OUT, path.partition("/")[0])].add(name)
         for address in ledger.failed or ():
             if cluster := _cluster_of(address, name, world, plan):

@@ -4,7 +4,7 @@
 import msgspec
 
 from gtm.drill.records import LOCK, DrillLock, State, report_key, state_key
-from gtm.notify.message import Message, lines, one_line
+from gtm.notify.message import Message, distinct_lines, one_line
 from gtm.notify.records import LogHead, decode
 from gtm.store import keys
 from gtm.store.protocol import Store
@@ -65,13 +65,13 @@ class DrillResults:
         return head, messages
 
 
-def _message(state: State, outcome: str, reason: str) -> Message:
+def _message(state: State, drill_outcome: str, reason: str) -> Message:
     return Message(
         type="drill.ended",
-        summary=one_line(f"Drill {outcome}: {state.title}"),
-        details=lines(
+        summary=one_line(f"Drill {drill_outcome}: {state.title}"),
+        details=distinct_lines(
             [reason, f"Started by {state.owner}: {state.reason}", f"See `gtm drill report {state.id}`"]
         ),
         name=one_line(state.id),
-        outcome=one_line(outcome),
+        outcome=one_line(drill_outcome),
     )

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from gtm.model.incident import Incident, IncidentSeverity
-from gtm.notify.message import Message, lines, one_line
+from gtm.notify.message import Message, distinct_lines, one_line
 
 MAX_NAMES = 10
 """The most services, and the most clusters, that a stored or sent incident names."""
@@ -77,10 +77,13 @@ def opening_message(incidents: Sequence[Incident]) -> Message:
     return _message("incident.opened", incidents[0].severity.value.capitalize(), incidents)
 
 
-def resolution_message(incidents: Sequence[Incident], related: Sequence[Incident]) -> Message:
-    """Return the message for ended incidents of one kind. `related` are open in the same clusters."""
-    still_open = (f"Still open: {incident.summary}" for incident in related[:_MAX_EXPLAINED])
-    return replace(_message("incident.resolved", "Resolved", incidents), details=lines(still_open))
+def resolution_message(incidents: Sequence[Incident], related_open_incidents: Sequence[Incident]) -> Message:
+    """Return the message for ended incidents of one kind.
+
+    `related_open_incidents` are open in the same clusters.
+    """
+    still_open = (f"Still open: {incident.summary}" for incident in related_open_incidents[:_MAX_EXPLAINED])
+    return replace(_message("incident.resolved", "Resolved", incidents), details=distinct_lines(still_open))
 
 
 def with_incidents(
@@ -88,9 +91,9 @@ def with_incidents(
     *,
     opened: Sequence[Incident] = (),
     resolved: Sequence[Incident] = (),
-    replaced: Sequence[Incident] = (),
+    superseded_incidents: Sequence[Incident] = (),
 ) -> Message:
-    """Add incidents to a message, as data and as text. Those in `replaced` gave way to one in `opened`.
+    """Add incidents to a message, as data and as text. The superseded ones gave way to one in `opened`.
 
     The first of `opened`, which is the most severe, becomes the summary.
     """
@@ -102,21 +105,21 @@ def with_incidents(
         *message.details,
         *_describe(opened, message.summary),
         *(f"Incident {incident.id} has ended" for incident in resolved[:_MAX_LISTED]),
-        *(f"This replaces incident {incident.id}" for incident in replaced[:_MAX_LISTED]),
+        *(f"This replaces incident {incident.id}" for incident in superseded_incidents[:_MAX_LISTED]),
     ]
     return replace(
         message,
         details=tuple(map(one_line, details)),
         incidents=tuple(opened),
-        resolved_incidents=(*resolved, *replaced),
+        resolved_incidents=(*resolved, *superseded_incidents),
     )
 
 
-def _message(event_type: str, prefix: str, incidents: Sequence[Incident]) -> Message:
+def _message(event_type: str, summary_prefix: str, incidents: Sequence[Incident]) -> Message:
     first = incidents[0]
     other_count = len(incidents) - 1
     more = f" (and {other_count} more of the kind {first.kind})" if other_count else ""
-    return Message(type=event_type, summary=one_line(f"{prefix}: {first.summary}{more}"))
+    return Message(type=event_type, summary=one_line(f"{summary_prefix}: {first.summary}{more}"))
 
 
 def _describe(incidents: Sequence[Incident], headline: str) -> Iterator[str]:
@@ -129,6 +132,6 @@ def _describe(incidents: Sequence[Incident], headline: str) -> Iterator[str]:
         yield f"Run `gtm status` to see all {len(incidents)}."
 
 
-def _is_about_secondary(incident: Incident, server: str) -> bool:
-    names_server = re.search(rf"\bsecondary {re.escape(server)}(?!\d)", incident.summary)
+def _is_about_secondary(incident: Incident, secondary_address: str) -> bool:
+    names_server = re.search(rf"\bsecondary {re.escape(secondary_address)}(?!\d)", incident.summary)
     return incident.kind == "process-fault" and names_server is not None

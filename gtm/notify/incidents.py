@@ -65,7 +65,7 @@ class IncidentAnnouncer:
         """
         self._note_announcements(stored_incidents, now)
         self._note_sightings(stored_incidents, incidents, now)
-        draft = _Draft(stored_incidents, incidents, self._name, heartbeats)
+        draft = _PendingIncidents(stored_incidents, incidents, self._name, heartbeats)
         # Without a heartbeat, the other managers would ignore this one's signature and end its incidents.
         if self._name in heartbeats:
             for incident in incidents:
@@ -85,21 +85,21 @@ class IncidentAnnouncer:
         return draft.entries, result
 
     def _due_messages(
-        self, draft: "_Draft", must_wait: Callable[[Incident], bool], now: float
+        self, pending_incidents: "_PendingIncidents", must_wait: Callable[[Incident], bool], now: float
     ) -> Iterator[Message]:
         """Yield a message for each kind that is due. The draft changes only for messages that are taken."""
-        for kind, group in _by_kind(draft.unannounced(), must_wait).items():
+        for kind, group in _by_kind(pending_incidents.unannounced(), must_wait).items():
             pause_s = self._wait_s if group[0].severity is IncidentSeverity.CRITICAL else self._quiet_s
             if kind not in self._announced_at or now >= self._announced_at[kind] + pause_s:
-                yield draft.announce(opening_message(group), group)
-        unseen = draft.unseen()
+                yield pending_incidents.announce(opening_message(group), group)
+        unseen = pending_incidents.unseen()
         self._unseen_since = {incident.id: self._unseen_since.get(incident.id, now) for incident in unseen}
         quiet_s = {incident_id: now - since for incident_id, since in self._unseen_since.items()}
         # Those that ended a little later join the message, so that a kind has at most two in `quiet_s`.
         ending = [incident for incident in unseen if quiet_s[incident.id] >= self._quiet_s / 2]
         for group in _by_kind(ending, must_wait).values():
             if any(quiet_s[incident.id] >= self._quiet_s for incident in group):
-                yield draft.resolve(group)
+                yield pending_incidents.resolve(group)
 
     def _note_sightings(
         self, stored_incidents: Mapping[str, OpenIncident], incidents: Sequence[Incident], now: float
@@ -122,7 +122,7 @@ class IncidentAnnouncer:
         self._announced = announced
 
 
-class _Draft:
+class _PendingIncidents:
     """The stored incidents during one step, with this manager's signatures brought up to date."""
 
     def __init__(
@@ -178,7 +178,7 @@ class _Draft:
         replaced = self._remove(earlier)
         for incident in opened:
             self.entries[incident.id] = replace(self.entries[incident.id], incident=incident, announced=True)
-        return with_incidents(message, opened=opened, resolved=resolved, replaced=replaced)
+        return with_incidents(message, opened=opened, resolved=resolved, superseded_incidents=replaced)
 
     def resolve(self, ended: Sequence[Incident]) -> Message:
         """End incidents with a message of their own."""

@@ -36,6 +36,7 @@ class Message(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The rollout's name, the drill's ID or the secondary's address."""
     outcome: str = ""
     dropped: int = 0
+    """The number of notifications that were dropped before delivery."""
     incidents: tuple[Incident, ...] = ()
     """The incidents of `gtm status` whose start this message reports."""
     resolved_incidents: tuple[Incident, ...] = ()
@@ -64,7 +65,7 @@ def one_line(text: str) -> str:
     return line if len(line) <= MAX_TEXT else line[: MAX_TEXT - 1] + "…"
 
 
-def lines(texts: Iterable[str]) -> tuple[str, ...]:
+def distinct_lines(texts: Iterable[str]) -> tuple[str, ...]:
     """Return the distinct texts that are not empty, each as one line."""
     return tuple(dict.fromkeys(filter(None, map(one_line, texts))))
 
@@ -97,10 +98,12 @@ def parse_secrets(text: str) -> list[bytes]:
     return keys
 
 
-def signed_headers(message_id: str, now_s: float, body: bytes, secrets: Sequence[bytes]) -> dict[str, str]:
+def signed_headers(
+    message_id: str, now_s: float, body: bytes, signing_keys: Sequence[bytes]
+) -> dict[str, str]:
     """Return the Standard Webhooks headers of one attempt, with one signature for each secret."""
     headers = {"webhook-id": message_id, "webhook-timestamp": str(int(now_s))}
     content = f"{message_id}.{int(now_s)}.".encode() + body
-    if digests := [base64.b64encode(hmac.digest(key, content, "sha256")).decode() for key in secrets]:
+    if digests := [base64.b64encode(hmac.digest(key, content, "sha256")).decode() for key in signing_keys]:
         headers["webhook-signature"] = " ".join(f"v1,{digest}" for digest in digests)
     return headers

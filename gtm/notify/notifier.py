@@ -55,13 +55,13 @@ class Notifier:
         registry: CollectorRegistry,
         *,
         make_election: Callable[[str], Election],
-        is_connected: Callable[[], bool],
+        is_store_connected: Callable[[], bool],
         manager_name: str = "",
         list_incidents: ListIncidents | None = None,
     ) -> None:
         self._store = store
         self._settings = settings
-        self._is_connected = is_connected
+        self._is_connected = is_store_connected
         self._recorder = Recorder(store, settings, manager_name=manager_name, list_incidents=list_incidents)
         self._state: PlannedState | None = None
         self._replaced: deque[PlannedState] = deque(maxlen=16)

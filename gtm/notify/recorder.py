@@ -18,7 +18,7 @@ from gtm.model.ids import Position
 from gtm.model.incident import Incident
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.notify.conditions import Changes, observe, report
+from gtm.notify.conditions import ConditionChanges, take_cluster_messages, track_conditions
 from gtm.notify.drills import DrillResults
 from gtm.notify.incidents import IncidentAnnouncer
 from gtm.notify.message import Message, Notification
@@ -80,7 +80,7 @@ class Recorder:
         self._incidents: dict[str, OpenIncident] = {}
         self._head: LogHead | None = None
         self._revision = 0
-        self._changes = Changes(clock=0.0)
+        self._changes = ConditionChanges(plan_time=0.0)
         self._unchanged_inputs: tuple[object, ...] = ()
         self._groups: dict[str, tuple[list[object], float, float]] = {}
         """By cluster: its waiting changes, and when the first and the last of them were seen."""
@@ -102,7 +102,7 @@ class Recorder:
         if world.position > head.position:
             inputs = (changes, world.service_ledgers, world.documents)
             if list(map(id, inputs)) != list(map(id, self._unchanged_inputs)):
-                changes = await asyncio.to_thread(observe, changes, world, plan)
+                changes = await asyncio.to_thread(track_conditions, changes, world, plan)
                 self._unchanged_inputs = inputs if changes is self._changes else ()
         if world.position >= head.position:
             rollouts, results = rollout_results(head.rollouts, world)
@@ -114,7 +114,7 @@ class Recorder:
                 )
             for cluster in self._due(changes, is_plan_settled=is_plan_settled):
                 if len(messages) < _MESSAGES_PER_WRITE:
-                    changes, cluster_messages = report(changes, cluster, plan)
+                    changes, cluster_messages = take_cluster_messages(changes, cluster, plan)
                     messages += cluster_messages
             incidents, messages = await self._add_incidents(
                 world, changes, messages, is_plan_settled=is_plan_settled
@@ -125,7 +125,7 @@ class Recorder:
         return True
 
     async def _add_incidents(
-        self, world: World, changes: Changes, messages: list[Message], *, is_plan_settled: bool
+        self, world: World, changes: ConditionChanges, messages: list[Message], *, is_plan_settled: bool
     ) -> tuple[dict[str, OpenIncident], list[Message]]:
         began_s = self._clock()
         if self._list_incidents is None or (began_s < self._list_again_at and not messages):
@@ -145,7 +145,7 @@ class Recorder:
             now=now,
         )
 
-    def _due(self, changes: Changes, *, is_plan_settled: bool) -> list[str]:
+    def _due(self, changes: ConditionChanges, *, is_plan_settled: bool) -> list[str]:
         now = self._clock()
         wait_s = self._settings.group_wait
         groups = {}
@@ -160,7 +160,11 @@ class Recorder:
         ]
 
     async def _append(
-        self, head: LogHead, changes: Changes, incidents: dict[str, OpenIncident], messages: list[Message]
+        self,
+        head: LogHead,
+        changes: ConditionChanges,
+        incidents: dict[str, OpenIncident],
+        messages: list[Message],
     ) -> None:
         operations: list[Put | Delete] = []
         for number, message in enumerate(messages, head.sequence + 1):
@@ -203,7 +207,7 @@ class Recorder:
             head = LogHead(
                 sequence=max([0, *map(sequence_of, logged), *delivered]),
                 position=Position(world.position.epoch, world.position.revision - 1),
-                changes=pack(Changes(clock=world.clock)),
+                changes=pack(ConditionChanges(plan_time=world.clock)),
                 rollouts=last_events(world),
                 drills_revision=listing.revision,
             )

@@ -8,7 +8,7 @@ import msgspec
 
 from gtm.model.ids import Position
 from gtm.model.incident import Incident
-from gtm.notify.conditions import Changes, Condition, Conditions
+from gtm.notify.conditions import Condition, ConditionChanges, Conditions
 from gtm.store import keys
 from gtm.store.protocol import Entry
 
@@ -21,7 +21,7 @@ _Rows = tuple[tuple[Condition, Annotated[str, msgspec.Meta(pattern="^[0-9a-f]+$"
 
 
 class StoredChanges(msgspec.Struct, frozen=True, kw_only=True):
-    """`Changes`, with each set of services as a hexadecimal bit mask over `services`.
+    """`ConditionChanges`, with each set of services as a hexadecimal bit mask over `services`.
 
     Lists of names would exceed etcd's request size when many clusters fail together.
     """
@@ -107,8 +107,12 @@ def decode(entry: Entry | None, record_type: type[_T]) -> _T | None:
         return None
 
 
-def pack(changes: Changes) -> StoredChanges:
-    affected = (*changes.active.values(), *changes.began.values(), *changes.ended.values())
+def pack(changes: ConditionChanges) -> StoredChanges:
+    affected = (
+        *changes.active.values(),
+        *changes.unreported_began.values(),
+        *changes.unreported_ended.values(),
+    )
     services = sorted({name for names in affected for name in names})
     bits = {name: 1 << index for index, name in enumerate(services)}
 
@@ -116,16 +120,16 @@ def pack(changes: Changes) -> StoredChanges:
         return tuple((key, f"{sum(map(bits.__getitem__, conditions[key])):x}") for key in sorted(conditions))
 
     return StoredChanges(
-        clock=changes.clock,
+        clock=changes.plan_time,
         services=tuple(services),
         active=rows(changes.active),
-        began=rows(changes.began),
-        ended=rows(changes.ended),
+        began=rows(changes.unreported_began),
+        ended=rows(changes.unreported_ended),
         reasons=tuple(sorted(changes.reasons.items())),
     )
 
 
-def unpack(stored: StoredChanges) -> Changes:
+def unpack(stored: StoredChanges) -> ConditionChanges:
     def sets(rows: _Rows) -> Mapping[Condition, frozenset[str]]:
         digits = ((key, reversed(f"{int(mask, 16):b}")) for key, mask in rows)
         return {
@@ -133,10 +137,10 @@ def unpack(stored: StoredChanges) -> Changes:
             for key, bits in digits
         }
 
-    return Changes(
-        clock=stored.clock,
+    return ConditionChanges(
+        plan_time=stored.clock,
         active=sets(stored.active),
-        began=sets(stored.began),
-        ended=sets(stored.ended),
+        unreported_began=sets(stored.began),
+        unreported_ended=sets(stored.ended),
         reasons=dict(stored.reasons),
     )

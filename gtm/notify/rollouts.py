@@ -5,7 +5,7 @@ from collections.abc import Mapping
 
 from gtm.model.rollout import RolloutPhase
 from gtm.model.world import World
-from gtm.notify.message import Message, lines, one_line
+from gtm.notify.message import Message, distinct_lines, one_line
 
 MAX_PER_WRITE = 16
 _REPORTED = {
@@ -38,7 +38,9 @@ def rollout_results(
             message = Message(
                 type=kind,
                 summary=one_line(f"Rollout {record.name} of {service} {verb}"),
-                details=lines([event.message, versions + (f": {record.reason}" if record.reason else "")]),
+                details=distinct_lines(
+                    [event.message, versions + (f": {record.reason}" if record.reason else "")]
+                ),
                 services=(service,),
                 service_count=1,
                 name=one_line(record.name),

@@ -4,26 +4,26 @@
 from collections import defaultdict
 
 from gtm.model.world import World
-from gtm.notify.message import Message, lines, one_line
+from gtm.notify.message import Message, distinct_lines, one_line
 
 _MAX_PER_WRITE, _MAX_DETAILS = 4, 10
 
 
 def secondary_changes(
-    recorded_failing: tuple[str, ...], world: World
+    known_failing_secondaries: tuple[str, ...], world: World
 ) -> tuple[tuple[str, ...], list[Message]]:
-    """Return the failing secondaries to record, and a message for each difference from `recorded_failing`."""
+    """Return the failing secondaries to record, and a message for each difference from the known ones."""
     alerts = defaultdict[str, list[str]](list)
     for node, heartbeat in sorted(world.heartbeats.items()):
         for server, alert in (heartbeat.secondary_alerts or {}).items():
             alerts[server].append(f"DNS node {node}: {alert}")
-    changed = sorted(alerts.keys() ^ set(recorded_failing))[:_MAX_PER_WRITE]
+    changed = sorted(alerts.keys() ^ set(known_failing_secondaries))[:_MAX_PER_WRITE]
     messages = []
     for server in changed:
         if server in alerts:
             kind, summary = "secondary.failed", f"Secondary DNS server {server} may serve old records"
         else:
             kind, summary = "secondary.recovered", f"No DNS node reports a problem with secondary {server}"
-        details = lines(alerts.get(server, [])[:_MAX_DETAILS])
+        details = distinct_lines(alerts.get(server, [])[:_MAX_DETAILS])
         messages.append(Message(type=kind, summary=one_line(summary), details=details, name=one_line(server)))
-    return tuple(sorted(set(recorded_failing) ^ set(changed))), messages
+    return tuple(sorted(set(known_failing_secondaries) ^ set(changed))), messages

@@ -64,10 +64,10 @@ class Sender:
         self.wake = asyncio.Event()
         """Set this when the log may have more for the destination."""
 
-    def note_newest(self, sequence: int) -> None:
+    def note_newest(self, log_sequence: int) -> None:
         """Take the number of the newest log entry, so that it need not wait for a rejected entry's retry."""
-        if sequence != self._newest:
-            self._newest = sequence
+        if log_sequence != self._newest:
+            self._newest = log_sequence
             self._log_grew.set()
 
     async def run(self) -> None:
@@ -139,40 +139,42 @@ class Sender:
             notification = _gap_notice(previous_sequence, sequence, notification)
         return sequence, notification
 
-    async def _send_from(self, cursor: Cursor, sequence: int, notification: Notification) -> Cursor:
+    async def _send_from(self, cursor: Cursor, log_sequence: int, notification: Notification) -> Cursor:
         """Deliver the oldest waiting entry, or a later one in its place. Return the new cursor."""
-        self._rejections = {number: count for number, count in self._rejections.items() if number >= sequence}
+        self._rejections = {
+            number: count for number, count in self._rejections.items() if number >= log_sequence
+        }
         try:
             if self._webhook.wants(notification):
-                await self._deliver(sequence, notification)
+                await self._deliver(log_sequence, notification)
         except Rejected as error:
-            if self._rejections[sequence] < _SET_ASIDE_AFTER or error.retry_after_s:
+            if self._rejections[log_sequence] < _SET_ASIDE_AFTER or error.retry_after_s:
                 raise
-            accepted, rejected = await self._deliver_later(sequence)
+            accepted, rejected = await self._deliver_later(log_sequence)
             if accepted is None:
                 raise
             return self._cursor_past(accepted, [notification, *rejected], error)
-        return replace(cursor, sequence=sequence, error="")
+        return replace(cursor, sequence=log_sequence, error="")
 
-    async def _deliver_later(self, sequence: int) -> tuple[int | None, list[Notification]]:
-        """Try the entries after `sequence`. Return the first accepted one, and the rejected ones before it.
+    async def _deliver_later(self, log_sequence: int) -> tuple[int | None, list[Notification]]:
+        """Try the entries after `log_sequence`. Return the first accepted, and the rejected ones before it.
 
         Nothing is sent unless an entry is new, so a destination that rejects everything gets few requests.
         """
         later = []
-        while entry := await self._read_after(sequence):
-            sequence, notification = entry
+        while entry := await self._read_after(log_sequence):
+            log_sequence, notification = entry
             if self._webhook.wants(notification):
                 later.append(entry)
         rejected: list[Notification] = []
         if any(self._rejections.get(sequence, 0) < _SET_ASIDE_AFTER for sequence, _ in later):
-            for sequence, notification in later:
-                for _ in range(max(1, _SET_ASIDE_AFTER - self._rejections.get(sequence, 0))):
+            for log_sequence, notification in later:
+                for _ in range(max(1, _SET_ASIDE_AFTER - self._rejections.get(log_sequence, 0))):
                     if not self._election.leading:
                         return None, []
                     with suppress(Rejected):
-                        await self._deliver(sequence, notification)
-                        return sequence, rejected
+                        await self._deliver(log_sequence, notification)
+                        return log_sequence, rejected
                 rejected.append(notification)
         return None, []
 
@@ -192,18 +194,18 @@ class Sender:
         set_aside = SetAside(count=len(rejected), type=first.type, error=str(error), at_s=round(time.time()))
         return Cursor(sequence=accepted_sequence, set_aside=set_aside)
 
-    async def _deliver(self, sequence: int, notification: Notification) -> None:
-        if self._last_delivered == (notification.id, sequence):
+    async def _deliver(self, log_sequence: int, notification: Notification) -> None:
+        if self._last_delivered == (notification.id, log_sequence):
             return
         try:
             await self._webhook.send(notification)
         except NotDelivered as error:
             if isinstance(error, Rejected):
-                self._rejections[sequence] = self._rejections.get(sequence, 0) + 1
+                self._rejections[log_sequence] = self._rejections.get(log_sequence, 0) + 1
             self._failed.inc()
             _log.warning("notification_failed", destination=self._name, id=notification.id, error=str(error))
             raise
-        self._last_delivered = (notification.id, sequence)
+        self._last_delivered = (notification.id, log_sequence)
         self._delivered.inc()
         if dropped := notification.message.dropped:
             self._dropped.inc(dropped)
@@ -215,7 +217,7 @@ class Sender:
 
 
 def _gap_notice(
-    previous_sequence: int, last_missing_sequence: int, following: Notification | None
+    previous_sequence: int, last_missing_sequence: int, next_notification: Notification | None
 ) -> Notification:
     """Return the notice for the entries up to `last_missing_sequence`, which left the log or are corrupt."""
     count = last_missing_sequence - previous_sequence
@@ -225,7 +227,7 @@ def _gap_notice(
         details=("Run `gtm status` for the current state.",),
         dropped=count,
     )
-    at_s = following.at_s if following else time.time()
+    at_s = next_notification.at_s if next_notification else time.time()
     return Notification(
         id=f"msg_dropped_{previous_sequence}_{last_missing_sequence}_{int(at_s)}", at_s=at_s, message=message
     )

@@ -28,9 +28,11 @@ _T = TypeVar("_T")
 class NotDelivered(GtmError):
     """An attempt failed. If the destination has not `responded`, another manager may have more success."""
 
-    def __init__(self, reason: str, *, responded: bool = False, retry_after_s: float | None = None) -> None:
+    def __init__(
+        self, reason: str, *, got_response: bool = False, retry_after_s: float | None = None
+    ) -> None:
         super().__init__(reason)
-        self.responded = responded
+        self.responded = got_response
         self.retry_after_s = retry_after_s
 
 
@@ -54,8 +56,16 @@ class Webhook:
     def read_files(self) -> tuple[str, list[bytes]]:
         """Return the URL and the signing keys. Raises NotDelivered."""
         settings = self._settings
-        url = _read("url_file", settings.url_file, _parse_url) if settings.url_file else settings.url or ""
-        secrets = _read("secret_file", settings.secret_file, parse_secrets) if settings.secret_file else []
+        url = (
+            _read_setting_file("url_file", settings.url_file, _parse_url)
+            if settings.url_file
+            else settings.url or ""
+        )
+        secrets = (
+            _read_setting_file("secret_file", settings.secret_file, parse_secrets)
+            if settings.secret_file
+            else []
+        )
         return url, secrets
 
     async def send(self, notification: Notification) -> None:
@@ -76,7 +86,7 @@ class Webhook:
             error_class = Rejected if status in _REJECTIONS else NotDelivered
             raise error_class(
                 f"status {status}" + ("; redirects are not followed" if 300 <= status < 400 else ""),
-                responded=True,
+                got_response=True,
                 retry_after_s=parse_retry_after(retry_after, limit_s=MAX_RETRY_AFTER_S),
             )
 
@@ -91,7 +101,7 @@ def _parse_url(text: str) -> str:
     return text
 
 
-def _read(setting: str, path: Path, parse: Callable[[str], _T]) -> _T:
+def _read_setting_file(setting_name: str, path: Path, parse: Callable[[str], _T]) -> _T:
     """Parse a small file. Errors omit the path, because a secret may have been pasted in its place."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
@@ -103,8 +113,8 @@ def _read(setting: str, path: Path, parse: Callable[[str], _T]) -> _T:
             raise ValueError(f"is larger than {_MAX_FILE_BYTES // 1024} KiB")
         return parse(content.decode("utf-8-sig").strip())
     except OSError as error:
-        raise NotDelivered(f"{setting}: {error.strerror}") from None
+        raise NotDelivered(f"{setting_name}: {error.strerror}") from None
     except UnicodeError:
-        raise NotDelivered(f"{setting}: is not UTF-8 text") from None
+        raise NotDelivered(f"{setting_name}: is not UTF-8 text") from None
     except ValueError as error:
-        raise NotDelivered(f"{setting}: {error}") from None
+        raise NotDelivered(f"{setting_name}: {error}") from None

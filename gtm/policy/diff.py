@@ -35,7 +35,7 @@ class FieldChange:
     new: Raw = None
 
     def __str__(self) -> str:
-        old, new = _text(self.old), _text(self.new)
+        old, new = _format_value(self.old), _format_value(self.new)
         start = (
             max(0, _common_prefix_length(old, new) - _CONTEXT_CHARS)
             if max(len(old), len(new)) > _MAX_VALUE_CHARS
@@ -48,22 +48,26 @@ class FieldChange:
 class DocumentChange:
     """A change to one resource. `fields` is empty for an added or removed resource."""
 
-    verb: ChangeType
+    change_type: ChangeType
     document: DocumentKey
     fields: tuple[FieldChange, ...] = ()
-    truncated: bool = False
+    are_fields_truncated: bool = False
 
     def __str__(self) -> str:
-        fields = "; ".join(str(field) for field in self.fields) + ("; and more" if self.truncated else "")
-        return f"{self.verb} {self.document}" + (f": {fields}" if fields else "")
+        fields = "; ".join(str(field) for field in self.fields) + (
+            "; and more" if self.are_fields_truncated else ""
+        )
+        return f"{self.change_type} {self.document}" + (f": {fields}" if fields else "")
 
     def lines(self) -> list[str]:
         """Return a heading, and the whole old (`-`) and new (`+`) value of each changed field."""
-        lines = [f"{self.verb} {self.document}"]
+        lines = [f"{self.change_type} {self.document}"]
         for field in self.fields:
             values = (("-", field.old), ("+", field.new))
-            lines += [f"{sign} {field.path}: {_text(value)}" for sign, value in values if value is not None]
-        if self.truncated:
+            lines += [
+                f"{sign} {field.path}: {_format_value(value)}" for sign, value in values if value is not None
+            ]
+        if self.are_fields_truncated:
             lines.append(f"  only the first {_MAX_FIELDS} changed fields are shown")
         return lines
 
@@ -75,15 +79,17 @@ def diff(old: Sequence[Document], new: Sequence[Document]) -> list[DocumentChang
     changes = []
     for key in sorted(before.keys() | after.keys()):
         if key not in before:
-            changes.append(DocumentChange(verb=ChangeType.ADDED, document=key))
+            changes.append(DocumentChange(change_type=ChangeType.ADDED, document=key))
         elif key not in after:
-            changes.append(DocumentChange(verb=ChangeType.REMOVED, document=key))
+            changes.append(DocumentChange(change_type=ChangeType.REMOVED, document=key))
         elif before[key] is not after[key] and before[key] != after[key]:
             field_changes = _diff_fields((), _to_json(before[key]), _to_json(after[key]))
             fields = tuple(islice(field_changes, _MAX_FIELDS))
             has_more = next(field_changes, None) is not None
             changes.append(
-                DocumentChange(verb=ChangeType.CHANGED, document=key, fields=fields, truncated=has_more)
+                DocumentChange(
+                    change_type=ChangeType.CHANGED, document=key, fields=fields, are_fields_truncated=has_more
+                )
             )
     return changes
 
@@ -100,15 +106,22 @@ def _diff_fields(path: Path, old: Raw, new: Raw) -> Iterator[FieldChange]:
             yield from _diff_fields((*path, key), old.get(key), new.get(key))
     elif isinstance(old, list) and isinstance(new, list) and all(_has_name(item) for item in [*old, *new]):
         yield from _diff_by_name(path, old, new)
-    elif isinstance(old, list) and isinstance(new, list) and not (_is_brief(old) and _is_brief(new)):
+    elif (
+        isinstance(old, list)
+        and isinstance(new, list)
+        and not (_is_short_scalar_list(old) and _is_short_scalar_list(new))
+    ):
         yield from _diff_by_index(path, old, new)
     else:
         yield FieldChange(path=render_path(path), old=old, new=new)
 
 
-def _is_brief(items: list[Raw]) -> bool:
+def _is_short_scalar_list(items: list[Raw]) -> bool:
     """Return whether a list is a few scalars, which are easier to read as one value."""
-    return not any(isinstance(item, dict | list) for item in items) and len(_text(items)) <= _MAX_VALUE_CHARS
+    return (
+        not any(isinstance(item, dict | list) for item in items)
+        and len(_format_value(items)) <= _MAX_VALUE_CHARS
+    )
 
 
 def _diff_by_index(path: Path, old: list[Raw], new: list[Raw]) -> Iterator[FieldChange]:
@@ -129,9 +142,9 @@ def _common_prefix_length(old: Sequence[object], new: Sequence[object]) -> int:
     return next(differing, min(len(old), len(new)))
 
 
-def _truncate(text: str, start: int) -> str:
-    end = start + _MAX_VALUE_CHARS
-    return ("..." if start else "") + text[start:end] + ("..." if len(text) > end else "")
+def _truncate(text: str, start_index: int) -> str:
+    end = start_index + _MAX_VALUE_CHARS
+    return ("..." if start_index else "") + text[start_index:end] + ("..." if len(text) > end else "")
 
 
 def _has_name(item: Raw) -> bool:
@@ -156,12 +169,14 @@ def _by_name(items: list[Raw]) -> dict[str, Raw]:
     return {str(item["name"]): item for item in items if isinstance(item, dict)}
 
 
-def _text(value: Raw) -> str:
+def _format_value(value: Raw) -> str:
     if value is None:
         return "absent"
     if isinstance(value, dict):
-        entries = [f"{key}: {_text(item)}" for key, item in value.items() if item not in (None, "", [])]
+        entries = [
+            f"{key}: {_format_value(item)}" for key, item in value.items() if item not in (None, "", [])
+        ]
         return "{" + ", ".join(entries) + "}"
     if isinstance(value, list):
-        return "[" + ", ".join(_text(item) for item in value) + "]"
+        return "[" + ", ".join(_format_value(item) for item in value) + "]"
     return str(value).lower() if isinstance(value, bool) else str(value).replace("\n", "\\n")

@@ -45,11 +45,11 @@ class Finding:
 
 
 def finding_on(
-    severity: Severity, document: "Document | None", path: str, message: str, hint: str = ""
+    severity: Severity, document: "Document | None", field_path: str, message: str, hint: str = ""
 ) -> Finding:
     """Return a finding about a resource, or about the fleet if `document` is None."""
     name = str(document.key) if document is not None else ""
-    return Finding(severity=severity, document=name, path=path, message=message, hint=hint)
+    return Finding(severity=severity, document=name, path=field_path, message=message, hint=hint)
 
 
 def sort_by_severity(findings: Iterable[Finding]) -> list[Finding]:
@@ -75,13 +75,13 @@ def rule_of(finding: Finding) -> str:
 
 
 def undefined_destination(
-    document: "Document", path: str, message: str, hint: str = "", *, is_mirror: bool = False
+    document: "Document", field_path: str, message: str, hint: str = "", *, is_mirror: bool = False
 ) -> Finding:
     """Return a warning about an undefined destination. It is a dead end unless it is a mirror (`is_mirror`).
 
     It is not an error, because resources arrive in any order and an error rejects the change.
     """
-    return replace(finding_on(Severity.WARNING, document, path, message, hint), dead_end=not is_mirror)
+    return replace(finding_on(Severity.WARNING, document, field_path, message, hint), dead_end=not is_mirror)
 
 
 def with_dead_ends_as_errors(findings: Iterable[Finding]) -> list[Finding]:

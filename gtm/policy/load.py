@@ -94,12 +94,12 @@ class LoadedManifest:
 
     documents: list[Document]
     findings: list[Finding]
-    sources: Mapping[str, TextDocument]
+    source_by_document: Mapping[str, TextDocument]
     _lines: dict[str, dict[str, int]] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def locate(self, finding: Finding) -> Finding:
         """Return the finding with the line number of its field, or of the nearest parent that is present."""
-        source = self.sources.get(finding.document)
+        source = self.source_by_document.get(finding.document)
         if finding.line is not None or source is None:
             return finding
         if finding.document not in self._lines:
@@ -116,11 +116,11 @@ class LoadedManifest:
 def load_text(text: str) -> LoadedManifest:
     """Like `load_documents`, but keep the positions so that later findings can get line numbers."""
     text_documents, errors = read_text(text)
-    findings = [_error("", error.reason, error.remedy, error.line) for error in errors]
+    findings = [_error("", error.reason, error.fix_hint, error.line) for error in errors]
     documents: list[Document] = []
     sources: dict[str, TextDocument] = {}
     count = 0
-    for count, source in enumerate(_items(text_documents), start=1):
+    for count, source in enumerate(_expand_lists(text_documents), start=1):
         if count > MAX_DOCUMENTS:
             findings.append(_error("", f"the manifest has more than {MAX_DOCUMENTS} resources", "split it"))
             break
@@ -146,7 +146,7 @@ def _error(document_name: str, message: str, hint: str, line: int | None = None)
     )
 
 
-def _items(text_documents: Iterable[TextDocument]) -> Iterator[TextDocument]:
+def _expand_lists(text_documents: Iterable[TextDocument]) -> Iterator[TextDocument]:
     """Yield each YAML document, expanding a `kind: List` (or GlobalServiceList, …) into its items."""
     for source in text_documents:
         value = source.value
@@ -174,7 +174,7 @@ def _load_document(source: TextDocument, document_number: int) -> tuple[Document
         hint = "a resource needs apiVersion, kind, metadata and spec"
         return None, [_error(f"document {document_number}", message, hint, source.first_line)]
     value = _with_default_namespace(with_current_spelling(value))
-    name = _name(value, document_number)
+    name = _document_name(value, document_number)
     skip_warning = _skip_warning(str(value.get("apiVersion")).partition("/")[0], str(value.get("kind")))
     if skip_warning is not None:
         return None, [_to_finding(skip_warning, name, source, Severity.WARNING)]
@@ -226,15 +226,15 @@ def _skip_warning(api_group: str, kind: str) -> FieldError | None:
     if api_group in _KUBERNETES_GROUPS and kind not in KINDS:
         remedy = _REPLACEMENTS.get(kind, "apply it with kubectl")
         return FieldError(
-            path=("kind",), reason=f"{kind} is a built-in Kubernetes kind, so it is skipped", remedy=remedy
+            path=("kind",), reason=f"{kind} is a built-in Kubernetes kind, so it is skipped", fix_hint=remedy
         )
     if _is_foreign(api_group, kind):
         reason = f"{kind} of {api_group} doesn't configure gateways, so it is skipped"
-        unrelated = FieldError(path=("kind",), reason=reason, remedy="apply it with kubectl")
+        unrelated = FieldError(path=("kind",), reason=reason, fix_hint="apply it with kubectl")
         return other_product_notice(api_group, kind) or unrelated
     hint = SKIPPED_KINDS.get((api_group, kind))
     reason = "isn't needed by gtm, so it is skipped"
-    return FieldError(path=("kind",), reason=reason, remedy=hint) if hint is not None else None
+    return FieldError(path=("kind",), reason=reason, fix_hint=hint) if hint is not None else None
 
 
 def _with_default_namespace(manifest: dict[str, Raw]) -> dict[str, Raw]:
@@ -249,7 +249,7 @@ def _with_default_namespace(manifest: dict[str, Raw]) -> dict[str, Raw]:
     return {**manifest, "metadata": {**metadata, "namespace": "default"}}
 
 
-def _name(manifest: dict[str, Raw], document_number: int) -> str:
+def _document_name(manifest: dict[str, Raw], document_number: int) -> str:
     metadata = manifest.get("metadata")
     kind = manifest.get("kind")
     if not (isinstance(metadata, dict) and isinstance(kind, str) and isinstance(metadata.get("name"), str)):
@@ -265,32 +265,34 @@ def _kind_error(manifest: dict[str, Raw]) -> FieldError | None:
     kind = manifest.get("kind")
     version = manifest.get("apiVersion")
     if kind is None:
-        return FieldError(path=("kind",), reason="is missing", remedy=f"known: {', '.join(KINDS)}")
+        return FieldError(path=("kind",), reason="is missing", fix_hint=f"known: {', '.join(KINDS)}")
     if version is None:
-        return FieldError(path=("apiVersion",), reason="is missing", remedy=f"use {API_VERSION}")
+        return FieldError(path=("apiVersion",), reason="is missing", fix_hint=f"use {API_VERSION}")
     group = str(version).partition("/")[0]
     if notice := other_product_notice(group, str(kind)):
         return notice
     if str(kind) in UNSUPPORTED_KINDS.get(group, ()):
-        return FieldError(path=("kind",), reason=f"{kind} of {group} isn't supported yet", remedy="remove it")
+        return FieldError(
+            path=("kind",), reason=f"{kind} of {group} isn't supported yet", fix_hint="remove it"
+        )
     versions = VERSIONS.get(str(kind), ())
     if any(accepted.partition("/")[0] == group for accepted in versions):
         suggestion = suggest_name(str(version), list(versions))
         error = FieldError(
-            path=("apiVersion",), reason=f"{version!r} is not a known version", remedy=suggestion
+            path=("apiVersion",), reason=f"{version!r} is not a known version", fix_hint=suggestion
         )
         return None if version in versions else error
     if version != API_VERSION:
         if group != "gtm.internal" and (group in UNSUPPORTED_KINDS or str(kind) not in KINDS):
             remedy = _REPLACEMENTS.get(str(kind)) or _suggest_kind(str(kind), group) or "remove it"
-            return FieldError(path=("kind",), reason=f"{kind} of {group} isn't supported", remedy=remedy)
+            return FieldError(path=("kind",), reason=f"{kind} of {group} isn't supported", fix_hint=remedy)
         suggestion = suggest_name(str(version), [API_VERSION])
         return FieldError(
-            path=("apiVersion",), reason=f"{version!r} is not a known version", remedy=suggestion
+            path=("apiVersion",), reason=f"{version!r} is not a known version", fix_hint=suggestion
         )
     if str(kind) not in KINDS or str(kind) in VERSIONS:
         suggestion = suggest_name(str(kind), list(KINDS))
-        return FieldError(path=("kind",), reason=f"{kind!r} is not a known kind", remedy=suggestion)
+        return FieldError(path=("kind",), reason=f"{kind!r} is not a known kind", fix_hint=suggestion)
     return None
 
 
@@ -316,6 +318,6 @@ def _to_finding(
         document=document_name,
         path=render_path(error.path),
         message=error.reason,
-        hint=error.remedy,
+        hint=error.fix_hint,
         line=next(lines, source.first_line),
     )

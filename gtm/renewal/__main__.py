@@ -54,11 +54,11 @@ def _parse_arguments() -> argparse.Namespace:
 
 async def _run(arguments: argparse.Namespace) -> list[str]:
     settings = RenewalSettings(
-        ca_secret=arguments.ca_secret,
-        identity_secrets=tuple(arguments.identity_secret),
-        manager_secret=arguments.manager_secret,
-        agent_secret=arguments.agent_secret,
-        control_ca_secret=arguments.control_ca_secret,
+        ca_secret_name=arguments.ca_secret,
+        identity_secret_names=tuple(arguments.identity_secret),
+        manager_secret_name=arguments.manager_secret,
+        agent_secret_name=arguments.agent_secret,
+        control_ca_secret_name=arguments.control_ca_secret,
         lifetime=arguments.lifetime,
     )
     etcd = EtcdOptions(tuple(arguments.etcd_endpoint), arguments.etcd_prefix)
@@ -73,7 +73,7 @@ async def _run(arguments: argparse.Namespace) -> list[str]:
 
 def main() -> int:
     arguments = _parse_arguments()
-    configure_logging(json=True)
+    configure_logging(use_json=True)
     errors = asyncio.run(_run(arguments))
     for error in errors:
         structlog.get_logger().error("certificate_renewal_failed", reason=error)

@@ -34,20 +34,22 @@ def exchange_key(cluster: str) -> str:
     return f"witnesses/{cluster}/certificate"
 
 
-def agent_cluster(identity: IdentitySecret) -> str:
+def agent_cluster(identity_secret: IdentitySecret) -> str:
     """Return the name of the agent's cluster. Raises WireError if the identity is not an agent's."""
-    role = identity.spiffe_id.role()
+    role = identity_secret.spiffe_id.role()
     if role is None or role[0] != AGENT:
-        raise WireError(f"{identity.spiffe_id} is not an agent's identity")
+        raise WireError(f"{identity_secret.spiffe_id} is not an agent's identity")
     return role[1]
 
 
-def with_pending_key(identity: IdentitySecret) -> IdentitySecret:
+def with_pending_key(identity_secret: IdentitySecret) -> IdentitySecret:
     """Return the identity with a key for its next certificate. Save it before you send the request."""
-    return replace(identity, pending_key=identity.pending_key or ec.generate_private_key(ec.SECP256R1()))
+    return replace(
+        identity_secret, pending_key=identity_secret.pending_key or ec.generate_private_key(ec.SECP256R1())
+    )
 
 
-def build_request(key: ec.EllipticCurvePrivateKey) -> bytes:
+def build_signing_request(key: ec.EllipticCurvePrivateKey) -> bytes:
     """Return the value to store. The request has no names, because the signer would ignore them."""
     request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([])).sign(key, hashes.SHA256())
     return msgspec.json.encode(Exchange(request=request.public_bytes(Encoding.PEM).decode()))
@@ -83,21 +85,21 @@ def sign_request(
 
 
 def accept_response(
-    identity: IdentitySecret, encoded_exchange: bytes, ca: CaSecret, now: datetime
+    identity_secret: IdentitySecret, encoded_exchange: bytes, ca: CaSecret, now: datetime
 ) -> IdentitySecret:
-    """Return the renewed identity, or `identity` unless the value is a valid certificate for its request."""
-    if identity.pending_key is None:
-        return identity
+    """Return the renewed identity, or the old one unless the value is a valid certificate for its request."""
+    if identity_secret.pending_key is None:
+        return identity_secret
     try:
         certificate = load_pem_chain(_decode(encoded_exchange).certificate.encode())[0]
         spiffe_id = check_leaf(certificate, now)
     except WireError:
-        return identity
-    if spiffe_id != identity.spiffe_id or not chains_to_anchor([certificate], ca.roots):
-        return identity
-    if certificate.public_key() != identity.pending_key.public_key():
-        return identity
-    return replace(identity, chain=(certificate,), key=identity.pending_key, pending_key=None)
+        return identity_secret
+    if spiffe_id != identity_secret.spiffe_id or not chains_to_anchor([certificate], ca.roots):
+        return identity_secret
+    if certificate.public_key() != identity_secret.pending_key.public_key():
+        return identity_secret
+    return replace(identity_secret, chain=(certificate,), key=identity_secret.pending_key, pending_key=None)
 
 
 def _decode(encoded_exchange: bytes) -> Exchange:
@@ -107,9 +109,9 @@ def _decode(encoded_exchange: bytes) -> Exchange:
         raise WireError(f"not a certificate signing request: {error}") from error
 
 
-def _requested_key(pem: str) -> ec.EllipticCurvePublicKey:
+def _requested_key(csr_pem: str) -> ec.EllipticCurvePublicKey:
     try:
-        request = x509.load_pem_x509_csr(pem.encode())
+        request = x509.load_pem_x509_csr(csr_pem.encode())
         public_key = request.public_key()
         is_signed = request.is_signature_valid
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:

@@ -58,16 +58,16 @@ class CaSecret:
         return cls((root.certificate,), root.key)
 
     @classmethod
-    def from_data(cls, data: Mapping[str, bytes]) -> Self:
+    def from_data(cls, secret_data: Mapping[str, bytes]) -> Self:
         """Parse a Secret's data. Raises WireError."""
-        if BUNDLE not in data:
+        if BUNDLE not in secret_data:
             raise WireError(f"{BUNDLE} is missing")
-        roots = tuple(load_pem_chain(data[BUNDLE]))
+        roots = tuple(load_pem_chain(secret_data[BUNDLE]))
         for root in roots:
             check_authority(root)
         if len(certificate_trust_domains(roots[0])) != 1:
             raise WireError(f"the first root in {BUNDLE} must name its trust domain in a URI SAN")
-        key, next_key = load_key(data, KEY), load_key(data, NEXT_KEY)
+        key, next_key = load_key(secret_data, KEY), load_key(secret_data, NEXT_KEY)
         if key and key.public_key() != roots[0].public_key():
             raise WireError(f"{KEY} does not match the first root in {BUNDLE}")
         if next_key and (len(roots) != 2 or next_key.public_key() != roots[1].public_key()):

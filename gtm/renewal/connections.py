@@ -65,12 +65,12 @@ def _translate_errors() -> Iterator[None]:
 
 @asynccontextmanager
 async def open_etcd(
-    options: EtcdOptions, identity: IdentitySecret, *, server_ca: Path | None = None
+    options: EtcdOptions, identity_secret: IdentitySecret, *, server_ca: Path | None = None
 ) -> AsyncIterator[Store]:
     """Connect with an identity. The client reads only files, so the key is in a private directory."""
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
-        data = identity.to_data()
+        data = identity_secret.to_data()
         replace_files([(directory / file, data[file], 0o600) for file in (BUNDLE, CHAIN, KEY)])
         tls = TlsFiles(server_ca or directory / BUNDLE, directory / CHAIN, directory / KEY)
         store = EtcdStore(replace(options, tls=tls), CollectorRegistry())

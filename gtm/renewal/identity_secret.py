@@ -37,15 +37,15 @@ class IdentitySecret:
 
     chain: tuple[x509.Certificate, ...]
     key: ec.EllipticCurvePrivateKey = field(repr=False)
-    bundle_pem: bytes
+    trust_bundle_pem: bytes
     pending_key: ec.EllipticCurvePrivateKey | None = field(default=None, repr=False)
 
     @classmethod
     def issue(
         cls,
         ca: CaSecret,
-        kind: str,
-        name: str,
+        identity_kind: str,
+        identity_name: str,
         now: datetime,
         *,
         lifetime: timedelta = DEFAULT_LIFETIME,
@@ -58,7 +58,12 @@ class IdentitySecret:
         cannot sign.
         """
         request = identity_request(
-            ca.trust_domain, kind, name, Path(), dns_names=dns_names, ip_addresses=ip_addresses
+            ca.trust_domain,
+            identity_kind,
+            identity_name,
+            Path(),
+            dns_names=dns_names,
+            ip_addresses=ip_addresses,
         )
         try:
             subject = build_subject(request.common_name)
@@ -69,23 +74,23 @@ class IdentitySecret:
         return cls((leaf.certificate,), leaf.key, ca.bundle_pem)
 
     @classmethod
-    def from_data(cls, data: Mapping[str, bytes]) -> Self:
+    def from_data(cls, secret_data: Mapping[str, bytes]) -> Self:
         """Parse a Secret's data. The certificate may have expired. Raises WireError."""
-        key = load_key(data, KEY)
-        if key is None or CHAIN not in data or BUNDLE not in data:
+        key = load_key(secret_data, KEY)
+        if key is None or CHAIN not in secret_data or BUNDLE not in secret_data:
             raise WireError(f"an identity needs {CHAIN}, {KEY} and {BUNDLE}")
-        chain = tuple(load_pem_chain(data[CHAIN]))
+        chain = tuple(load_pem_chain(secret_data[CHAIN]))
         check_leaf(chain[0])
         for issuer in chain[1:]:
             check_authority(issuer)
         if key.public_key() != chain[0].public_key():
             raise WireError(f"{KEY} does not match {CHAIN}")
-        return cls(chain, key, data[BUNDLE], load_key(data, PENDING_KEY))
+        return cls(chain, key, secret_data[BUNDLE], load_key(secret_data, PENDING_KEY))
 
     def to_data(self) -> dict[str, bytes]:
         """Return the Secret's complete data."""
         chain_pem = b"".join(certificate.public_bytes(Encoding.PEM) for certificate in self.chain)
-        data = {CHAIN: chain_pem, KEY: key_pem(self.key), BUNDLE: self.bundle_pem}
+        data = {CHAIN: chain_pem, KEY: key_pem(self.key), BUNDLE: self.trust_bundle_pem}
         if self.pending_key:
             data[PENDING_KEY] = key_pem(self.pending_key)
         return data
@@ -112,7 +117,7 @@ class IdentitySecret:
 
     def is_synced(self, ca: CaSecret) -> bool:
         """Return whether the identity has the CA's bundle and a certificate from its signing root."""
-        return self.bundle_pem == ca.bundle_pem and chains_to_anchor(self.chain, ca.roots[:1])
+        return self.trust_bundle_pem == ca.bundle_pem and chains_to_anchor(self.chain, ca.roots[:1])
 
     def with_bundle(self, ca: CaSecret) -> Self:
         """Return the identity with the CA's bundle. Raises WireError if another CA issued it."""
@@ -121,7 +126,7 @@ class IdentitySecret:
                 f"{self.spiffe_id} was not issued by this CA of {ca.trust_domain}; "
                 "name the right CA Secret, or issue the identity again"
             )
-        return replace(self, bundle_pem=ca.bundle_pem)
+        return replace(self, trust_bundle_pem=ca.bundle_pem)
 
     def renew_if_due(self, ca: CaSecret, now: datetime, lifetime: timedelta) -> Self:
         """Update the bundle, and replace the key and certificate if they are due or have expired.

@@ -44,16 +44,16 @@ class Secrets(Protocol):
 class RenewalSettings:
     """The Secrets of one Helm release. An empty name turns its task off."""
 
-    ca_secret: str = ""
+    ca_secret_name: str = ""
     """The CA whose key is in this cluster."""
-    identity_secrets: tuple[str, ...] = ()
-    """The identities that `ca_secret` renews."""
-    manager_secret: str = ""
-    """The identity that reads the agents' requests from etcd, for `ca_secret` to sign."""
-    agent_secret: str = ""
+    identity_secret_names: tuple[str, ...] = ()
+    """The identities that `ca_secret_name` renews."""
+    manager_secret_name: str = ""
+    """The identity that reads the agents' requests from etcd, for `ca_secret_name` to sign."""
+    agent_secret_name: str = ""
     """The agent's control plane identity, which is renewed through etcd."""
-    control_ca_secret: str = ""
-    """The control plane's trust bundle, for `agent_secret`."""
+    control_ca_secret_name: str = ""
+    """The control plane's trust bundle, for `agent_secret_name`."""
     lifetime: timedelta = DEFAULT_LIFETIME
 
 
@@ -61,19 +61,19 @@ async def run_renewal(
     settings: RenewalSettings, secrets: Secrets, open_store: StoreOpener, now: datetime
 ) -> list[str]:
     """Renew every certificate that is due, and return the errors that need an operator."""
-    run = _Run(settings, secrets, open_store, now)
-    if settings.ca_secret:
-        with run.reporting(f"Secret {settings.ca_secret}"):
-            await run.renew_with_local_ca(await run.read_ca(settings.ca_secret))
-    if settings.agent_secret:
-        with run.reporting(f"Secret {settings.control_ca_secret}"):
-            control_ca = await run.read_ca(settings.control_ca_secret)
-            with run.reporting(f"Secret {settings.agent_secret}"):
+    run = _RenewalRun(settings, secrets, open_store, now)
+    if settings.ca_secret_name:
+        with run.reporting(f"Secret {settings.ca_secret_name}"):
+            await run.renew_with_local_ca(await run.read_ca(settings.ca_secret_name))
+    if settings.agent_secret_name:
+        with run.reporting(f"Secret {settings.control_ca_secret_name}"):
+            control_ca = await run.read_ca(settings.control_ca_secret_name)
+            with run.reporting(f"Secret {settings.agent_secret_name}"):
                 await run.renew_agent(control_ca)
     return run.errors
 
 
-class _Run:
+class _RenewalRun:
     def __init__(
         self, settings: RenewalSettings, secrets: Secrets, open_store: StoreOpener, now: datetime
     ) -> None:
@@ -84,12 +84,12 @@ class _Run:
         self.errors: list[str] = []
 
     @contextmanager
-    def reporting(self, subject: str) -> Iterator[None]:
+    def reporting(self, error_subject: str) -> Iterator[None]:
         """Record an error in the block, and continue after it."""
         try:
             yield
         except GtmError as error:
-            self.errors.append(f"{subject}: {error}")
+            self.errors.append(f"{error_subject}: {error}")
 
     async def read_ca(self, secret_name: str) -> CaSecret:
         ca = CaSecret.from_data(await self._secrets.read(secret_name))
@@ -102,15 +102,15 @@ class _Run:
 
     async def renew_with_local_ca(self, ca: CaSecret) -> None:
         ca.signer(self._now)  # Report a missing key at the first run, not when a certificate is due.
-        for name in self._settings.identity_secrets:
+        for name in self._settings.identity_secret_names:
             with self.reporting(f"Secret {name}"):
                 identity = await self._read(name)
                 await self._save(
                     name, identity, identity.renew_if_due(ca, self._now, self._settings.lifetime)
                 )
-        if self._settings.manager_secret:
+        if self._settings.manager_secret_name:
             with self.reporting("the agents' requests were not signed"):
-                async with self._open_store(await self._read(self._settings.manager_secret)) as store:
+                async with self._open_store(await self._read(self._settings.manager_secret_name)) as store:
                     await self._sign_requests(store, ca)
 
     async def _sign_requests(self, store: Store, ca: CaSecret) -> None:
@@ -134,7 +134,7 @@ class _Run:
                 continue  # Another site signed first, or the cluster replaced its request.
 
     async def renew_agent(self, ca: CaSecret) -> None:
-        name = self._settings.agent_secret
+        name = self._settings.agent_secret_name
         stored = await self._read(name)
         cluster = agent_request.agent_cluster(stored)
         identity = await self._save(name, stored, stored.with_bundle(ca))
@@ -152,7 +152,7 @@ class _Run:
             identity = await self._save(name, identity, agent_request.with_pending_key(identity))
             assert identity.pending_key
             key = agent_request.exchange_key(cluster)
-            request = Put(key, agent_request.build_request(identity.pending_key))
+            request = Put(key, agent_request.build_signing_request(identity.pending_key))
             try:
                 await store.commit([Compare(key, entry.mod_revision if entry else 0)], [request])
             except StaleWrite:
@@ -168,17 +168,17 @@ class _Run:
         return IdentitySecret.from_data(await self._secrets.read(secret_name))
 
     async def _save(
-        self, secret_name: str, previous: IdentitySecret, identity: IdentitySecret
+        self, secret_name: str, previous: IdentitySecret, identity_secret: IdentitySecret
     ) -> IdentitySecret:
-        if identity.to_data() != previous.to_data():
-            await self._secrets.write(secret_name, identity.to_data())
+        if identity_secret.to_data() != previous.to_data():
+            await self._secrets.write(secret_name, identity_secret.to_data())
             log.info(
-                "identity_renewed" if identity.chain != previous.chain else "identity_updated",
+                "identity_renewed" if identity_secret.chain != previous.chain else "identity_updated",
                 name=secret_name,
-                spiffe_id=str(identity.spiffe_id),
-                expires=identity.not_after.isoformat(),
+                spiffe_id=str(identity_secret.spiffe_id),
+                expires=identity_secret.not_after.isoformat(),
             )
-        return identity
+        return identity_secret
 
 
 async def _read_exchange(store: Store, cluster: str) -> Entry | None:

@@ -38,12 +38,14 @@ class Regression:
     is_certain: bool
 
 
-def find_regression(new: RequestSample, old: RequestSample, limits: RolloutLimits) -> Regression | None:
-    """Return the check that `new` does not pass, preferring a certain failure, or None if it passes all."""
-    if not new.requests or not old.requests:
+def find_regression(
+    new_version_sample: RequestSample, old_version_sample: RequestSample, limits: RolloutLimits
+) -> Regression | None:
+    """Return the check that the new version does not pass, if any. A certain failure comes first."""
+    if not new_version_sample.requests or not old_version_sample.requests:
         return None
-    checks = _success_rate, _client_errors, _latency, _unanswered
-    return _most_certain(check(new, old, limits) for check in checks)
+    checks = _check_success_rate, _check_client_errors, _check_latency, _check_hung_requests
+    return _most_certain(check(new_version_sample, old_version_sample, limits) for check in checks)
 
 
 def add_samples(samples: Iterable[RequestSample]) -> RequestSample:
@@ -57,75 +59,112 @@ def add_samples(samples: Iterable[RequestSample]) -> RequestSample:
     )
 
 
-def _success_rate(new: RequestSample, old: RequestSample, limits: RolloutLimits) -> Regression | None:
-    new_rate, old_rate = 1 - new.errors / new.requests, 1 - old.errors / old.requests
+def _check_success_rate(
+    new_version_sample: RequestSample, old_version_sample: RequestSample, limits: RolloutLimits
+) -> Regression | None:
+    new_rate, old_rate = (
+        1 - new_version_sample.errors / new_version_sample.requests,
+        1 - old_version_sample.errors / old_version_sample.requests,
+    )
     if old_rate - new_rate <= limits.max_success_rate_drop + 1e-9:
         return None
     message = (
-        f"success rate {new_rate * 100:.1f} % of {new.requests} requests, against {old_rate * 100:.1f} %"
+        f"success rate {new_rate * 100:.1f} % of {new_version_sample.requests} requests, "
+        f"against {old_rate * 100:.1f} %"
     )
-    return _regression(message, new.errors, new.requests, old.errors, old.requests)
+    return _regression(
+        message,
+        new_version_sample.errors,
+        new_version_sample.requests,
+        old_version_sample.errors,
+        old_version_sample.requests,
+    )
 
 
-def _client_errors(new: RequestSample, old: RequestSample, limits: RolloutLimits) -> Regression | None:
+def _check_client_errors(
+    new_version_sample: RequestSample, old_version_sample: RequestSample, limits: RolloutLimits
+) -> Regression | None:
     """Compare 4xx responses and errors together, so that a fix may turn an error into a 4xx."""
-    if new.client_errors is None or old.client_errors is None:
+    if new_version_sample.client_errors is None or old_version_sample.client_errors is None:
         return None
-    new_bad = min(new.requests, new.errors + new.client_errors)
-    old_bad = min(old.requests, old.errors + old.client_errors)
-    new_ratio, old_ratio = new_bad / new.requests, old_bad / old.requests
+    new_bad = min(new_version_sample.requests, new_version_sample.errors + new_version_sample.client_errors)
+    old_bad = min(old_version_sample.requests, old_version_sample.errors + old_version_sample.client_errors)
+    new_ratio, old_ratio = new_bad / new_version_sample.requests, old_bad / old_version_sample.requests
     if new_ratio - old_ratio <= limits.max_success_rate_drop + 1e-9:
         return None
     message = (
-        f"{new_ratio * 100:.1f} % of {new.requests} requests got a 4xx or failed, "
+        f"{new_ratio * 100:.1f} % of {new_version_sample.requests} requests got a 4xx or failed, "
         f"against {old_ratio * 100:.1f} %"
     )
-    return _regression(message, new_bad, new.requests, old_bad, old.requests)
+    return _regression(message, new_bad, new_version_sample.requests, old_bad, old_version_sample.requests)
 
 
-def _latency(new: RequestSample, old: RequestSample, limits: RolloutLimits) -> Regression | None:
+def _check_latency(
+    new_version_sample: RequestSample, old_version_sample: RequestSample, limits: RolloutLimits
+) -> Regression | None:
     quantile = limits.latency_percentile / 100
-    new_ms, old_ms = latency_quantile_ms(new.latency, quantile), latency_quantile_ms(old.latency, quantile)
-    if new_ms is None or old_ms is None or _fixed_fraction(new, old) >= MAJOR_FIX:
+    new_ms, old_ms = (
+        latency_quantile_ms(new_version_sample.latency, quantile),
+        latency_quantile_ms(old_version_sample.latency, quantile),
+    )
+    if (
+        new_ms is None
+        or old_ms is None
+        or _error_rate_reduction(new_version_sample, old_version_sample) >= MAJOR_FIX
+    ):
         return None
     limit_ms = max(old_ms * limits.max_latency_ratio, old_ms + limits.latency_tolerance_s * 1000)
     if new_ms <= limit_ms * (1 + 1e-9):
         return None
-    new_slow, old_slow = count_slower(new.latency, limit_ms), count_slower(old.latency, limit_ms)
+    new_slow, old_slow = (
+        count_slower(new_version_sample.latency, limit_ms),
+        count_slower(old_version_sample.latency, limit_ms),
+    )
     message = f"p{limits.latency_percentile} latency {new_ms:.0f} ms, against {old_ms:.0f} ms"
     # The percentile allows this many slow requests, even if the old version has none.
-    allowed = max(old_slow, (1 - quantile) * sum(old.latency))
-    return _regression(message, new_slow, sum(new.latency), allowed, sum(old.latency))
+    allowed = max(old_slow, (1 - quantile) * sum(old_version_sample.latency))
+    return _regression(
+        message, new_slow, sum(new_version_sample.latency), allowed, sum(old_version_sample.latency)
+    )
 
 
-def _unanswered(new: RequestSample, old: RequestSample, limits: RolloutLimits) -> Regression | None:
+def _check_hung_requests(
+    new_version_sample: RequestSample, old_version_sample: RequestSample, limits: RolloutLimits
+) -> Regression | None:
     """Compare the requests that wait for seconds, because a percentile misses a hang of a few requests.
 
     The old version is slowed down as far as the latency limits allow. A fix may turn a failure into a wait.
     """
-    if not old.latency and old.client_errors is None:
+    if not old_version_sample.latency and old_version_sample.client_errors is None:
         return None  # the signal has no latency
     regressions = []
     for wait_ms in (bound for bound in LATENCY_BOUNDS_MS if bound >= UNANSWERED_MS):
         old_wait_ms = min(wait_ms / limits.max_latency_ratio, wait_ms - limits.latency_tolerance_s * 1000)
-        new_bad = min(new.requests, count_slower(new.latency, wait_ms))
-        old_bad = count_slower(old.latency, old_wait_ms) + _fixed_fraction(new, old) * old.requests
-        new_ratio, old_ratio = new_bad / new.requests, old_bad / old.requests
+        new_bad = min(new_version_sample.requests, count_slower(new_version_sample.latency, wait_ms))
+        old_bad = (
+            count_slower(old_version_sample.latency, old_wait_ms)
+            + _error_rate_reduction(new_version_sample, old_version_sample) * old_version_sample.requests
+        )
+        new_ratio, old_ratio = new_bad / new_version_sample.requests, old_bad / old_version_sample.requests
         if new_ratio - old_ratio > limits.max_success_rate_drop + 1e-9:
             message = (
-                f"{new_ratio * 100:.1f} % of {new.requests} requests unanswered "
+                f"{new_ratio * 100:.1f} % of {new_version_sample.requests} requests unanswered "
                 f"after {wait_ms / 1000:.0f} s, against {old_ratio * 100:.1f} %"
             )
-            regressions.append(_regression(message, new_bad, new.requests, old_bad, old.requests))
+            regressions.append(
+                _regression(
+                    message, new_bad, new_version_sample.requests, old_bad, old_version_sample.requests
+                )
+            )
     return _most_certain(regressions)
 
 
-def _fixed_fraction(new: RequestSample, old: RequestSample) -> float:
+def _error_rate_reduction(new_version_sample: RequestSample, old_version_sample: RequestSample) -> float:
     """Return how much smaller the new version's share of errors and 4xx responses is."""
-    has_4xx = new.client_errors is not None and old.client_errors is not None
+    has_4xx = new_version_sample.client_errors is not None and old_version_sample.client_errors is not None
     new_ratio, old_ratio = (
         min(1.0, (sample.errors + (sample.client_errors or 0) * has_4xx) / sample.requests)
-        for sample in (new, old)
+        for sample in (new_version_sample, old_version_sample)
     )
     return max(0.0, old_ratio - new_ratio)
 
@@ -135,24 +174,24 @@ def _most_certain(regressions: Iterable[Regression | None]) -> Regression | None
 
 
 def _regression(
-    message: str, new_bad: float, new_total: int, old_bad: float, old_total: int
+    message: str, new_bad_requests: float, new_total: int, old_bad_requests: float, old_total: int
 ) -> Regression | None:
-    z = _z_score(new_bad, new_total, old_bad, old_total)
+    z = _z_score(new_bad_requests, new_total, old_bad_requests, old_total)
     if z < INCONCLUSIVE_Z:
         return None
-    return Regression(message, is_certain=z >= FAILED_Z and new_bad >= MIN_BAD_REQUESTS)
+    return Regression(message, is_certain=z >= FAILED_Z and new_bad_requests >= MIN_BAD_REQUESTS)
 
 
-def _z_score(new_bad: float, new_total: int, old_bad: float, old_total: int) -> float:
+def _z_score(new_bad_requests: float, new_total: int, old_bad_requests: float, old_total: int) -> float:
     """Return the square root of the G statistic, or 0 if the new proportion is not the higher one."""
-    if new_bad * old_total <= old_bad * new_total:
+    if new_bad_requests * old_total <= old_bad_requests * new_total:
         return 0.0
-    pooled = (new_bad + old_bad) / (new_total + old_total)
+    pooled = (new_bad_requests + old_bad_requests) / (new_total + old_total)
     cells = (
-        (new_bad, new_total * pooled),
-        (new_total - new_bad, new_total * (1 - pooled)),
-        (old_bad, old_total * pooled),
-        (old_total - old_bad, old_total * (1 - pooled)),
+        (new_bad_requests, new_total * pooled),
+        (new_total - new_bad_requests, new_total * (1 - pooled)),
+        (old_bad_requests, old_total * pooled),
+        (old_total - old_bad_requests, old_total * (1 - pooled)),
     )
     g = 2 * sum(
         observed * math.log(observed / expected)

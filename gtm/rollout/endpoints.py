@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec import UNSET
 
-from gtm.health.overrides import in_force
+from gtm.health.overrides import is_unexpired
 from gtm.model.ids import ServiceKey
 from gtm.model.override import Action
 from gtm.model.report import ServiceReport
@@ -59,7 +59,7 @@ def _comparable_clusters(
     reports: Mapping[str, ServiceReport] = world.services.get(service, {})
     started = {name for wave in record.waves[: record.wave + 1] for name in wave.clusters}
     for cluster in sorted(
-        started.union(serving_clusters).intersection(reports) - _in_maintenance(world, service)
+        started.union(serving_clusters).intersection(reports) - _clusters_in_maintenance(world, service)
     ):
         old_clusters = [cluster] if record.moves_subsets else record.old_clusters
         _, old_healthy = _count_endpoints(
@@ -77,11 +77,11 @@ def _count_endpoints(reports: Iterable[ServiceReport], subset: str) -> tuple[int
     return running, sum(counts.healthy + counts.degraded for counts in localities)
 
 
-def _in_maintenance(world: World, service: ServiceKey) -> set[str]:
+def _clusters_in_maintenance(world: World, service: ServiceKey) -> set[str]:
     return {
         override.cluster
         for override in world.overrides.values()
         if override.action in {Action.DRAIN, Action.FORCE_DOWN}
         and override.service in {"", str(service)}
-        and in_force(override, world.clock)
+        and is_unexpired(override, world.clock)
     }

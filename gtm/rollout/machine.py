@@ -37,7 +37,7 @@ def advance(
     resource = world.documents.get(DocumentKey("Rollout", service.namespace, record.name))
     deleted = not isinstance(resource, Rollout) or resource.service != service
     if not record.active:
-        return None if deleted and not _is_needed(world, service, record) else record
+        return None if deleted and not _must_keep_record(world, service, record) else record
     if deleted or plan is None:
         deleted_resource = f"Rollout {record.name}" if deleted else f"service {service}"
         return enter_phase(
@@ -48,7 +48,7 @@ def advance(
         if comparison.regression is not None and comparison.regression.is_certain:
             message = f"{_describe_rollback(record)}. {_describe_regression(record, comparison)}"
             return enter_phase(
-                replace(record, new=comparison.new, old=comparison.old),
+                replace(record, new=comparison.new_version_sample, old=comparison.old_version_sample),
                 RolloutPhase.ROLLED_BACK,
                 now,
                 message,
@@ -62,7 +62,9 @@ def advance(
     )
     for cluster, failures in endpoint_failures.items():
         if cause := describe_failures(failures, now):
-            message = f"{_subject(record, cluster)} {cause}, while {record.old_version} was healthy"
+            message = (
+                f"{_describe_new_version(record, cluster)} {cause}, while {record.old_version} was healthy"
+            )
             message = f"{_describe_rollback(record)}. {message}"
             return enter_phase(updated, RolloutPhase.ROLLED_BACK, now, message)
     if record.pause_cause is not PauseCause.OPERATOR and record.phase is not RolloutPhase.AWAITING_APPROVAL:
@@ -94,8 +96,8 @@ def _add_observation(
         data_at=now if has_data else record.data_at,
         baked_s=round(record.baked_s + elapsed_s, 3),
         requests=round(record.requests + elapsed_s * observation.requests_per_second, 3),
-        new=observation.wave_comparison.new,
-        old=observation.wave_comparison.old,
+        new=observation.wave_comparison.new_version_sample,
+        old=observation.wave_comparison.old_version_sample,
         baselines=observation.baselines,
     )
 
@@ -141,18 +143,18 @@ def _pause(record: RolloutRecord, now: float, cause: PauseCause, message: str) -
 
 def _describe_regression(record: RolloutRecord, comparison: VersionComparison) -> str:
     assert comparison.regression is not None
-    subject = _subject(record, comparison.cluster)
+    subject = _describe_new_version(record, comparison.cluster)
     return f"{subject} has {comparison.regression.message} for {record.old_version}"
 
 
-def _subject(record: RolloutRecord, cluster: str) -> str:
+def _describe_new_version(record: RolloutRecord, cluster: str) -> str:
     """Name the new version in one cluster, or in the whole wave if `cluster` is empty."""
     if record.moves_subsets:
         return f"Subset {record.new_subset}" + (f" in {cluster}" if cluster else "")
     return cluster or record.new_version
 
 
-def _is_needed(world: World, service: ServiceKey, record: RolloutRecord) -> bool:
+def _must_keep_record(world: World, service: ServiceKey, record: RolloutRecord) -> bool:
     """Return whether removing a finished record would send traffic to the subset that lost."""
     if not record.moves_subsets or DocumentKey("GlobalService", *service) not in world.documents:
         return False

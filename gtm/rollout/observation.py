@@ -24,8 +24,8 @@ class VersionComparison:
     """The two versions' requests in one cluster, or in the whole wave if `cluster` is empty."""
 
     cluster: str
-    new: RequestSample
-    old: RequestSample
+    new_version_sample: RequestSample
+    old_version_sample: RequestSample
     regression: Regression | None
 
 
@@ -77,7 +77,12 @@ def observe(
             and not find_regression(new_sample, fleet_baseline, record.limits)
         ):
             regression = None  # the old version has become just as bad since the baseline was taken
-        return VersionComparison(cluster=cluster_label, new=new_sample, old=old_sample, regression=regression)
+        return VersionComparison(
+            cluster=cluster_label,
+            new_version_sample=new_sample,
+            old_version_sample=old_sample,
+            regression=regression,
+        )
 
     serving = _serving_clusters(world, record, plan)
     measured = [name for name in serving if name in new]
@@ -88,8 +93,8 @@ def observe(
         serving_clusters=serving,
         baselines=dict(sorted(baselines.items())),
         requests_per_second=sum(new_signals[name].requests_per_second for name in measured),
-        unavailable_reason=next(_unavailable(world, record, plan), ""),
-        missing_data_reason=_missing_data(world, record, serving, wave),
+        unavailable_reason=next(_unavailable_reasons(world, record, plan), ""),
+        missing_data_reason=_missing_data_reason(world, record, serving, wave),
     )
 
 
@@ -154,7 +159,7 @@ def _serving_clusters(world: World, record: RolloutRecord, plan: ServicePlan) ->
     return sorted({target.cluster for route in routes if route is not None for target in route.targets})
 
 
-def _unavailable(world: World, record: RolloutRecord, plan: ServicePlan) -> Iterator[str]:
+def _unavailable_reasons(world: World, record: RolloutRecord, plan: ServicePlan) -> Iterator[str]:
     """Yield the reasons why the new version cannot take the current step's traffic."""
     if not record.moves_subsets:
         in_rotation = set[str]().union(*(route.in_rotation for route in plan.routes if not route.outcome))
@@ -175,14 +180,14 @@ def _unavailable(world: World, record: RolloutRecord, plan: ServicePlan) -> Iter
             yield f"subset {record.new_subset} has no healthy endpoint for the callers in {name}"
 
 
-def _missing_data(
+def _missing_data_reason(
     world: World, record: RolloutRecord, serving_clusters: Collection[str], wave_comparison: VersionComparison
 ) -> str:
     silent = [name for name in serving_clusters if name not in world.heartbeats]
     if silent:
         return f"no data from {', '.join(silent)}: no agent heartbeat"
-    if not wave_comparison.new.requests:
+    if not wave_comparison.new_version_sample.requests:
         return f"no requests to {record.new_version} are reported"
-    if not wave_comparison.old.requests:
+    if not wave_comparison.old_version_sample.requests:
         return f"no requests to {record.old_version} are reported to compare with"
     return ""

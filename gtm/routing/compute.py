@@ -16,7 +16,7 @@ from gtm.model.changes import changed_keys
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import LedgerWrite
-from gtm.model.override import Override, names_address
+from gtm.model.override import Override, is_address_or_host_name
 from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.world import World
 from gtm.routing.eligibility import CandidateClusters, build_candidates
@@ -43,12 +43,12 @@ class PlannedService:
     cluster_names: tuple[str, ...]
     """The declared clusters that the service involves."""
     plan: ServicePlan
-    write: LedgerWrite | None
+    ledger_write: LedgerWrite | None
     is_complete: bool = True
     """False if only removals have been applied so far."""
-    loads: Mapping[Ceiling, float] = field(default_factory=dict)
+    load_by_ceiling: Mapping[Ceiling, float] = field(default_factory=dict)
     """The service's unconstrained load against each ceiling."""
-    is_constrained: bool = False
+    is_limited_by_ceiling: bool = False
     """Whether shared ceilings bind."""
     _digest: str = ""
 
@@ -84,7 +84,7 @@ class PlanMemory:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Replanned:
+class ReplanResult:
     """The result of `replan`. `changed_services` holds the services that were replanned or deleted.
 
     `incomplete_services` holds the services for which only removals were applied. The next `replan` completes
@@ -109,7 +109,7 @@ def compute_plan(world: World) -> tuple[RoutingPlan, tuple[LedgerWrite, ...]]:
 
 def replan(
     memory: PlanMemory | None, world: World, *, removals_only: bool = False, max_rebalanced: int | None = None
-) -> Replanned:
+) -> ReplanResult:
     """Do the same as `compute_plan`, reusing the `memory` of an earlier call if there is one.
 
     With `removals_only`, an already planned service with capacity only loses its failed clusters and is not
@@ -146,12 +146,12 @@ def replan(
     unchecked = changed.union(memory.pending_services if memory is not None else ()) - deleted
     pending = sorted(key for key in unchecked if _is_pending(world, key, planned[key]))
     reports = unreachable_reports(world, memory.unreachable_reports if memory is not None else None)
-    plan = _assemble(fleet, service_plans, [planned[key].plan for key in pending])
-    return Replanned(
+    plan = _assemble_plan(fleet, service_plans, [planned[key].plan for key in pending])
+    return ReplanResult(
         plan=plan,
         writes=(
             *cluster_writes(world, fleet.cluster_views, reports),
-            *(write for key in pending if (write := planned[key].write) is not None),
+            *(write for key in pending if (write := planned[key].ledger_write) is not None),
             *orphan_writes(world, fleet.services),
         ),
         memory=PlanMemory(
@@ -179,18 +179,24 @@ def _removal_candidates(
     }
 
 
-def _is_pending(world: World, key: ServiceKey, planned: PlannedService) -> bool:
+def _is_pending(world: World, key: ServiceKey, planned_service: PlannedService) -> bool:
     """Return whether a service has a partial plan, an unrecorded write or a timer."""
-    if not planned.is_complete or planned.write is not None or planned.plan.next_change_at is not None:
+    if (
+        not planned_service.is_complete
+        or planned_service.ledger_write is not None
+        or planned_service.plan.next_change_at is not None
+    ):
         return True
     ledger = world.service_ledgers.get(key)
     return ledger is not None and bool(ledger.impaired)
 
 
 def _plan_services(
-    fleet: FleetInputs, dirty: Iterable[ServiceKey], previous_planned: Mapping[ServiceKey, PlannedService]
+    fleet: FleetInputs,
+    keys_to_replan: Iterable[ServiceKey],
+    previous_planned: Mapping[ServiceKey, PlannedService],
 ) -> dict[ServiceKey, PlannedService]:
-    services = [fleet.service_inputs(key) for key in dirty]
+    services = [fleet.service_inputs(key) for key in keys_to_replan]
     planned = {}
     for service, candidates in _with_candidates(services, fleet):
         previous_result = previous_planned.get(service.key)
@@ -207,9 +213,9 @@ def _plan_services(
         planned[service.key] = PlannedService(
             cluster_names=service.cluster_names,
             plan=result.plan,
-            write=write,
+            ledger_write=write,
             is_complete=result.is_complete,
-            loads=result.loads,
+            load_by_ceiling=result.load_by_ceiling,
         )
     return planned
 
@@ -224,24 +230,28 @@ def _with_candidates(
 
 
 def _replan_under_ceilings(
-    fleet: FleetInputs, planned: dict[ServiceKey, PlannedService]
+    fleet: FleetInputs, planned_services: dict[ServiceKey, PlannedService]
 ) -> Collection[ServiceKey]:
     """Replan the services that share a ceiling that binds or has stopped binding, and return them."""
     if not exceeds_any_ceiling(
-        fleet.ceilings, [planned_service.loads for planned_service in planned.values()]
+        fleet.ceilings, [planned_service.load_by_ceiling for planned_service in planned_services.values()]
     ):
         unconstrained = with_group_members(
-            [key for key, planned_service in planned.items() if planned_service.is_constrained],
+            [
+                key
+                for key, planned_service in planned_services.items()
+                if planned_service.is_limited_by_ceiling
+            ],
             fleet.services,
             fleet.services,
         )
-        planned |= _plan_services(fleet, unconstrained, {})
+        planned_services |= _plan_services(fleet, unconstrained, {})
         return unconstrained
     constrained = with_group_members(
         [
             key
-            for key, planned_service in planned.items()
-            if planned_service.loads or planned_service.is_constrained
+            for key, planned_service in planned_services.items()
+            if planned_service.load_by_ceiling or planned_service.is_limited_by_ceiling
         ],
         fleet.services,
         fleet.services,
@@ -260,17 +270,17 @@ def _replan_under_ceilings(
     for key, (service, candidates) in inputs_by_key.items():
         result = plan_service(service, candidates, fleet, None, flows.get(key))
         impaired = review_impairments(service, candidates, fleet, result.plan.routes)
-        planned[key] = PlannedService(
+        planned_services[key] = PlannedService(
             cluster_names=service.cluster_names,
             plan=result.plan,
-            write=service_write(fleet.world, service, candidates, result.settled_shares, impaired),
-            loads=planned[key].loads,
-            is_constrained=True,
+            ledger_write=service_write(fleet.world, service, candidates, result.settled_shares, impaired),
+            load_by_ceiling=planned_services[key].load_by_ceiling,
+            is_limited_by_ceiling=True,
         )
     return constrained
 
 
-def _assemble(
+def _assemble_plan(
     fleet: FleetInputs, service_plans: dict[str, ServicePlan], pending_plans: Iterable[ServicePlan]
 ) -> RoutingPlan:
     times = [plan.next_change_at for plan in pending_plans if plan.next_change_at is not None]
@@ -356,7 +366,7 @@ def _outdated_services(memory: PlanMemory, fleet: FleetInputs) -> tuple[list[Ser
         elif (
             new_demand and resource.spec.capacity is not None and str(key) in new_demand
         ) or cost_changes.affects(resource, planned.cluster_names):
-            if may_defer and planned.write is None:
+            if may_defer and planned.ledger_write is None:
                 unbalanced.append(key)
             else:
                 urgent.append(key)
@@ -381,7 +391,12 @@ def _services_to_check(
 
 
 def _has_gray_failure_step(
-    fleet: FleetInputs, old_world: World, key: ServiceKey, planned: PlannedService, *, has_new_demand: bool
+    fleet: FleetInputs,
+    old_world: World,
+    key: ServiceKey,
+    planned_service: PlannedService,
+    *,
+    has_new_demand: bool,
 ) -> bool:
     """Return whether signals or time lead to another ledger write. If not, the service is not replanned."""
     world = fleet.world
@@ -394,29 +409,31 @@ def _has_gray_failure_step(
         may_be_due(impairment, old_world.clock, world.clock) for impairment in timers
     ):
         return False
-    if planned.write is not None:
+    if planned_service.ledger_write is not None:
         return True
     if not needs_review(world, key, resource.spec):
         return False
     group = with_group_members([key], fleet.services, fleet.services) if resource.spec.group else [key]
     members = _with_candidates([fleet.service_inputs(member_key) for member_key in group], fleet)
     service, candidates = next(member for member in members if member[0].key == key)
-    return review_impairments(service, candidates, fleet, planned.plan.routes) != recorded
+    return review_impairments(service, candidates, fleet, planned_service.plan.routes) != recorded
 
 
-def _is_due(planned: PlannedService, old_world: World, world: World) -> bool:
+def _is_due(planned_service: PlannedService, old_world: World, world: World) -> bool:
     """Return whether a scheduled change is due, or the proposed write has an outdated time or revision."""
-    if planned.write is not None and (
+    if planned_service.ledger_write is not None and (
         world.clock != old_world.clock or world.revisions is not old_world.revisions
     ):
         return True
-    due_at = planned.plan.next_change_at
+    due_at = planned_service.plan.next_change_at
     return due_at is not None and world.clock >= due_at
 
 
 def _override_applies(override: Override, resource: GlobalService, cluster_names: Collection[str]) -> bool:
     may_apply = (
-        bool(resource.spec.targets) if names_address(override.cluster) else override.cluster in cluster_names
+        bool(resource.spec.targets)
+        if is_address_or_host_name(override.cluster)
+        else override.cluster in cluster_names
     )
     return may_apply and override.service in ("", str(resource.service))
 

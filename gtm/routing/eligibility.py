@@ -17,7 +17,7 @@ from gtm.health.rotation_status import (
     IN,
     Access,
     RotationStatus,
-    all_failing,
+    all_failing_status,
     evaluate_rotation,
     evaluate_targets,
 )
@@ -28,7 +28,7 @@ from gtm.model.reason import Because, Reason
 from gtm.model.syntax.quantity import render_duration
 from gtm.routing.envoy_lb import availability
 from gtm.routing.inputs.service import DEFAULT_FACTOR, EndpointCounts, ServiceInputs
-from gtm.routing.shared_outage import is_shared
+from gtm.routing.shared_outage import is_in_shared_outage
 from gtm.routing.timing.flap_damping import reuse_at
 from gtm.routing.timing.ramp import StepRamp
 
@@ -55,50 +55,50 @@ class FallbackRank(IntEnum):
     NONE = 3
 
 
-class CandidateCluster(msgspec.Struct, frozen=True, gc=False, kw_only=True):
+class RoutingCandidate(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """A cluster on one access path of a service, and how much load it may take."""
 
     cluster: str
     access: Access
     phase: RotationPhase
-    standing: RotationStatus
+    rotation_status: RotationStatus
     """Whether health, overrides and policy put the cluster in rotation, before the ledger applies."""
-    percent: int
+    allowed_share_percent: int
     """The ramp or drain level: 1 to 100 in rotation, otherwise 0."""
-    healthy: int = 0
+    healthy_capacity_percent: int = 0
     """The percentage of the load that its healthy endpoints can carry."""
-    degraded: int = 0
+    degraded_capacity_percent: int = 0
     """The percentage of the load that its degraded endpoints can carry."""
-    nominal: int = 0
+    endpoint_count: int = 0
     """The number of all its endpoints."""
-    fit: int = 0
+    healthy_endpoint_count: int = 0
     """The number of its healthy endpoints."""
     weight: int = 0
     because: Because | None = None
     """The reason for any state other than normal."""
     rank: FallbackRank = FallbackRank.NONE
-    key: str = ""
+    ledger_key: str = ""
     """Its key in the service's ledger."""
-    factor: int = DEFAULT_FACTOR
+    overprovisioning_percent: int = DEFAULT_FACTOR
     """The overprovisioning factor of its endpoints, in percent."""
-    served_last: bool = False
+    was_last_in_rotation: bool = False
     """Whether it was in rotation until just now, or until all clusters failed together."""
-    drain_percent: int = 100
+    undrained_percent: int = 100
     """The level that its drains leave it, also while it is out of rotation."""
 
 
-CandidateClusters = Mapping[tuple[str, Access], CandidateCluster]
+CandidateClusters = Mapping[tuple[str, Access], RoutingCandidate]
 
 
-def build_candidates(service: ServiceInputs) -> dict[tuple[str, Access], CandidateCluster]:
+def build_candidates(service: ServiceInputs) -> dict[tuple[str, Access], RoutingCandidate]:
     """Return all members of a service as seen by a source with no failed links."""
-    candidates: dict[tuple[str, Access], CandidateCluster] = {}
+    candidates: dict[tuple[str, Access], RoutingCandidate] = {}
     weights = service.spec.routing.weights
     for cluster_name in service.cluster_names:
         if _is_fully_eligible(service, cluster_name):
             candidates.update(
                 _fully_eligible_candidates(
-                    cluster_name, service.counts[cluster_name], weights.get(cluster_name, 0)
+                    cluster_name, service.counts_by_cluster[cluster_name], weights.get(cluster_name, 0)
                 )
             )
         else:
@@ -114,7 +114,7 @@ def build_candidates(service: ServiceInputs) -> dict[tuple[str, Access], Candida
 def _is_fully_eligible(service: ServiceInputs, cluster_name: str) -> bool:
     """Return whether a cluster is certain to be fully in rotation on every access path."""
     view = service.cluster_views[cluster_name]
-    counts = service.counts[cluster_name]
+    counts = service.counts_by_cluster[cluster_name]
     if (
         service.has_ledger_history
         or service.active_overrides[cluster_name] is not NO_OVERRIDES
@@ -123,7 +123,7 @@ def _is_fully_eligible(service: ServiceInputs, cluster_name: str) -> bool:
         return False
     if not view.is_fully_healthy or counts.healthy <= 0 or cluster_name in service.destinations:
         return False
-    served = service.reports[cluster_name].served
+    served = service.report_by_cluster[cluster_name].served
     return served.ingress == view.gateways(Side.INGRESS) and served.public == view.gateways(Side.PUBLIC)
 
 
@@ -132,20 +132,20 @@ def _fully_eligible_candidates(cluster_name: str, counts: EndpointCounts, weight
     """Return what `build_candidate` would for each access path when `_is_fully_eligible` holds. Services
     share the result."""
     return {
-        (cluster_name, access): CandidateCluster(
+        (cluster_name, access): RoutingCandidate(
             cluster=cluster_name,
             access=access,
             phase=RotationPhase.IN,
-            standing=IN,
-            percent=100,
-            healthy=_availability_percent(counts.healthy, counts),
-            degraded=_availability_percent(counts.degraded, counts),
-            factor=counts.overprovisioning_factor,
-            nominal=counts.total,
-            fit=counts.healthy,
+            rotation_status=IN,
+            allowed_share_percent=100,
+            healthy_capacity_percent=_availability_percent(counts.healthy, counts),
+            degraded_capacity_percent=_availability_percent(counts.degraded, counts),
+            overprovisioning_percent=counts.overprovisioning_percent,
+            endpoint_count=counts.total,
+            healthy_endpoint_count=counts.healthy,
             weight=weight,
             rank=FallbackRank.ABLE,
-            key=f"{cluster_name}/{access}",
+            ledger_key=f"{cluster_name}/{access}",
         )
         for access in ACCESSES
     }
@@ -153,7 +153,7 @@ def _fully_eligible_candidates(cluster_name: str, counts: EndpointCounts, weight
 
 def build_candidate(
     service: ServiceInputs, cluster_name: str, access: Access, source_cluster: str | None
-) -> CandidateCluster:
+) -> RoutingCandidate:
     """Return one member as the cluster `source_cluster` sees it.
 
     None stands for a source with no failed links.
@@ -164,42 +164,45 @@ def build_candidate(
     ledger_key = f"{cluster_name}/{access}"
     phase, percent, because = _phase(service, view, ledger_key, status, overrides)
     if service.ledger.impaired and cluster_name in service.ledger.impaired and overrides.force_up is None:
-        percent, because = _apply_shift(cluster_name, service.ledger.impaired[cluster_name], percent, because)
+        percent, because = _apply_gray_failure_shift(
+            cluster_name, service.ledger.impaired[cluster_name], percent, because
+        )
     counts = service.counts_for(cluster_name, access)
     healthy, degraded = _availabilities(counts, overrides)
-    return CandidateCluster(
+    return RoutingCandidate(
         cluster=cluster_name,
         access=access,
         phase=phase,
-        standing=status,
-        percent=percent,
-        healthy=healthy,
-        degraded=degraded,
-        nominal=counts.total,
-        fit=counts.healthy,
+        rotation_status=status,
+        allowed_share_percent=percent,
+        healthy_capacity_percent=healthy,
+        degraded_capacity_percent=degraded,
+        endpoint_count=counts.total,
+        healthy_endpoint_count=counts.healthy,
         weight=_weight(service, cluster_name, overrides),
         because=because,
         rank=_fallback_rank(phase, healthy + degraded, because),
-        key=ledger_key,
-        factor=counts.overprovisioning_factor,
-        served_last=phase is not RotationPhase.IN and _served_last(service, ledger_key, overrides),
-        drain_percent=drain_percent(overrides, service.now),
+        ledger_key=ledger_key,
+        overprovisioning_percent=counts.overprovisioning_percent,
+        was_last_in_rotation=phase is not RotationPhase.IN
+        and _was_last_in_rotation(service, ledger_key, overrides),
+        undrained_percent=drain_percent(overrides, service.now),
     )
 
 
-def _served_last(service: ServiceInputs, ledger_key: str, overrides: ActiveOverrides) -> bool:
+def _was_last_in_rotation(service: ServiceInputs, ledger_key: str, overrides: ActiveOverrides) -> bool:
     absence = service.ledger.out.get(ledger_key)
-    is_recent = absence is None or is_shared(absence, service.spec, service.now)
+    is_recent = absence is None or is_in_shared_outage(absence, service.spec, service.now)
     return is_recent and drain_percent(overrides, service.now) > 0
 
 
-def _apply_shift(
-    cluster_name: str, impairment: Impairment, percent: int, because: Because | None
+def _apply_gray_failure_shift(
+    cluster_name: str, impairment: Impairment, allowed_share_percent: int, because: Because | None
 ) -> tuple[int, Because | None]:
     """Cap a cluster's level at the step of its gray failure shift. A lower ramp or drain stays in effect."""
     cap = max(1, impairment.percent)
-    if cap >= 100 or cap > percent:
-        return percent, because
+    if cap >= 100 or cap > allowed_share_percent:
+        return allowed_share_percent, because
     values = {"cluster": cluster_name, "percent": str(cap)}
     if impairment.state is ImpairmentState.COMPARING:
         return cap, Because(Reason.COMPARING, values)
@@ -217,14 +220,16 @@ def rotation_status(
     destinations = service.destinations.get(cluster_name) if access is Access.PUBLIC else None
     if destinations is not None and destinations.are_targets:
         return evaluate_targets(view, destinations, overrides)
-    status = evaluate_rotation(view, service.reports.get(cluster_name), access, overrides, source_cluster)
+    status = evaluate_rotation(
+        view, service.report_by_cluster.get(cluster_name), access, overrides, source_cluster
+    )
     if (
         destinations is not None
         and status.is_in_rotation
         and not destinations.healthy
         and overrides.force_up is None
     ):
-        return all_failing(view, destinations)
+        return all_failing_status(view, destinations)
     return status
 
 
@@ -235,7 +240,7 @@ def _apply_policy(service: ServiceInputs, view: ClusterView, status: RotationSta
         return status
     rule = f"region {view.region}" if policy.forbids_region(view.region) else "clusters"
     because = Because(Reason.FORBIDDEN, {"cluster": view.name, "policy": rule})
-    return RotationStatus(is_in_rotation=False, addressable=False, because=because)
+    return RotationStatus(is_in_rotation=False, is_usable_when_all_down=False, because=because)
 
 
 def _fallback_rank(phase: RotationPhase, available_percent: int, because: Because | None) -> FallbackRank:
@@ -314,7 +319,7 @@ def failback_blocker(
         return Because(Reason.AWAITING_FAILBACK, values | {"failback": "its agent is silent"})
     absence = service.ledger.out.get(ledger_key)
     if absence is not None and (
-        absence.reason in DELIBERATE_ABSENCES or is_shared(absence, service.spec, service.now)
+        absence.reason in DELIBERATE_ABSENCES or is_in_shared_outage(absence, service.spec, service.now)
     ):
         return None
     reusable_at = reuse_at(service.ledger.penalty.get(ledger_key))
@@ -387,7 +392,7 @@ def _phase(
 
 
 def _availabilities(counts: EndpointCounts, overrides: ActiveOverrides) -> tuple[int, int]:
-    if not counts.exported:
+    if not counts.is_service_exported:
         return 0, 0
     if overrides.force_up is not None:
         return 100, 0
@@ -397,7 +402,7 @@ def _availabilities(counts: EndpointCounts, overrides: ActiveOverrides) -> tuple
 def _availability_percent(available_endpoints: int, counts: EndpointCounts) -> int:
     """Return availability as Envoy rounds it, but at least 1 while any endpoint is available."""
     return (
-        max(1, availability(available_endpoints, counts.total, counts.overprovisioning_factor))
+        max(1, availability(available_endpoints, counts.total, counts.overprovisioning_percent))
         if available_endpoints > 0
         else 0
     )

@@ -120,7 +120,11 @@ def assignment_loads(
     locality_loads = tuple(
         _panic_loads(level, load) if panics else _level_loads(level, load, degraded, overprovisioning_percent)
         for level, load, degraded, panics in zip(
-            _weighted(levels, locality_weighted), loads.healthy, loads.degraded, loads.panic, strict=True
+            _clear_unused_weights(levels, locality_weighted),
+            loads.healthy,
+            loads.degraded,
+            loads.panic,
+            strict=True,
         )
     )
     assigned_percent = sum(load.total for level_loads in locality_loads for load in level_loads)
@@ -176,43 +180,44 @@ def _available_percent(level: PriorityLevel) -> float:
     return 100.0 * level.healthy / eligible + 100.0 * level.degraded / eligible if eligible > 0 else 0.0
 
 
-def _priority_level(level: Sequence[LocalityHosts]) -> PriorityLevel:
+def _priority_level(level_localities: Sequence[LocalityHosts]) -> PriorityLevel:
     return PriorityLevel(
-        hosts=sum(locality.hosts for locality in level),
-        healthy=sum(locality.healthy for locality in level),
-        degraded=sum(locality.degraded for locality in level),
-        excluded=sum(locality.excluded for locality in level),
+        hosts=sum(locality.hosts for locality in level_localities),
+        healthy=sum(locality.healthy for locality in level_localities),
+        degraded=sum(locality.degraded for locality in level_localities),
+        excluded=sum(locality.excluded for locality in level_localities),
     )
 
 
-def _weighted(
-    levels: Sequence[Sequence[LocalityHosts]], locality_weighted: bool
+def _clear_unused_weights(
+    localities_by_priority: Sequence[Sequence[LocalityHosts]], locality_weighted: bool
 ) -> Sequence[Sequence[LocalityHosts]]:
     """Return the levels, with weights cleared unless locality-weighted balancing is on."""
     return (
-        levels
+        localities_by_priority
         if locality_weighted
-        else [[replace(locality, weight=0) for locality in level] for level in levels]
+        else [[replace(locality, weight=0) for locality in level] for level in localities_by_priority]
     )
 
 
-def _panic_loads(level: Sequence[LocalityHosts], load_percent: int) -> tuple[LocalityLoad, ...]:
+def _panic_loads(level_localities: Sequence[LocalityHosts], load_percent: int) -> tuple[LocalityLoad, ...]:
     return tuple(
-        LocalityLoad(panic=share) for share in _split(load_percent, [locality.hosts for locality in level])
+        LocalityLoad(panic=share)
+        for share in _split(load_percent, [locality.hosts for locality in level_localities])
     )
 
 
 def _level_loads(
-    level: Sequence[LocalityHosts],
+    level_localities: Sequence[LocalityHosts],
     healthy_load_percent: int,
     degraded_load_percent: int,
     overprovisioning_percent: int,
 ) -> tuple[LocalityLoad, ...]:
     splits = [
-        _split_by_weight(level, load, available_hosts, overprovisioning_percent)
+        _split_by_weight(level_localities, load, available_hosts, overprovisioning_percent)
         for load, available_hosts in (
-            (healthy_load_percent, [locality.healthy for locality in level]),
-            (degraded_load_percent, [locality.degraded for locality in level]),
+            (healthy_load_percent, [locality.healthy for locality in level_localities]),
+            (degraded_load_percent, [locality.degraded for locality in level_localities]),
         )
     ]
     return tuple(
@@ -222,7 +227,7 @@ def _level_loads(
 
 
 def _split_by_weight(
-    level: Sequence[LocalityHosts],
+    level_localities: Sequence[LocalityHosts],
     load_percent: int,
     available_hosts: Sequence[int],
     overprovisioning_percent: int,
@@ -230,7 +235,7 @@ def _split_by_weight(
     """Split a level's load by effective weight, or by available hosts if all weights are zero."""
     weights = [
         effective_weight(locality.weight, hosts, locality.hosts - locality.excluded, overprovisioning_percent)
-        for locality, hosts in zip(level, available_hosts, strict=True)
+        for locality, hosts in zip(level_localities, available_hosts, strict=True)
     ]
     return _split(load_percent, weights if any(weights) else available_hosts)
 

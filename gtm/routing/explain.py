@@ -18,7 +18,7 @@ from gtm.model.syntax.quantity import humanize_duration
 from gtm.model.world import World
 from gtm.policy.index.visibility import cluster_scope, read_egress_hosts, service_declaration
 from gtm.routing.compute import compute_plan
-from gtm.routing.eligibility import CandidateCluster, RotationPhase, build_candidate, rotation_status
+from gtm.routing.eligibility import RotationPhase, RoutingCandidate, build_candidate, rotation_status
 from gtm.routing.envoy_lb import LocalityHosts, assignment_loads
 from gtm.routing.impairments import describe_traffic
 from gtm.routing.inputs.demand import demand_of
@@ -116,7 +116,7 @@ def explain_service(
                 step="hosts", subject=key, text=f"served as {_join_names(service_plan.hosts)}{hosts_note}"
             )
         )
-    if not inputs.reports and not inputs.spec.targets:
+    if not inputs.report_by_cluster and not inputs.spec.targets:
         lines.append(ExplanationLine(step="report", subject=key, text="no cluster exports this service"))
     lines += [
         ExplanationLine(step=step, subject=subject, text=text)
@@ -142,7 +142,7 @@ def _scope_lines(service: ServiceInputs, world: World) -> dict[Source, list[Expl
     declaration = service_declaration(resource)
     for name, cluster in world.clusters().items():
         if reason := cluster_scope(cluster, egress).why_hidden(
-            declaration, is_exporter=name in service.reports
+            declaration, is_exporter=name in service.report_by_cluster
         ):
             source = Source(SourceKind.CLUSTER, name)
             text = f"callers in {name} cannot call this service: {reason}"
@@ -159,7 +159,11 @@ def _deviation_lines(service: ServiceInputs, world: World) -> list[ExplanationLi
                 hosts = "1 endpoint or peer gateway" if count == 1 else f"{count} endpoints or peer gateways"
                 text = f"gateway {name} has ejected {hosts}, so its traffic may differ from the plan"
                 lines.append(ExplanationLine(step="ejection", subject=cluster, text=text))
-            if status.old_bootstrap and service.spec.adaptive_concurrency and cluster in service.reports:
+            if (
+                status.old_bootstrap
+                and service.spec.adaptive_concurrency
+                and cluster in service.report_by_cluster
+            ):
                 text = f"gateway {name} does not apply adaptiveConcurrency: restart it with a new bootstrap"
                 lines.append(ExplanationLine(step="gateways", subject=cluster, text=text))
     return lines
@@ -198,7 +202,7 @@ def _evidence_lines(service: ServiceInputs, plan: RoutingPlan, cluster_name: str
         if verdict
         else []
     )
-    report = service.reports.get(cluster_name)
+    report = service.report_by_cluster.get(cluster_name)
     if (targets := service.targets_of(cluster_name)) is not None:
         text = f"{targets.healthy} of {len(targets.all)} targets healthy"
         lines.append(ExplanationLine(step="report", subject=cluster_name, text=text))
@@ -224,13 +228,17 @@ def _evidence_lines(service: ServiceInputs, plan: RoutingPlan, cluster_name: str
     )
 
 
-def _override_lines(service: ServiceInputs, subject: str, now: float) -> list[ExplanationLine]:
+def _override_lines(service: ServiceInputs, cluster_or_address: str, now: float) -> list[ExplanationLine]:
     """Describe the overrides of a cluster or an address."""
     lines = []
     for override_id, override in service.overrides_by_id.items():
-        if override.cluster == subject:
+        if override.cluster == cluster_or_address:
             text = f"{override.action} by {override.owner}, {_describe_expiry(override, now)} ({override_id})"
-            lines.append(ExplanationLine(step="override", subject=subject, text=f"{text}: {override.reason}"))
+            lines.append(
+                ExplanationLine(
+                    step="override", subject=cluster_or_address, text=f"{text}: {override.reason}"
+                )
+            )
     return lines
 
 
@@ -361,7 +369,7 @@ def _locality_hosts(
     service: ServiceInputs, source_cluster: str, cluster_name: str, weight: int
 ) -> LocalityHosts:
     """Return a locality's host counts: reported ones for the local cluster, one healthy host for a peer."""
-    counts = service.counts[cluster_name]
+    counts = service.counts_by_cluster[cluster_name]
     if cluster_name == source_cluster:
         return LocalityHosts(weight, counts.total, counts.healthy, counts.degraded)
     return LocalityHosts(weight, 1, 1)
@@ -380,11 +388,14 @@ def _describe_eligibility(service: ServiceInputs, cluster_name: str, source: Sou
     return f"{access}: {_describe_candidate(candidate)}; decided by: {rule}"
 
 
-def _describe_candidate(candidate: CandidateCluster) -> str:
+def _describe_candidate(candidate: RoutingCandidate) -> str:
     reason = f" ({candidate.because})" if candidate.because is not None else ""
     if candidate.phase is not RotationPhase.IN:
         return f"{candidate.phase}{reason}"
-    return f"in rotation, {candidate.healthy} % available, allowed {candidate.percent} % of its share{reason}"
+    return (
+        f"in rotation, {candidate.healthy_capacity_percent} % available, allowed "
+        f"{candidate.allowed_share_percent} % of its share{reason}"
+    )
 
 
 def _deciding_rule(

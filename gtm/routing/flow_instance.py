@@ -19,11 +19,11 @@ UNLIMITED = 1 << 40
 class FlowInstance:
     """A flow problem with integer amounts and unit costs."""
 
-    supply: Matrix
+    supply_by_source: Matrix
     """The units that each source sends."""
-    cost: Matrix
+    arc_costs: Matrix
     """The unit cost from source i to cluster j. A negative cost forbids the arc."""
-    step_widths: Matrix
+    cost_step_capacities: Matrix
     """The units that fit into step k of cluster j."""
     step_costs: Sequence[int]
     """The unit cost of each step, in rising order."""
@@ -39,7 +39,7 @@ class FlowInstance:
 
 def total_cost(instance: FlowInstance, flows: FloatArray | Matrix) -> float:
     """Return the cost of these flows, including unserved units, for comparing solutions."""
-    cost = float((flows * np.maximum(instance.cost, 0)).sum())
+    cost = float((flows * np.maximum(instance.arc_costs, 0)).sum())
     if instance.soft_caps is not None:
         cost += float(np.maximum(flows - instance.soft_caps, 0).sum()) * instance.over_cap_cost
     if instance.settled_flows is not None:
@@ -49,10 +49,10 @@ def total_cost(instance: FlowInstance, flows: FloatArray | Matrix) -> float:
             else np.minimum(instance.settled_flows, instance.soft_caps)
         )
         cost -= float(np.minimum(flows, settled).sum()) * instance.settled_discount
-    for load, step_widths in zip(flows.sum(axis=0), instance.step_widths.tolist(), strict=True):
+    for load, step_widths in zip(flows.sum(axis=0), instance.cost_step_capacities.tolist(), strict=True):
         remaining = float(load)
         for width, step_cost in zip(step_widths, instance.step_costs, strict=True):
             taken = min(remaining, float(width))
             cost += taken * step_cost
             remaining -= taken
-    return cost + float(instance.supply.sum() - flows.sum()) * instance.unserved_cost
+    return cost + float(instance.supply_by_source.sum() - flows.sum()) * instance.unserved_cost

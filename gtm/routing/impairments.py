@@ -61,7 +61,7 @@ def review_impairments(
     percent_by_cluster: dict[str, int] = {}
     for (name, _), candidate in candidates.items():
         if candidate.rank is FallbackRank.ABLE:
-            percent_by_cluster[name] = max(candidate.percent, percent_by_cluster.get(name, 0))
+            percent_by_cluster[name] = max(candidate.allowed_share_percent, percent_by_cluster.get(name, 0))
     signals = {
         name: signal.without_failed_latency()
         for name, signal in fleet.world.current_signals(service.key).items()
@@ -73,32 +73,35 @@ def review_impairments(
         detector=detector,
         ramp=service.spec.routing.ramp,
         clusters_in_rotation=percent_by_cluster,
-        signals=signals,
-        forced_up=[
+        signal_by_cluster=signals,
+        forced_up_clusters=[
             name for name in percent_by_cluster if service.active_overrides[name].force_up is not None
         ],
         is_idle=view.is_idle,
         receivers_of=view.receivers,
         utilisation_without=view.utilisation_without,
-        may_return=view.may_return,
+        may_fail_back=view.may_return,
         min_percent_for_share=view.percent_for,
         all_clusters=service.cluster_names,
     )
     before = service.ledger.impaired or {}
     impairments = next_impairments(context, before)
     return {
-        name: _penalise(before.get(name), impairment, service.now) for name, impairment in impairments.items()
+        name: _add_flap_penalty(before.get(name), impairment, service.now)
+        for name, impairment in impairments.items()
     }
 
 
-def describe_traffic(service: ServiceInputs, signals: Mapping[str, Signal]) -> Iterator[tuple[str, str, str]]:
+def describe_traffic(
+    service: ServiceInputs, signal_by_cluster: Mapping[str, Signal]
+) -> Iterator[tuple[str, str, str]]:
     """Yield (step, cluster, text) for `gtm explain`: each cluster's signal, limits and impairment."""
     detector = detector_of(service.spec)
     records = service.ledger.impaired or {}
-    if not signals and not records:
+    if not signal_by_cluster and not records:
         return
     for name in service.cluster_names:
-        signal = signals.get(name)
+        signal = signal_by_cluster.get(name)
         impairment = records.get(name)
         yield "traffic", name, _describe_signal(signal) if signal is not None else "no data"
         if impairment is None or impairment.state in (ImpairmentState.BASELINE, ImpairmentState.RECOVERED):
@@ -164,7 +167,7 @@ def _describe_signal(signal: Signal) -> str:
     return text if latency is None else f"{text}; p90 {latency:.0f} ms"
 
 
-def _penalise(before: Impairment | None, impairment: Impairment, now: float) -> Impairment:
+def _add_flap_penalty(before: Impairment | None, impairment: Impairment, now: float) -> Impairment:
     """Count the start of a shift, and a relapse during the return, as a failure for flap damping.
 
     A shift that resumes after an undo belongs to the same failure.
@@ -191,9 +194,9 @@ class _ServiceView:
     service: ServiceInputs
     fleet: FleetInputs
     routes: Sequence[Route]
-    percent_by_cluster: Mapping[str, int]
+    allowed_percent_by_cluster: Mapping[str, int]
     """The ramp or drain level of each cluster in rotation."""
-    signals: Mapping[str, Signal]
+    signal_by_cluster: Mapping[str, Signal]
 
     @cached_property
     def _demand(self) -> Mapping[str, float]:
@@ -255,12 +258,13 @@ class _ServiceView:
 
         DNS and then the cluster's gateway both reduce public requests, unless other gateways send some back.
         """
-        signal = self.signals.get(cluster_name)
+        signal = self.signal_by_cluster.get(cluster_name)
         public_fraction = 0.0
         sources = [route.source for route in self._routes_to(cluster_name)]
         # DNS sends no clients to the gateway of a cluster that is out of rotation.
         gateways = sum(
-            source.kind is SourceKind.CLUSTER and source.name in self.percent_by_cluster for source in sources
+            source.kind is SourceKind.CLUSTER and source.name in self.allowed_percent_by_cluster
+            for source in sources
         )
         if signal is not None and gateways == 1:
             # No other gateway routes here now, so the sample's east-west attempts followed earlier routes.
@@ -285,20 +289,23 @@ class _ServiceView:
             allowed.update(*(clusters for clusters in choices if cluster_name in clusters))
         sharing = [
             cluster
-            for cluster in self.percent_by_cluster
+            for cluster in self.allowed_percent_by_cluster
             if cluster == cluster_name or cluster in allowed or not routes
         ]
         others = [
             cluster for cluster in sharing if cluster != cluster_name and cluster not in shifted_clusters
         ]
         # A shift that is not in `shifted_clusters` gives way to this one, so its cluster counts in full.
-        percent_by_cluster = {**self.percent_by_cluster, **dict.fromkeys(self._shifted, 100)}
+        percent_by_cluster = {**self.allowed_percent_by_cluster, **dict.fromkeys(self._shifted, 100)}
         endpoints = {
-            cluster: service.counts[cluster].healthy * percent_by_cluster[cluster] / 100 for cluster in others
+            cluster: service.counts_by_cluster[cluster].healthy * percent_by_cluster[cluster] / 100
+            for cluster in others
         }
         rates = endpoint_rates(service, service.spec.capacity)
         if rates:
-            loads = {cluster: signal.requests_per_second for cluster, signal in self.signals.items()}
+            loads = {
+                cluster: signal.requests_per_second for cluster, signal in self.signal_by_cluster.items()
+            }
             load = sum(
                 (self._planned_loads if self._demand else loads).get(cluster, 0.0) for cluster in sharing
             )
@@ -306,7 +313,7 @@ class _ServiceView:
                 min(count * rates[cluster], self._max_load(cluster)) for cluster, count in endpoints.items()
             )
         else:
-            load = sum(service.counts[cluster].healthy for cluster in sharing)
+            load = sum(service.counts_by_cluster[cluster].healthy for cluster in sharing)
             capacity = MAX_LOAD_GROWTH * sum(endpoints.values())
         return load / capacity if capacity > 0 else math.inf
 

@@ -20,16 +20,16 @@ from gtm.model.reason import Reason
 from gtm.model.world import World
 from gtm.routing.eligibility import (
     DELIBERATE_ABSENCES,
-    CandidateCluster,
     CandidateClusters,
     RotationPhase,
+    RoutingCandidate,
     cancelled_drain_percent,
     failback_blocker,
     ramp_percent,
     recovery_ramp,
 )
 from gtm.routing.inputs.service import ServiceInputs
-from gtm.routing.shared_outage import failure_window_s, is_shared
+from gtm.routing.shared_outage import failure_window_s, is_in_shared_outage
 from gtm.routing.shares.panic import is_below_half_healthy, is_damped
 from gtm.routing.timing.flap_damping import (
     FORGET_BELOW,
@@ -62,20 +62,20 @@ MAX_VOTES_PER_WRITE = 30
 
 
 @dataclass(slots=True)
-class _LedgerDraft:
+class _LedgerBuilder:
     service: ServiceInputs
     absences: dict[str, OutOfRotation]
     recovered_at: dict[str, float]
-    penalty: dict[str, Penalty]
+    flap_penalties: dict[str, Penalty]
     paused_ramp_percents: dict[str, int]
-    below_half_since: dict[str, float]
+    below_half_healthy_since: dict[str, float]
     drain_schedules: dict[str, tuple[float, float, float]]
     settled_shares: BudgetedShares | msgspec.UnsetType
-    reasons: list[str] = field(default_factory=list)
+    change_reasons: list[str] = field(default_factory=list)
     changed_clusters: set[str] = field(default_factory=set)
 
     def note(self, cluster: str, reason: str) -> None:
-        self.reasons.append(reason)
+        self.change_reasons.append(reason)
         self.changed_clusters.add(cluster)
 
 
@@ -84,15 +84,15 @@ def service_write(
     service: ServiceInputs,
     candidates: CandidateClusters,
     settled_shares: BudgetedShares | msgspec.UnsetType | None = None,
-    impaired: Mapping[str, Impairment] | None = None,
+    impairment_by_cluster: Mapping[str, Impairment] | None = None,
 ) -> LedgerWrite | None:
     """Return the next ledger write for one service, or None if the ledger is up to date.
 
     `settled_shares` holds the settled shares to record. UNSET clears them, and None leaves them unchanged.
-    `impaired` holds the gray failures to record, and None leaves those unchanged.
+    `impairment_by_cluster` holds the gray failures to record, and None leaves those unchanged.
     """
     old_ledger = service.ledger
-    draft = _LedgerDraft(
+    draft = _LedgerBuilder(
         service,
         dict(old_ledger.out),
         dict(old_ledger.returned),
@@ -103,14 +103,18 @@ def service_write(
         old_ledger.settled if settled_shares is None else settled_shares,
     )
     if settled_shares is not None:
-        draft.reasons.append(
+        draft.change_reasons.append(
             "settled shares cleared" if settled_shares is msgspec.UNSET else "settled shares moved one step"
         )
     _forget_undeclared(draft)
     for candidate in candidates.values():
         if len(draft.changed_clusters) >= MAX_CLUSTERS_PER_WRITE:
             break
-        if service.has_ledger_history or candidate.phase is not RotationPhase.IN or candidate.percent < 100:
+        if (
+            service.has_ledger_history
+            or candidate.phase is not RotationPhase.IN
+            or candidate.allowed_share_percent < 100
+        ):
             _transition(draft, candidate, candidates)
     if draft.absences:
         for access in Access:
@@ -118,21 +122,21 @@ def service_write(
                 draft, [candidate for candidate in candidates.values() if candidate.access is access]
             )
     for name in service.cluster_names:
-        if name in draft.below_half_since or is_below_half_healthy(service.counts[name]):
+        if name in draft.below_half_healthy_since or is_below_half_healthy(service.counts_by_cluster[name]):
             _record_below_half(draft, name, any(is_damped(candidates[name, access]) for access in Access))
     record = _ledger(draft)
-    if impaired is not None:
-        record = msgspec.structs.replace(record, impaired=dict(impaired) or msgspec.UNSET)
-        draft.reasons += _impairment_changes(old_ledger.impaired or {}, impaired)
+    if impairment_by_cluster is not None:
+        record = msgspec.structs.replace(record, impaired=dict(impairment_by_cluster) or msgspec.UNSET)
+        draft.change_reasons += _impairment_changes(old_ledger.impaired or {}, impairment_by_cluster)
     if record.failed != old_ledger.failed:
-        draft.reasons.append(f"addresses that fail their health check: {len(record.failed or ())}")
-    if record == old_ledger or not draft.reasons:
+        draft.change_reasons.append(f"addresses that fail their health check: {len(record.failed or ())}")
+    if record == old_ledger or not draft.change_reasons:
         return None
     return LedgerWrite(
         key=keys.service_ledger(service.key),
         record=record,
-        compares=_compares(world, draft),
-        reason="; ".join(draft.reasons),
+        compares=_expected_revisions(world, draft),
+        reason="; ".join(draft.change_reasons),
     )
 
 
@@ -149,155 +153,189 @@ def orphan_writes(world: World, services: Iterable[ServiceKey]) -> tuple[LedgerW
     )
 
 
-def _transition(draft: _LedgerDraft, candidate: CandidateCluster, candidates: CandidateClusters) -> None:
-    key = candidate.key
+def _transition(
+    ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, candidates: CandidateClusters
+) -> None:
+    key = candidate.ledger_key
     if candidate.phase is RotationPhase.DRAINED:
         _record_removal(
-            draft,
+            ledger_builder,
             candidate,
             key,
             candidate.because.reason if candidate.because is not None else Reason.DRAINED,
         )
     elif candidate.phase is RotationPhase.OUT:
-        is_confirmed = not _failed_provisionally(draft.service, candidate)
+        is_confirmed = not _failed_provisionally(ledger_builder.service, candidate)
         if candidate.because is not None and candidate.because.reason in RAMP_AFTER_REASONS and is_confirmed:
-            _record_removal(draft, candidate, key, candidate.because.reason)
+            _record_removal(ledger_builder, candidate, key, candidate.because.reason)
         elif candidate.because is not None and candidate.because.reason is Reason.FORBIDDEN:
-            _forget_shared_outage(draft, candidate)
-    elif key in draft.absences:
+            _forget_shared_outage(ledger_builder, candidate)
+    elif key in ledger_builder.absences:
         _record_recovery(
-            draft,
+            ledger_builder,
             candidate,
             key,
-            is_only_cluster=not _others_in_rotation(draft.service, candidates, candidate),
+            is_only_cluster=not _others_in_rotation(ledger_builder.service, candidates, candidate),
         )
     else:
-        _record_ramp_progress(draft, candidate, key)
+        _record_ramp_progress(ledger_builder, candidate, key)
 
 
-def _record_removal(draft: _LedgerDraft, candidate: CandidateCluster, entry_key: str, reason: Reason) -> None:
-    now = draft.service.now
-    absence = draft.absences.get(entry_key)
+def _record_removal(
+    ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, entry_key: str, reason: Reason
+) -> None:
+    now = ledger_builder.service.now
+    absence = ledger_builder.absences.get(entry_key)
     if absence is None:
-        draft.absences[entry_key] = OutOfRotation(at=now, reason=reason.value)
+        ledger_builder.absences[entry_key] = OutOfRotation(at=now, reason=reason.value)
         if reason.value not in DELIBERATE_ABSENCES:
-            draft.penalty[entry_key] = penalty_after_failure(draft.penalty.get(entry_key), now)
-        draft.note(candidate.cluster, f"{entry_key} is out: {reason.value}")
+            ledger_builder.flap_penalties[entry_key] = penalty_after_failure(
+                ledger_builder.flap_penalties.get(entry_key), now
+            )
+        ledger_builder.note(candidate.cluster, f"{entry_key} is out: {reason.value}")
     elif (absence.reason in DELIBERATE_ABSENCES) != (reason.value in DELIBERATE_ABSENCES):
         since = absence.at if reason.value in DELIBERATE_ABSENCES else now
-        draft.absences[entry_key] = OutOfRotation(at=since, reason=reason.value)
-        draft.note(candidate.cluster, f"{entry_key} stays out: {reason.value}")
-    draft.drain_schedules.pop(entry_key, None)
-    had_recovered = draft.recovered_at.pop(entry_key, None) is not None
+        ledger_builder.absences[entry_key] = OutOfRotation(at=since, reason=reason.value)
+        ledger_builder.note(candidate.cluster, f"{entry_key} stays out: {reason.value}")
+    ledger_builder.drain_schedules.pop(entry_key, None)
+    had_recovered = ledger_builder.recovered_at.pop(entry_key, None) is not None
     if absence is not None and had_recovered and reason.value not in DELIBERATE_ABSENCES:
-        draft.penalty[entry_key] = penalty_after_failure(
-            draft.penalty.get(entry_key), now
+        ledger_builder.flap_penalties[entry_key] = penalty_after_failure(
+            ledger_builder.flap_penalties.get(entry_key), now
         )  # it flapped before failback
-    if draft.paused_ramp_percents.pop(entry_key, None) is not None or had_recovered:
-        draft.note(candidate.cluster, f"{entry_key} stopped recovering")
+    if ledger_builder.paused_ramp_percents.pop(entry_key, None) is not None or had_recovered:
+        ledger_builder.note(candidate.cluster, f"{entry_key} stopped recovering")
 
 
 def _record_recovery(
-    draft: _LedgerDraft, candidate: CandidateCluster, entry_key: str, *, is_only_cluster: bool
+    ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, entry_key: str, *, is_only_cluster: bool
 ) -> None:
-    service = draft.service
+    service = ledger_builder.service
     view = service.view(candidate.cluster, candidate.access)
-    if is_only_cluster or is_shared(draft.absences[entry_key], service.spec, service.now):
-        del draft.absences[entry_key]
-        draft.recovered_at.pop(entry_key, None)
+    if is_only_cluster or is_in_shared_outage(ledger_builder.absences[entry_key], service.spec, service.now):
+        del ledger_builder.absences[entry_key]
+        ledger_builder.recovered_at.pop(entry_key, None)
         reason = "no other cluster is in rotation" if is_only_cluster else "all clusters had failed together"
-        draft.note(candidate.cluster, f"{entry_key} recovered and takes traffic at once: {reason}")
+        ledger_builder.note(candidate.cluster, f"{entry_key} recovered and takes traffic at once: {reason}")
     elif failback_blocker(service, view, entry_key, service.active_overrides[candidate.cluster]) is None:
-        del draft.absences[entry_key]
-        draft.recovered_at[entry_key] = service.now
-        draft.note(candidate.cluster, f"{entry_key} recovered and is ramping up")
-    elif entry_key not in draft.recovered_at:
-        draft.recovered_at[entry_key] = service.now
-        draft.note(candidate.cluster, f"{entry_key} recovered and is waiting for failback")
+        del ledger_builder.absences[entry_key]
+        ledger_builder.recovered_at[entry_key] = service.now
+        ledger_builder.note(candidate.cluster, f"{entry_key} recovered and is ramping up")
+    elif entry_key not in ledger_builder.recovered_at:
+        ledger_builder.recovered_at[entry_key] = service.now
+        ledger_builder.note(candidate.cluster, f"{entry_key} recovered and is waiting for failback")
 
 
-def _record_shared_outage(draft: _LedgerDraft, candidates: Sequence[CandidateCluster]) -> None:
+def _record_shared_outage(ledger_builder: _LedgerBuilder, candidates: Sequence[RoutingCandidate]) -> None:
     """Mark the recent failures on one access path as shared if no cluster is left, and record its end."""
-    service = draft.service
+    service = ledger_builder.service
     has_healthy = any(candidate.phase in (RotationPhase.IN, RotationPhase.HELD) for candidate in candidates)
     for candidate in candidates:
-        absence = draft.absences.get(candidate.key)
+        absence = ledger_builder.absences.get(candidate.ledger_key)
         if absence is None or absence.reason in DELIBERATE_ABSENCES:
             continue
         if has_healthy:
             if absence.shared and absence.replaced_at is msgspec.UNSET:
-                draft.absences[candidate.key] = msgspec.structs.replace(absence, replaced_at=service.now)
-                draft.reasons.append(f"{candidate.key} is still out after all clusters failed together")
-        elif absence.replaced_at is not msgspec.UNSET and is_shared(absence, service.spec, service.now):
-            draft.absences[candidate.key] = msgspec.structs.replace(absence, replaced_at=msgspec.UNSET)
-            draft.reasons.append(f"{candidate.key} shares the outage of all clusters again")
+                ledger_builder.absences[candidate.ledger_key] = msgspec.structs.replace(
+                    absence, replaced_at=service.now
+                )
+                ledger_builder.change_reasons.append(
+                    f"{candidate.ledger_key} is still out after all clusters failed together"
+                )
+        elif absence.replaced_at is not msgspec.UNSET and is_in_shared_outage(
+            absence, service.spec, service.now
+        ):
+            ledger_builder.absences[candidate.ledger_key] = msgspec.structs.replace(
+                absence, replaced_at=msgspec.UNSET
+            )
+            ledger_builder.change_reasons.append(
+                f"{candidate.ledger_key} shares the outage of all clusters again"
+            )
         elif not absence.shared and service.now - absence.at <= failure_window_s(service.spec):
-            draft.absences[candidate.key] = msgspec.structs.replace(absence, shared=True)
-            draft.reasons.append(f"{candidate.key} failed together with all other clusters")
-            penalized_at, points = draft.penalty.get(candidate.key, (None, 0.0))
+            ledger_builder.absences[candidate.ledger_key] = msgspec.structs.replace(absence, shared=True)
+            ledger_builder.change_reasons.append(
+                f"{candidate.ledger_key} failed together with all other clusters"
+            )
+            penalized_at, points = ledger_builder.flap_penalties.get(candidate.ledger_key, (None, 0.0))
             if penalized_at == absence.at:
-                draft.penalty[candidate.key] = (absence.at, max(0.0, points - PENALTY_PER_FAILURE))
+                ledger_builder.flap_penalties[candidate.ledger_key] = (
+                    absence.at,
+                    max(0.0, points - PENALTY_PER_FAILURE),
+                )
 
 
-def _forget_shared_outage(draft: _LedgerDraft, candidate: CandidateCluster) -> None:
+def _forget_shared_outage(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate) -> None:
     """A forbidden cluster cannot return with the others, so its absence would turn into a failover."""
-    absence = draft.absences.get(candidate.key)
-    if absence is not None and is_shared(absence, draft.service.spec, draft.service.now):
-        del draft.absences[candidate.key]
-        draft.note(candidate.cluster, f"{candidate.key} is now out only because the policy forbids it")
+    absence = ledger_builder.absences.get(candidate.ledger_key)
+    if absence is not None and is_in_shared_outage(
+        absence, ledger_builder.service.spec, ledger_builder.service.now
+    ):
+        del ledger_builder.absences[candidate.ledger_key]
+        ledger_builder.note(
+            candidate.cluster, f"{candidate.ledger_key} is now out only because the policy forbids it"
+        )
 
 
-def _record_ramp_progress(draft: _LedgerDraft, candidate: CandidateCluster, entry_key: str) -> None:
+def _record_ramp_progress(
+    ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, entry_key: str
+) -> None:
     """Record a drain that starts or is undone, or a ramp that pauses, resumes or finishes."""
-    service = draft.service
+    service = ledger_builder.service
     view = service.view(candidate.cluster, candidate.access)
     ramp = recovery_ramp(service, entry_key)
-    if _record_drain(draft, candidate, entry_key):
+    if _record_drain(ledger_builder, candidate, entry_key):
         return
     if view.ramps_paused_at is not None and ramp is not None and ramp_percent(service, view, entry_key) < 100:
-        del draft.recovered_at[entry_key]
-        draft.paused_ramp_percents[entry_key] = ramp_percent(service, view, entry_key)
-        draft.note(
+        del ledger_builder.recovered_at[entry_key]
+        ledger_builder.paused_ramp_percents[entry_key] = ramp_percent(service, view, entry_key)
+        ledger_builder.note(
             candidate.cluster,
-            f"{entry_key} paused at {draft.paused_ramp_percents[entry_key]} % "
+            f"{entry_key} paused at {ledger_builder.paused_ramp_percents[entry_key]} % "
             f"while {candidate.cluster} is silent",
         )
-    elif view.ramps_paused_at is None and entry_key in draft.paused_ramp_percents:
+    elif view.ramps_paused_at is None and entry_key in ledger_builder.paused_ramp_percents:
         ramp_settings = service.spec.routing.ramp
-        draft.recovered_at[entry_key] = resume_ramp(
-            draft.paused_ramp_percents.pop(entry_key), service.now, ramp_settings.step, ramp_settings.every
+        ledger_builder.recovered_at[entry_key] = resume_ramp(
+            ledger_builder.paused_ramp_percents.pop(entry_key),
+            service.now,
+            ramp_settings.step,
+            ramp_settings.every,
         ).started_at
-        draft.note(candidate.cluster, f"{entry_key} resumed ramping up")
+        ledger_builder.note(candidate.cluster, f"{entry_key} resumed ramping up")
     elif ramp is not None and service.now >= ramp.end + service.spec.dns.ttl.max:
-        del draft.recovered_at[entry_key]
-        draft.note(candidate.cluster, f"{entry_key} has ramped up")
+        del ledger_builder.recovered_at[entry_key]
+        ledger_builder.note(candidate.cluster, f"{entry_key} has ramped up")
 
 
-def _record_drain(draft: _LedgerDraft, candidate: CandidateCluster, entry_key: str) -> bool:
+def _record_drain(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, entry_key: str) -> bool:
     """Record a drain that starts or ends. Returns True if one ended early and now ramps back up."""
-    service = draft.service
-    overrides = draft.service.overrides_for(candidate.cluster, candidate.access)
+    service = ledger_builder.service
+    overrides = ledger_builder.service.overrides_for(candidate.cluster, candidate.access)
     if overrides.drains:
         furthest = max(overrides.drains, key=lambda drain: _drain_progress(service, drain))
         drain_schedule = (furthest.created_at, furthest.step, furthest.every_s)
-        if draft.drain_schedules.get(entry_key) != drain_schedule and all(map(math.isfinite, drain_schedule)):
-            draft.drain_schedules[entry_key] = drain_schedule
-            draft.note(candidate.cluster, f"{entry_key} is being drained")
+        if ledger_builder.drain_schedules.get(entry_key) != drain_schedule and all(
+            map(math.isfinite, drain_schedule)
+        ):
+            ledger_builder.drain_schedules[entry_key] = drain_schedule
+            ledger_builder.note(candidate.cluster, f"{entry_key} is being drained")
         return False
     cancelled_percent = cancelled_drain_percent(service, overrides, entry_key)
     if cancelled_percent is None:
         return False
-    del draft.drain_schedules[entry_key]
-    draft.recovered_at.pop(entry_key, None)
+    del ledger_builder.drain_schedules[entry_key]
+    ledger_builder.recovered_at.pop(entry_key, None)
     if service.view(candidate.cluster, candidate.access).ramps_paused_at is not None:
-        draft.paused_ramp_percents[entry_key] = cancelled_percent
+        ledger_builder.paused_ramp_percents[entry_key] = cancelled_percent
     elif cancelled_percent < 100:
         ramp_settings = service.spec.routing.ramp
-        draft.recovered_at[entry_key] = resume_ramp(
+        ledger_builder.recovered_at[entry_key] = resume_ramp(
             cancelled_percent, service.now, ramp_settings.step, ramp_settings.every
         ).started_at
-        draft.paused_ramp_percents.pop(entry_key, None)
-    draft.note(candidate.cluster, f"{entry_key} is no longer drained and ramps up from {cancelled_percent} %")
+        ledger_builder.paused_ramp_percents.pop(entry_key, None)
+    ledger_builder.note(
+        candidate.cluster, f"{entry_key} is no longer drained and ramps up from {cancelled_percent} %"
+    )
     return True
 
 
@@ -305,50 +343,52 @@ def _drain_progress(service: ServiceInputs, drain: Override) -> int:
     return StepRamp(drain.created_at, drain.step, drain.every_s).percent(service.now)
 
 
-def _record_below_half(draft: _LedgerDraft, cluster_name: str, is_suppressed: bool) -> None:
+def _record_below_half(ledger_builder: _LedgerBuilder, cluster_name: str, is_suppressed: bool) -> None:
     """Record that a cluster is under half healthy. A flapping one recovers only when damping ends."""
-    is_low = is_below_half_healthy(draft.service.counts[cluster_name]) or (
-        is_suppressed and cluster_name in draft.below_half_since
+    is_low = is_below_half_healthy(ledger_builder.service.counts_by_cluster[cluster_name]) or (
+        is_suppressed and cluster_name in ledger_builder.below_half_healthy_since
     )
-    if is_low and cluster_name not in draft.below_half_since:
-        draft.below_half_since[cluster_name] = draft.service.now
-        draft.note(cluster_name, f"{cluster_name} fell below half of its endpoints")
-    elif not is_low and cluster_name in draft.below_half_since:
-        del draft.below_half_since[cluster_name]
-        draft.note(cluster_name, f"{cluster_name} has half of its endpoints again")
+    if is_low and cluster_name not in ledger_builder.below_half_healthy_since:
+        ledger_builder.below_half_healthy_since[cluster_name] = ledger_builder.service.now
+        ledger_builder.note(cluster_name, f"{cluster_name} fell below half of its endpoints")
+    elif not is_low and cluster_name in ledger_builder.below_half_healthy_since:
+        del ledger_builder.below_half_healthy_since[cluster_name]
+        ledger_builder.note(cluster_name, f"{cluster_name} has half of its endpoints again")
 
 
-def _forget_undeclared(draft: _LedgerDraft) -> None:
+def _forget_undeclared(ledger_builder: _LedgerBuilder) -> None:
     for facts in (
-        draft.absences,
-        draft.recovered_at,
-        draft.penalty,
-        draft.paused_ramp_percents,
-        draft.below_half_since,
-        draft.drain_schedules,
+        ledger_builder.absences,
+        ledger_builder.recovered_at,
+        ledger_builder.flap_penalties,
+        ledger_builder.paused_ramp_percents,
+        ledger_builder.below_half_healthy_since,
+        ledger_builder.drain_schedules,
     ):
-        for key in [key for key in facts if key.partition("/")[0] not in draft.service.cluster_views]:
+        for key in [
+            key for key in facts if key.partition("/")[0] not in ledger_builder.service.cluster_views
+        ]:
             del facts[key]
-            draft.reasons.append(f"{key} is no longer declared")
+            ledger_builder.change_reasons.append(f"{key} is no longer declared")
 
 
-def _ledger(draft: _LedgerDraft) -> ServiceLedger:
+def _ledger(ledger_builder: _LedgerBuilder) -> ServiceLedger:
     """Return the ledger record without penalties that have decayed."""
     penalties = {
         key: penalty
-        for key, penalty in draft.penalty.items()
-        if decayed_penalty(penalty, draft.service.now) >= FORGET_BELOW
+        for key, penalty in ledger_builder.flap_penalties.items()
+        if decayed_penalty(penalty, ledger_builder.service.now) >= FORGET_BELOW
     }
     return ServiceLedger(
-        out=draft.absences,
-        returned=draft.recovered_at,
+        out=ledger_builder.absences,
+        returned=ledger_builder.recovered_at,
         penalty=penalties,
-        held=draft.paused_ramp_percents,
-        declined=draft.below_half_since,
-        drains=draft.drain_schedules,
-        settled=draft.settled_shares,
-        failed=_failed_addresses(draft.service) or msgspec.UNSET,
-        impaired=draft.service.ledger.impaired,
+        held=ledger_builder.paused_ramp_percents,
+        declined=ledger_builder.below_half_healthy_since,
+        drains=ledger_builder.drain_schedules,
+        settled=ledger_builder.settled_shares,
+        failed=_failed_addresses(ledger_builder.service) or msgspec.UNSET,
+        impaired=ledger_builder.service.ledger.impaired,
     )
 
 
@@ -367,30 +407,32 @@ def _failed_addresses(service: ServiceInputs) -> tuple[str, ...]:
             {
                 address.id
                 for address in addresses
-                if address.value and not (address.healthy or address.provisional)
+                if address.address_or_cname and not (address.healthy or address.is_health_provisional)
             }
         )
     )
 
 
-def _failed_provisionally(service: ServiceInputs, candidate: CandidateCluster) -> bool:
+def _failed_provisionally(service: ServiceInputs, candidate: RoutingCandidate) -> bool:
     """Return whether a cluster is out only by first checks. The ledger waits until `fall` confirms them."""
     destinations = service.destinations.get(candidate.cluster) if candidate.access is Access.PUBLIC else None
     if destinations is None or destinations.healthy or candidate.because is None:
         return False
-    is_provisional = any(address.provisional and address.value for address in destinations.all)
+    is_provisional = any(
+        address.is_health_provisional and address.address_or_cname for address in destinations.all
+    )
     return is_provisional and candidate.because.reason is Reason.NO_HEALTHY
 
 
 def _others_in_rotation(
-    service: ServiceInputs, candidates: CandidateClusters, recovered: CandidateCluster
+    service: ServiceInputs, candidates: CandidateClusters, recovered: RoutingCandidate
 ) -> bool:
     """Return whether another cluster is in rotation for the same callers, or is likely to be back at once."""
     access = Access.PUBLIC if recovered.access is Access.PUBLIC else Access.INGRESS
     return any(
         candidate.phase is RotationPhase.IN
         or (
-            candidate.served_last
+            candidate.was_last_in_rotation
             and (candidate.phase is RotationPhase.HELD or _failed_provisionally(service, candidate))
         )
         for candidate in candidates.values()
@@ -398,12 +440,12 @@ def _others_in_rotation(
     )
 
 
-def _compares(world: World, draft: _LedgerDraft) -> tuple[tuple[str, int], ...]:
+def _expected_revisions(world: World, ledger_builder: _LedgerBuilder) -> tuple[tuple[str, int], ...]:
     """Return the revisions to compare: this ledger, the votes, and each changed cluster's records."""
-    key = draft.service.key
+    key = ledger_builder.service.key
     compared_keys = [keys.service_ledger(key)]
     voters = sorted(world.target_votes.get(key, ()))[:MAX_VOTES_PER_WRITE]
     compared_keys += [keys.target_votes(witness, key) for witness in voters]
-    for name in sorted(draft.changed_clusters):
+    for name in sorted(ledger_builder.changed_clusters):
         compared_keys += [keys.service_report(name, key), keys.cluster_ledger(name)]
     return tuple((store_key, world.revisions.get(store_key, 0)) for store_key in compared_keys)

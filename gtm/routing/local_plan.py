@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from gtm.health.rotation_status import usable_gateways
-from gtm.health.target_quorum import QUORUM_SITES, ClusterDestinations, ServiceVotes, TargetAddress
+from gtm.health.target_quorum import QUORUM_SITES, ClusterDestinations, DnsDestination, ServiceVotes
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.plan import Route, ServicePlan, SourceKind
 from gtm.model.reason import Reason
@@ -24,7 +24,7 @@ from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.service_planner import plan_service, service_endpoints_needed
 from gtm.routing.shares.failover_groups import apply_failover_groups, with_group_members
 
-OwnResults = dict[TargetAddress, bool | None]
+OwnResults = dict[DnsDestination, bool | None]
 """The node's result for each destination of a cluster, or None if it has none that counts."""
 
 
@@ -32,13 +32,13 @@ OwnResults = dict[TargetAddress, bool | None]
 class LocalResults:
     """A node's own results for one service. `is_store_reachable` means that it reaches the store.
 
-    `failed_gateways` and `passed_gateways` hold the names of agents' public gateways, by cluster. The caller
-    leaves out the failures on which a quorum can decide.
+    `failed_gateways_by_cluster` and `passed_gateways_by_cluster` hold the names of agents' public gateways,
+    by cluster. The caller leaves out the failures on which a quorum can decide.
     """
 
     votes: TargetVotes = field(default_factory=TargetVotes)
-    failed_gateways: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    passed_gateways: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    failed_gateways_by_cluster: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    passed_gateways_by_cluster: Mapping[str, frozenset[str]] = field(default_factory=dict)
     is_store_reachable: bool = True
 
 
@@ -75,7 +75,7 @@ def plan_with_local_results(
         passing = {
             name
             for name, destinations in local_view.destinations.items()
-            if _passes(destinations, own_results.get(name, {}))
+            if _has_passing_address(destinations, own_results.get(name, {}))
         }
         passing |= {
             name
@@ -101,31 +101,34 @@ def plan_with_local_results(
 def _own_results(service: ServiceInputs, cluster_name: str, local_results: LocalResults) -> OwnResults:
     destinations = service.destinations.get(cluster_name)
     by_gateway: dict[str, bool] = {}
-    if (destinations is None or not destinations.are_targets) and cluster_name in service.reports:
+    if (destinations is None or not destinations.are_targets) and cluster_name in service.report_by_cluster:
         view = service.cluster_views[cluster_name]
-        usable = usable_gateways(view, service.reports[cluster_name], Side.PUBLIC)
+        usable = usable_gateways(view, service.report_by_cluster[cluster_name], Side.PUBLIC)
         gateways = [gateway for gateway in view.verdict.gateways if gateway.name in usable]
         destinations = destinations or ServiceVotes(service.spec).of_gateways(gateways)
-        for passed, names in ((True, local_results.passed_gateways), (False, local_results.failed_gateways)):
+        for passed, names in (
+            (True, local_results.passed_gateways_by_cluster),
+            (False, local_results.failed_gateways_by_cluster),
+        ):
             listed = [gateway for gateway in gateways if gateway.name in names.get(cluster_name, ())]
             by_gateway |= {address: passed for gateway in listed for address in gateway.addresses}
     if destinations is None:
         return {}
     return {
-        address: _own_result(address, by_gateway.get(address.value), destinations, local_results)
+        address: _own_result(address, by_gateway.get(address.address_or_cname), destinations, local_results)
         for address in destinations.all
     }
 
 
 def _own_result(
-    destination: TargetAddress,
+    destination: DnsDestination,
     gateway_passed: bool | None,
     destinations: ClusterDestinations,
     local_results: LocalResults,
 ) -> bool | None:
-    if gateway_passed is False or not destination.checked:
-        return bool(destination.value) if destinations.are_targets else gateway_passed
-    if local_results.is_store_reachable and destination.sites >= QUORUM_SITES:
+    if gateway_passed is False or not destination.has_health_check:
+        return bool(destination.address_or_cname) if destinations.are_targets else gateway_passed
+    if local_results.is_store_reachable and destination.voting_site_count >= QUORUM_SITES:
         return destination.healthy
     result = destination.result_of(local_results.votes)
     return None if result is None else result.healthy
@@ -148,10 +151,12 @@ def _with_own_results(
         if name not in clusters_in_use and True not in results.values():
             healthy = dict.fromkeys(healthy, False)
         # A node without IPv6 fails every IPv6 address. That must not empty the answers of one family.
-        families = {":" in address.value for address in healthy if healthy[address]}
+        families = {":" in address.address_or_cname for address in healthy if healthy[address]}
         if families:
             healthy |= {
-                address: address.healthy for address in healthy if (":" in address.value) not in families
+                address: address.healthy
+                for address in healthy
+                if (":" in address.address_or_cname) not in families
             }
         if any(healthy[address] != address.healthy for address in healthy):
             are_targets = name in service.destinations and service.destinations[name].are_targets
@@ -163,7 +168,7 @@ def _with_own_results(
     return dataclasses.replace(service, destinations=destinations, ledger=ledger)
 
 
-def _passes(destinations: ClusterDestinations, results: OwnResults) -> bool:
+def _has_passing_address(destinations: ClusterDestinations, results: OwnResults) -> bool:
     passed = {address.id for address, result in results.items() if result}
     return any(address.healthy and address.id in passed for address in destinations.all)
 

@@ -21,7 +21,7 @@ from gtm.model.ledger import BudgetedShares
 from gtm.model.plan import Fallback, Route, ServiceCluster, ServicePlan, SourceKind
 from gtm.model.reason import Because, Reason
 from gtm.model.rollout import RolloutRecord
-from gtm.routing.eligibility import CandidateCluster, CandidateClusters
+from gtm.routing.eligibility import CandidateClusters, RoutingCandidate
 from gtm.routing.inputs.capacity import endpoint_rates, endpoints_needed
 from gtm.routing.inputs.cluster_limits import Ceiling, Meter, cost_per_request
 from gtm.routing.inputs.demand import knows_clients, offered_load
@@ -33,7 +33,7 @@ from gtm.routing.optimizer.load_cost import load_limits_of
 from gtm.routing.optimizer.problem import (
     ConstrainedFlows,
     FlowProblem,
-    SourceDemand,
+    OptimizerSource,
     build_flow_problem,
     build_uniform_flow_problem,
     optimize_routes,
@@ -45,7 +45,7 @@ from gtm.routing.shares.panic import is_in_panic
 from gtm.routing.shares.ranking import RankedCandidates, costs_of, demand_rows, rank_candidates
 from gtm.routing.shares.rollout import move_between_clusters, split_subsets
 from gtm.routing.shares.strategies import SOURCE_DEPENDENT, STRATEGIES, can_use_nearest_route, route_source
-from gtm.routing.shares.waterfall import RouteRequest, all_fully_eligible, is_fully_in_or_out, nearest_route
+from gtm.routing.shares.waterfall import RouteInputs, all_fully_eligible, is_fully_in_or_out, nearest_route
 from gtm.routing.ttl import next_change_at, ttl_s
 
 
@@ -58,7 +58,7 @@ class ServicePlanResult:
     """The shares to record, if any."""
     is_complete: bool
     """False for a partial plan."""
-    loads: Mapping[Ceiling, float]
+    load_by_ceiling: Mapping[Ceiling, float]
     """The service's load against each ceiling, if its demand and capacity are known."""
 
 
@@ -86,18 +86,19 @@ def plan_service(
     )
     if service.rollout is not None and not service.rollout.moves_subsets:
         budgeted = dataclasses.replace(
-            budgeted, routes=_moved_routes(service, service.rollout, candidates, fleet, budgeted.routes)
+            budgeted,
+            routes=_cluster_rollout_routes(service, service.rollout, candidates, fleet, budgeted.routes),
         )
     times = [at for at in (next_change_at(service, candidates), budgeted.next_step_at) if at is not None]
     clusters = {
         name: _service_cluster(service, name)
         for name in service.cluster_names
-        if service.counts[name].exported
+        if service.counts_by_cluster[name].is_service_exported
     }
     plan = ServicePlan(
-        hosts=spec.hosts or reported_hosts(service.reports),
+        hosts=spec.hosts or reported_hosts(service.report_by_cluster),
         routes=_client_routes(budgeted.routes)
-        if spec.targets and not (spec.ports and service.reports)
+        if spec.targets and not (spec.ports and service.report_by_cluster)
         else budgeted.routes,
         clusters=clusters | _unreachable_last_resorts(service, clusters, budgeted.routes),
         ttl_s=ttl_s(service, candidates),
@@ -113,14 +114,16 @@ def plan_service(
         or msgspec.UNSET,
     )
     if service.rollout is not None and service.rollout.moves_subsets:
-        plan = replace(plan, subset_split=split_subsets(service.rollout, plan.routes, service.reports))
+        plan = replace(
+            plan, subset_split=split_subsets(service.rollout, plan.routes, service.report_by_cluster)
+        )
     loads = _loads(service, fleet, plan.routes) if fleet.ceilings else {}
     return ServicePlanResult(
-        plan=plan, settled_shares=budgeted.settled_shares, is_complete=is_complete, loads=loads
+        plan=plan, settled_shares=budgeted.settled_shares, is_complete=is_complete, load_by_ceiling=loads
     )
 
 
-def _moved_routes(
+def _cluster_rollout_routes(
     service: ServiceInputs,
     rollout: RolloutRecord,
     candidates: CandidateClusters,
@@ -132,12 +135,12 @@ def _moved_routes(
     capacity = service.spec.capacity
     ranked = rank_candidates(service, candidates, fleet, None, range(len(routes)))
     requests = [
-        _route_request(service, context, fleet.origins[row], members, None)
+        _route_inputs(service, context, fleet.traffic_sources[row], members, None)
         for row, members in ranked.candidates_by_source_row.items()
     ]
     limits = {
         name: load_limits_of(service, capacity, rate, name, 100).soft_limit_rps
-        for name, rate in context.rates_per_endpoint.items()
+        for name, rate in context.endpoint_rps_by_cluster.items()
         if capacity is not None
     }
     return move_between_clusters(rollout, routes, requests, context.rps_by_source_row, limits)
@@ -157,12 +160,17 @@ def _routes_without_failed(
             service, candidates, dataclasses.replace(fleet, demand={})
         )  # the waterfall ignores it
         return {
-            row: route_source(_route_request(service, context, fleet.origins[row], members, None))
+            row: route_source(_route_inputs(service, context, fleet.traffic_sources[row], members, None))
             for row, members in ranked.candidates_by_source_row.items()
         }
 
     return remove_failed_clusters(
-        service, candidates, fleet.origins, fleet.unreachable_by_source, previous.routes, waterfall_routes
+        service,
+        candidates,
+        fleet.traffic_sources,
+        fleet.unreachable_by_source,
+        previous.routes,
+        waterfall_routes,
     )
 
 
@@ -189,7 +197,7 @@ def _loads(service: ServiceInputs, fleet: FleetInputs, routes: Sequence[Route]) 
     for row, route in enumerate(routes):
         for target in route.targets:
             load = demand.get(row, 0.0) * target.weight / 100
-            meters = Meter if fleet.origins[row].cluster != target.cluster else (Meter.SERVED,)
+            meters = Meter if fleet.traffic_sources[row].caller_cluster != target.cluster else (Meter.SERVED,)
             for meter in meters:
                 ceiling = (target.cluster, meter)
                 if ceiling in fleet.ceilings:
@@ -224,13 +232,13 @@ def _routes(
     routes = dict(partition.routes_by_source_row)
     if partition.problem is not None:
         routes |= optimize_routes(partition.problem, constrained_flows)
-    unrouted_rows = [row for row in range(len(fleet.origins)) if row not in routes]
+    unrouted_rows = [row for row in range(len(fleet.traffic_sources)) if row not in routes]
     if unrouted_rows:
         ranked = rank_candidates(service, candidates, fleet, None, unrouted_rows)
         for row, members in ranked.candidates_by_source_row.items():
-            request = _route_request(service, partition.context, fleet.origins[row], members, None)
+            request = _route_inputs(service, partition.context, fleet.traffic_sources[row], members, None)
             routes[row] = route_source(request)
-    ordered = tuple([routes[row] for row in range(len(fleet.origins))])
+    ordered = tuple([routes[row] for row in range(len(fleet.traffic_sources))])
     if service.spec.routing.change_budget is None and service.ledger.settled is msgspec.UNSET:
         return BudgetedRoutes(routes=ordered)
     return within_budget(service, ordered, partition.context.rps_by_source_row)
@@ -241,7 +249,7 @@ def _partition_sources(
 ) -> _PartitionedSources:
     context = _service_context(service, candidates, fleet)
     capacity = service.spec.capacity
-    all_rows = range(len(fleet.origins))
+    all_rows = range(len(fleet.traffic_sources))
     if capacity is None or not context.rps_by_source_row:
         _, routes = _route_each_source(
             service, candidates, fleet, context, rank_candidates(service, candidates, fleet, None, all_rows)
@@ -252,7 +260,7 @@ def _partition_sources(
         group_uniform_sources(
             service, candidates, fleet, context.rps_by_source_row, costs, all_eligible=context.all_eligible
         )
-        if context.has_no_exceptions
+        if context.has_no_special_cases
         else None
     )
     rows = (
@@ -263,9 +271,11 @@ def _partition_sources(
     ranked = rank_candidates(service, candidates, fleet, costs, rows)
     demands, routes = _route_each_source(service, candidates, fleet, context, ranked)
     if uniform_sources is not None:
-        problem = build_uniform_flow_problem(service, capacity, context.rates_per_endpoint, uniform_sources)
+        problem = build_uniform_flow_problem(
+            service, capacity, context.endpoint_rps_by_cluster, uniform_sources
+        )
     else:
-        problem = build_flow_problem(service, capacity, context.rates_per_endpoint, demands, costs)
+        problem = build_flow_problem(service, capacity, context.endpoint_rps_by_cluster, demands, costs)
     return _PartitionedSources(context=context, routes_by_source_row=routes, problem=problem)
 
 
@@ -275,17 +285,17 @@ def _route_each_source(
     fleet: FleetInputs,
     context: "_ServiceContext",
     ranked: RankedCandidates,
-) -> tuple[list[SourceDemand], dict[int, Route]]:
+) -> tuple[list[OptimizerSource], dict[int, Route]]:
     """Return the demand of the sources in `ranked` that have known demand, and the others' routes by row."""
-    demands: list[SourceDemand] = []
-    solved: dict[tuple[int, ...], tuple[tuple[CandidateCluster, ...], Route]] = {}
+    demands: list[OptimizerSource] = []
+    solved: dict[tuple[int, ...], tuple[tuple[RoutingCandidate, ...], Route]] = {}
     routes: dict[int, Route] = {}
     for row, members in ranked.candidates_by_source_row.items():
-        origin = fleet.origins[row]
-        caller = origin.cluster
-        all_eligible = context.all_eligible and origin.cluster not in fleet.unreachable_by_source
+        origin = fleet.traffic_sources[row]
+        caller = origin.caller_cluster
+        all_eligible = context.all_eligible and origin.caller_cluster not in fleet.unreachable_by_source
         if row in context.rps_by_source_row:
-            request = _route_request(
+            request = _route_inputs(
                 service, context, origin, members, ranked.fallback_chains[row] if all_eligible else None
             )
             demand = source_demand_of(request, row, context.rps_by_source_row[row])
@@ -304,7 +314,7 @@ def _route_each_source(
         if identity not in solved:
             solved[identity] = (
                 members,
-                route_source(_route_request(service, context, origin, members, None)),
+                route_source(_route_inputs(service, context, origin, members, None)),
             )
         route = solved[identity][1]
         routes[row] = route if route.source is origin.source else replace(route, source=origin.source)
@@ -318,10 +328,10 @@ class _ServiceContext:
     weight_override_reasons: Mapping[str, Because]
     rps_by_source_row: Mapping[int, float]
     """Requests/s by row. Empty if demand or capacity is unknown."""
-    rates_per_endpoint: Mapping[str, float]
+    endpoint_rps_by_cluster: Mapping[str, float]
     """Requests/s per endpoint, by cluster. Empty if demand or capacity is unknown."""
     endpoints_needed: float | None
-    has_no_exceptions: bool
+    has_no_special_cases: bool
     """Whether there is no weight override, no cluster below half healthy and no residency policy."""
     all_eligible: bool
     """Whether, in addition, all members are fully in rotation."""
@@ -349,9 +359,9 @@ def _service_context(
         rps_by_source_row=demand_rows(fleet, offered, has_client_demand=knows_clients(offered))
         if offered
         else {},
-        rates_per_endpoint=rates if offered else {},
+        endpoint_rps_by_cluster=rates if offered else {},
         endpoints_needed=endpoints_needed(offered, rates),
-        has_no_exceptions=has_no_exceptions,
+        has_no_special_cases=has_no_exceptions,
         all_eligible=has_no_exceptions and all_fully_eligible(candidates.values()),
         can_use_nearest=has_no_exceptions and can_use_nearest_route(service.spec.routing, remote_candidates),
         slow_path_callers={
@@ -361,34 +371,34 @@ def _service_context(
     )
 
 
-def _route_request(
+def _route_inputs(
     service: ServiceInputs,
     context: _ServiceContext,
-    origin: TrafficSource,
-    members: tuple[CandidateCluster, ...],
+    traffic_source: TrafficSource,
+    candidates: tuple[RoutingCandidate, ...],
     fallback_chain: tuple[Fallback, ...] | None,
-) -> RouteRequest:
+) -> RouteInputs:
     routing = service.spec.routing
     tiers: Mapping[str, int] = {}
     if (assign_tiers := STRATEGIES[routing.strategy].assign_tiers) is not None:
         tiered = assign_tiers(
-            routing, origin, members, service.cluster_views, context.weight_override_reasons
+            routing, traffic_source, candidates, service.cluster_views, context.weight_override_reasons
         )
-        fallback_chain = fallback_chain if tiered.members is members else None
-        routing, members, tiers = tiered.routing, tiered.members, tiered.tier_by_cluster
-    return RouteRequest(
-        source=origin.source,
-        caller=origin.cluster,
-        members=members,
+        fallback_chain = fallback_chain if tiered.candidates is candidates else None
+        routing, candidates, tiers = tiered.routing, tiered.candidates, tiered.tier_by_cluster
+    return RouteInputs(
+        source=traffic_source.source,
+        caller_cluster=traffic_source.caller_cluster,
+        candidates=candidates,
         routing=routing,
-        panics=bool(service.ledger.declined)
+        is_in_panic=bool(service.ledger.declined)
         and routing.all_down != "noData"
-        and is_in_panic(members, service.ledger.declined, context.endpoints_needed),
-        overridden=context.weight_override_reasons,
-        tiers=tiers,
-        is_calm=fallback_chain is not None,
-        chain=fallback_chain,
-        has_targets=bool(service.spec.targets),
+        and is_in_panic(candidates, service.ledger.declined, context.endpoints_needed),
+        weight_override_reasons=context.weight_override_reasons,
+        tier_by_cluster=tiers,
+        all_eligible=fallback_chain is not None,
+        fallback_chain=fallback_chain,
+        service_has_targets=bool(service.spec.targets),
     )
 
 
@@ -412,10 +422,10 @@ def _weight_override_reasons(service: ServiceInputs) -> Mapping[str, Because]:
 
 def _service_cluster(service: ServiceInputs, cluster_name: str) -> ServiceCluster:
     view = service.cluster_views[cluster_name]
-    report = service.reports.get(cluster_name)
+    report = service.report_by_cluster.get(cluster_name)
     destinations = service.destinations.get(cluster_name)
     cluster = _cached_service_cluster(
-        service.counts[cluster_name]
+        service.counts_by_cluster[cluster_name]
         if report is not None or destinations is None
         else _health_counts(destinations),
         usable_gateways(view, report, Side.INGRESS) if report is not None else (),
@@ -459,7 +469,9 @@ def _unreachable_last_resorts(
 
 def _health_counts(targets: ClusterDestinations) -> EndpointCounts:
     """Count targets by health alone, so that a drained one is not reported as unhealthy."""
-    return EndpointCounts(exported=True, total=len(targets.all), healthy=targets.healthy, degraded=0)
+    return EndpointCounts(
+        is_service_exported=True, total=len(targets.all), healthy=targets.healthy, degraded=0
+    )
 
 
 @lru_cache(maxsize=1 << 14)

@@ -25,7 +25,7 @@ def failure_window_s(spec: GlobalServiceSpec) -> float:
     return max(MIN_WINDOW_S, check.fall * check.interval + check.timeout)
 
 
-def is_shared(absence: OutOfRotation, spec: GlobalServiceSpec, now: float) -> bool:
+def is_in_shared_outage(absence: OutOfRotation, spec: GlobalServiceSpec, now: float) -> bool:
     """Return whether an absence is part of a shared outage, and no other cluster has taken over since."""
     if not absence.shared:
         return False

@@ -4,7 +4,7 @@
 import msgspec
 from immutables import Map
 
-from gtm.health.target_quorum import TargetAddress, target_voters
+from gtm.health.target_quorum import DnsDestination, target_voters
 from gtm.model.world import World
 from gtm.routing.inputs.service import ServiceInputs
 
@@ -70,8 +70,8 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
     voters = target_voters(world)
     votes = sorted(world.target_votes.get(service.key, Map()).items())
 
-    def votes_on(destination: TargetAddress) -> tuple[WitnessVote, ...]:
-        if destination.value and not destination.checked:
+    def votes_on(destination: DnsDestination) -> tuple[WitnessVote, ...]:
+        if destination.address_or_cname and not destination.has_health_check:
             return ()
         return tuple(
             WitnessVote(
@@ -87,9 +87,9 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
     return [
         TargetStatus(
             cluster=cluster,
-            target=address.target,
-            address=address.value,
-            checked=address.checked,
+            target=address.target_key,
+            address=address.address_or_cname,
+            checked=address.has_health_check,
             healthy=address.healthy,
             votes=votes_on(address),
             weight=msgspec.UNSET if address.weight is None else address.weight,

@@ -63,9 +63,9 @@ def _is_unstable(service: ServiceInputs, candidates: CandidateClusters) -> bool:
         is_stale = (
             candidate.cluster in stale and service.targets_of(candidate.cluster, candidate.access) is None
         )
-        if is_stale and candidate.standing.addressable:
+        if is_stale and candidate.rotation_status.is_usable_when_all_down:
             return True
-        if candidate.percent < 100 and candidate.phase is RotationPhase.IN:
+        if candidate.allowed_share_percent < 100 and candidate.phase is RotationPhase.IN:
             return True
         if candidate.because is not None and candidate.because.reason in (
             Reason.DAMPED,
@@ -86,8 +86,8 @@ def _scheduled_change_times(service: ServiceInputs, candidates: CandidateCluster
             yield from (drain_ramp(overrides, index).end for index in range(len(overrides.drains)))
     if service.ledger.returned:
         for candidate in candidates.values():
-            ramp = recovery_ramp(service, candidate.key)
-            due_at = failback_at(service, candidate.key)
+            ramp = recovery_ramp(service, candidate.ledger_key)
+            due_at = failback_at(service, candidate.ledger_key)
             if ramp is not None:
                 yield ramp.end
             if due_at is not None:
@@ -107,7 +107,7 @@ def _step_times(service: ServiceInputs, candidates: CandidateClusters) -> Iterat
     if not service.has_ledger_history:
         return
     for candidate in candidates.values():
-        name, key = candidate.cluster, candidate.key
+        name, key = candidate.cluster, candidate.ledger_key
         ramp = recovery_ramp(service, key)
         step = ramp.next_step(service.now) if ramp is not None else None
         if step is not None:

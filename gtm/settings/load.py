@@ -66,12 +66,12 @@ class LoadedSettings(Generic[Model]):
     """A settings tree and, by path, the origin of every value and section that is not a default."""
 
     settings: Model
-    origins: Mapping[tuple[str, ...], tuple[SettingOrigin, str]]
+    origin_by_path: Mapping[tuple[str, ...], tuple[SettingOrigin, str]]
 
     def show(self) -> tuple[ShownSetting, ...]:
         """Return every setting in order. Secrets are kept in separate files, so none is included."""
         return tuple(
-            _flatten_settings(self.settings.model_dump(mode="json", by_alias=True), (), self.origins)
+            _flatten_settings(self.settings.model_dump(mode="json", by_alias=True), (), self.origin_by_path)
         )
 
 
@@ -80,10 +80,10 @@ def load_settings(
     path: Path | None,
     environment: Mapping[str, str],
     *,
-    flags: Mapping[str, Raw] | None = None,
+    flag_values_by_path: Mapping[str, Raw] | None = None,
 ) -> Model:
     """Load the settings. Raises ConfigError with every error in the file, environment and flags."""
-    return load_with_origins(model, path, environment, flags=flags).settings
+    return load_with_origins(model, path, environment, flag_values_by_path=flag_values_by_path).settings
 
 
 def load_with_origins(
@@ -91,9 +91,9 @@ def load_with_origins(
     path: Path | None,
     environment: Mapping[str, str],
     *,
-    flags: Mapping[str, Raw] | None = None,
+    flag_values_by_path: Mapping[str, Raw] | None = None,
 ) -> LoadedSettings[Model]:
-    """Load the settings and their origins. `flags` maps dotted paths (`dns.workers`) to values or None.
+    """Load the settings and their origins. The flags map dotted paths (`dns.workers`) to values or None.
     `path` is None if there is no file.
 
     Raises ConfigError with every error in the file, environment and flags.
@@ -111,7 +111,7 @@ def load_with_origins(
         )
         if problem:
             errors.append(problem)
-    for dotted_path, value in (flags or {}).items():
+    for dotted_path, value in (flag_values_by_path or {}).items():
         if value is not None:
             problem = _set_value(
                 merged, tuple(dotted_path.split(".")), value, (SettingOrigin.FLAG, dotted_path), origins
@@ -128,7 +128,7 @@ def load_with_origins(
         raise ConfigError([*errors, *validation_errors]) from None
     if errors:
         raise ConfigError(errors)
-    return LoadedSettings(settings=settings, origins=origins)
+    return LoadedSettings(settings=settings, origin_by_path=origins)
 
 
 def check_files(settings: BaseModel, path_prefix: str = "settings") -> tuple[str, ...]:
@@ -149,18 +149,18 @@ def _section_file_errors(section: BaseModel, section_path: str) -> list[str]:
                 name in {"ca", "certificate", "key"} or name.endswith(("_file", "_key"))
             ):
                 secret = name in {"key", "password_file"} or name.endswith("_key")
-                errors += _file_errors(path, item, secret=secret)
+                errors += _file_errors(path, item, is_secret=secret)
     return errors
 
 
-def _file_errors(setting_path: str, path: Path, *, secret: bool) -> list[str]:
+def _file_errors(setting_path: str, path: Path, *, is_secret: bool) -> list[str]:
     try:
         path.stat()
     except OSError as error:
         return [f"{setting_path}: {path}: {error.strerror} (create the file or fix the path)"]
     if not os.access(path, os.R_OK):
         return [f"{setting_path}: {path}: can't be read by this user (change its owner or mode)"]
-    if not secret:
+    if not is_secret:
         return []
     try:
         require_private(path, 0o600)
@@ -191,12 +191,12 @@ def _read_file(path: Path) -> tuple[dict[str, Raw], Mapping[yaml_parser.Path, in
 
 def _describe_parse_error(path: Path, error: yaml_parser.TextParseError) -> str:
     location = f"{path}:{error.line}" if error.line else str(path)
-    return f"{location}: {error.reason} ({error.remedy})"
+    return f"{location}: {error.reason} ({error.fix_hint})"
 
 
-def _is_setting(variable_name: str, text: str) -> bool:
+def _is_setting(variable_name: str, variable_value: str) -> bool:
     if variable_name == "GTM_ETCD":  # a mapping sets the `etcd` section; other values are for `--break-glass`
-        return text.lstrip().startswith("{")
+        return variable_value.lstrip().startswith("{")
     return (
         variable_name.startswith(VARIABLE_PREFIX)
         and variable_name not in NOT_SETTINGS
@@ -208,16 +208,16 @@ def _record_origins(
     value: Raw,
     path: tuple[str, ...],
     origin: tuple[SettingOrigin, str],
-    origins: dict[tuple[str, ...], tuple[SettingOrigin, str]],
+    origin_by_path: dict[tuple[str, ...], tuple[SettingOrigin, str]],
 ) -> None:
     if path:
-        origins[path] = origin
+        origin_by_path[path] = origin
     if isinstance(value, dict):
         for key, child in value.items():
-            _record_origins(child, (*path, key), origin, origins)
+            _record_origins(child, (*path, key), origin, origin_by_path)
     elif isinstance(value, list):
         for index, child in enumerate(value):
-            _record_origins(child, (*path, str(index)), origin, origins)
+            _record_origins(child, (*path, str(index)), origin, origin_by_path)
 
 
 def _unknown_variable_error(model: type[BaseModel], setting_path: tuple[str, ...], variable_name: str) -> str:
@@ -239,67 +239,67 @@ def _unknown_variable_error(model: type[BaseModel], setting_path: tuple[str, ...
 
 
 def _set_value(
-    merged: dict[str, Raw],
+    merged_settings: dict[str, Raw],
     setting_path: tuple[str, ...],
     value: Raw,
     origin: tuple[SettingOrigin, str],
-    origins: dict[tuple[str, ...], tuple[SettingOrigin, str]],
+    origin_by_path: dict[tuple[str, ...], tuple[SettingOrigin, str]],
 ) -> str:
     """Set one value. Return an error if it cannot be parsed or its parent is not a section."""
     if isinstance(value, str) and value.lstrip()[:1] in {"[", "{"} and value.strip() != "[::]":
         documents, parse_errors = yaml_parser.read_text(value)
         if parse_errors:
-            return f"{origin[0]} {origin[1]}: {parse_errors[0].reason} ({parse_errors[0].remedy})"
+            return f"{origin[0]} {origin[1]}: {parse_errors[0].reason} ({parse_errors[0].fix_hint})"
         value = documents[0].value if documents else None
-    parent = merged
+    parent = merged_settings
     for depth, key in enumerate(setting_path[:-1]):
         if parent.get(key) is None:
             parent[key] = {}
-            origins[setting_path[: depth + 1]] = origin
+            origin_by_path[setting_path[: depth + 1]] = origin
         child = parent[key]
         if not isinstance(child, dict):
             section = ".".join(setting_path[: depth + 1])
             return f"{origin[0]} {origin[1]}: {section} is not a section, so nothing can be set below it"
         parent = child
     parent[setting_path[-1]] = value
-    for path in [path for path in origins if path[: len(setting_path)] == setting_path]:
-        del origins[path]
-    _record_origins(value, setting_path, origin, origins)
+    for path in [path for path in origin_by_path if path[: len(setting_path)] == setting_path]:
+        del origin_by_path[path]
+    _record_origins(value, setting_path, origin, origin_by_path)
     return ""
 
 
 def _error_with_location(
     error: FieldError,
     path: Path,
-    lines: Mapping[yaml_parser.Path, int],
-    origins: Mapping[tuple[str, ...], tuple[SettingOrigin, str]],
+    line_by_path: Mapping[yaml_parser.Path, int],
+    origin_by_path: Mapping[tuple[str, ...], tuple[SettingOrigin, str]],
 ) -> str:
     keys = tuple(str(segment) for segment in error.path)
     for depth in range(len(keys), 0, -1):
-        origin = origins.get(keys[:depth])
+        origin = origin_by_path.get(keys[:depth])
         if origin:
             if origin[0] is not SettingOrigin.FILE:
                 return f"{origin[0]} {origin[1]}: {error}"
-            line = lines.get(error.path[:depth])
+            line = line_by_path.get(error.path[:depth])
             return f"{path}{f':{line}' if line else ''}: {error}"
     return f"{path}: {error}"
 
 
 def _flatten_settings(
-    value: Raw, path: tuple[str, ...], origins: Mapping[tuple[str, ...], tuple[SettingOrigin, str]]
+    value: Raw, path: tuple[str, ...], origin_by_path: Mapping[tuple[str, ...], tuple[SettingOrigin, str]]
 ) -> list[ShownSetting]:
     if isinstance(value, dict) and value:
         return [
             setting
             for key, child in value.items()
-            for setting in _flatten_settings(child, (*path, key), origins)
+            for setting in _flatten_settings(child, (*path, key), origin_by_path)
         ]
     origin = (SettingOrigin.DEFAULT, "")
     for depth in range(len(path), 0, -1):
-        if path[:depth] in origins:
+        if path[:depth] in origin_by_path:
             # Values that a section omits are still defaults, even if the section was set.
             if depth == len(path):
-                origin = origins[path]
+                origin = origin_by_path[path]
             break
     flow = yaml.safe_dump(value, default_flow_style=True, width=10_000, allow_unicode=True).strip()
     return [

@@ -27,12 +27,12 @@ class FieldError:
 
     path: Path
     reason: str
-    remedy: str = ""
+    fix_hint: str = ""
 
     def __str__(self) -> str:
         """Format as `dns.listen[0].port: 70000 is not in 1..65535`, with the fix in parentheses."""
         where = f"{render_path(self.path)}: " if self.path else ""
-        return f"{where}{self.reason}" + (f" ({self.remedy})" if self.remedy else "")
+        return f"{where}{self.reason}" + (f" ({self.fix_hint})" if self.fix_hint else "")
 
 
 def render_path(path: Path) -> str:
@@ -72,10 +72,10 @@ def explain_validation_error(
     return list(errors.values())
 
 
-def _by_path(error: ValidationError, value: Raw) -> dict[Path, list[ErrorDetails]]:
+def _by_path(error: ValidationError, raw_input: Raw) -> dict[Path, list[ErrorDetails]]:
     groups: dict[Path, list[ErrorDetails]] = {}
     for detail in error.errors(include_url=False):
-        groups.setdefault(_real_path(detail, value), []).append(detail)
+        groups.setdefault(_input_path(detail, raw_input), []).append(detail)
     branched = {
         path
         for path, details in groups.items()
@@ -88,7 +88,7 @@ def _by_path(error: ValidationError, value: Raw) -> dict[Path, list[ErrorDetails
             for other_path in groups
             if len(other_path) > len(path) and other_path[: len(path)] == path
         ]
-        if not isinstance(_value_at(value, path), dict):
+        if not isinstance(_value_at(raw_input, path), dict):
             continue
         if checked := [detail for detail in groups[path] if detail["type"] == "value_error"]:
             groups[path] = checked
@@ -104,10 +104,10 @@ def _by_path(error: ValidationError, value: Raw) -> dict[Path, list[ErrorDetails
     return groups
 
 
-def _real_path(detail: ErrorDetails, value: Raw) -> Path:
+def _input_path(detail: ErrorDetails, raw_input: Raw) -> Path:
     """Return the error's location without union branch names, which do not appear in the input."""
     loc = detail["loc"]
-    node = value
+    node = raw_input
     path = []
     for index, segment in enumerate(loc):
         is_last = index == len(loc) - 1
@@ -120,19 +120,19 @@ def _real_path(detail: ErrorDetails, value: Raw) -> Path:
     return tuple(path)
 
 
-def _value_at(value: Raw, path: Path) -> Raw:
+def _value_at(raw_input: Raw, path: Path) -> Raw:
     for segment in path:
-        if isinstance(value, dict):
-            value = value.get(str(segment))
-        elif isinstance(value, list) and isinstance(segment, int) and segment < len(value):
-            value = value[segment]
+        if isinstance(raw_input, dict):
+            raw_input = raw_input.get(str(segment))
+        elif isinstance(raw_input, list) and isinstance(segment, int) and segment < len(raw_input):
+            raw_input = raw_input[segment]
         else:
             return None
-    return value
+    return raw_input
 
 
 def _errors_at(
-    path: Path, details: list[ErrorDetails], model: type[BaseModel], value: Raw
+    path: Path, details: list[ErrorDetails], model: type[BaseModel], raw_input: Raw
 ) -> Iterator[FieldError]:
     literals = [detail for detail in details if detail["type"] == "literal_error"]
     if literals and len(details) > 1:
@@ -140,19 +140,19 @@ def _errors_at(
         reason = f"{_describe_value(details[0]['input'])} is not {expected}"
         keys = known_keys(model, path)
         yield FieldError(
-            path=path, reason=reason, remedy=f"or write a mapping with: {', '.join(keys)}" if keys else ""
+            path=path, reason=reason, fix_hint=f"or write a mapping with: {', '.join(keys)}" if keys else ""
         )
         return
     for detail in details:
         if detail["type"] in {"value_error", "assertion_error"}:
-            yield from _from_validator(path, detail, value)
+            yield from _from_validator(path, detail, raw_input)
         else:
             yield _builtin_error(path, detail, model)
 
 
-def _from_validator(path: Path, detail: ErrorDetails, value: Raw) -> Iterator[FieldError]:
+def _from_validator(path: Path, detail: ErrorDetails, raw_input: Raw) -> Iterator[FieldError]:
     message = detail["msg"].removeprefix("Value error, ").removeprefix("Assertion failed, ")
-    node = _value_at(value, path)
+    node = _value_at(raw_input, path)
     for line in message.split("\n"):
         field, colon, rest = line.partition(": ")
         if (
@@ -173,17 +173,19 @@ def _builtin_error(path: Path, detail: ErrorDetails, model: type[BaseModel]) -> 
     if kind == "extra_forbidden":
         name = str(path[-1]) if path else ""
         return FieldError(
-            path=path, reason="is not a known key", remedy=suggest_name(name, known_keys(model, path[:-1]))
+            path=path, reason="is not a known key", fix_hint=suggest_name(name, known_keys(model, path[:-1]))
         )
     if kind == "missing":
-        return FieldError(path=path, reason="is missing", remedy="add it")
+        return FieldError(path=path, reason="is missing", fix_hint="add it")
     if kind in {"union_tag_invalid", "union_tag_not_found"}:
         field = str(context["discriminator"]).strip("'")
         if kind == "union_tag_not_found":
-            return FieldError(path=(*path, field), reason="is missing", remedy="it selects the kind")
+            return FieldError(path=(*path, field), reason="is missing", fix_hint="it selects the kind")
         words = str(context["expected_tags"]).replace("'", "").split(", ")
         tag = str(context["tag"])
-        return FieldError(path=(*path, field), reason=f"{tag!r} is unknown", remedy=suggest_name(tag, words))
+        return FieldError(
+            path=(*path, field), reason=f"{tag!r} is unknown", fix_hint=suggest_name(tag, words)
+        )
     if kind == "literal_error":
         expected = str(context.get("expected", ""))
         words = expected.replace("'", "").replace(" or ", ", ").split(", ")
@@ -191,16 +193,16 @@ def _builtin_error(path: Path, detail: ErrorDetails, model: type[BaseModel]) -> 
         return FieldError(
             path=path,
             reason=f"{shown} is not {expected}",
-            remedy="" if fix.startswith("known") else fix,
+            fix_hint="" if fix.startswith("known") else fix,
         )
     if kind == "string_pattern_mismatch":
         pattern = str(context["pattern"])
         fix = _PATTERNS.get(pattern, f"it must match {pattern}")
-        return FieldError(path=path, reason=f"{shown} is not well formed", remedy=fix)
+        return FieldError(path=path, reason=f"{shown} is not well formed", fix_hint=fix)
     if kind == "string_type":
         is_scalar = detail["input"] is not None and not isinstance(detail["input"], dict | list)
         fix = "quote it, if it was meant as text" if is_scalar else ""
-        return FieldError(path=path, reason=f"{shown} is not text", remedy=fix)
+        return FieldError(path=path, reason=f"{shown} is not text", fix_hint=fix)
     return FieldError(
         path=path,
         reason=_WORDING.get(kind, "{shown}: {msg}").format(
@@ -272,19 +274,19 @@ def _keys(model: type[BaseModel]) -> Iterator[str]:
         yield info.alias or name
 
 
-def _child(model: type[BaseModel], segment: str | int) -> object:
-    if isinstance(segment, int):
+def _child(model: type[BaseModel], path_segment: str | int) -> object:
+    if isinstance(path_segment, int):
         return model
     for name, info in model.model_fields.items():
-        if segment in {name, info.alias}:
+        if path_segment in {name, info.alias}:
             return info.annotation
     return None
 
 
-def _models_in(annotation: object, segment: str | int) -> Iterator[type[BaseModel]]:
+def _models_in(annotation: object, path_segment: str | int) -> Iterator[type[BaseModel]]:
     """Yield the models that a value of this annotation can be, looking inside containers."""
     if isinstance(annotation, type) and issubclass(annotation, BaseModel):
         yield annotation
     elif get_origin(annotation) in {Union, types.UnionType, tuple, list, typing.Annotated}:
         for argument in get_args(annotation):
-            yield from _models_in(argument, segment)
+            yield from _models_in(argument, path_segment)

@@ -55,14 +55,14 @@ class TextParseError:
     """A parse error, with its line and a fix."""
 
     reason: str
-    remedy: str
+    fix_hint: str
     line: int | None = None
 
 
 class _ParseError(Exception):
-    def __init__(self, reason: str, remedy: str, line: int | None) -> None:
+    def __init__(self, reason: str, fix_hint: str, line: int | None) -> None:
         super().__init__(reason)
-        self.parse_error = TextParseError(reason=reason, remedy=remedy, line=line)
+        self.parse_error = TextParseError(reason=reason, fix_hint=fix_hint, line=line)
 
 
 def read_text(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
@@ -76,7 +76,9 @@ def read_text(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
         return [], [_no_unicode()]
     if size > MAX_BYTES:
         return [], [
-            TextParseError(reason=f"the text is larger than {MAX_BYTES} bytes", remedy="split it into files")
+            TextParseError(
+                reason=f"the text is larger than {MAX_BYTES} bytes", fix_hint="split it into files"
+            )
         ]
     if text.lstrip()[:1] in {"{", "["}:
         parsed = _read_json(text)
@@ -88,7 +90,7 @@ def read_text(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
 def _read_json(text: str) -> tuple[list[TextDocument], list[TextParseError]] | None:
     """Parse a single JSON document. Return None if the text is not JSON; it may be flow-style YAML."""
     try:
-        value = json.loads(text, object_pairs_hook=_unique_pairs, parse_constant=_no_constant)
+        value = json.loads(text, object_pairs_hook=_unique_pairs, parse_constant=_reject_constant)
     except _ParseError as error:
         return [], [error.parse_error]
     except (ValueError, RecursionError):
@@ -103,20 +105,20 @@ def _read_json(text: str) -> tuple[list[TextDocument], list[TextParseError]] | N
 
 
 def _no_unicode() -> TextParseError:
-    return TextParseError(reason="the text contains lone surrogates", remedy="write it as UTF-8")
+    return TextParseError(reason="the text contains lone surrogates", fix_hint="write it as UTF-8")
 
 
 def _unique_pairs(pairs: list[tuple[str, Raw]]) -> dict[str, Raw]:
     mapping: dict[str, Raw] = {}
     for key, value in pairs:
         if key in mapping:
-            raise _duplicate(key, None)
+            raise _duplicate_key_error(key, None)
         mapping[key] = value
     return mapping
 
 
-def _no_constant(word: str) -> Raw:
-    raise _ParseError(f"{word} is not a JSON number", "write a finite number", None)
+def _reject_constant(constant_name: str) -> Raw:
+    raise _ParseError(f"{constant_name} is not a JSON number", "write a finite number", None)
 
 
 def _check_json_limits(value: Raw) -> _ParseError | None:
@@ -134,8 +136,8 @@ def _check_json_limits(value: Raw) -> _ParseError | None:
             return None
         nodes += len(level)
         if nodes > MAX_NODES:
-            return _too_many(None)
-    return _too_deep(None)
+            return _too_many_values_error(None)
+    return _too_deep_error(None)
 
 
 def _read_yaml(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
@@ -149,7 +151,7 @@ def _read_yaml(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
             for document in _YamlBuilder(rest, offset, size).documents():
                 if len(documents) >= MAX_DOCUMENTS:
                     reason = f"the text contains more than {MAX_DOCUMENTS} documents"
-                    errors.append(TextParseError(reason=reason, remedy="split it into several files"))
+                    errors.append(TextParseError(reason=reason, fix_hint="split it into several files"))
                     return documents, errors
                 documents.append(document)
             return documents, errors
@@ -160,7 +162,7 @@ def _read_yaml(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
         # An unclosed bracket is only noticed at the next `---`, so the error line may start a document.
         stopped = max((errors[-1].line or len(lines)) - 1, offset + 1)
         start = next((index for index in range(stopped, len(lines)) if lines[index].startswith("---")), None)
-        if start is None or len(errors) > MAX_RESUMPTIONS or size.nodes > MAX_NODES:
+        if start is None or len(errors) > MAX_RESUMPTIONS or size.node_count > MAX_NODES:
             return documents, errors
         rest, offset = "\n".join(lines[start:]), start
 
@@ -172,25 +174,25 @@ def _syntax_error(error: yaml.YAMLError, line_offset: int) -> TextParseError:
     column = f" in column {mark.column + 1}" if mark is not None else ""
     return TextParseError(
         reason=f"the text is not YAML: {problem}{column}",
-        remedy="check indentation, quotes and brackets around that place",
+        fix_hint="check indentation, quotes and brackets around that place",
         line=line,
     )
 
 
-def _duplicate(key: str, line: int | None) -> _ParseError:
+def _duplicate_key_error(key: str, line: int | None) -> _ParseError:
     return _ParseError(f"key {key!r} appears twice in one mapping", "keep one of the two", line)
 
 
-def _too_deep(line: int | None) -> _ParseError:
+def _too_deep_error(line: int | None) -> _ParseError:
     return _ParseError(f"the text is nested deeper than {MAX_DEPTH} levels", "flatten it", line)
 
 
-def _too_many(line: int | None) -> _ParseError:
+def _too_many_values_error(line: int | None) -> _ParseError:
     return _ParseError(f"the text contains more than {MAX_NODES} values", "split it into several files", line)
 
 
 @dataclass(slots=True)
-class _Anchored:
+class _AnchoredValue:
     value: Raw
     node_count: int
     character_count: int
@@ -200,8 +202,8 @@ class _Anchored:
 class _ExpandedSize:
     """The size of a text so far with its aliases expanded, and the part of it that aliases added."""
 
-    nodes: int = 0
-    characters: int = 0
+    node_count: int = 0
+    character_count: int = 0
     aliased_nodes: int = 0
     aliased_characters: int = 0
 
@@ -213,7 +215,7 @@ class _YamlBuilder:
         self._events: Iterator[yaml.Event] = iter(yaml.parse(text, Loader=_LOADER))
         self._offset = line_offset
         self._size = size
-        self._anchors: dict[str, _Anchored] = {}
+        self._anchors: dict[str, _AnchoredValue] = {}
         self._lines: dict[Path, int] = {}
 
     def documents(self) -> Iterator[TextDocument]:
@@ -230,13 +232,13 @@ class _YamlBuilder:
     def _line(self, event: yaml.Event) -> int:
         return self._offset + (event.start_mark.line if event.start_mark is not None else 0) + 1
 
-    def _count(self, nodes: int, characters: int, event: yaml.Event) -> None:
-        self._size.nodes += nodes
-        self._size.characters += characters
-        if self._size.nodes > MAX_NODES:
-            raise _too_many(self._line(event))
+    def _count(self, node_count: int, character_count: int, event: yaml.Event) -> None:
+        self._size.node_count += node_count
+        self._size.character_count += character_count
+        if self._size.node_count > MAX_NODES:
+            raise _too_many_values_error(self._line(event))
 
-    def _count_alias(self, anchored: _Anchored, event: yaml.Event) -> None:
+    def _count_alias(self, anchored: _AnchoredValue, event: yaml.Event) -> None:
         expanded = self._size
         expanded.aliased_nodes += anchored.node_count
         expanded.aliased_characters += anchored.character_count
@@ -259,8 +261,8 @@ class _YamlBuilder:
             self._count_alias(anchored, event)
             return anchored.value
         if depth > MAX_DEPTH:
-            raise _too_deep(self._line(event))
-        nodes, characters = self._size.nodes, self._size.characters
+            raise _too_deep_error(self._line(event))
+        nodes, characters = self._size.node_count, self._size.character_count
         self._count(1, len(event.value) if isinstance(event, yaml.ScalarEvent) else 0, event)
         if not isinstance(event, yaml.ScalarEvent | yaml.CollectionStartEvent):
             raise _ParseError("the text ends too early", "finish the document", self._line(event))
@@ -268,8 +270,8 @@ class _YamlBuilder:
             raise _ParseError(f"tag {event.tag} is not understood", "remove the tag", self._line(event))
         value = self._build(event, path, depth)
         if event.anchor is not None:
-            self._anchors[event.anchor] = _Anchored(
-                value, self._size.nodes - nodes, self._size.characters - characters
+            self._anchors[event.anchor] = _AnchoredValue(
+                value, self._size.node_count - nodes, self._size.character_count - characters
             )
         return value
 
@@ -289,7 +291,7 @@ class _YamlBuilder:
         while not isinstance(child := next(self._events), yaml.MappingEndEvent):
             key = self._key(child)
             if key in mapping:
-                raise _duplicate(key, self._line(child))
+                raise _duplicate_key_error(key, self._line(child))
             inner = None if path is None else (*path, key)
             if inner is not None:
                 self._lines[inner] = self._line(child)

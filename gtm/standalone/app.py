@@ -90,8 +90,8 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
 
     def _save_plan_time(self, cycle: Cycle) -> None:
         """Save plan time whenever the plan changes, so that a crash undoes no expiry and no ramp step."""
-        if cycle.digest != self._saved_plan_digest:
-            self._saved_plan_digest = cycle.digest
+        if cycle.plan_digest != self._saved_plan_digest:
+            self._saved_plan_digest = cycle.plan_digest
             self._database.save_soon()
 
     def resource_file(self) -> ResourceFile:
@@ -135,7 +135,7 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
 
     def _tasks(self) -> Iterator[Task]:
         yield from super()._tasks()
-        yield Task("file", self._sync.run, essential=True)
+        yield Task("file", self._sync.run, is_essential=True)
         yield Task("saving removed names", self._removed_names.run)
 
     async def _start_http(self, stack: AsyncExitStack) -> Instance:

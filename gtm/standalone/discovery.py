@@ -31,6 +31,7 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
     """A running `gtm up`. Paths are absolute, and addresses are ready to connect to."""
 
     file: str
+    """The path of the resource file that the instance serves."""
     state_dir: str
     api: str
     dns: tuple[str, ...]
@@ -95,13 +96,13 @@ def _scope() -> str:
     return f"{_PREFIX}{zlib.crc32(os.environb.get(b'TMPDIR', b'').rstrip(b'/') or b'/tmp'):08x}/"
 
 
-def _instances(prefix: str, is_trusted_user: Callable[[int], bool]) -> Iterator[Instance]:
+def _instances(socket_name_prefix: str, is_trusted_user: Callable[[int], bool]) -> Iterator[Instance]:
     try:
         lines = Path("/proc/net/unix").read_text(errors="replace").splitlines()
     except OSError:
         return
     names = {line.rpartition(" @")[2] for line in lines}
-    for name in sorted(name for name in names if name.startswith(prefix)):
+    for name in sorted(name for name in names if name.startswith(socket_name_prefix)):
         with suppress(OSError, msgspec.DecodeError), socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(_TIMEOUT_S)
             connection.connect(f"\0{name}")

@@ -48,14 +48,17 @@ class FileChange:
     """What one version of the file changes. `owned_keys` lists all of its resources."""
 
     owned_keys: tuple[DocumentKey, ...]
-    written: Sequence[Document]
-    deleted: Sequence[DocumentKey]
+    documents_to_write: Sequence[Document]
+    keys_to_delete: Sequence[DocumentKey]
     warnings: Sequence[str]
 
 
-def plan_file_change(world: World, owned_keys: Sequence[DocumentKey], text: str) -> FileChange:
-    """Plan replacing the `owned_keys` resources with those in `text`. Raises ConfigError with all errors."""
-    loaded = _parse(text)
+def plan_file_change(world: World, owned_keys: Sequence[DocumentKey], file_text: str) -> FileChange:
+    """Plan replacing the `owned_keys` resources with those in `file_text`.
+
+    Raises ConfigError with all errors.
+    """
+    loaded = _parse(file_text)
     documents = [resource for resource in loaded.documents if not isinstance(resource, Witness)]
     if not documents:
         raise ConfigError(["has no resources that `gtm up` serves; add a DnsZone"])
@@ -73,7 +76,9 @@ def plan_file_change(world: World, owned_keys: Sequence[DocumentKey], text: str)
     ]
     if len(documents) < len(loaded.documents):
         warnings.append("warning: Witness resources are skipped, because `gtm up` is its own only witness")
-    return FileChange(owned_keys=tuple(sorted(keys)), written=written, deleted=deleted, warnings=warnings)
+    return FileChange(
+        owned_keys=tuple(sorted(keys)), documents_to_write=written, keys_to_delete=deleted, warnings=warnings
+    )
 
 
 class FileSync:
@@ -141,16 +146,16 @@ class FileSync:
             return False
         applied = _Applied(str(self._path), change.owned_keys)
         record = Put(OWNED_KEY, msgspec.json.encode(applied))
-        if change.written or change.deleted:
+        if change.documents_to_write or change.keys_to_delete:
             await transactions.write_documents(
                 self._store,
                 world,
-                change.written,
-                change.deleted,
+                change.documents_to_write,
+                change.keys_to_delete,
                 self._actor,
                 "apply",
                 extra_guards=((), (record,)),
-                confirm_deletion=bool(change.deleted),
+                confirm_deletion=bool(change.keys_to_delete),
             )
         elif applied != self._applied:
             await self._store.commit((), (record,))
@@ -158,16 +163,19 @@ class FileSync:
         self._text = text
         await self._confirm_deletions()
         _log.info(
-            "file_loaded", file=str(self._path), written=len(change.written), removed=len(change.deleted)
+            "file_loaded",
+            file=str(self._path),
+            written=len(change.documents_to_write),
+            removed=len(change.keys_to_delete),
         )
         for warning in change.warnings:
             _log.warning("file_warning", file=str(self._path), finding=warning)
         return True
 
-    def _may_be_partial(self, change: FileChange, text: str) -> bool:
+    def _may_be_partial(self, change: FileChange, file_text: str) -> bool:
         """The first part of a file is often valid YAML, without the last resources or fields."""
-        return bool(change.deleted) or (
-            bool(change.written) and self.watcher.may_be_partial(self._text, text)
+        return bool(change.keys_to_delete) or (
+            bool(change.documents_to_write) and self.watcher.may_be_partial(self._text, file_text)
         )
 
     async def _read_record(self) -> None:
@@ -200,8 +208,8 @@ class FileSync:
             _log.error("file_rejected", file=str(self._path), error=error, kept="the last good version")
 
 
-def _parse(text: str) -> LoadedManifest:
-    loaded = load_text(text)
+def _parse(file_text: str) -> LoadedManifest:
+    loaded = load_text(file_text)
     if errors := [str(finding) for finding in loaded.findings if finding.severity is Severity.ERROR]:
         raise ConfigError(errors)
     return loaded

@@ -16,7 +16,7 @@ _LISTEN = "--listen="
 class _Worker:
     pid: int
     state_dir: Path
-    addresses: list[str]
+    listen_addresses: list[str]
     temporary_dir: bytes
 
 
@@ -40,7 +40,8 @@ def describe_orphans(state_dir: Path | None) -> list[str]:
 def _describe(workers: list[_Worker]) -> str:
     pids = " ".join(str(pid) for pid in sorted(worker.pid for worker in workers))
     return (
-        f"`gtm up` is not running, but its DNS workers still answer on {', '.join(workers[0].addresses)}. "
+        f"`gtm up` is not running, but its DNS workers still answer on "
+        f"{', '.join(workers[0].listen_addresses)}. "
         "The answers are frozen: there are no health checks and no failover. Start `gtm up` again with its "
         f"previous options and `--state-dir {shlex.quote(str(workers[0].state_dir))}`, or stop the workers "
         f"with `kill {pids}`"

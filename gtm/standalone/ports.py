@@ -18,27 +18,29 @@ DNS_PORT, API_PORT = 5300, 5380
 _ALTERNATIVES = 50
 
 
-def dns_addresses(configured: Sequence[ListenAddress], state_dir: Path) -> tuple[ListenAddress, ...]:
+def dns_addresses(
+    configured_addresses: Sequence[ListenAddress], state_dir: Path
+) -> tuple[ListenAddress, ...]:
     """Return the addresses for DNS. Raises ConfigError.
 
     Workers share their ports, so their own `bind` would not notice another server that shares it too.
     """
     socket_types = (socket.SOCK_DGRAM, socket.SOCK_STREAM)
     worker_ports = _surviving_worker_ports(state_dir / "dns")
-    if not configured:
+    if not configured_addresses:
         return (_default_address("--listen", DNS_PORT, socket_types, state_dir / "dns.port", worker_ports),)
     return tuple(
         address if address.port in worker_ports else _require_bindable("--listen", address, socket_types)
-        for address in configured
+        for address in configured_addresses
     )
 
 
-def http_address(flag: str, configured: ListenAddress | None, state_dir: Path) -> ListenAddress:
+def http_address(flag_name: str, configured_address: ListenAddress | None, state_dir: Path) -> ListenAddress:
     """Return the address for an HTTP listener; by default that of the API. Raises ConfigError."""
     socket_types = (socket.SOCK_STREAM,)
-    if configured is None:
-        return _default_address(flag, API_PORT, socket_types, state_dir / "api.port", set())
-    return _require_bindable(flag, configured, socket_types)
+    if configured_address is None:
+        return _default_address(flag_name, API_PORT, socket_types, state_dir / "api.port", set())
+    return _require_bindable(flag_name, configured_address, socket_types)
 
 
 def reachable_at(address: ListenAddress) -> ListenAddress:
@@ -60,7 +62,7 @@ def system_resolvers(path: Path = Path("/etc/resolv.conf")) -> tuple[ListenAddre
 
 
 def _default_address(
-    flag: str,
+    flag_name: str,
     first_port: int,
     socket_types: Sequence[socket.SocketKind],
     port_file: Path,
@@ -74,15 +76,15 @@ def _default_address(
     for port in ports:
         address = ListenAddress(f"127.0.0.1:{port}")
         with suppress(ConfigError):
-            if port in worker_ports or _require_bindable(flag, address, socket_types):
+            if port in worker_ports or _require_bindable(flag_name, address, socket_types):
                 with suppress(OSError):
                     port_file.write_text(f"{port}\n")
                 return address
-    raise ConfigError([f"{flag}: ports {first_port} to {max(ports)} are all in use; pass an address"])
+    raise ConfigError([f"{flag_name}: ports {first_port} to {max(ports)} are all in use; pass an address"])
 
 
 def _require_bindable(
-    flag: str, address: ListenAddress, socket_types: Sequence[socket.SocketKind]
+    flag_name: str, address: ListenAddress, socket_types: Sequence[socket.SocketKind]
 ) -> ListenAddress:
     """Bind the address briefly, and return it with port 0 replaced by a free port."""
     port = address.port
@@ -97,11 +99,11 @@ def _require_bindable(
                 probe.bind((address.host, port))
                 port = probe.getsockname()[1]
         except OSError as error:
-            raise ConfigError([f"{flag} {address}: {_explain(error, port)}"]) from error
+            raise ConfigError([f"{flag_name} {address}: {_describe_bind_error(error, port)}"]) from error
     return ListenAddress(f"{address.rpartition(':')[0]}:{port}")
 
 
-def _explain(error: OSError, port: int) -> str:
+def _describe_bind_error(error: OSError, port: int) -> str:
     match error.errno:
         case errno.EADDRINUSE:
             hint = " (often systemd-resolved or dnsmasq)" if port == 53 else ""

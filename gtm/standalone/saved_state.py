@@ -11,7 +11,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from gtm.dns.answer_table.table import AnswerTable, Node, encode_families
-from gtm.health.target_quorum import after_restart
+from gtm.health.target_quorum import with_provisional_passes
 from gtm.model.document import GlobalService
 from gtm.model.errors import NotSaved
 from gtm.model.vote import TargetVotes
@@ -26,7 +26,7 @@ _VOTES_PER_COMMIT = 100
 async def mark_passes_provisional(store: Store, witness: str) -> None:
     """Mark the passes in a witness's saved votes as provisional."""
     puts = [
-        Put(entry.key, codec.encode(after_restart(votes)))
+        Put(entry.key, codec.encode(with_provisional_passes(votes)))
         for entry in (await store.list(target_votes_prefix(witness))).entries
         if (votes := codec.decode_if_valid(entry, TargetVotes)) is not None
     ]

@@ -35,7 +35,9 @@ BULK_FRACTION = 0.3
 BULK_COUNT = 3
 
 
-def fold_batch(world: World, changes: Sequence[Change], revision: int, *, confirmed: bool = False) -> World:
+def fold_batch(
+    world: World, changes: Sequence[Change], revision: int, *, are_deletions_confirmed: bool = False
+) -> World:
     """Return the state after the changes of one revision. Unconfirmed bulk deletions become pending."""
     if revision <= world.position.revision:
         return world
@@ -44,7 +46,7 @@ def fold_batch(world: World, changes: Sequence[Change], revision: int, *, confir
     for change in changes:
         if change.value is not None:
             builder.put(change.key, change.value, change.mod_revision)
-    pending_deletions = frozenset() if confirmed else _bulk_deletions(builder, deleted)
+    pending_deletions = frozenset() if are_deletions_confirmed else _bulk_deletions(builder, deleted)
     for key in deleted:
         if key in pending_deletions:
             builder.hold(key, revision)
@@ -120,8 +122,8 @@ def _is_outdated(world: World, listing: Listing) -> bool:
     return listing.revision < world.position.revision
 
 
-def _too_many(removed_count: int, total: int) -> bool:
-    return removed_count > BULK_COUNT and removed_count > BULK_FRACTION * total
+def _exceeds_bulk_threshold(removed_count: int, total_count: int) -> bool:
+    return removed_count > BULK_COUNT and removed_count > BULK_FRACTION * total_count
 
 
 def _bulk_deletions(builder: WorldBuilder, deleted_store_keys: Iterable[str]) -> frozenset[str]:
@@ -140,8 +142,8 @@ def _bulk_deletions(builder: WorldBuilder, deleted_store_keys: Iterable[str]) ->
         else []
     )
     too_many = (
-        _too_many(len(deleted_keys), len(live))
-        or _too_many(_count_clusters(deleted_keys), _count_clusters(live))
+        _exceeds_bulk_threshold(len(deleted_keys), len(live))
+        or _exceeds_bulk_threshold(_count_clusters(deleted_keys), _count_clusters(live))
         or _removes_hosts(builder, live, deleted_keys)
     )
     return frozenset(deleted_documents) if too_many else frozenset()
@@ -177,4 +179,4 @@ def _removes_hosts(
 ) -> bool:
     remaining = _hosts(builder, (key for key in live_keys if key not in deleted_keys))
     removed = _hosts(builder, deleted_keys) - remaining
-    return _too_many(len(removed), len(removed) + len(remaining))
+    return _exceeds_bulk_threshold(len(removed), len(removed) + len(remaining))

@@ -115,14 +115,18 @@ class Follower:
         if isinstance(item, Listing):
             is_regression_handled, self._await_listing = self._await_listing, False
             self._metrics.relists.inc()
-            await self._reconcile(item, history_regressed=item.regressed and not is_regression_handled)
+            await self._reconcile(
+                item, history_regressed=item.history_regressed and not is_regression_handled
+            )
             self._listed = True
             self._log_changes(before)
             return changed_keys(before, self._world), True
         if self._await_listing:
             return frozenset(), False  # a batch from the lost history
         item = self._bulk.filter_batch(item)
-        fold = partial(fold_batch, before, item.changes, item.revision, confirmed=BulkView.confirms(item))
+        fold = partial(
+            fold_batch, before, item.changes, item.revision, are_deletions_confirmed=BulkView.confirms(item)
+        )
         self._world = await _fold(fold, item.changes)
         if self._world is before:
             return frozenset(), False  # already included in the listing

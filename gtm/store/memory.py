@@ -83,7 +83,8 @@ class MemoryStore:
                 or restore_count != self._restore_count
             ):
                 listing = replace(
-                    self._listing(prefix, skip_prefixes), regressed=restore_count != self._restore_count
+                    self._listing(prefix, skip_prefixes),
+                    history_regressed=restore_count != self._restore_count,
                 )
                 last_revision = listing.revision
                 restore_count = self._restore_count
@@ -104,7 +105,9 @@ class MemoryStore:
             if (entry.mod_revision if entry else 0) != compare.mod_revision:
                 raise StaleWrite(f"{compare.key}: changed by a concurrent write; read again and retry")
         unknown_leases = {
-            operation.lease for operation in operations if isinstance(operation, Put) and operation.lease
+            operation.lease_id
+            for operation in operations
+            if isinstance(operation, Put) and operation.lease_id
         } - self._leases.keys()
         if unknown_leases:
             raise StaleWrite(f"lease {min(unknown_leases)} is gone; take a new one and write again")
@@ -220,14 +223,16 @@ class MemoryStore:
     def _record(self, batch: Batch) -> None:
         self._history.append(batch)
 
-    def _timer(self, lease: int, ttl_s: int) -> asyncio.TimerHandle:
-        return asyncio.get_running_loop().call_later(ttl_s, self._expire, lease)
+    def _timer(self, lease_id: int, ttl_s: int) -> asyncio.TimerHandle:
+        return asyncio.get_running_loop().call_later(ttl_s, self._expire, lease_id)
 
-    def _expire(self, lease: int) -> None:
-        _, timer = self._leases.pop(lease, (0, None))
+    def _expire(self, lease_id: int) -> None:
+        _, timer = self._leases.pop(lease_id, (0, None))
         if timer is not None:
             timer.cancel()
-        self._apply([Delete(entry.key) for entry in self._entries.values() if lease and entry.lease == lease])
+        self._apply(
+            [Delete(entry.key) for entry in self._entries.values() if lease_id and entry.lease == lease_id]
+        )
 
     def _notify(self) -> None:
         self._wake.set()

@@ -34,14 +34,15 @@ class Change:
 class Listing:
     """All keys under a prefix at one revision of one etcd cluster, sorted by key.
 
-    `regressed` is set if the store saw its history replaced since the last request (another cluster ID, a
-    lower revision or a lower Raft term). False proves nothing, so readers must also check their own state.
+    `history_regressed` is set if the store saw its history replaced since the last request (another cluster
+    ID, a lower revision or a lower Raft term). False proves nothing, so readers must also check their own
+    state.
     """
 
     entries: tuple[Entry, ...]
     revision: int
     cluster_id: int
-    regressed: bool = False
+    history_regressed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,10 +55,10 @@ class Batch:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One member of the store's cluster. `host` is its peer address."""
+    """One member of the store's cluster. `peer_host` is its peer address."""
 
     name: str
-    host: str
+    peer_host: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +75,7 @@ class Put:
 
     key: str
     value: bytes
-    lease: int = 0
+    lease_id: int = 0
 
 
 @dataclass(frozen=True, slots=True)

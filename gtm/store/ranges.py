@@ -13,22 +13,22 @@ async def read_entry(store: Store, key: str) -> Entry | None:
 
 
 async def read_range(
-    store: Store, start: str, end: str, page_size: int, *, keys_only: bool = False
+    store: Store, start_key: str, end_key: str, page_size: int, *, keys_only: bool = False
 ) -> list[Entry]:
-    """The entries from `start` up to, but not including, `end`.
+    """The entries from `start_key` up to, but not including, `end_key`.
 
     Reads at most `page_size` entries too many.
     """
-    prefix = start
-    while not end.startswith(prefix):
+    prefix = start_key
+    while not end_key.startswith(prefix):
         prefix = prefix[:-1]
     in_range: list[Entry] = []
-    while start < end:
-        entries = (await store.list(prefix, start=start, limit=page_size, keys_only=keys_only)).entries
-        in_range += (entry for entry in entries if entry.key < end)
+    while start_key < end_key:
+        entries = (await store.list(prefix, start=start_key, limit=page_size, keys_only=keys_only)).entries
+        in_range += (entry for entry in entries if entry.key < end_key)
         if len(entries) < page_size:
             break
-        start = key_after(entries[-1].key)
+        start_key = key_after(entries[-1].key)
     return in_range
 
 

@@ -34,9 +34,11 @@ class _Body(msgspec.Struct, frozen=True, kw_only=True):
     records: dict[str, str]
     revisions: dict[str, int]
     rejected: dict[str, str]
+    """The keys whose current value is unreadable, each with the reason."""
     held: dict[str, int]
     """The keys that are pending deletion, each with the revision of its deletion."""
     created: dict[str, int] = {}
+    """The creation revision of each resource, by store key."""
 
 
 def dump_world(world: World) -> bytes:
@@ -154,8 +156,8 @@ def load_world(data: bytes) -> World:
     return restore_world(world, records)
 
 
-def _by_document(created: dict[str, int]) -> dict[DocumentKey, int]:
-    parsed_keys = ((codec.parse_store_key(key), revision) for key, revision in created.items())
+def _by_document(create_revision_by_key: dict[str, int]) -> dict[DocumentKey, int]:
+    parsed_keys = ((codec.parse_store_key(key), revision) for key, revision in create_revision_by_key.items())
     return {
         DocumentKey(*parsed_key.variable_segments): revision
         for parsed_key, revision in parsed_keys

@@ -25,7 +25,13 @@ from gtm.retry import Backoff
 from gtm.sync.kubernetes_client import ClusterObjects, ClusterRefused
 from gtm.sync.object_cache import ObjectCache, Standing, SyncedKind
 from gtm.sync.reconcile import IN_EFFECT, SyncDiff, SyncResult, Tree, compare, key_of, source_of
-from gtm.sync.rollouts import START, competing, pending_trigger, render_rollout_status, rollout_name
+from gtm.sync.rollouts import (
+    START,
+    conflicting_rollouts,
+    pending_trigger,
+    render_rollout_status,
+    rollout_name,
+)
 from gtm.sync.status import cluster_state, findings_by_document, render_status, service_state
 from gtm.waiting import wait_for_event
 
@@ -62,14 +68,14 @@ class SyncController:
     """Syncs one cluster. `source_cluster` marks its resources, so no other cluster overwrites them."""
 
     def __init__(
-        self, cluster: ClusterObjects, managers: Managers, source_cluster: str, audit_reason: str
+        self, cluster_client: ClusterObjects, managers: Managers, source_cluster: str, audit_reason: str
     ) -> None:
-        self._cluster = cluster
+        self._cluster = cluster_client
         self._managers = managers
         self._source = source_cluster
         self._reason = audit_reason
         self._changed = asyncio.Event()
-        self._caches = tuple(ObjectCache(cluster, kind, self._changed.set) for kind in watched_kinds())
+        self._caches = tuple(ObjectCache(cluster_client, kind, self._changed.set) for kind in watched_kinds())
         self._last_warning: str = ""
         self._rejected: Mapping[DocumentKey, SyncResult] = {}
         self._analyzed: object = None
@@ -114,7 +120,10 @@ class SyncController:
         for cache, manifest in objects:
             if cache.kind.group == GTM_API_GROUP and cache.kind.name != "Rollout":
                 key = key_of(manifest)
-                state = {**_state(manifest, clusters, services), "findings": self._findings.get(str(key), ())}
+                state = {
+                    **_status_fields(manifest, clusters, services),
+                    "findings": self._findings.get(str(key), ()),
+                }
                 status = render_status(manifest, results[key], state if results[key].accepted else {}, now)
                 await self._write_status(cache, manifest, status)
         if rollouts := [(cache, manifest) for cache, manifest in objects if cache.kind.name == "Rollout"]:
@@ -124,7 +133,7 @@ class SyncController:
         self,
         objects: Sequence[tuple[ObjectCache, Tree]],
         results: Mapping[DocumentKey, SyncResult],
-        now: str,
+        now_timestamp: str,
     ) -> None:
         """Start the runs that annotations ask for, and update each Rollout's status."""
         accepted = [manifest for _, manifest in objects if results[key_of(manifest)].accepted]
@@ -140,7 +149,7 @@ class SyncController:
             if pending_trigger(manifest, rows.get(rollout_name(manifest), {}))
         ]
         text = f"another Rollout of this service is pending too; remove the annotation {START} from one"
-        rejections = dict.fromkeys(competing(pending), text)
+        rejections = dict.fromkeys(conflicting_rollouts(pending), text)
         for manifest in pending:
             if (name := rollout_name(manifest)) not in rejections:
                 body = {"reason": self._reason, "trigger": pending_trigger(manifest, {})}
@@ -158,7 +167,7 @@ class SyncController:
                 rows.get(name, {}),
                 start_error=rejections.get(name, ""),
                 findings=self._findings.get(str(key), ()),
-                now=now,
+                now_timestamp=now_timestamp,
             )
             await self._write_status(cache, manifest, status)
 
@@ -180,7 +189,7 @@ class SyncController:
         try:
             await self._apply([document])
         except (ConfigError, GuardRefused) as error:
-            return SyncResult(accepted=False, reason="Refused", message=str(error))
+            return SyncResult(accepted=False, reason_code="Refused", message=str(error))
         return IN_EFFECT
 
     async def _apply(self, documents: Sequence[Tree]) -> None:
@@ -220,24 +229,24 @@ class SyncController:
                 # For example, the CRD is outdated. The other objects still get their status.
                 self._warn_once("status_refused", str(error).splitlines()[0], document=str(key_of(manifest)))
 
-    def _log_rejected(self, rejected: Mapping[DocumentKey, SyncResult]) -> None:
+    def _log_rejected(self, rejected_results: Mapping[DocumentKey, SyncResult]) -> None:
         """Log each rejected object once, and again if the reason changes."""
-        for key, result in rejected.items():
+        for key, result in rejected_results.items():
             if self._rejected.get(key) != result:
                 _log.warning("document_not_followed", document=str(key), reason=result.message)
-        self._rejected = rejected
+        self._rejected = rejected_results
 
-    def _warn_once(self, event: str, reason: str, **fields: object) -> None:
+    def _warn_once(self, log_event: str, reason: str, **fields: object) -> None:
         """Log a warning unless it repeats the previous one."""
         if reason != self._last_warning:
-            _log.warning(event, reason=reason, **fields)
+            _log.warning(log_event, reason=reason, **fields)
         self._last_warning = reason
 
 
-def _state(manifest: Tree, clusters: Sequence[Tree], services: Mapping[str, Tree]) -> Tree:
+def _status_fields(manifest: Tree, cluster_statuses: Sequence[Tree], services: Mapping[str, Tree]) -> Tree:
     """Return the status fields of an accepted object; empty for a service that has no plan yet."""
     key = key_of(manifest)
     if key.kind == "Cluster":
-        return cluster_state(clusters, key.name)
+        return cluster_state(cluster_statuses, key.name)
     shares = services.get(f"{key.namespace}/{key.name}") if key.kind == "GlobalService" else None
     return service_state(shares) if shares is not None else {}

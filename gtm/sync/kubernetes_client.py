@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl
 
 import msgspec
 
-from gtm.kubernetes.client import JSON, NOT_FOUND, ApiRefused, Decoded, KubernetesApi, watch_path
+from gtm.kubernetes.client import JSON, NOT_FOUND, Decoded, KubernetesApi, KubernetesApiError, watch_path
 from gtm.kubernetes.informer import WATCH_S
 from gtm.model.errors import ConfigError, GtmError
 from gtm.sync.reconcile import Tree
@@ -30,7 +30,7 @@ class ClusterRefused(GtmError):
 
 
 @dataclass(frozen=True, slots=True)
-class Listed:
+class ObjectListing:
     """A list of objects, and the revision from which to watch them."""
 
     items: list[Tree]
@@ -54,12 +54,14 @@ class ClusterObjects:
         is_unmodified = (type(self).list, type(self).changes) == (ClusterObjects.list, ClusterObjects.changes)
         return self._api if is_unmodified else _SubclassAdapter(self)
 
-    async def list(self, place: Place, selector: str) -> Listed | None:
+    async def list(self, place: Place, selector: str) -> ObjectListing | None:
         """Return the objects that match a label selector, or None if the cluster does not serve the kind."""
         with _translate_errors():
             try:
-                return Listed(*await self._api.list(collection_path(place), Tree, selector=selector))
-            except ApiRefused as error:
+                return ObjectListing(
+                    *await self._api.list(collection_path(place), Tree, label_selector=selector)
+                )
+            except KubernetesApiError as error:
                 if error.code == NOT_FOUND:
                     return None
                 raise
@@ -84,9 +86,9 @@ class ClusterObjects:
 class _SubclassAdapter(KubernetesApi):
     """Serves an informer's requests from a subclass of ClusterObjects, which is a released interface."""
 
-    def __init__(self, cluster: ClusterObjects) -> None:
+    def __init__(self, cluster_client: ClusterObjects) -> None:
         super().__init__(None)
-        self._cluster = cluster
+        self._cluster = cluster_client
 
     async def send(
         self, method: str, path: str, response_type: type[Decoded], body: object = None, **_: str
@@ -94,18 +96,20 @@ class _SubclassAdapter(KubernetesApi):
         try:
             listing = await self._cluster.list(*_parse_path(path)[:2])
         except ClusterRefused as error:
-            raise ApiRefused(0, str(error), error.retry_after_s) from error
+            raise KubernetesApiError(0, str(error), error.retry_after_s) from error
         if listing is None:
-            raise ApiRefused(NOT_FOUND, path)
+            raise KubernetesApiError(NOT_FOUND, path)
         page = {"metadata": {"resourceVersion": listing.revision}, "items": listing.items}
         return msgspec.json.decode(msgspec.json.encode(page), type=response_type)
 
     @asynccontextmanager
-    async def watch(self, path: str, accept: str, timeout_s: float) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def watch(
+        self, path: str, accept_header: str, timeout_s: float
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
         try:
             yield (msgspec.json.encode(event) async for event in self._cluster.changes(*_parse_path(path)))
         except ClusterRefused as error:
-            raise ApiRefused(0, str(error), error.retry_after_s) from error
+            raise KubernetesApiError(0, str(error), error.retry_after_s) from error
 
 
 def _parse_path(path: str) -> tuple[Place, str, str]:
@@ -118,7 +122,7 @@ def _parse_path(path: str) -> tuple[Place, str, str]:
 def _translate_errors(ignored_status: int | None = None) -> Iterator[None]:
     try:
         yield
-    except ApiRefused as error:
+    except KubernetesApiError as error:
         if error.code != ignored_status:
             rejection = ClusterRefused(f"the cluster's API: {error}")
             rejection.retry_after_s = error.retry_after_s

@@ -42,7 +42,9 @@ class Standing(StrEnum):
 class ObjectCache:
     """Calls `on_change` whenever an object is added, changed or deleted."""
 
-    def __init__(self, cluster: ClusterObjects, kind: SyncedKind, on_change: Callable[[], None]) -> None:
+    def __init__(
+        self, cluster_client: ClusterObjects, kind: SyncedKind, on_change: Callable[[], None]
+    ) -> None:
         self.kind = kind
         self._on_change = on_change
         self._objects: dict[ServiceKey, Tree] = {}
@@ -57,7 +59,7 @@ class ObjectCache:
             label_selector=kind.label_selector,
             missing_crd_poll_s=MISSING_KIND_POLL_S,
         )
-        self._informer = Informer(cluster.api, resource, self._update)
+        self._informer = Informer(cluster_client.api, resource, self._update)
         self.responded = self._informer.responded
         """Set after the API server's first response, even if that is an error."""
 

@@ -31,14 +31,16 @@ _LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SyncResult:
-    """The sync result of one object. `reason` is a machine-readable word."""
+    """The sync result of one object. `reason_code` is a machine-readable word."""
 
     accepted: bool
-    reason: str
+    reason_code: str
     message: str
 
 
-IN_EFFECT = SyncResult(accepted=True, reason="Accepted", message="the resource is in effect as specified")
+IN_EFFECT = SyncResult(
+    accepted=True, reason_code="Accepted", message="the resource is in effect as specified"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,7 +63,7 @@ def key_of(manifest: Tree) -> DocumentKey:
 
 
 def compare(
-    objects: Collection[Tree],
+    cluster_manifests: Collection[Tree],
     stored_resources: Iterable[Tree],
     source_cluster: str,
     listed_kinds: Collection[str],
@@ -75,12 +77,12 @@ def compare(
     stored_by_key = {key_of(manifest): manifest for manifest in stored_resources}
     write: dict[DocumentKey, Tree] = {}
     results: dict[DocumentKey, SyncResult] = {}
-    oldest, duplicates = _by_name(objects)
+    oldest, duplicates = _by_name(cluster_manifests)
     for key, manifest in oldest.items():
         desired, errors = _document(manifest, source_cluster)
         before = stored_by_key.get(key)
         if desired is None:
-            results[key] = SyncResult(accepted=False, reason="Invalid", message="; ".join(errors))
+            results[key] = SyncResult(accepted=False, reason_code="Invalid", message="; ".join(errors))
         elif before is None or source_of(before) == source_cluster or _may_adopt(manifest, desired, before):
             if desired == before:
                 results[key] = (
@@ -89,11 +91,13 @@ def compare(
             else:
                 write[key] = desired
         else:
-            results[key] = SyncResult(accepted=False, reason="Conflict", message=_conflict(key, before))
+            results[key] = SyncResult(
+                accepted=False, reason_code="Conflict", message=_conflict_message(key, before)
+            )
     deleted = [
         key
         for key, manifest in stored_by_key.items()
-        if objects
+        if cluster_manifests
         and source_of(manifest) == source_cluster
         and key not in oldest
         and key.kind in listed_kinds
@@ -101,19 +105,19 @@ def compare(
     return SyncDiff(to_write=write, to_delete=tuple(sorted(deleted)), results=results)
 
 
-def _by_name(objects: Iterable[Tree]) -> tuple[dict[DocumentKey, Tree], dict[DocumentKey, Tree]]:
+def _by_name(cluster_manifests: Iterable[Tree]) -> tuple[dict[DocumentKey, Tree], dict[DocumentKey, Tree]]:
     """Return the oldest object for each key, and any newer duplicate (a `Gateway` of the other API)."""
     oldest: dict[DocumentKey, Tree] = {}
     duplicates: dict[DocumentKey, Tree] = {}
-    for manifest in objects:
+    for manifest in cluster_manifests:
         key = key_of(manifest)
         if key in oldest:
-            manifest, duplicates[key] = sorted((oldest[key], manifest), key=_age)
+            manifest, duplicates[key] = sorted((oldest[key], manifest), key=_age_sort_key)
         oldest[key] = manifest
     return oldest, duplicates
 
 
-def _age(manifest: Tree) -> tuple[str, str]:
+def _age_sort_key(manifest: Tree) -> tuple[str, str]:
     return str((manifest.get("metadata") or {}).get("creationTimestamp")), str(manifest.get("apiVersion"))
 
 
@@ -122,7 +126,7 @@ def _duplicate_result(manifest: Tree, duplicate: Tree) -> SyncResult:
         f"the {manifest['apiVersion']} object is in effect; "
         f"the newer {duplicate['apiVersion']} object is ignored"
     )
-    return SyncResult(accepted=True, reason="Accepted", message=f"{message}. Give it another name")
+    return SyncResult(accepted=True, reason_code="Accepted", message=f"{message}. Give it another name")
 
 
 def _document(manifest: Tree, source_cluster: str) -> tuple[Tree | None, list[str]]:
@@ -154,7 +158,7 @@ def _may_adopt(manifest: Tree, desired: Tree, stored_resource: Tree) -> bool:
     return asks_to_adopt or (not source_of(stored_resource) and desired["spec"] == stored_resource["spec"])
 
 
-def _conflict(key: DocumentKey, stored_resource: Tree) -> str:
+def _conflict_message(key: DocumentKey, stored_resource: Tree) -> str:
     source = source_of(stored_resource)
     origin = f"it is synced from cluster {source}" if source else "it was applied directly"
     return f"{key}: {origin}. Delete it there, or take it over with the annotation {ADOPT}: 'true'"

@@ -39,7 +39,7 @@ def pending_trigger(manifest: Tree, run_view: Tree) -> str:
     )
 
 
-def competing(pending_manifests: Sequence[Tree]) -> set[str]:
+def conflicting_rollouts(pending_manifests: Sequence[Tree]) -> set[str]:
     """Return the pending objects that share a service. None may start, because no order is defined."""
     services = {
         rollout_name(manifest): (key_of(manifest).namespace, manifest["spec"]["service"])
@@ -50,7 +50,13 @@ def competing(pending_manifests: Sequence[Tree]) -> set[str]:
 
 
 def render_rollout_status(
-    manifest: Tree, result: SyncResult, run_view: Tree, *, start_error: str, findings: Sequence[str], now: str
+    manifest: Tree,
+    result: SyncResult,
+    run_view: Tree,
+    *,
+    start_error: str,
+    findings: Sequence[str],
+    now_timestamp: str,
 ) -> Tree:
     """Return the object's new `status`. `start_error` says why its annotation could not start a run."""
     before = manifest.get("status") or {}
@@ -74,8 +80,10 @@ def render_rollout_status(
         fields |= {"phase": PENDING, "message": start_error or result.message}
     phase, message = fields["phase"], fields.get("message", "")
     reason = phase.title().replace("-", "")
-    succeeded = condition(manifest, "Succeeded", _RESULTS.get(phase, "Unknown"), reason, message, now)
-    conditions = (accepted_condition(manifest, result, now), succeeded)
+    succeeded = condition(
+        manifest, "Succeeded", _RESULTS.get(phase, "Unknown"), reason, message, now_timestamp
+    )
+    conditions = (accepted_condition(manifest, result, now_timestamp), succeeded)
     status = RolloutStatus.model_validate({**fields, "conditions": conditions, "findings": findings})
     return status.model_dump(mode="json", by_alias=True)
 

@@ -14,16 +14,18 @@ ACCEPTED = "Accepted"
 _MAX_FINDINGS = 20
 
 
-def render_status(manifest: Tree, result: SyncResult, status_fields: Tree, now: str) -> Tree:
+def render_status(manifest: Tree, result: SyncResult, status_fields: Tree, now_timestamp: str) -> Tree:
     """Return the object's new `status`."""
-    status = DocumentStatus(conditions=(accepted_condition(manifest, result, now),), **status_fields)
+    status = DocumentStatus(
+        conditions=(accepted_condition(manifest, result, now_timestamp),), **status_fields
+    )
     return status.model_dump(mode="json", by_alias=True)
 
 
-def accepted_condition(manifest: Tree, result: SyncResult, now: str) -> ConditionPart:
+def accepted_condition(manifest: Tree, result: SyncResult, now_timestamp: str) -> ConditionPart:
     """Return the condition that says whether the object is in effect."""
     condition_status: Literal["True", "False"] = "True" if result.accepted else "False"
-    return condition(manifest, ACCEPTED, condition_status, result.reason, result.message, now)
+    return condition(manifest, ACCEPTED, condition_status, result.reason_code, result.message, now_timestamp)
 
 
 def condition(
@@ -32,7 +34,7 @@ def condition(
     condition_status: Literal["True", "False", "Unknown"],
     reason: str,
     message: str,
-    now: str,
+    now_timestamp: str,
 ) -> ConditionPart:
     """Return a condition of the object. `lastTransitionTime` changes only with the condition's status."""
     before: Tree = next(
@@ -50,7 +52,7 @@ def condition(
         message=message[:1000],
         last_transition_time=before["lastTransitionTime"]
         if before.get("status") == condition_status
-        else now,
+        else now_timestamp,
         observed_generation=(manifest.get("metadata") or {}).get("generation", 0),
     )
 

@@ -18,11 +18,11 @@ _SECRET_WORDS = ("password", "secret", "private_key", "key_pem", "token", "autho
 _BLANK = "[secret]"
 
 
-def configure_logging(level: Level = "info", json: bool = False) -> None:
+def configure_logging(level: Level = "info", use_json: bool = False) -> None:
     """Configure structlog and the standard library's logging. Call it once at process start."""
     min_level = logging.getLevelNamesMapping()[level.upper()]
     structlog.configure(
-        processors=[*_shared_processors(), _renderer(json=json)],
+        processors=[*_shared_processors(), _renderer(use_json=use_json)],
         wrapper_class=structlog.make_filtering_bound_logger(min_level),
         logger_factory=structlog.WriteLoggerFactory(sys.stderr),
         cache_logger_on_first_use=False,
@@ -31,7 +31,10 @@ def configure_logging(level: Level = "info", json: bool = False) -> None:
     handler.setFormatter(
         structlog.stdlib.ProcessorFormatter(
             foreign_pre_chain=_shared_processors(),
-            processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, _renderer(json=json)],
+            processors=[
+                structlog.stdlib.ProcessorFormatter.remove_processors_meta,
+                _renderer(use_json=use_json),
+            ],
         )
     )
     # Drop library messages below the warning level.
@@ -49,8 +52,8 @@ def _shared_processors() -> list[Processor]:
     ]
 
 
-def _renderer(*, json: bool) -> Processor:
-    if json:
+def _renderer(*, use_json: bool) -> Processor:
+    if use_json:
         return structlog.processors.JSONRenderer(sort_keys=False, default=str)
     return structlog.processors.LogfmtRenderer(
         key_order=["timestamp", "level", "event"], drop_missing=True, bool_as_flag=False

@@ -116,7 +116,7 @@ class PortProbe:
     async def probe(self, timeout_s: float) -> WitnessProbeResult:
         """Open a connection and close it immediately. Raises only on cancellation."""
         outcome = await _run_probe(self._probe, timeout_s, self.close)
-        return replace(outcome, tentative=True)
+        return replace(outcome, is_tentative_failure=True)
 
     def close(self) -> None:
         """Do nothing, because this probe keeps no connection."""
@@ -157,9 +157,9 @@ async def get_ready(stream: _Stream, host: str) -> float:
     return elapsed_s
 
 
-def _parse_head(head: bytes) -> tuple[int, int, bool]:
+def _parse_head(response_head: bytes) -> tuple[int, int, bool]:
     """Return the status, the body length and whether the connection can be reused."""
-    first, *lines = head.decode("latin-1").split("\r\n")
+    first, *lines = response_head.decode("latin-1").split("\r\n")
     parts = first.split(" ", 2)
     if len(parts) < 2 or not parts[0].startswith("HTTP/1.") or not _STATUS.fullmatch(parts[1]):
         raise WireError("not an HTTP response")
@@ -181,7 +181,7 @@ async def _run_probe(
         with unexpected_errors_are_local():
             result = await _attempt(probe, timeout_s)
     except LocalCheckError as error:
-        result = WitnessProbeResult(False, reason=str(error), local_error=True)
+        result = WitnessProbeResult(False, failure_reason=str(error), is_local_error=True)
     if not result.ok:
         close()
     return result
@@ -210,4 +210,4 @@ async def _attempt(probe: Callable[[], Awaitable[float]], timeout_s: float) -> W
         reason = f"invalid address: {error}"  # reported addresses are untrusted
     else:
         return WitnessProbeResult(True, round(elapsed_s * 1000, 3))
-    return WitnessProbeResult(False, reason=reason)
+    return WitnessProbeResult(False, failure_reason=reason)

@@ -26,7 +26,9 @@ def clusters_without_quorum(world: World) -> set[str]:
         if cluster.spec.state != "active" or name not in world.profiles:
             continue
         counted = counted_witnesses(all_witnesses, name, cluster.site, cluster.spec.locality.region)
-        if tally(all_witnesses, counted, lambda _: False, is_cluster_stale=False, silence=None).has_quorum:
+        if tally(
+            all_witnesses, counted, lambda _: False, is_cluster_stale=False, heartbeat_loss=None
+        ).has_quorum:
             continue
         public = gateways_with_listener(world.profiles[name].gateways, Side.PUBLIC)
         voters = [witness for witness in counted if witness.name in all_witnesses.completed_round_by_voter]
@@ -96,12 +98,17 @@ class LocalGatewayProbes:
         for key, outcome in best.items():
             cluster, gateway = key
             before = self._states.get(key, UNKNOWN)
-            if not outcome.ok and outcome.tentative and before.up is None and not self._has_route(world, key):
+            if (
+                not outcome.ok
+                and outcome.is_tentative_failure
+                and before.up is None
+                and not self._has_route(world, key)
+            ):
                 continue
             states[key] = state = next_probe_state(before, outcome.ok, self._thresholds)
             if state.up is not None:
                 last = self.results.get(cluster, {}).get(gateway, AddressVote(True))
-                reason = "" if state.up else outcome.reason or last.reason
+                reason = "" if state.up else outcome.failure_reason or last.reason
                 results.setdefault(cluster, {})[gateway] = AddressVote(state.up, reason)
         self._states = states
         self.results = results

@@ -16,7 +16,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.checks.settings import CheckSettings
-from gtm.health.quorum import probed_by
+from gtm.health.quorum import clusters_probed_by
 from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.vote import TargetVotes, Vantage
@@ -51,7 +51,7 @@ _MAX_WRITE_BYTES = 1024 * 1024
 
 
 class WitnessLoop:
-    """Runs one witness. It calls `get_world` every round and reports `roles` in heartbeats.
+    """Runs one witness. It calls `get_world` every round and reports `process_roles` in heartbeats.
 
     `heartbeat_lease` is the claim on the name, through which agents also write their reports.
     `other_identities` lists this process's other SVIDs, whose errors are reported along with those of
@@ -68,7 +68,7 @@ class WitnessLoop:
         get_world: Callable[[], World],
         settings: WitnessTiming,
         registry: CollectorRegistry,
-        roles: tuple[str, ...] = (),
+        process_roles: tuple[str, ...] = (),
         other_identities: "tuple[IdentityFiles, ...]" = (),
         check_settings: CheckSettings | None = None,
     ) -> None:
@@ -80,7 +80,7 @@ class WitnessLoop:
         self._identity = identity
         self._other_identities = other_identities
         self.heartbeat_lease = HeartbeatLease(witness_name, store, settings.lease_ttl_s, registry)
-        self.heartbeat_lease.roles = roles
+        self.heartbeat_lease.roles = process_roles
         self._record_identity()
         self._prober = Prober(identity, settings.probe_timeout_s)
         self._probe_error = ""
@@ -167,7 +167,7 @@ class WitnessLoop:
         ):
             registration = world.witnesses().get(self._name)
             site = registration.site if registration else self._site
-            probed_clusters = probed_by(world, self._name) if registration else None
+            probed_clusters = clusters_probed_by(world, self._name) if registration else None
             self._cached_targets = inputs, find_targets(world, self._name, site, probed_clusters)
         return self._cached_targets[1]
 
@@ -245,7 +245,7 @@ class WitnessLoop:
             if before is not None and before.up == state.up:
                 continue
             reasons = {
-                outcome.reason
+                outcome.failure_reason
                 for target, outcome in outcomes.items()
                 if (target.gateway, target.listener) == (gateway, side) and not outcome.ok
             }

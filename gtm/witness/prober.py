@@ -56,7 +56,9 @@ class Prober:
                 tasks[target] = group.create_task(probe.probe(self._timeout_s))
                 await asyncio.sleep(self._stagger_s)
         results = {target: task.result() for target, task in tasks.items()}
-        errors = {target: result.reason for target, result in results.items() if result.local_error}
+        errors = {
+            target: result.failure_reason for target, result in results.items() if result.is_local_error
+        }
         for error in set(errors.values()) - set(self.local_errors.values()):
             _log.warning("probe_not_run", error=error, kept="the last result")
         self.local_errors = errors

@@ -13,7 +13,7 @@ from collections.abc import Callable
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from gtm.health.quorum import probed_by
+from gtm.health.quorum import clusters_probed_by
 from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.codec import KeyKind
@@ -73,7 +73,7 @@ class WitnessView:
 
     def _update_watches(self, group: asyncio.TaskGroup) -> None:
         world = self._world
-        self._probed_clusters = probed_by(world, self._name)
+        self._probed_clusters = clusters_probed_by(world, self._name)
         prefixes = {key(cluster) for cluster in self._probed_clusters for key in (keys.profile, keys.bundle)}
         # A profile tells whether a cluster with targets has an agent, and so a witness.
         prefixes |= {keys.profile(cluster) for cluster in world.clusters().keys() & world.target_clusters()}

@@ -13,8 +13,8 @@ class WitnessTiming:
 
     probe_interval_s: float = 2.0
     probe_timeout_s: float = 1.5
-    fall: int = 3
-    rise: int = 5
+    unhealthy_threshold: int = 3
+    healthy_threshold: int = 5
     lease_ttl_s: int = 15
     heartbeat_interval_s: float = 5.0
     startup_grace_s: float = 30.0
@@ -23,15 +23,15 @@ class WitnessTiming:
     @property
     def thresholds(self) -> Thresholds:
         """The consecutive failures or successes that change a listener's health."""
-        return Thresholds(rise=self.rise, fall=self.fall)
+        return Thresholds(rise=self.healthy_threshold, fall=self.unhealthy_threshold)
 
 
 def witness_timing(settings: sections.WitnessSettings) -> WitnessTiming:
     return WitnessTiming(
         probe_interval_s=settings.probe.interval,
         probe_timeout_s=settings.probe.timeout,
-        fall=settings.probe.fall,
-        rise=settings.probe.rise,
+        unhealthy_threshold=settings.probe.fall,
+        healthy_threshold=settings.probe.rise,
         lease_ttl_s=int(settings.lease),
         heartbeat_interval_s=settings.heartbeat,
     )

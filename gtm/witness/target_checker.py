@@ -200,7 +200,9 @@ class TargetChecker:
         self._record_error(key, max((health.local_error for health in results.values()), default=""))
         unconfirmed = self._scheduler.unconfirmed(key)
         decided = {
-            address: AddressVote(health.healthy, health.reason, provisional=address in unconfirmed)
+            address: AddressVote(
+                health.healthy, health.last_failure_reason, provisional=address in unconfirmed
+            )
             for address, health in results.items()
             if health.healthy is not None
         }

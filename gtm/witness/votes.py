@@ -20,17 +20,17 @@ RTT_WINDOW_ROUNDS = 10
 
 @dataclass(frozen=True, slots=True)
 class WitnessProbeResult:
-    """The result of one probe. The round-trip time excludes handshakes, and `reason` explains a failure.
+    """The result of one probe. The round-trip time excludes handshakes.
 
-    A `tentative` failure counts only if the target has responded before. A `local_error`, such as a lack of
-    file descriptors, says nothing about the target.
+    A `is_tentative_failure` failure counts only if the target has responded before. A `is_local_error`, such
+    as a lack of file descriptors, says nothing about the target.
     """
 
     ok: bool
     round_trip_ms: float | None = None
-    reason: str = ""
-    tentative: bool = False
-    local_error: bool = False
+    failure_reason: str = ""
+    is_tentative_failure: bool = False
+    is_local_error: bool = False
 
 
 ClusterProbeResults = Mapping[tuple[str, Side], WitnessProbeResult]
@@ -125,7 +125,7 @@ def apply_probe_round(
 
 
 def _should_count(result: WitnessProbeResult, before: ProbeState) -> bool:
-    return result.ok or not result.tentative or before.up is not None
+    return result.ok or not result.is_tentative_failure or before.up is not None
 
 
 def _health_changed(

@@ -27,7 +27,7 @@ from gtm.xds.resource import (
 )
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import CONNECT_TIMEOUT_S, HTTP_OPTIONS, PEER_LABEL
-from gtm.xds.resources.cluster.peer_pool import PeerPool, pool_resources, pool_variant
+from gtm.xds.resources.cluster.peer_pool import PeerPool, pool_resources, pool_suffix_for_timeout
 from gtm.xds.resources.http_filters.adaptive_concurrency import limiter_resources
 from gtm.xds.resources.listener import internal
 from gtm.xds.resources.listener.pool_selection import choose_pool
@@ -38,7 +38,7 @@ _HASHING = (cluster_pb2.Cluster.RING_HASH, cluster_pb2.Cluster.MAGLEV)
 
 
 @dataclass(frozen=True, slots=True)
-class _Hops:
+class _RedirectSettings:
     """How one cluster's endpoints are redirected. Without a limiter, local endpoints are unchanged."""
 
     limiter_listener: str
@@ -46,12 +46,12 @@ class _Hops:
 
 
 @dataclass(frozen=True, slots=True)
-class _Rewritten:
+class _RewrittenResource:
     """A resource before and after the rewrite, with the listeners and clusters that it needs."""
 
-    source: Resource
+    original: Resource
     result: Resource
-    hops: _Hops | None = None
+    redirect_settings: _RedirectSettings | None = None
     dependencies: tuple[Resource, ...] = ()
 
 
@@ -60,8 +60,8 @@ class InternalHops:
     """Rewrites one gateway's snapshots. It remembers the last one, so only changed resources are parsed."""
 
     _source_clusters: Named | None = None
-    _clusters: dict[str, _Rewritten] = field(default_factory=dict)
-    _endpoints: dict[str, _Rewritten] = field(default_factory=dict)
+    _clusters: dict[str, _RewrittenResource] = field(default_factory=dict)
+    _endpoints: dict[str, _RewrittenResource] = field(default_factory=dict)
     _all_clusters: Named = field(default_factory=dict)
     _source_endpoints: Named = field(default_factory=dict)
     _all_endpoints: Named = field(default_factory=dict)
@@ -104,8 +104,8 @@ class InternalHops:
             before = previous.get(name)
             is_unchanged = (
                 before
-                and before.source == resource
-                and bool(before.hops and before.hops.limiter_listener) == is_limited
+                and before.original == resource
+                and bool(before.redirect_settings and before.redirect_settings.limiter_listener) == is_limited
             )
             self._clusters[name] = (
                 before
@@ -124,21 +124,21 @@ class InternalHops:
             dependency.name: dependency for dependency in needed if dependency.type_url == CLUSTER
         } | {name: rewritten.result for name, rewritten in self._clusters.items()}
 
-    def _assignment(self, resource: Resource) -> _Rewritten:
+    def _assignment(self, resource: Resource) -> _RewrittenResource:
         cluster, before = self._clusters.get(resource.name), self._endpoints.get(resource.name)
-        hops = cluster.hops if cluster else None
-        if before is not None and before.source == resource and before.hops == hops:
+        hops = cluster.redirect_settings if cluster else None
+        if before is not None and before.original == resource and before.redirect_settings == hops:
             return before
-        return _Rewritten(resource, _rewrite_assignment(resource, hops) if hops else resource, hops)
+        return _RewrittenResource(resource, _rewrite_assignment(resource, hops) if hops else resource, hops)
 
 
-def _rewrite_cluster(resource: Resource, *, has_concurrency_limiter: bool) -> _Rewritten:
+def _rewrite_cluster(resource: Resource, *, has_concurrency_limiter: bool) -> _RewrittenResource:
     """Replace the transport sockets of an HTTP service's peers by the one for internal listeners."""
     cluster = cluster_pb2.Cluster.FromString(resource.body)
     is_local = names.is_local_cluster(cluster.name)
     is_http = HTTP_OPTIONS in cluster.typed_extension_protocol_options
     if not (is_http and cluster.HasField("eds_cluster_config")) or (is_local and not has_concurrency_limiter):
-        return _Rewritten(resource, resource)
+        return _RewrittenResource(resource, resource)
     timeout_s = max(CONNECT_TIMEOUT_S, cluster.connect_timeout.ToMilliseconds() / 1000)
     dependencies = list(limiter_resources(cluster)) if is_local else []
     matches = cluster.transport_socket_matches
@@ -148,16 +148,18 @@ def _rewrite_cluster(resource: Resource, *, has_concurrency_limiter: bool) -> _R
             dependencies += pool_resources(PeerPool(peer, timeout_s))
             del matches[index]
     internal.allow_redirected(cluster)
-    choose_pool(cluster, pool_variant(timeout_s))
+    choose_pool(cluster, pool_suffix_for_timeout(timeout_s))
     limiter = names.limiter_listener(cluster.name) if has_concurrency_limiter else ""
-    hops = _Hops(limiter, uses_consistent_hash=cluster.lb_policy in _HASHING)
-    return _Rewritten(resource, make_resource(CLUSTER, cluster.name, cluster), hops, tuple(dependencies))
+    hops = _RedirectSettings(limiter, uses_consistent_hash=cluster.lb_policy in _HASHING)
+    return _RewrittenResource(
+        resource, make_resource(CLUSTER, cluster.name, cluster), hops, tuple(dependencies)
+    )
 
 
-def _rewrite_assignment(resource: Resource, hops: _Hops) -> Resource:
+def _rewrite_assignment(resource: Resource, hops: _RedirectSettings) -> Resource:
     message = endpoint_pb2.ClusterLoadAssignment.FromString(resource.body)
     groups = [
-        _rewrite_group(group.SerializeToString(deterministic=True), hops) for group in message.endpoints[:]
+        _rewrite_locality(group.SerializeToString(deterministic=True), hops) for group in message.endpoints[:]
     ]
     message.ClearField("endpoints")
     return resource_from_bytes(
@@ -166,9 +168,9 @@ def _rewrite_assignment(resource: Resource, hops: _Hops) -> Resource:
 
 
 @lru_cache(maxsize=1 << 12)
-def _rewrite_group(body: bytes, hops: _Hops) -> bytes:
+def _rewrite_locality(serialised_locality: bytes, hops: _RedirectSettings) -> bytes:
     """Rewrite one locality. Most services list the same peers, so the result is cached."""
-    group = endpoint_components_pb2.LocalityLbEndpoints.FromString(body)
+    group = endpoint_components_pb2.LocalityLbEndpoints.FromString(serialised_locality)
     for endpoint in group.lb_endpoints:
         owner = internal.owner_of(endpoint)
         if owner != names.LOCAL_ZONE:

@@ -14,9 +14,9 @@ from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity
 from gtm.xds.patches.wasm_placeholders import with_extension_configs
 from gtm.xds.resource import LISTENER, ROUTE, Resource, XdsSnapshot, resource_from_bytes
-from gtm.xds.resources.http_filters.jwt_discovery import discover_providers
+from gtm.xds.resources.http_filters.jwt_discovery import move_providers_to_ecds
 from gtm.xds.resources.http_filters.wasm import build_fallback_config
-from gtm.xds.resources.listener.peer_discovery import discover_peers
+from gtm.xds.resources.listener.peer_discovery import move_peer_lists_to_ecds
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.snapshot import build_listeners
 from gtm.xds.translator.shared_resources import Catalog, read_catalog
@@ -62,7 +62,7 @@ def _gateway_listeners(catalog: Catalog, cluster: ClusterName) -> Mapping[str, R
     """Return the shared listeners without the parts that agents deliver by ECDS."""
     no_routes = resource_from_bytes(ROUTE, "", b"")
     listeners = {
-        name: discover_peers(discover_providers(listener, no_routes)[0])[0]
+        name: move_peer_lists_to_ecds(move_providers_to_ecds(listener, no_routes)[0])[0]
         for name, listener in build_listeners(catalog, cluster).items()
         if name in set(ListenerName)
     }

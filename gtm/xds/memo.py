@@ -23,12 +23,12 @@ class SizeBoundedMemo(dict[bytes, Result]):
         self._function = function
         self._total_bytes = 0
 
-    def __missing__(self, body: bytes) -> Result:
-        if len(body) > _MAX_MESSAGE_BYTES:
-            return self._function(body)
+    def __missing__(self, serialised_message: bytes) -> Result:
+        if len(serialised_message) > _MAX_MESSAGE_BYTES:
+            return self._function(serialised_message)
         if self._total_bytes > _MAX_TOTAL_BYTES:
             self.clear()
             self._total_bytes = 0
-        self._total_bytes += len(body) + _ENTRY_BYTES
-        result = self[body] = self._function(body)
+        self._total_bytes += len(serialised_message) + _ENTRY_BYTES
+        result = self[serialised_message] = self._function(serialised_message)
         return result

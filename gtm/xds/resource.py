@@ -204,11 +204,13 @@ def digest_of(resources: Iterable[Resource]) -> str:
     return _digest_text(sum(map(attrgetter("fingerprint"), resources)))
 
 
-def updated_digest(digest: str, before: Mapping[str, Resource], changed: Mapping[str, Resource]) -> str:
-    """Return the `digest_of` a set of resources after `changed` replaced their namesakes in `before`."""
-    total = int(digest, 16)
-    for name, resource in changed.items():
-        total += resource.fingerprint - (before[name].fingerprint if name in before else 0)
+def updated_digest(
+    old_digest: str, old_resources: Mapping[str, Resource], updated_resources: Mapping[str, Resource]
+) -> str:
+    """Return the `digest_of` a set of resources after the updated ones have replaced their namesakes."""
+    total = int(old_digest, 16)
+    for name, resource in updated_resources.items():
+        total += resource.fingerprint - (old_resources[name].fingerprint if name in old_resources else 0)
     return _digest_text(total)
 
 

@@ -37,7 +37,7 @@ from gtm.model.document.istio.destination_rule import (
 from gtm.model.document.istio.mixer_quota import MixerDocument
 from gtm.model.document.resilience import SAFE_METHODS
 from gtm.model.ids import DocumentKey, ServiceKey
-from gtm.model.rate_limit import Limit
+from gtm.model.rate_limit import RateLimitRule
 from gtm.model.security import ServiceSecurity
 from gtm.model.traffic import ConnectionRule, HostRules
 from gtm.model.workload_identity import WorkloadTrust, read_workload_trust
@@ -96,7 +96,7 @@ def count_gateways(world: World) -> int:
 
 
 @dataclass(frozen=True, eq=False)
-class _Indexes(TrackedTables):
+class _PolicyIndexes(TrackedTables):
     destination_rules: Index[GlobalService, DestinationRule]
     authorization_policies: Index[GlobalService, AuthorizationPolicy]
     request_authentications: Index[GlobalService, RequestAuthentication]
@@ -111,7 +111,7 @@ class _ServiceResources(NamedTuple):
     request_authentications: tuple[RequestAuthentication, ...]
     peer_authentications: tuple[PeerAuthentication, ...]
     telemetries: tuple[Telemetry, ...]
-    quotas: tuple[Limit, ...]
+    quotas: tuple[RateLimitRule, ...]
 
 
 class _FleetSettings(NamedTuple):
@@ -122,7 +122,7 @@ class _FleetSettings(NamedTuple):
 
     client_localities: tuple[str, ...]
     gateway_count: int
-    providers: Providers
+    telemetry_providers: Providers
     partners: Sequence[Federation]
     gateway_authorization_policies: Sequence[AuthorizationPolicy]
     gateway_request_authentications: Sequence[RequestAuthentication]
@@ -142,11 +142,11 @@ class _TranslatedRoutes(TrackedTables):
     longest_route_timeout_s: Mapping[ServiceKey, float]
 
 
-class _Claims(NamedTuple):
+class _HostAndPortClaims(NamedTuple):
     """Each service's public hosts, the gateway ports that it lost to others, and the conflict messages."""
 
     public_hosts: dict[ServiceKey, tuple[str, ...]]
-    lost_ports: dict[ServiceKey, tuple[int, ...]]
+    lost_gateway_ports: dict[ServiceKey, tuple[int, ...]]
     conflict_messages: list[str]
 
 
@@ -168,7 +168,9 @@ def translate_services(
     )
     host_index = index_service_hosts(documents, public, subsets, gateways, grants, memo)
     routed = _read_routes(by_kind, documents, host_index, memo)
-    services = memo.map_items(_build_service, documents, resources, routed, shared, public, claims.lost_ports)
+    services = memo.map_items(
+        _build_service, documents, resources, routed, shared, public, claims.lost_gateway_ports
+    )
     services = memo.map_items(add_destination_settings, services, services)
     services = add_session_persistence(services, routed.http_routes, world.clusters(), memo)
     return [services[key] for key in memo.call("", sorted, list(documents))], sorted(claims.conflict_messages)
@@ -176,7 +178,7 @@ def translate_services(
 
 def _conflicting_services(documents: Mapping[ServiceKey, GlobalService], memo: Memo) -> list[GlobalService]:
     """Return, in order, the services that request a contested host or port."""
-    contested = memo.map_items(_contested, memo.map_grouped(_requested_hosts_and_ports, documents))
+    contested = memo.map_items(_competing_services, memo.map_grouped(_requested_hosts_and_ports, documents))
     keys = {key for claimants in contested.values() for key in claimants}
     return [document for key, document in documents.items() if key in keys]
 
@@ -187,7 +189,7 @@ def _requested_hosts_and_ports(document: GlobalService) -> dict[str | int, int]:
     return Counter([*document.inner_hosts, *document.spec.hosts, *ports])
 
 
-def _contested(claim_counts: Mapping[ServiceKey, int]) -> frozenset[ServiceKey] | None:
+def _competing_services(claim_counts: Mapping[ServiceKey, int]) -> frozenset[ServiceKey] | None:
     return frozenset(claim_counts) if sum(claim_counts.values()) > 1 else None
 
 
@@ -197,11 +199,11 @@ def _public_hosts(
     return granted_hosts.get(document.service, document.spec.hosts)
 
 
-def _read_claims(documents: Sequence[GlobalService]) -> _Claims:
+def _read_claims(documents: Sequence[GlobalService]) -> _HostAndPortClaims:
     """Resolve host and port conflicts, because Envoy rejects a route configuration with a duplicate domain.
     Internal hosts win, then the oldest service, then the first by name."""
     internal = {host: document for document in documents for host in document.inner_hosts}
-    owners, listening, claims = dict(internal), port_owners(documents), _Claims({}, {}, [])
+    owners, listening, claims = dict(internal), port_owners(documents), _HostAndPortClaims({}, {}, [])
     for document in documents:
         key, requested, hosts = document.service, document.spec.hosts, []
         for host in requested:
@@ -212,14 +214,14 @@ def _read_claims(documents: Sequence[GlobalService]) -> _Claims:
                 )
             elif host not in internal:
                 hosts.append(host)
-        claims.public_hosts[key], claims.lost_ports[key] = (
+        claims.public_hosts[key], claims.lost_gateway_ports[key] = (
             requested if len(hosts) == len(requested) else tuple(hosts),
             (),
         )
         if not listening:
             continue
         for _, port, first in conflicting_ports(document, listening):
-            claims.lost_ports[key] += (port,)
+            claims.lost_gateway_ports[key] += (port,)
             claims.conflict_messages.append(
                 f"GlobalService/{key}: gateway port {port} is ignored; it belongs to {first}"
             )
@@ -228,7 +230,7 @@ def _read_claims(documents: Sequence[GlobalService]) -> _Claims:
 
 def _read_documents(
     world: World, by_kind: DocumentsByKind, client_localities: tuple[str, ...], memo: Memo
-) -> tuple[_Indexes, _FleetSettings]:
+) -> tuple[_PolicyIndexes, _FleetSettings]:
     access, ingress_access = _index_security_resources(AuthorizationPolicy, by_kind, memo)
     tokens, ingress_tokens = _index_security_resources(RequestAuthentication, by_kind, memo)
     rule_documents = by_kind.by_key(DestinationRule)
@@ -242,7 +244,7 @@ def _read_documents(
     gateways = count_gateways(world)
     identity = read_workload_trust(world.workload_identity(), world.clusters().values())
     return (
-        _Indexes(rules, access, tokens, peers, telemetries, mixer),
+        _PolicyIndexes(rules, access, tokens, peers, telemetries, mixer),
         _FleetSettings(
             client_localities, gateways, providers, partners, ingress_access, ingress_tokens, identity
         ),
@@ -263,7 +265,7 @@ def _if_for_ingress_gateway(document: Targeting) -> Targeting | None:
     return document if selects_ingress_gateway(document) else None
 
 
-def _select_resources(document: GlobalService, indexes: _Indexes) -> _ServiceResources:
+def _select_resources(document: GlobalService, indexes: _PolicyIndexes) -> _ServiceResources:
     return _ServiceResources(
         destination_rules=indexes.destination_rules.of(document),
         authorization_policies=indexes.authorization_policies.of(document),
@@ -285,9 +287,9 @@ def _build_service(
     document: GlobalService,
     resources_by_service: Mapping[ServiceKey, _ServiceResources],
     routes: _TranslatedRoutes,
-    fleet: _FleetSettings,
+    fleet_settings: _FleetSettings,
     public_hosts: Mapping[ServiceKey, tuple[str, ...]],
-    lost_ports: Mapping[ServiceKey, tuple[int, ...]],
+    lost_gateway_ports: Mapping[ServiceKey, tuple[int, ...]],
 ) -> Service:
     """Build a service's IR without the settings that depend on other services."""
     key = document.service
@@ -295,22 +297,24 @@ def _build_service(
     public, attached = public_hosts[key], routes.attached_hosts.get(key, {})
     plaintext = plaintext_ports(document, resources.peer_authentications)
 
-    def build_port(single_port: GlobalService) -> Port:
-        spec = single_port.spec.ports[0]
+    def build_port(single_port_service: GlobalService) -> Port:
+        spec = single_port_service.spec.ports[0]
         return Port(
             number=spec.port,
             protocol=PORT_PROTOCOLS.get(spec.protocol, "http"),
             is_additional=spec is not document.spec.ports[0],
             gateway_port=0
-            if spec.dedicated_gateway_port in lost_ports.get(key, ())
+            if spec.dedicated_gateway_port in lost_gateway_ports.get(key, ())
             else spec.dedicated_gateway_port,
             listeners_without_sni=listeners_without_sni(document, spec),
             tls_passthrough=bool(document.spec.passthrough),
             http_routes=routes.http_routes.get(key, ()),
             tcp_routes=routes.tcp_routes.get((key, spec.port), ()),
             timeouts=build_timeouts(document),
-            backend=_build_backend(single_port, resources),
-            security=_build_security(document, single_port, resources, fleet, spec.port in plaintext),
+            backend=_build_backend(single_port_service, resources),
+            security=_build_security(
+                document, single_port_service, resources, fleet_settings, spec.port in plaintext
+            ),
         )
 
     return Service(
@@ -323,12 +327,14 @@ def _build_service(
         ),
         ports=tuple(map(build_port, document.by_port())),
         callers=Callers(
-            workload_trust=fleet.workload_trust,
-            partner_ids=tuple(caller for partner in fleet.partners for caller in partner.callers_of(key)),
-            client_localities=fleet.client_localities if public else (),
+            workload_trust=fleet_settings.workload_trust,
+            partner_ids=tuple(
+                caller for partner in fleet_settings.partners for caller in partner.callers_of(key)
+            ),
+            client_localities=fleet_settings.client_localities if public else (),
         ),
-        rate_limits=translate_rate_limits(document, fleet.gateway_count, resources.quotas),
-        telemetry=telemetry_of(resources.telemetries, fleet.providers, document),
+        rate_limits=translate_rate_limits(document, fleet_settings.gateway_count, resources.quotas),
+        telemetry=telemetry_of(resources.telemetries, fleet_settings.telemetry_providers, document),
         longest_route_timeout_s=routes.longest_route_timeout_s.get(key),
         wildcard_target_ports=document.forwarded_ports if isinstance(document, ExternalHostService) else (),
     )
@@ -340,46 +346,48 @@ def build_timeouts(document: GlobalService) -> ServiceTimeouts:
     return ServiceTimeouts(timeouts.request or 0.0, timeouts.per_try, timeouts.idle, hedge_methods)
 
 
-def _build_backend(single_port: GlobalService, resources: _ServiceResources) -> Backend:
-    """Build the backend of `single_port`, a copy of a service with only one of its ports."""
-    spec, port = single_port.spec, single_port.spec.ports[0]
+def _build_backend(single_port_service: GlobalService, resources: _ServiceResources) -> Backend:
+    """Build the backend of `single_port_service`, a copy of a service with only one of its ports."""
+    spec, port = single_port_service.spec, single_port_service.spec.ports[0]
     return Backend(
         fail_open=spec.routing.all_down == "failOpen",
         use_http2=port.protocol in {"GRPC", "HTTP2"},
-        traffic_policy=merge_traffic_policies(single_port, resources.destination_rules),
+        traffic_policy=merge_traffic_policies(single_port_service, resources.destination_rules),
         retry_budget=spec.retry_budget,
         adaptive_concurrency=spec.adaptive_concurrency,
-        external_endpoints=single_port.sites[port.port]
-        if isinstance(single_port, ExternalHostService)
+        external_endpoints=single_port_service.sites[port.port]
+        if isinstance(single_port_service, ExternalHostService)
         else None,
     )
 
 
 def _build_security(
     document: GlobalService,
-    single_port: GlobalService,
+    single_port_service: GlobalService,
     resources: _ServiceResources,
-    fleet: _FleetSettings,
+    fleet_settings: _FleetSettings,
     accepts_plaintext: bool,
 ) -> Security:
-    """Build the security policies of `single_port`, a copy of `document` with only one of its ports."""
-    port = single_port.spec.ports[0]
+    """Build the security policies of `single_port_service`, a copy of `document` with only one port."""
+    port = single_port_service.spec.ports[0]
     requests = connections = ingress_gateway = _NO_SECURITY
     if port.is_http:
         ingress_gateway = ingress_gateway_security(
-            single_port, fleet.gateway_authorization_policies, fleet.gateway_request_authentications
+            single_port_service,
+            fleet_settings.gateway_authorization_policies,
+            fleet_settings.gateway_request_authentications,
         )
     # Ingress gateway policies apply to every backend. Other policies do not apply to ServiceEntry hosts.
     if not isinstance(document, ExternalHostService):
         if port.is_http:
             requests = security_of(
-                single_port, resources.authorization_policies, resources.request_authentications
+                single_port_service, resources.authorization_policies, resources.request_authentications
             )
         if not port.is_http or document.spec.passthrough:
-            connections = connection_security(single_port, resources.authorization_policies)
+            connections = connection_security(single_port_service, resources.authorization_policies)
         if (
-            fleet.workload_trust
-            and fleet.workload_trust.enforce
+            fleet_settings.workload_trust
+            and fleet_settings.workload_trust.enforce
             and is_strict(document, port.port, resources.peer_authentications)
         ):
             requests = replace(requests, strict_mtls=port.is_http)
@@ -412,9 +420,13 @@ def _key(document: GlobalService) -> ServiceKey:
 
 
 def _by_service(
-    services: Mapping[Rank, GlobalService], keys: Mapping[Rank, ServiceKey]
+    services_by_rank: Mapping[Rank, GlobalService], keys_by_rank: Mapping[Rank, ServiceKey]
 ) -> dict[ServiceKey, GlobalService]:
-    return {keys[rank]: services[rank] for rank in sorted(services) if services[rank].spec.ports}
+    return {
+        keys_by_rank[rank]: services_by_rank[rank]
+        for rank in sorted(services_by_rank)
+        if services_by_rank[rank].spec.ports
+    }
 
 
 def _read_routes(
@@ -424,7 +436,11 @@ def _read_routes(
     declared = memo.map_items(
         remove_egress_hop, by_kind.by_age(VirtualService), egress_gateway_names(by_kind.of(Gateway))
     )
-    virtual = memo.map_items(_root, declared, index_delegates(memo.map_items(_delegate, declared).values()))
+    virtual = memo.map_items(
+        _merged_root_virtual_service,
+        declared,
+        index_delegates(memo.map_items(_if_delegate, declared).values()),
+    )
     routed: Mapping[Rank, RouteDocument] = by_kind.by_age(HTTPRoute, GRPCRoute)
     host_index = add_unowned_hosts(host_index, [virtual, routed], memo)
     traffic = _read_traffic(virtual, routed, host_index, memo)
@@ -433,18 +449,18 @@ def _read_routes(
         sort_by_rank(memo.map_items(_if_tcp_or_tls, declared)), host_index, services
     )
     attached_hosts: dict[ServiceKey, dict[str, bool]] = {}
-    for host, service_key in sorted(host_index.unowned_hosts.items()):
+    for host, service_key in sorted(host_index.backend_by_unowned_host.items()):
         attached_hosts.setdefault(service_key, {})[host] = host in host_index.hosts_without_backend
     return _TranslatedRoutes(traffic, attached_hosts, tcp_routes, longest_timeouts(traffic, memo))
 
 
-def _root(
+def _merged_root_virtual_service(
     document: VirtualService, delegates: Mapping[tuple[str, str], VirtualService]
 ) -> VirtualService | None:
     return merge_delegates(document, delegates).document if document.spec.hosts else None
 
 
-def _delegate(document: VirtualService) -> VirtualService | None:
+def _if_delegate(document: VirtualService) -> VirtualService | None:
     return None if document.spec.hosts else document
 
 

@@ -69,7 +69,7 @@ class AssembledAssignment:
     """An assignment, its inputs, and messages about anything that had to be omitted from it."""
 
     snapshot: XdsSnapshot
-    findings: tuple[str, ...]
+    problem_messages: tuple[str, ...]
     translation: TranslationInput
     memo: Memo
     scoped_catalog: ScopedCatalog | None = None
@@ -95,16 +95,18 @@ def assemble_assignment(
     if previous is not None and (updated := _with_new_shares(translation, cluster, previous)):
         return updated
     unscoped = translation
-    translation, scoped = _narrow(translation, cluster, previous)
+    translation, scoped = _scope_translation(translation, cluster, previous)
     catalog = translation.catalog
-    is_drained = cluster in translation.drained
-    is_reusable = previous is not None and is_drained is (cluster in previous.translation.drained)
-    split_hosts = _split_hosts(translation, cluster)
+    is_drained = cluster in translation.drained_clusters
+    is_reusable = previous is not None and is_drained is (cluster in previous.translation.drained_clusters)
+    split_hosts = _subset_split_hosts(translation, cluster)
     is_reusable = (
-        is_reusable and previous is not None and split_hosts == _split_hosts(previous.translation, cluster)
+        is_reusable
+        and previous is not None
+        and split_hosts == _subset_split_hosts(previous.translation, cluster)
     )
     if previous is not None and is_reusable and previous.translation.catalog is catalog:
-        parts, findings, memo = previous.snapshot.resources, previous.findings, previous.memo
+        parts, findings, memo = previous.snapshot.resources, previous.problem_messages, previous.memo
     else:
         memo = previous.memo.next_generation() if previous else Memo()
         parts = _resources_without_endpoints(catalog, cluster, split_hosts, memo)
@@ -123,7 +125,7 @@ def assemble_assignment(
     snapshot, marker = _finish_snapshot(translation.plan.position, resources, previous)
     return AssembledAssignment(
         snapshot=snapshot,
-        findings=findings,
+        problem_messages=findings,
         translation=translation,
         memo=memo,
         scoped_catalog=scoped,
@@ -159,10 +161,10 @@ def _with_new_shares(
     marker = previous.marker
     old = resources[ENDPOINT]
     if changed := changed_load_assignments(narrowed, cluster, replanned, old):
-        digest = updated_digest(marker.digest, old, changed)
+        digest = updated_digest(marker.resources_digest, old, changed)
         marker = Marker(
             position=position,
-            digest=digest,
+            resources_digest=digest,
             imports_digest=marker.imports_digest,
             sidecars_digest=marker.sidecars_digest,
         )
@@ -171,7 +173,7 @@ def _with_new_shares(
         snapshot = XdsSnapshot(position=position, resources=resources)
     return AssembledAssignment(
         snapshot=snapshot,
-        findings=previous.findings,
+        problem_messages=previous.problem_messages,
         translation=narrowed,
         memo=previous.memo,
         scoped_catalog=previous.scoped_catalog,
@@ -180,7 +182,7 @@ def _with_new_shares(
     )
 
 
-def _narrow(
+def _scope_translation(
     translation: TranslationInput, cluster: ClusterName, previous: AssembledAssignment | None
 ) -> tuple[TranslationInput, ScopedCatalog | None]:
     """Return the input with only the services that the cluster needs."""
@@ -200,49 +202,53 @@ def _narrow(
     ), scoped
 
 
-def add_marker(position: Position, resources: Mapping[str, Named]) -> XdsSnapshot:
+def add_marker(position: Position, resources_by_type: Mapping[str, Named]) -> XdsSnapshot:
     """Return a snapshot with its marker, which an agent waits for before it applies the assignment."""
-    return _with_marker(marker_of(XdsSnapshot(position=position, resources=resources)), resources)
+    return _with_marker(
+        marker_of(XdsSnapshot(position=position, resources=resources_by_type)), resources_by_type
+    )
 
 
-def _with_marker(marker: Marker, resources: Mapping[str, Named]) -> XdsSnapshot:
-    with_marker = {**resources, ASSIGNMENT: {names.MARKER: write_marker(marker)}}
+def _with_marker(marker: Marker, resources_by_type: Mapping[str, Named]) -> XdsSnapshot:
+    with_marker = {**resources_by_type, ASSIGNMENT: {names.MARKER: write_marker(marker)}}
     return XdsSnapshot(position=marker.position, resources=with_marker)
 
 
 def _finish_snapshot(
-    position: Position, resources: Mapping[str, Named], previous: AssembledAssignment | None
+    position: Position, resources_by_type: Mapping[str, Named], previous: AssembledAssignment | None
 ) -> tuple[XdsSnapshot, Marker | None]:
     # A type that is absent now, such as SIDECAR, is a change too.
     if (
         previous is not None
-        and previous.snapshot.resources.keys() <= {*resources, ASSIGNMENT}
-        and all(by_name is previous.snapshot.of(type_url) for type_url, by_name in resources.items())
+        and previous.snapshot.resources.keys() <= {*resources_by_type, ASSIGNMENT}
+        and all(by_name is previous.snapshot.of(type_url) for type_url, by_name in resources_by_type.items())
     ):
         return XdsSnapshot(position=position, resources=previous.snapshot.resources), previous.marker
-    marker = marker_of(XdsSnapshot(position=position, resources=resources))
-    return _with_marker(marker, resources), marker
+    marker = marker_of(XdsSnapshot(position=position, resources=resources_by_type))
+    return _with_marker(marker, resources_by_type), marker
 
 
-def _split_hosts(translation: TranslationInput, cluster: ClusterName) -> Mapping[ServiceKey, VirtualHosts]:
+def _subset_split_hosts(
+    translation: TranslationInput, cluster: ClusterName
+) -> Mapping[ServiceKey, VirtualHosts]:
     return translation.splits.hosts_in(cluster) if translation.splits else {}
 
 
-def _served_by(catalog: Catalog, cluster: ClusterName) -> list[ServiceParts]:
+def _services_served_by(catalog: Catalog, cluster: ClusterName) -> list[ServiceParts]:
     """A forbidden cluster also rejects partners, and peers that still have older routes."""
     return [
         parts
         for key, parts in catalog.services.items()
-        if cluster in parts.exporters and not catalog.forbids(key, cluster)
+        if cluster in parts.exporting_clusters and not catalog.forbids(key, cluster)
     ]
 
 
 def _resources_without_endpoints(
-    catalog: Catalog, cluster: ClusterName, split_hosts: Mapping[ServiceKey, VirtualHosts], memo: Memo
+    catalog: Catalog, cluster: ClusterName, subset_split_hosts: Mapping[ServiceKey, VirtualHosts], memo: Memo
 ) -> dict[str, Named]:
     services = catalog.services.values()
-    exported = _served_by(catalog, cluster)
-    hosts = [split_hosts.get(key, parts.hosts) for key, parts in catalog.services.items()]
+    exported = _services_served_by(catalog, cluster)
+    hosts = [subset_split_hosts.get(key, parts.hosts) for key, parts in catalog.services.items()]
     service_security = [security for parts in services for security in parts.jwt_policies]
     public_security = [security for parts in services for security in parts.public_jwt_policies]
     telemetry = catalog.telemetry
@@ -268,20 +274,26 @@ def _resources_without_endpoints(
     if catalog.trust_bundles.fleet_pem_by_domain:
         plaintext = any(parts.service.accepts_plaintext for parts in exported)
         ingress_listener = listeners.build_ingress_listener(
-            cluster, catalog.gateway_ids, service_security, telemetry, catalog.partners, plaintext=plaintext
+            cluster,
+            catalog.gateway_spiffe_ids,
+            service_security,
+            telemetry,
+            catalog.partners,
+            plaintext=plaintext,
         )
         ingress_chains = [port.ingress_chains for parts in exported for port in parts.tcp_listeners]
         all_listeners.append(
             tcp_proxy.with_filter_chains(
-                ingress_listener, [tcp_proxy.wildcard_ingress_chain(catalog.gateway_ids), *ingress_chains]
+                ingress_listener,
+                [tcp_proxy.wildcard_ingress_chain(catalog.gateway_spiffe_ids), *ingress_chains],
             )
         )
         route_configs.append(
             virtual_hosts.build_ingress_routes(
-                [parts.hosts for parts in exported], cluster, catalog.gateway_ids
+                [parts.hosts for parts in exported], cluster, catalog.gateway_spiffe_ids
             )
         )
-    secrets = catalog.secrets
+    secrets = catalog.trust_secrets
     if catalog.identity is not None:
         domain = catalog.trust_bundles.trust_domains.get(cluster)
         secrets = {
@@ -307,16 +319,19 @@ def _resources_without_endpoints(
 
 
 def _envoy_clusters(
-    catalog: Catalog, cluster: ClusterName, exported: list[ServiceParts], security: list[ServiceSecurity]
+    catalog: Catalog,
+    cluster: ClusterName,
+    exported_services: list[ServiceParts],
+    jwt_policies: list[ServiceSecurity],
 ) -> list[Resource]:
     services = catalog.services.values()
     return [
-        *jwt_authn_rbac.build_jwks_clusters(security),
+        *jwt_authn_rbac.build_jwks_clusters(jwt_policies),
         *access_logs_metrics.collector_clusters(catalog.telemetry),
         *(parts.egress_cluster for parts in services),
-        *(parts.local_cluster for parts in exported),
-        *(subset.egress_cluster for parts in services for subset in parts.variants),
-        *(subset.local_cluster for parts in exported for subset in parts.variants),
+        *(parts.local_cluster for parts in exported_services),
+        *(subset.egress_cluster for parts in services for subset in parts.subset_and_port_parts),
+        *(subset.local_cluster for parts in exported_services for subset in parts.subset_and_port_parts),
         *(pinned_cluster for parts in services for pinned_cluster in parts.pinned_clusters),
         *catalog.shared_patches.added_clusters,
         *federation.egress_clusters(
@@ -332,7 +347,7 @@ def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> di
     exported = [
         (parts.service, _gateway_use(catalog, parts, cluster))
         for parts in catalog.services.values()
-        if cluster in parts.exporters
+        if cluster in parts.exporting_clusters
     ]
     resources = catalog.sidecars.resources(cluster, domain, exported, memo)
     return {SIDECAR: resources} if resources else {}
@@ -341,7 +356,7 @@ def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> di
 def _gateway_use(catalog: Catalog, parts: ServiceParts, cluster: ClusterName) -> GatewayUse:
     key = parts.service.key
     policy = catalog.routing[key].policy if key in catalog.routing else None
-    region = catalog.localities[cluster].region if cluster in catalog.localities else ""
+    region = catalog.locality_by_cluster[cluster].region if cluster in catalog.locality_by_cluster else ""
     if catalog.forbids(key, cluster) or (policy is not None and not policy.residency_allows(region, region)):
         return GatewayUse.REQUIRED
     if not parts.hosts.egress:
@@ -352,7 +367,7 @@ def _gateway_use(catalog: Catalog, parts: ServiceParts, cluster: ClusterName) ->
 
 
 def _findings(catalog: Catalog, cluster: ClusterName) -> tuple[str, ...]:
-    findings = (*catalog.findings, *catalog.unserved_findings, *map(str, catalog.patch_problems))
+    findings = (*catalog.problem_messages, *catalog.unserved_findings, *map(str, catalog.patch_problems))
     if catalog.trust_bundles.fleet_pem_by_domain or cluster in catalog.inputs.dns_only_clusters:
         return findings
     return (*findings, f"{cluster}: no ingress listener, because no trust bundle is available")

@@ -108,10 +108,10 @@ def _resources_to_check(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> dict[
         type_url: changed_resources(before[type_url], current[type_url]) for type_url in type_urls
     }
 
-    def also_check(type_url: str, names: Collection[str]) -> None:
+    def also_check(type_url: str, resource_names: Collection[str]) -> None:
         to_check[type_url] = {
             **to_check[type_url],
-            **{name: current[type_url][name] for name in names if name in current[type_url]},
+            **{name: current[type_url][name] for name in resource_names if name in current[type_url]},
         }
 
     also_check(ENDPOINT, [*to_check[CLUSTER], *removed[CLUSTER]])
@@ -121,13 +121,13 @@ def _resources_to_check(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> dict[
     return to_check
 
 
-def _check_clusters(snapshot: XdsSnapshot, to_check: Named) -> Iterator[str]:
-    if not to_check:
+def _check_clusters(snapshot: XdsSnapshot, resources_to_check: Named) -> Iterator[str]:
+    if not resources_to_check:
         return
     assigned = snapshot.of(ENDPOINT)
     secrets = _secret_names(snapshot)
     complete = _is_complete(snapshot)
-    for name, resource in to_check.items():
+    for name, resource in resources_to_check.items():
         traits = _read_traits(resource)
         if traits.uses_eds and name not in assigned and (complete or not is_local_cluster(name)):
             yield f"EnvoyCluster {name}: has no load assignment"
@@ -136,28 +136,28 @@ def _check_clusters(snapshot: XdsSnapshot, to_check: Named) -> Iterator[str]:
                 yield f"EnvoyCluster {name}: {match} refers to the missing secret {secret}"
 
 
-def _check_assignments(snapshot: XdsSnapshot, to_check: Named) -> Iterator[str]:
+def _check_assignments(snapshot: XdsSnapshot, resources_to_check: Named) -> Iterator[str]:
     clusters = snapshot.of(CLUSTER)
-    for name, resource in to_check.items():
+    for name, resource in resources_to_check.items():
         # The manager builds load assignments in parts and shares them. An agent's are large and its own.
         check = _check_shared_assignment if len(resource.parts) > 1 else _check_assignment
         yield from check(name, resource, clusters.get(name))
 
 
-def _check_assignment(name: str, resource: Resource, cluster: Resource | None) -> list[str]:
+def _check_assignment(envoy_cluster_name: str, resource: Resource, cluster: Resource | None) -> list[str]:
     cluster_names, parts, part_errors = zip(*_assignment_parts(resource), strict=True)
     groups = tuple(chain.from_iterable(parts))
     if cluster is None:
-        messages = [f"load assignment {name}: belongs to no EnvoyCluster"]
+        messages = [f"load assignment {envoy_cluster_name}: belongs to no EnvoyCluster"]
     else:
-        messages = list(_check_against_cluster(name, groups, _read_traits(cluster)))
+        messages = list(_check_against_cluster(envoy_cluster_name, groups, _read_traits(cluster)))
     # When protobuf merges parts, the last value of a singular field wins.
     last_name = next(filter(None, reversed(cluster_names)), "")
-    if last_name != name:
-        messages.append(f"load assignment {name}: has the mismatched cluster_name {last_name}")
+    if last_name != envoy_cluster_name:
+        messages.append(f"load assignment {envoy_cluster_name}: has the mismatched cluster_name {last_name}")
     if any(part_errors) or not _passes_quick_check(groups):
         errors = (*_check_priorities(groups), *_check_addresses(groups), *chain.from_iterable(part_errors))
-        messages += [f"load assignment {name}: {error}" for error in errors]
+        messages += [f"load assignment {envoy_cluster_name}: {error}" for error in errors]
     return messages
 
 
@@ -180,9 +180,11 @@ def _assignment_parts(resource: Resource) -> Sequence[_AssignmentPart]:
     )
 
 
-def _parse_assignment(body: bytes) -> _AssignmentPart:
-    message = endpoint_pb2.ClusterLoadAssignment.FromString(body)
-    groups = [_read_group(group.SerializeToString(deterministic=True)) for group in message.endpoints[:]]
+def _parse_assignment(serialised_assignment: bytes) -> _AssignmentPart:
+    message = endpoint_pb2.ClusterLoadAssignment.FromString(serialised_assignment)
+    groups = [
+        _read_locality_group(group.SerializeToString(deterministic=True)) for group in message.endpoints[:]
+    ]
     errors = [error for group in groups for error in group.errors]
     if message.HasField("policy"):
         errors.extend(_check_policy(message.policy))
@@ -214,15 +216,15 @@ def _passes_quick_check(groups: Groups) -> bool:
 class _EndpointSet(NamedTuple):
     """The owners and addresses of a locality's endpoints."""
 
-    peers: frozenset[str]
+    peer_labels: frozenset[str]
     addresses: tuple[bytes, ...]
     distinct_addresses: frozenset[bytes]
 
 
 @lru_cache(maxsize=1 << 14)
-def _endpoint_set(peers: frozenset[str], addresses: tuple[bytes, ...]) -> _EndpointSet:
+def _endpoint_set(peer_labels: frozenset[str], addresses: tuple[bytes, ...]) -> _EndpointSet:
     """Share one object across all weights and priorities of a locality, so that it stays in the CPU cache."""
-    return _EndpointSet(peers, addresses, frozenset(addresses))
+    return _EndpointSet(peer_labels, addresses, frozenset(addresses))
 
 
 class _LocalityGroup(NamedTuple):
@@ -236,12 +238,12 @@ class _LocalityGroup(NamedTuple):
 
 
 @lru_cache(maxsize=1 << 14)
-def _read_group(body: bytes) -> _LocalityGroup:
+def _read_locality_group(serialised_locality: bytes) -> _LocalityGroup:
     """Parse one locality. The result is cached, because all clusters' assignments share a few localities."""
-    group = endpoint_components_pb2.LocalityLbEndpoints.FromString(body)
+    group = endpoint_components_pb2.LocalityLbEndpoints.FromString(serialised_locality)
     endpoints = group.lb_endpoints[:]
     locality_key = (group.locality.region, group.locality.zone, group.locality.sub_zone)
-    owners = list(map(_peer, endpoints))
+    owners = list(map(_peer_label, endpoints))
     peers = frozenset(peer for peer in owners if peer is not None)
     addresses = (endpoint.endpoint.address.SerializeToString(deterministic=True) for endpoint in endpoints)
     return _LocalityGroup(
@@ -253,7 +255,7 @@ def _read_group(body: bytes) -> _LocalityGroup:
     )
 
 
-def _peer(endpoint: endpoint_components_pb2.LbEndpoint) -> str | None:
+def _peer_label(endpoint: endpoint_components_pb2.LbEndpoint) -> str | None:
     """Return the endpoint's owner: a peer's name, or the label for the local cluster."""
     if endpoint.endpoint.address.HasField("envoy_internal_address"):
         return None  # its internal listener has the transport socket
@@ -294,9 +296,9 @@ def _check_addresses(groups: Groups) -> Iterator[str]:
 
 
 def _check_locality(
-    locality: str,
+    locality_name: str,
     endpoints: Sequence[endpoint_components_pb2.LbEndpoint],
-    endpoint_peers: Sequence[str | None],
+    peer_labels: Sequence[str | None],
 ) -> Iterator[str]:
     weights = [
         endpoint.load_balancing_weight.value
@@ -304,18 +306,19 @@ def _check_locality(
         if endpoint.HasField("load_balancing_weight")
     ]
     if 0 in weights:
-        yield f"locality {locality}: an endpoint has weight 0"
+        yield f"locality {locality_name}: an endpoint has weight 0"
     if sum(weights) > MAX_WEIGHTS:
-        yield f"locality {locality}: weights of endpoints sum to {sum(weights)}, above {MAX_WEIGHTS}"
+        yield f"locality {locality_name}: weights of endpoints sum to {sum(weights)}, above {MAX_WEIGHTS}"
     draining = [
         endpoint.health_status == health_check_pb2.DRAINING
-        for endpoint, peer in zip(endpoints, endpoint_peers, strict=True)
+        for endpoint, peer in zip(endpoints, peer_labels, strict=True)
         if peer != LOCAL_ZONE  # local endpoints are replaced one by one
     ]
     if any(draining) and not all(draining):
         # Envoy does not count draining hosts, so the locality's other hosts get all of its load.
         yield (
-            f"locality {locality}: {sum(draining)} of {len(draining)} endpoints drain, which moves no traffic"
+            f"locality {locality_name}: {sum(draining)} of {len(draining)} endpoints drain, "
+            "which moves no traffic"
         )
 
 
@@ -344,15 +347,15 @@ class _ClusterSettings(NamedTuple):
 def _read_traits(resource: Resource) -> _ClusterSettings:
     """Parse an Envoy cluster. A peer's transport socket is shared by its services and is parsed once."""
     *common, specific = resource.parts
-    parts = [*map(_TRAITS.__getitem__, common), _traits_of(specific)]
+    parts = [*map(_TRAITS.__getitem__, common), _read_cluster_settings(specific)]
     uses_eds, secrets, peers, weighs, ejects, sets_limit = zip(*parts, strict=True)
     all_secrets = tuple(chain.from_iterable(secrets))
     all_peers = frozenset[str]().union(*peers)
     return _ClusterSettings(any(uses_eds), all_secrets, all_peers, any(weighs), any(ejects), any(sets_limit))
 
 
-def _traits_of(body: bytes) -> _ClusterSettings:
-    cluster = cluster_pb2.Cluster.FromString(body)
+def _read_cluster_settings(serialised_cluster: bytes) -> _ClusterSettings:
+    cluster = cluster_pb2.Cluster.FromString(serialised_cluster)
     sockets = cluster.transport_socket_matches[:]
     matches = [match.match.fields for match in sockets]
     outlier = cluster.outlier_detection
@@ -373,22 +376,31 @@ def _traits_of(body: bytes) -> _ClusterSettings:
     )
 
 
-_TRAITS = SizeBoundedMemo(_traits_of)
+_TRAITS = SizeBoundedMemo(_read_cluster_settings)
 
 
-def _check_against_cluster(name: str, groups: Groups, traits: _ClusterSettings) -> Iterator[str]:
+def _check_against_cluster(
+    envoy_cluster_name: str, groups: Groups, cluster_settings: _ClusterSettings
+) -> Iterator[str]:
     """Check a load assignment for anything that its Envoy cluster would reject or ignore."""
-    peers = {group.endpoints.peers for group in groups}
-    if not all(map(traits.peers_with_socket.issuperset, peers)):
-        local_owner = {LOCAL_ZONE} if is_local_cluster(name) else set()
-        for peer in sorted(frozenset[str]().union(*peers) - traits.peers_with_socket - local_owner):
+    peers = {group.endpoints.peer_labels for group in groups}
+    if not all(map(cluster_settings.peers_with_socket.issuperset, peers)):
+        local_owner = {LOCAL_ZONE} if is_local_cluster(envoy_cluster_name) else set()
+        for peer in sorted(frozenset[str]().union(*peers) - cluster_settings.peers_with_socket - local_owner):
             # Every request to this peer would be rejected.
-            yield f"load assignment {name}: no transport socket for peer {peer}"
+            yield f"load assignment {envoy_cluster_name}: no transport socket for peer {peer}"
     priorities = {group.priority for group in groups}
-    if len(priorities) < len(groups) and not traits.weighs_localities:
-        yield f"EnvoyCluster {name}: ignores the weights of localities"
-    if len(priorities) > 1 and traits.has_outlier_detection and not traits.sets_ejection_limit:
-        yield f"EnvoyCluster {name}: may not eject every endpoint, so failing ones keep their traffic"
+    if len(priorities) < len(groups) and not cluster_settings.weighs_localities:
+        yield f"EnvoyCluster {envoy_cluster_name}: ignores the weights of localities"
+    if (
+        len(priorities) > 1
+        and cluster_settings.has_outlier_detection
+        and not cluster_settings.sets_ejection_limit
+    ):
+        yield (
+            f"EnvoyCluster {envoy_cluster_name}: may not eject every endpoint, so failing "
+            "ones keep their traffic"
+        )
 
 
 def _check_listeners(snapshot: XdsSnapshot) -> Iterator[str]:
@@ -409,9 +421,9 @@ def _check_listeners(snapshot: XdsSnapshot) -> Iterator[str]:
         yield f"route configuration {route}: no listener refers to it"
 
 
-def _check_routes(snapshot: XdsSnapshot, to_check: Named) -> Iterator[str]:
-    cluster_names = set(snapshot.of(CLUSTER) if to_check else ())
-    for name, resource in to_check.items():
+def _check_routes(snapshot: XdsSnapshot, resources_to_check: Named) -> Iterator[str]:
+    cluster_names = set(snapshot.of(CLUSTER) if resources_to_check else ())
+    for name, resource in resources_to_check.items():
         hosts = read_outlines(resource)
         listed = [domain for host in hosts for domain in host.listed_domains]
         if len(set(listed)) < len(listed):
@@ -424,25 +436,25 @@ def _check_routes(snapshot: XdsSnapshot, to_check: Named) -> Iterator[str]:
                     yield (f"route configuration {name}: {host.name} routes to the missing cluster {cluster}")
 
 
-def _check_secrets(to_check: Named) -> Iterator[str]:
-    for name, resource in to_check.items():
+def _check_secrets(resources_to_check: Named) -> Iterator[str]:
+    for name, resource in resources_to_check.items():
         secret = secret_pb2.Secret.FromString(resource.body)
         custom = secret.validation_context.custom_validator_config
         if secret.HasField("validation_context") and not custom.typed_config.value:
             yield f"secret {name}: validates nothing and would close every connection"
 
 
-def _tls_secrets(config: any_pb2.Any) -> tuple[str, ...]:
-    return _secret_names_in(config.type_url, config.value)
+def _tls_secrets(socket_config: any_pb2.Any) -> tuple[str, ...]:
+    return _secret_names_in(socket_config.type_url, socket_config.value)
 
 
 @lru_cache(maxsize=1 << 12)
-def _secret_names_in(type_url: str, body: bytes) -> tuple[str, ...]:
+def _secret_names_in(type_url: str, serialised_tls_context: bytes) -> tuple[str, ...]:
     """Return a transport socket's secret names. Cached, because a peer's services share its socket."""
     names: list[str] = []
     for context_type in (tls_pb2.UpstreamTlsContext, tls_pb2.DownstreamTlsContext):
         if type_url.endswith(f"/{context_type.DESCRIPTOR.full_name}"):
-            common = context_type.FromString(body).common_tls_context
+            common = context_type.FromString(serialised_tls_context).common_tls_context
             pairs = common.tls_certificate_sds_secret_configs
             names += [pair.name for pair in pairs if not is_external_sds_secret(pair)]
             if common.HasField("validation_context_sds_secret_config"):

@@ -203,7 +203,9 @@ def merge(cluster: str, before: AssembledAssignment, after: AssembledAssignment)
     services = {
         key: (LocalEndpoint(address="10.0.0.1", port=80),) for key in after.translation.catalog.services
     }
-    gateway = LocalGateway(name=cluster, address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3)
+    gateway = LocalGateway(
+        name=cluster, bind_address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3
+    )
     keys = GatewayKeys(certificate_chain=b"", private_key=b"")
     start = time.process_time()
     filled = add_local_endpoints(before.snapshot, services)

@@ -353,7 +353,7 @@ def silent_loss_ratios(trials: Sequence[Trial]) -> dict[str, float]:
 def ratios() -> dict[str, float]:
     if reason := partition_unsupported_reason():
         raise LabError(reason)
-    configure_logging("error", json=False)
+    configure_logging("error", use_json=False)
     trials: list[Trial] = []
     asyncio.run(run(["frozen", "link"] * 4, 5, trials))
     print(*table(trials), sep="\n")
@@ -381,7 +381,7 @@ def parse_arguments() -> argparse.Namespace:
 def main() -> int:
     """Print the table. Exit with 1 if a trial was incomplete."""
     given, on = parse_arguments(), machine()
-    configure_logging("error", json=False)
+    configure_logging("error", use_json=False)
     counts = {name: given.trials or FAULTS[name].trials for name in given.faults}
     if "link" in counts and (reason := partition_unsupported_reason()):
         print(f"Skipping the link fault: {reason}")

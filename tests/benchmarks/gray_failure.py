@@ -16,19 +16,19 @@ from pathlib import Path
 
 from gtm.lab.demo.gray_failure import GrayFailureResult, measure_gray_failure
 from gtm.lab.demo.observer import Observer
-from gtm.lab.demo.runner import Stage
+from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.lab import Lab
 from gtm.telemetry.log import configure_logging
 
 SYMPTOMS, ACTIONS = ("errors", "latency"), ("shift", "alert")
 COLUMNS = {
-    "impaired after (s)": lambda run: run.detected_s,
-    "trickle after (s)": lambda run: run.shifted_s,
+    "impaired after (s)": lambda run: run.detected_after_s,
+    "trickle after (s)": lambda run: run.shifted_after_s,
     "gateway share (%)": lambda run: 100 * run.during_fault.gateway_share,
     "DNS share (%)": lambda run: 100 * run.during_fault.dns_share,
-    "failed (%)": lambda run: 100 * run.during_fault.failed_share,
-    "median (ms)": lambda run: run.during_fault.median_ms,
-    "back after (s)": lambda run: run.returned_s,
+    "failed (%)": lambda run: 100 * run.during_fault.failed_fraction,
+    "median (ms)": lambda run: run.during_fault.median_latency_ms,
+    "back after (s)": lambda run: run.failback_after_s,
 }
 
 
@@ -39,7 +39,7 @@ async def measure(symptom, action) -> GrayFailureResult:
             observing = asyncio.create_task(observer.run())
             try:
                 return await measure_gray_failure(
-                    Stage(lab, observer.observations, print), "ap", symptom, action
+                    DemoRunner(lab, observer.observations, print), "ap", symptom, action
                 )
             finally:
                 observing.cancel()

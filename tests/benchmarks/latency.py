@@ -428,7 +428,7 @@ async def run(services: int, rounds: int, crowd: Crowd | None, twins: bool) -> S
 
 def ratios() -> dict[str, float]:
     """Compare the time to the first rerouted request beside 1,000 services in 100 clusters and without."""
-    configure_logging("warning", json=False)
+    configure_logging("warning", use_json=False)
     found = []
     for crowd in (None, Crowd.parse("1000x97")):
         samples = asyncio.run(run(10, 10, crowd, twins=False))
@@ -455,7 +455,7 @@ def main() -> int:
     beside.add_argument("--crowd", type=Crowd.parse, help="services x clusters beside the lab")
     parser.add_argument("--json", type=Path, help="write the figures there, too")
     given = parser.parse_args()
-    configure_logging("warning", json=False)
+    configure_logging("warning", use_json=False)
     on = machine()
     samples = asyncio.run(run(given.services, given.rounds, given.crowd, given.all))
     figures = report(samples, on, given.services, given.rounds)

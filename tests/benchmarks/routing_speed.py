@@ -21,7 +21,7 @@ from gtm.model.document import ClusterLimitsPart
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ClusterLedger, Withdrawal
 from gtm.model.world import World
-from gtm.routing.compute import PlanMemory, Replanned, replan
+from gtm.routing.compute import PlanMemory, ReplanResult, replan
 from gtm.routing.simulation.cluster_load import plan_loads
 from gtm.routing.simulation.impact import Outlook, forecast_baseline, forecast_from_baseline
 from gtm.routing.simulation.scenarios import without_clusters
@@ -107,7 +107,7 @@ def _removal(memory: PlanMemory, world: World, *, at_once: bool) -> tuple[float,
     return min(took for _, took in results), len(results[0][0].changed_services)
 
 
-def _forecast(planned: Replanned, world: World) -> float:
+def _forecast(planned: ReplanResult, world: World) -> float:
     """What `gtm whatif --each` takes for each cluster: the mean of some."""
     now = forecast_baseline(world, planned.plan)
 
@@ -136,7 +136,7 @@ def _timed(work: Callable[[], Result]) -> tuple[Result, float]:
     return result, (time.process_time() - started) * 1000
 
 
-def _some(memory: PlanMemory, world: World, count: int, turn: int) -> Replanned:
+def _some(memory: PlanMemory, world: World, count: int, turn: int) -> ReplanResult:
     return replan(memory, _sicken(world, count, turn))
 
 

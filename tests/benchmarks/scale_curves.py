@@ -100,7 +100,7 @@ def main() -> None:
     clusters, services = sorted(set(given.clusters)), sorted(set(given.services))
     if min(len(clusters), len(services)) < 2:
         parser.error("a sweep needs at least two sizes")
-    if not 2 <= given.exporters <= min(clusters[0], given.base[0]):
+    if not 2 <= given.exporting_clusters <= min(clusters[0], given.base[0]):
         parser.error("--exporters must be between 2 and the smallest number of clusters")
     sweeps = {
         "clusters": {count: (count, given.base[1]) for count in clusters},
@@ -111,9 +111,9 @@ def main() -> None:
     found = {}
     for point in points:
         with ProcessPoolExecutor(1, get_context("fork")) as pool:
-            found[point] = pool.submit(measure, *point, given.exporters).result()
+            found[point] = pool.submit(measure, *point, given.exporting_clusters).result()
         print(f"{point[0]} x {point[1]}: {json.dumps(found[point])}", file=sys.stderr)
-    print(f"Columns are clusters x services. Each service runs in {given.exporters} clusters.")
+    print(f"Columns are clusters x services. Each service runs in {given.exporting_clusters} clusters.")
     print(f"xDS figures are estimated from {SAMPLED_CLUSTERS} clusters' assignments.")
     for axis, sweep in sweeps.items():
         curve = {count: found[point] for count, point in sweep.items()}
@@ -222,7 +222,7 @@ def _plan(before: Cycle, values: Mapping[str, bytes]) -> Cycle:
     cycle = next_cycle(before, _fold(before.world, values))
     if cycle.writes:
         affects_data_planes(before, cycle)
-    if cycle.digest != before.digest:
+    if cycle.plan_digest != before.plan_digest:
         is_small_step(before, cycle)
     return cycle
 

@@ -237,7 +237,7 @@ async def run(
 
 
 def _run_and_print(**options) -> dict[str, float]:
-    configure_logging("error", json=False)
+    configure_logging("error", use_json=False)
     tune_interpreter_for_latency()
     release = options.get("release", CURRENT).name
     print(f"release {release}, managers: {options.get('managers', 1)}, load {os.getloadavg()[0]:.1f}")

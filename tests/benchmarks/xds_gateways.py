@@ -117,7 +117,7 @@ def main() -> int:
     parser.add_argument("--gateways", type=int, default=20)
     parser.add_argument("--changes", type=int, default=20)
     chosen = parser.parse_args()
-    configure_logging("error", json=False)
+    configure_logging("error", use_json=False)
     print(f"{chosen.gateways} gateways, {chosen.changes} changes, load {os.getloadavg()[0]:.1f}")
     with tempfile.TemporaryDirectory(prefix="gtm-gateways-") as folder:
         moves = asyncio.run(measure(Path(folder), chosen.gateways, chosen.changes))

@@ -47,7 +47,7 @@ def large_target(size: Size, folder: Path) -> XdsSnapshot:
     return build_gateway_snapshot(
         add_local_endpoints(made.snapshot, services),
         LocalGateway(
-            name=cluster, address="127.0.88.1", egress_port=15001, ingress_port=15443, public_port=15080
+            name=cluster, bind_address="127.0.88.1", egress_port=15001, ingress_port=15443, public_port=15080
         ),
         GatewayKeys(certificate_chain=own.chain_pem, private_key=own.key_pem),
     )

@@ -66,7 +66,7 @@ class Fleet(Lab):
     ready_timeout_s = DEADLINE_S
 
     def __init__(self, folder: Path, progress: Callable[[str], None]) -> None:
-        super().__init__(folder, progress, sidecars=True)
+        super().__init__(folder, progress, enable_sidecars=True)
         pick = FreePorts()
         self.backends = {}
         for cluster in self.topology.clusters:
@@ -255,7 +255,7 @@ class Fleet(Lab):
         if name in addresses:
             await wait_until(lambda: fetch(f"http://{addresses[name]}/readyz"), name)
         else:
-            member = next(member for member in self.topology.etcd if member.name == name)
+            member = next(member for member in self.topology.etcd_members if member.name == name)
             await wait_until(lambda: _accepts(member.address, member.client_port), name)
         if name.startswith("agent-"):
             for gateway in self.topology.cluster(name.removeprefix("agent-")).gateways:

@@ -179,7 +179,7 @@ async def restart_manager(scene: Scene) -> None:
 
 
 async def restart_etcd(scene: Scene) -> None:
-    await _restart(scene, [member.name for member in scene.fleet.topology.etcd])
+    await _restart(scene, [member.name for member in scene.fleet.topology.etcd_members])
 
 
 async def _restart(scene: Scene, candidates: list[str]) -> None:

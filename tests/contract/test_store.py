@@ -58,7 +58,7 @@ async def test_a_listing_holds_what_was_committed_sorted_and_with_its_revisions(
     ]
     assert listing.revision == second.revision
     assert listing.cluster_id == first.cluster_id != 0
-    assert not listing.regressed
+    assert not listing.history_regressed
 
 
 async def test_a_prefix_limits_listing_following_and_deleting(store: Store) -> None:
@@ -180,7 +180,7 @@ async def test_history_that_was_compacted_means_a_new_listing(
     async with asyncio.timeout(90), aclosing(store.follow(after_revision=made[0].revision)) as items:
         listing = await anext(items)
         assert isinstance(listing, Listing)
-        assert not listing.regressed
+        assert not listing.history_regressed
         assert [entry.value for entry in listing.entries] == [b"4"]
         last = await store.commit([], [Put("k", b"5")])
         assert await anext(items) == Batch((Change("k", b"5", last.revision),), last.revision)
@@ -243,7 +243,7 @@ async def test_reachable_follows_the_last_exchange(store: Store) -> None:
 
 async def test_members_are_the_processes_of_the_store(opened: tuple[Store, EtcdCluster | None]) -> None:
     store, etcd = opened
-    assert [member.host for member in await store.members()] == (["127.0.0.1"] if etcd else [])
+    assert [member.peer_host for member in await store.members()] == (["127.0.0.1"] if etcd else [])
 
 
 async def test_closing_ends_the_followers_waiting(store: Store) -> None:

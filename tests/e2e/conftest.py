@@ -11,7 +11,7 @@ import pytest
 import pytest_asyncio
 
 from gtm.lab.lab import Lab
-from gtm.lab.process import marked_pids
+from gtm.lab.process import lab_process_pids
 from tests.e2e.world import World
 from tests.support import exits
 from tests.support.command import Command
@@ -63,9 +63,9 @@ async def lab() -> AsyncIterator[World]:
         for ended in running.processes.unexpected_exits:
             exits.record(ended)
         token = running.processes._token
-    assert not await asyncio.to_thread(marked_pids, token)
+    assert not await asyncio.to_thread(lab_process_pids, token)
     assert not folder.exists()
-    assert not running.paths.data.exists()
+    assert not running.paths.data_dir.exists()
     assert shared_memory() <= before
 
 

@@ -49,15 +49,15 @@ from tests.support.waiting import until_answered
 
 JOB_RUNS_PER_LIFETIME = 30
 MANAGER_JOB = RenewalSettings(
-    ca_secret="gtm-ca",
-    identity_secrets=("gtm-manager-identity", "gtm-etcd-identity", "gtm-operator-identity", "gtm-root"),
-    manager_secret="gtm-manager-identity",
+    ca_secret_name="gtm-ca",
+    identity_secret_names=("gtm-manager-identity", "gtm-etcd-identity", "gtm-operator-identity", "gtm-root"),
+    manager_secret_name="gtm-manager-identity",
 )
 AGENT_JOB = RenewalSettings(
-    ca_secret="edge-ca",
-    identity_secrets=("edge-cluster", "edge-gateway"),
-    agent_secret="edge-control",
-    control_ca_secret="edge-control-ca",
+    ca_secret_name="edge-ca",
+    identity_secret_names=("edge-cluster", "edge-gateway"),
+    agent_secret_name="edge-control",
+    control_ca_secret_name="edge-control-ca",
 )
 
 
@@ -73,7 +73,7 @@ class Kubelet:
         self._store = store
         self._directories = {
             SecretRef(AWAY, name): files.directory
-            for name, files in zip(MANAGER_JOB.identity_secrets, site_files, strict=True)
+            for name, files in zip(MANAGER_JOB.identity_secret_names, site_files, strict=True)
         }
         for cluster in (HOME, AWAY):
             for role in ("control", "cluster", "gateway"):
@@ -175,7 +175,7 @@ async def run_jobs(consumers, store, lifetime, errors):
 async def pass_lifetimes(consumers, store, domains, count):
     world = consumers.world
     for number in range(1, count + 1):
-        ends_at = time.monotonic() + domains[0].lifetime.total_seconds()
+        ends_at = time.monotonic() + domains[0].identity_lifetime.total_seconds()
         if number == count // 5 + 1:
             await rotate_roots(domains, store, consumers, report, timeout_s=120)
         await asyncio.sleep(ends_at - time.monotonic())
@@ -199,7 +199,7 @@ async def run(lifetime, count):
         world = await create_world(stack, pki, ProcessTable(token))
         consumers = LabConsumers(world, kubelet, asyncio.Lock())
         async with asyncio.TaskGroup() as group:
-            jobs = run_jobs(consumers, store, domains[0].lifetime, outcome.faults)
+            jobs = run_jobs(consumers, store, domains[0].identity_lifetime, outcome.faults)
             tasks = [group.create_task(kubelet.run()), group.create_task(jobs)]
             await start_world(world)
             report("the load begins")

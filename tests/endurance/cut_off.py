@@ -20,7 +20,7 @@ from pathlib import Path
 import aiohttp
 import msgspec
 
-from gtm.lab.load import EgressCaller, Load, LoadConfig, Request
+from gtm.lab.load import EgressCaller, LoadConfig, LoadGenerator, Request
 from tests.endurance.world import AWAY, GATEWAYS, HOME, World, is_whole, running_world
 from tests.support.gateway_world import service_document
 from tests.support.waiting import until_answered
@@ -85,7 +85,7 @@ async def send_load(world: World, records: Path, per_second: float) -> None:
         records=str(records),
     )
     with records.open("a") as lines:
-        await Load(config, lines).run()
+        await LoadGenerator(config, lines).run()
 
 
 async def _play(world: World, began: float, cut_off_s: float, outcome: Outcome, say: Say) -> None:

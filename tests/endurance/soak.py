@@ -130,7 +130,7 @@ class Soak:
         await self.maintenance.step()
         with suppress(Compacted):  # removes nothing, and returns when earlier compactions have finished
             barrier = etcdrpc.CompactionRequest(revision=0, physical=True)
-            await self.stage.store.pool.request("Compact", barrier, repeatable=True)
+            await self.stage.store.pool.request("Compact", barrier, is_idempotent=True)
         cpu_s = self.manager_cpu_s()
         while self.changes < changes_by_end:
             await self.change()

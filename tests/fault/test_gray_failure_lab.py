@@ -14,4 +14,4 @@ async def test_a_failing_cluster_is_reduced_to_a_trickle_and_returns():
     during = (await measure("errors", "shift")).during_fault
     assert during.gateway_share <= MAX_SHARE, during
     assert during.dns_share <= MAX_SHARE, during
-    assert during.failed_share < MAX_FAILED_SHARE, during
+    assert during.failed_fraction < MAX_FAILED_SHARE, during

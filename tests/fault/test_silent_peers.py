@@ -29,7 +29,9 @@ async def test_a_frozen_client_is_found_out_by_its_silence() -> None:
     await manager.start()
     client = await asyncio.create_subprocess_exec(sys.executable, "-c", CLIENT, manager.target)
     try:
-        await manager.statuses.until("eu", lambda status: len(status.synced_versions) == len(PUSH_ORDER))
+        await manager.statuses.until(
+            "eu", lambda status: len(status.synced_version_by_type) == len(PUSH_ORDER)
+        )
         client.send_signal(signal.SIGSTOP)
         # At most 15 s until the next ping, plus its 30 s timeout. The default timeout of gRPC is 60 s.
         await until(lambda: not manager.statuses.latest["eu"].connected, 55.0)

@@ -116,7 +116,7 @@ async def test_those_that_wait_for_a_frozen_member_turn_from_it_once() -> None:
         registry = CollectorRegistry()
         frozen, endpoints = await _follower_first(etcd)
         links = EtcdChannelPool(EtcdOptions(endpoints, request_timeout_s=20), registry)
-        read = partial(links.request, "Range", etcdrpc.RangeRequest(key=b"k"), repeatable=True)
+        read = partial(links.request, "Range", etcdrpc.RangeRequest(key=b"k"), is_idempotent=True)
         await read()
         assert links.preferred_index("requests") == 0
         frozen.stop()

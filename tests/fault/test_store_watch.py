@@ -120,7 +120,7 @@ async def test_a_compaction_past_the_followers_revision_means_a_new_listing() ->
             proxy.refuse = False
             listing = await waiting
             assert isinstance(listing, Listing)
-            assert not listing.regressed
+            assert not listing.history_regressed
             assert (listing.revision, len(listing.entries)) == (revisions[-1], 3)
             later = await _write(direct, 3)
             assert [batch.revision for batch in await _batches(items, later[-1])] == later

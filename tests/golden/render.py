@@ -145,8 +145,13 @@ def localize(assignment, section):
         for name, endpoints in section["endpoints"].items()
     }
     placeholders = GatewayKeys(certificate_chain=b"certificate", private_key=b"key")
-    port_fields = {"egress": "egress_port", "ingress": "ingress_port", "public": "public_port"}
-    listen = {port_fields.get(key, key): value for key, value in section["listen"].items()}
+    field_by_key = {
+        "address": "bind_address",
+        "egress": "egress_port",
+        "ingress": "ingress_port",
+        "public": "public_port",
+    }
+    listen = {field_by_key.get(key, key): value for key, value in section["listen"].items()}
     snapshot = build_gateway_snapshot(
         add_local_endpoints(assignment, services), LocalGateway(**listen), placeholders
     )

@@ -151,15 +151,17 @@ def test_step_by_step_is_as_from_nothing(world: World, changes: list[list[Change
             )
             assert stepped.snapshot.digest() == whole.snapshot.digest()
             assert {t: dict(n) for t, n in stepped.snapshot.resources.items()} == whole.snapshot.resources
-            assert stepped.findings == whole.findings
+            assert stepped.problem_messages == whole.problem_messages
             for type_url, message in ((ENDPOINT, ClusterLoadAssignment), (ROUTE, RouteConfiguration)):
                 for made in whole.snapshot.of(type_url).values():
                     assert message.FromString(made.body).SerializeToString(deterministic=True) == made.body
             for ways in edition.service_peers.values():
                 # Who shares an address takes the long way to the same localities.
-                found = serialised_localities(ways, cluster, edition.catalog.localities)
+                found = serialised_localities(ways, cluster, edition.catalog.locality_by_cluster)
                 assert found == serialised_localities(
-                    replace_value(ways, has_duplicate_addresses=True), cluster, edition.catalog.localities
+                    replace_value(ways, has_duplicate_addresses=True),
+                    cluster,
+                    edition.catalog.locality_by_cluster,
                 )
             known = before.snapshot if before else None
             assert check_snapshot(stepped.snapshot, known) == check_snapshot(whole.snapshot) == []
@@ -179,16 +181,16 @@ def _held(catalog: Catalog) -> list[object]:
             each.public_jwt_policies,
             each.tcp_listeners,
             each.patches,
-            [one.egress_cluster for one in each.variants],
+            [one.egress_cluster for one in each.subset_and_port_parts],
         )
         for each in catalog.services.values()
     ]
     return [
         *services,
-        catalog.findings,
+        catalog.problem_messages,
         catalog.patch_problems,
         catalog.telemetry,
-        catalog.secrets,
+        catalog.trust_secrets,
         catalog.unserved_findings,
     ]
 

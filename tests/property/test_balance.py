@@ -121,15 +121,15 @@ def test_the_plan_costs_no_more_than_greedy_spill(
     if found is None:
         return
     instance = found.instance
-    flows = np.zeros(instance.cost.shape, dtype=np.int64)
+    flows = np.zeros(instance.arc_costs.shape, dtype=np.int64)
     left = (
-        instance.step_widths[:, 0].copy()
+        instance.cost_step_capacities[:, 0].copy()
         if len(instance.step_costs) < 20
-        else instance.step_widths[:, :20].sum(axis=1)
+        else instance.cost_step_capacities[:, :20].sum(axis=1)
     )
-    for source, supply in enumerate(instance.supply.tolist()):
-        for cluster in np.argsort(instance.cost[source], kind="stable").tolist():
-            taken = min(supply, int(left[cluster])) if instance.cost[source, cluster] >= 0 else 0
+    for source, supply in enumerate(instance.supply_by_source.tolist()):
+        for cluster in np.argsort(instance.arc_costs[source], kind="stable").tolist():
+            taken = min(supply, int(left[cluster])) if instance.arc_costs[source, cluster] >= 0 else 0
             flows[source, cluster] += taken
             left[cluster] -= taken
             supply -= taken

@@ -13,7 +13,7 @@ from gtm.model.document import CapacityPart, GlobalService
 from gtm.model.ids import Position
 from gtm.model.world import World
 from gtm.routing.compute import PlanMemory, replan
-from gtm.routing.simulation.scenarios import apply_facts
+from gtm.routing.simulation.scenarios import apply_ledger_writes
 from tests.property.test_balance import load
 from tests.support.effort import tries
 from tests.support.fleet_records import WEB, report
@@ -61,7 +61,7 @@ def settled(now: World, memory: PlanMemory | None) -> tuple[World, PlanMemory]:
         memory = found.memory
         if not found.writes:
             break
-        now = apply_facts(now, found.writes)
+        now = apply_ledger_writes(now, found.writes)
     return now.evolve(position=Position(1, 1)), memory
 
 

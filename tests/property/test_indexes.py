@@ -13,7 +13,7 @@ from gtm.model.document.istio.destination_rule import host_match_rank, index_rul
 from gtm.model.document.istio.mixer_quota import QuotaSpecBinding
 from gtm.model.document_base import DocumentBase
 from gtm.policy.translate.authorization import by_target, selects_service
-from gtm.policy.translate.mixer_quota import binds, read_mixer
+from gtm.policy.translate.mixer_quota import binds_service, read_mixer
 from gtm.xds.patches.patch import Patch, index_patches, patch_target_of, scope_of
 from tests.support.effort import tries
 
@@ -93,7 +93,10 @@ _BOUND = _mapping(name=_NAME, namespace=_NAMESPACE) | _mapping(service=_HOST)
 )
 def test_bindings_by_name(services: list[GlobalService], bindings: list[QuotaSpecBinding]) -> None:
     _check(
-        read_mixer(bindings).bindings_by_service, services, bindings, lambda one, binding: binds(binding, one)
+        read_mixer(bindings).bindings_by_service,
+        services,
+        bindings,
+        lambda one, binding: binds_service(binding, one),
     )
 
 
@@ -112,7 +115,14 @@ _PATCHES = (st.sampled_from(["", "shop/a"]) | _HOST).map(
 )
 def test_patches_by_subject(services: list[GlobalService], filters: list[EnvoyFilter]) -> None:
     patches = [
-        Patch(document=each.key, content_hash="", index=0, scope=scope_of(each), config=config, value=None)
+        Patch(
+            document=each.key,
+            content_hash="",
+            index_in_document=0,
+            scope=scope_of(each),
+            config=config,
+            value=None,
+        )
         for each in filters
         for config in each.spec.config_patches
     ]

@@ -11,7 +11,7 @@ from gtm.model.security import (
     AccessPolicy,
     All,
     AnyOf,
-    Check,
+    AttributeMatch,
     Condition,
     Not,
     RequestAttribute,
@@ -20,16 +20,16 @@ from gtm.model.security import (
 from gtm.xds.resources.names import CALLER_HEADER
 
 OF_CALLER = (
-    Check(RequestAttribute.HEADER, "present", "", (CALLER_HEADER,)),
-    Check(RequestAttribute.IDENTITY, "prefix", "spiffe://a"),
-    Check(RequestAttribute.PEER_ADDRESS, "exact", "10.0.0.0/8"),
-    Check(RequestAttribute.HEADER, "exact", "eu", ("x-gtm-source",)),
+    AttributeMatch(RequestAttribute.HEADER, "present", "", (CALLER_HEADER,)),
+    AttributeMatch(RequestAttribute.IDENTITY, "prefix", "spiffe://a"),
+    AttributeMatch(RequestAttribute.PEER_ADDRESS, "exact", "10.0.0.0/8"),
+    AttributeMatch(RequestAttribute.HEADER, "exact", "eu", ("x-gtm-source",)),
 )
 OF_REQUEST = (
-    Check(RequestAttribute.PATH, "prefix", "/admin"),
-    Check(RequestAttribute.HEADER, "exact", "red", ("x-team",)),
-    Check(RequestAttribute.CLAIM, "exact", "ann", ("sub",)),
-    Check(RequestAttribute.CLIENT_ADDRESS, "exact", "10.0.0.0/8"),
+    AttributeMatch(RequestAttribute.PATH, "prefix", "/admin"),
+    AttributeMatch(RequestAttribute.HEADER, "exact", "red", ("x-team",)),
+    AttributeMatch(RequestAttribute.CLAIM, "exact", "ann", ("sub",)),
+    AttributeMatch(RequestAttribute.CLIENT_ADDRESS, "exact", "10.0.0.0/8"),
 )
 CALLERS = [set(each) for count in range(len(OF_CALLER) + 1) for each in combinations(OF_CALLER, count)]
 
@@ -43,8 +43,8 @@ CONDITIONS = st.recursive(st.sampled_from(OF_CALLER + OF_REQUEST), _nested, max_
 POLICIES = st.lists(st.builds(AccessPolicy, st.just("one"), CONDITIONS), max_size=2).map(tuple)
 
 
-def fits(condition: Condition, true: set[Check]) -> bool:
-    if isinstance(condition, Check):
+def fits(condition: Condition, true: set[AttributeMatch]) -> bool:
+    if isinstance(condition, AttributeMatch):
         return condition in true
     if isinstance(condition, Not):
         return not fits(condition.condition, true)
@@ -56,8 +56,8 @@ def admission(held: ServiceSecurity) -> Condition:
     return All((allowed, *(Not(each.condition) for each in held.deny)))
 
 
-def signs(condition: Condition, sign: int = 1) -> Iterator[tuple[Check, int]]:
-    if isinstance(condition, Check):
+def signs(condition: Condition, sign: int = 1) -> Iterator[tuple[AttributeMatch, int]]:
+    if isinstance(condition, AttributeMatch):
         yield condition, sign
     elif isinstance(condition, Not):
         yield from signs(condition.condition, -sign)
@@ -68,7 +68,7 @@ def signs(condition: Condition, sign: int = 1) -> Iterator[tuple[Check, int]]:
 
 @given(POLICIES, st.none() | POLICIES, st.sets(st.sampled_from(OF_REQUEST)))
 def test_a_request_passes_if_some_caller_would_get_in_with_it(
-    deny: tuple[AccessPolicy, ...], allow: tuple[AccessPolicy, ...] | None, asked: set[Check]
+    deny: tuple[AccessPolicy, ...], allow: tuple[AccessPolicy, ...] | None, asked: set[AttributeMatch]
 ) -> None:
     held = ServiceSecurity(deny=deny, allow=allow)
     ingress, egress = admission(held), admission(held.for_unknown_caller())

@@ -5,7 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gtm.xds.phased_updates.phases import PhaseState
-from gtm.xds.phased_updates.route_tables import read_table
+from gtm.xds.phased_updates.route_tables import parse_route_config
 from gtm.xds.resource import CLUSTER, ENDPOINT, PUSH_ORDER, ROUTE, XdsSnapshot
 from tests.support.effort import tries
 from tests.support.phase_model import SIDES, Gateway, Run, Service, target
@@ -86,7 +86,7 @@ def test_routes_never_dangle_and_everything_ends_at_the_target(
     assert done.next_step_at_s is None
     bodies_equal(done.snapshot_to_publish, run.wanted)
     for side in SIDES:
-        assert run.gateway.hosts(side) == set(read_table(run.wanted.of(ROUTE)[side]).hosts)
+        assert run.gateway.hosts(side) == set(parse_route_config(run.wanted.of(ROUTE)[side]).hosts)
     assert not run.gateway.dangling()
 
 
@@ -97,13 +97,13 @@ def test_a_service_wanted_throughout_and_held_is_never_taken_away(
 ) -> None:
     run = Run(wanted=first)
     run.settle()
-    always = {side: set(read_table(first.of(ROUTE)[side]).hosts) for side in SIDES}
+    always = {side: set(parse_route_config(first.of(ROUTE)[side]).hosts) for side in SIDES}
     for kind, value in story:
         if kind == "gateway restarts":
             continue
         apply(run, kind, value)
         for side in SIDES:
-            always[side] &= set(read_table(run.wanted.of(ROUTE)[side]).hosts)
+            always[side] &= set(parse_route_config(run.wanted.of(ROUTE)[side]).hosts)
             assert always[side] <= run.gateway.hosts(side), kind
         run.step()
 
@@ -123,7 +123,7 @@ def test_an_agent_that_starts_anew_beside_a_running_gateway_settles(
 
 def consistent(published: XdsSnapshot) -> None:
     for resource in published.of(ROUTE).values():
-        table = read_table(resource)
+        table = parse_route_config(resource)
         assert table.clusters <= published.of(CLUSTER).keys()
         assert table.clusters <= published.of(ENDPOINT).keys()
         domains = [domain for host in table.hosts.values() for domain in host.domains]

@@ -13,7 +13,7 @@ from gtm.model.ids import Position, ServiceKey
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.simulation.impact import forecast_baseline, forecast_from_baseline
-from gtm.routing.simulation.scenarios import apply_facts, settle_ledgers, without_clusters
+from gtm.routing.simulation.scenarios import apply_ledger_writes, settle_ledgers, without_clusters
 from tests.property.test_plan import NAMES, overrides, reports, routings, service_ledgers, wild, worlds
 from tests.support.effort import tries
 from tests.support.fleet_records import WEB
@@ -121,7 +121,7 @@ def test_what_is_taken_out_at_once_agrees_with_the_full_plan_in_the_end(
 def test_time_and_recorded_facts_may_pass(world: World, steps: list[float]) -> None:
     found = same(None, world)
     for elapsed_s in steps:
-        world = apply_facts(world, found.writes)
+        world = apply_ledger_writes(world, found.writes)
         world = world.evolve(clock=world.clock + elapsed_s)
         found = same(found.memory, world)
 
@@ -133,7 +133,7 @@ def test_time_may_pass_in_the_steps_that_the_plan_names(world: World, steps: int
     for _ in range(steps):
         if found.plan.next_change_at is None:
             break
-        world = apply_facts(found.memory.fleet.world, found.writes)
+        world = apply_ledger_writes(found.memory.fleet.world, found.writes)
         found = same(found.memory, world.evolve(clock=found.plan.next_change_at))
 
 

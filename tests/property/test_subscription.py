@@ -110,7 +110,7 @@ def test_after_any_dialogue_a_client_holds_exactly_what_it_asked_for(
         raise AssertionError("the dialogue doesn't come to rest")
     held = client.model.versions
     assert client.model.astray(content) == {}, held
-    accepted = names_of_versions(talk.subscription(type_url).accepted)
+    accepted = names_of_versions(talk.subscription(type_url).acked_resources)
     assert {name: version for name, version in accepted.items() if name in held} == held
 
 
@@ -180,7 +180,7 @@ class Gateway:
         del self.owed[type_url]
         repeated = {CLUSTER: (), ENDPOINT: tuple(sorted(self.asked)), ROUTE: ("r",)}[type_url]
         self.talk.say(type_url, repeated if self.talk.variant is Variant.SOTW else (), nonce=response.nonce)
-        if type_url == CLUSTER and ROUTE not in self.talk.state.subscriptions:
+        if type_url == CLUSTER and ROUTE not in self.talk.state.subscriptions_by_type:
             self.talk.say(ROUTE, ("r",))
         return True
 

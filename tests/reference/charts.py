@@ -70,7 +70,7 @@ def _bootstrap(identity: PurePath | SpireAgent) -> str:
         trust_domain=TRUST_DOMAIN,
         locality=Locality("@REGION@", "$(ZONE)"),
         agent_address="@AGENT@:18001",
-        identity=identity,
+        identity_source=identity,
         is_kubernetes_secret=True,
         admin_address="127.0.0.1:9901",
         secrets_directory=PurePath("/etc/envoy"),

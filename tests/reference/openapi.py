@@ -22,7 +22,7 @@ from tests.reference.api_page import routes
 
 _Schema = Mapping[str, object]
 _RouteKey = tuple[str, str]
-_BODIES = sorted({route.body for route in ROUTES if route.body}, key=lambda body: body.__name__)
+_BODIES = sorted({route.body_type for route in ROUTES if route.body_type}, key=lambda body: body.__name__)
 _ABOUT = f"""Every manager and DNS node serves this API. docs/reference/api.md explains it.
 
 Every authenticated caller has a role, and an operation's `security` names the role that it requires. A
@@ -156,7 +156,7 @@ def _forms() -> tuple[Mapping[_RouteKey, _Schema], dict[str, _Schema]]:
 def _operation(
     route: ApiRoute, answers: Mapping[_RouteKey, _Schema], schemas: Mapping[str, _Schema]
 ) -> dict[str, object]:
-    method, path, role, body = route.method, route.path, route.role, route.body
+    method, path, role, body = route.method, route.path, route.required_role, route.body_type
     about = " ".join((inspect.getdoc(route.handler) or "").split())
     found: dict[str, object] = {
         "operationId": re.sub(r"\W+", "_", f"{method.lower()} {path}").strip("_"),
@@ -170,8 +170,8 @@ def _operation(
     if body:
         # Inline the schema. With a reference, openapi-typescript requires fields that have defaults.
         schema = {**schemas[body.__name__]}
-        if route.constraints:
-            schema["allOf"] = list(route.constraints)
+        if route.body_constraints:
+            schema["allOf"] = list(route.body_constraints)
         found["requestBody"] = {"required": True, "content": {"application/json": {"schema": schema}}}
     return found
 

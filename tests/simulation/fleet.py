@@ -7,11 +7,11 @@
 
 import random
 
-from gtm.health.liveness import ClockWatch, SilenceWatch
-from gtm.health.target_quorum import after_restart
+from gtm.health.liveness import ClockWatch, HeartbeatLossWatch
+from gtm.health.target_quorum import with_provisional_passes
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import ProcessFacts
-from gtm.manager.outputs.local_answers import NO_FAILURES, OwnResults, narrow_plan
+from gtm.manager.outputs.local_answers import NO_FAILURES, LocalCheckResults, narrow_plan
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.override import Action, Override
 from gtm.model.vote import AddressVote
@@ -45,7 +45,7 @@ class ControlPlane:
         self._kinds = dict.fromkeys(scenario.names if scenario.has_agents else (), Agent)
         self._kinds |= dict.fromkeys(self._checkers, Checker)
         self._sites = {name: resources.site_of(scenario, name) for name in self._kinds}
-        self._silences, self._clock = SilenceWatch(), ClockWatch()
+        self._silences, self._clock = HeartbeatLossWatch(), ClockWatch()
         self._connected_s = {}
         self.store.put(keys.CLOCK, EPOCH_S + self.now_s)
         self.store.commit({keys.document(item.key): codec.encode(item) for item in documents})
@@ -91,7 +91,7 @@ class ControlPlane:
                 self.store.put(keys.service_ledger(SERVICE), None)
         saved = self.store.world.target_votes.get(SERVICE, {}).get(name)
         if saved and self.scenario.mode == "standalone":
-            self.store.put(keys.target_votes(name, SERVICE), after_restart(saved))
+            self.store.put(keys.target_votes(name, SERVICE), with_provisional_passes(saved))
         self.processes[name] = kind(name, self.scenario, self.store, self._rng, self.now_s)
 
     def _reaches_store(self, name, conditions):
@@ -176,14 +176,14 @@ class Fleet(ControlPlane):
     def _compile(self, conditions):
         world, routes = self.cycle.world, self.routes
         own_results = self._own_results(conditions)
-        dns_inputs = self.cycle.digest, world.documents, own_results
+        dns_inputs = self.cycle.plan_digest, world.documents, own_results
         if dns_inputs != self._dns_inputs:
             self._dns_inputs = dns_inputs
             plan, _ = narrow_plan(self.cycle, own_results)
             routes = routes._replace(answers=self._dns.answers(world, plan))
         # A gateway keeps its configuration while its agent or all managers are down.
         served = [name for name in self.scenario.names if name in self.processes and conditions.managers_up]
-        xds_inputs = self.cycle.digest, world.documents, served
+        xds_inputs = self.cycle.plan_digest, world.documents, served
         if served and xds_inputs != self._xds_inputs:
             self._xds_inputs = xds_inputs
             priorities, canary = self._xds.routes(world, self.cycle.plan, served)
@@ -211,4 +211,4 @@ class Fleet(ControlPlane):
         if not gateways and all(vote.healthy for target in results for vote in target.values()):
             return NO_FAILURES
         votes = {str(SERVICE): node.vote} if node.vote else {}
-        return OwnResults(votes=votes, gateways=gateways, connected=conditions.etcd_up)
+        return LocalCheckResults(votes=votes, gateways=gateways, connected=conditions.etcd_up)

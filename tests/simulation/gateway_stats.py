@@ -97,11 +97,11 @@ class GatewayStats:
             AttemptCounts(
                 SERVICE,
                 *series,
-                errors=due[series, "errors"],
+                error_count=due[series, "errors"],
                 latency_bucket_counts=latency[series].tolist(),
-                failed_or_4xx=due[series, "failed"],
-                late_errors=due[series, "late errors"],
-                late_successes=due[series, "late"],
+                failed_or_4xx_count=due[series, "failed"],
+                late_error_count=due[series, "late errors"],
+                late_success_count=due[series, "late"],
                 waiting_bucket_counts=[due[series, wait_s] for wait_s in _WAITS_S],
                 counts_by_status={
                     code: due[series, name] for name, code in _STATUSES.items() if due[series, name]

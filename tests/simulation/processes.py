@@ -135,7 +135,7 @@ class Checker(Witness):
                 self._start_check(key, check, address, now_s, conditions)
             if key in self._results and now_s >= self._results[key][0]:
                 _, failure = self._results.pop(key)
-                self._targets._scheduler._record_result(key, target.addresses[address], failure, now_s)
+                self._targets._scheduler._record_result(key, target.state_by_address[address], failure, now_s)
         vote = self._targets.votes().get(SERVICE)
         if vote is not self.vote:
             self.vote = vote

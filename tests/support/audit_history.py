@@ -42,7 +42,7 @@ async def add_drills(store: Store, numbers, payload_bytes: int = 10, **state) ->
     for drill in map(drill_id, numbers):
         fields = {"title": "t", "owner": "ann", "reason": "", "began_at": 0.0, "wall_time_s": 0.0, **state}
         value = msgspec.json.encode(records.State(id=drill, phase="over", outcome="passed", **fields))
-        report, head = records.chain(head, drill, {"text": "x" * payload_bytes})
+        report, head = records.append_to_report_chain(head, drill, {"text": "x" * payload_bytes})
         puts = [Put(records.state_key(drill), value), Put(records.report_key(drill), report)]
         await store.commit([], [*puts, Put(records.HEAD, msgspec.json.encode(head))])
 

@@ -11,7 +11,7 @@ from envoy.config.route.v3 import route_components_pb2, route_pb2
 
 from gtm.model.ids import Position
 from gtm.xds.phased_updates.phases import PhaseState, RolloutStep, advance_rollout
-from gtm.xds.phased_updates.route_tables import read_table
+from gtm.xds.phased_updates.route_tables import parse_route_config
 from gtm.xds.resource import (
     CLUSTER,
     ENDPOINT,
@@ -107,14 +107,16 @@ class Gateway:
     def dangling(self) -> set[str]:
         """Return the Envoy clusters that the routes use, but whose definition or endpoints are missing."""
         wanted = {
-            name for resource in self.resources[ROUTE].values() for name in read_table(resource).clusters
+            name
+            for resource in self.resources[ROUTE].values()
+            for name in parse_route_config(resource).clusters
         }
         return wanted - (self.resources[CLUSTER].keys() & self.resources[ENDPOINT].keys())
 
     def hosts(self, listener: str) -> set[str]:
         """Return the virtual hosts of one listener."""
         resource = self.resources[ROUTE].get(listener)
-        return set(read_table(resource).hosts) if resource else set()
+        return set(parse_route_config(resource).hosts) if resource else set()
 
 
 @dataclass

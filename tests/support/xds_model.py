@@ -7,7 +7,7 @@ and names that resource if real clients do.
 
 from collections.abc import Mapping
 
-from gtm.xds.protocol.subscription import ClientKind, Variant, XdsRequest
+from gtm.xds.protocol.subscription import ClientKind, ParsedXdsRequest, Variant
 from gtm.xds.resource import CLUSTER, ROUTE
 
 BAD = "bad"
@@ -29,24 +29,24 @@ class ClientModel:
     def wants(self, name: str) -> bool:
         return name in self.names or "*" in self.names
 
-    def open(self, names: frozenset[str]) -> XdsRequest:
+    def open(self, names: frozenset[str]) -> ParsedXdsRequest:
         """The first request of a stream."""
         self._legacy = not names and self._legacy_wildcard
         self.names = frozenset("*") if self._legacy else names
         self._nonce = ""
         self._forget()
-        return XdsRequest(
+        return ParsedXdsRequest(
             type_url=self.type_url,
-            names=tuple(names),
+            resource_names=tuple(names),
             version=self._version if self.versions and not self._delta else "",
             initial_versions=dict(self.versions) if self._delta else {},
         )
 
-    def reopen(self) -> XdsRequest:
+    def reopen(self) -> ParsedXdsRequest:
         """Return the first request after a reconnect."""
         return self.open(frozenset() if self._legacy else self.names)
 
-    def want(self, names: frozenset[str]) -> XdsRequest | None:
+    def want(self, names: frozenset[str]) -> ParsedXdsRequest | None:
         """Change the subscription, even if responses are still unread."""
         added, dropped = names - self.names, self.names - names
         if not added and not dropped:
@@ -54,19 +54,21 @@ class ClientModel:
         self.names, self._legacy = names, False
         self._forget()
         if self._delta:
-            return XdsRequest(type_url=self.type_url, names=tuple(added), unsubscribe=tuple(dropped))
-        return XdsRequest(type_url=self.type_url, names=tuple(names), nonce=self._nonce)
+            return ParsedXdsRequest(
+                type_url=self.type_url, resource_names=tuple(added), names_to_unsubscribe=tuple(dropped)
+            )
+        return ParsedXdsRequest(type_url=self.type_url, resource_names=tuple(names), nonce=self._nonce)
 
-    def ask_again(self, name: str) -> XdsRequest | None:
+    def ask_again(self, name: str) -> ParsedXdsRequest | None:
         """Forget a subscribed resource and request it again. Only a delta client can do this."""
         if not self._delta or name not in self.names:
             return None
         self.versions.pop(name, None)
-        return XdsRequest(type_url=self.type_url, names=(name,))
+        return ParsedXdsRequest(type_url=self.type_url, resource_names=(name,))
 
     def take(
         self, nonce: str, version: str, resources: Mapping[str, str], removed: tuple[str, ...]
-    ) -> XdsRequest:
+    ) -> ParsedXdsRequest:
         """Process a response, and return its ACK or NACK."""
         self._nonce = nonce
         bad = [name for name in resources if resources[name] == BAD and self.wants(name)]
@@ -79,12 +81,12 @@ class ClientModel:
             self._forget()
             self._version = version
         message = "no such thing" if self.type_url == ROUTE else f"can't take {', '.join(bad)}"
-        return XdsRequest(
+        return ParsedXdsRequest(
             type_url=self.type_url,
-            names=() if self._delta or self._legacy else tuple(self.names),
+            resource_names=() if self._delta or self._legacy else tuple(self.names),
             nonce=nonce,
             version=self._version,
-            error=message if bad else None,
+            nack_message=message if bad else None,
         )
 
     def astray(self, content: Mapping[str, str]) -> dict[str, str | None]:

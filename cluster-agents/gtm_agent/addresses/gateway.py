@@ -108,23 +108,23 @@ class GatewayAddressTracker:
 
 
 def egress_addresses(
-    settings: Sequence[GatewaySettings], ready_addresses: Callable[[ServiceKey], tuple[str, ...]]
+    settings: Sequence[GatewaySettings], ready_addresses_of: Callable[[ServiceKey], tuple[str, ...]]
 ) -> frozenset[tuple[str, int]]:
-    """Return the addresses and ports of the egress listeners. `ready_addresses` returns a Service's ready
+    """Return the addresses and ports of the egress listeners. `ready_addresses_of` returns a Service's ready
     endpoints.
     """
     sockets = set()
     for gateway in settings:
         service_name = gateway.egress_service or gateway.service
         gateway_addresses = (
-            ready_addresses(ServiceKey.parse(service_name)) if service_name else (gateway.address or "",)
+            ready_addresses_of(ServiceKey.parse(service_name)) if service_name else (gateway.address or "",)
         )
         sockets |= {(address, gateway.egress) for address in gateway_addresses if address and gateway.egress}
     return frozenset(sockets)
 
 
 def egress_endpoints(
-    settings: Sequence[GatewaySettings], ready_addresses: Callable[[ServiceKey], tuple[str, ...]]
+    settings: Sequence[GatewaySettings], ready_addresses_of: Callable[[ServiceKey], tuple[str, ...]]
 ) -> tuple[PublicGatewayPort, ...] | None:
     """Return the egress endpoints for imported Services, or None if no gateway has an egress listener.
 
@@ -133,7 +133,7 @@ def egress_endpoints(
     if not any(gateway.egress for gateway in settings):
         return None
     addresses_by_port: dict[int, set[str]] = {}
-    for address, port in egress_addresses(settings, ready_addresses):
+    for address, port in egress_addresses(settings, ready_addresses_of):
         if _is_endpoint(address):
             addresses_by_port.setdefault(port, set()).add(address)
     return tuple(

@@ -18,7 +18,7 @@ from gtm.model.locality import Locality
 from gtm.model.report import Gateway, GatewayPorts
 from gtm.waiting import until_tick_s
 from gtm_agent.addresses.resolver import CachingResolver
-from gtm_agent.services import Balancer
+from gtm_agent.services import LoadBalancerAddress
 
 _log = structlog.get_logger()
 
@@ -34,10 +34,10 @@ class LoadBalancerTracker:
     def __init__(self, on_change: Callable[[], None]) -> None:
         self._on_change = on_change
         self._resolver = CachingResolver()
-        self._declared: dict[ServiceKey, tuple[Balancer, ...]] = {}
-        self._addresses: dict[Balancer, tuple[str, ...]] = {}
-        self._reported: dict[ServiceKey, tuple[Balancer, ...]] = {}
-        self._unused_since: dict[Balancer, float] = {}
+        self._declared: dict[ServiceKey, tuple[LoadBalancerAddress, ...]] = {}
+        self._addresses: dict[LoadBalancerAddress, tuple[str, ...]] = {}
+        self._reported: dict[ServiceKey, tuple[LoadBalancerAddress, ...]] = {}
+        self._unused_since: dict[LoadBalancerAddress, float] = {}
 
     def names(self, key: ServiceKey) -> tuple[str, ...]:
         """Return a service's load balancers, sorted. The old ones apply until a new one has an address."""
@@ -58,7 +58,7 @@ class LoadBalancerTracker:
         ]
         return tuple(sorted(gateways, key=lambda gateway: gateway.name))
 
-    def update(self, changed_services: Mapping[ServiceKey, tuple[Balancer, ...] | None]) -> None:
+    def update(self, changed_services: Mapping[ServiceKey, tuple[LoadBalancerAddress, ...] | None]) -> None:
         """Set the load balancers of the changed services. None means none, and () means unknown."""
         for key, balancers in changed_services.items():
             if balancers is None:
@@ -68,7 +68,7 @@ class LoadBalancerTracker:
         self._reconcile(asyncio.get_running_loop().time())
 
     def restore(
-        self, names_by_service: Mapping[ServiceKey, Collection[str]], gateways: Iterable[Gateway]
+        self, balancer_names_by_service: Mapping[ServiceKey, Collection[str]], gateways: Iterable[Gateway]
     ) -> None:
         """Restore the previous run's load balancers for services that have none yet."""
         previous_gateways = {
@@ -76,7 +76,7 @@ class LoadBalancerTracker:
         }
         for gateway in previous_gateways.values():
             self._resolver.restore(_parse_balancer(gateway.name).host, gateway.addresses)
-        for key, names in names_by_service.items():
+        for key, names in balancer_names_by_service.items():
             previous_balancers = tuple(
                 _parse_balancer(name) for name in sorted(names) if name in previous_gateways
             )
@@ -112,9 +112,9 @@ class LoadBalancerTracker:
                 "balancer_found",
                 addresses={balancer.name: addresses for balancer, addresses in changed_addresses.items()},
             )
-        self._reconcile(asyncio.get_running_loop().time(), changed=bool(changed_addresses))
+        self._reconcile(asyncio.get_running_loop().time(), has_changed=bool(changed_addresses))
 
-    def _reconcile(self, now: float, *, changed: bool = False) -> None:
+    def _reconcile(self, now: float, *, has_changed: bool = False) -> None:
         """Start tracking new load balancers and drop unused ones."""
         in_use = {balancer for balancers in self._declared.values() for balancer in balancers}
         added = {
@@ -139,17 +139,17 @@ class LoadBalancerTracker:
         self._addresses = {
             balancer: addresses for balancer, addresses in all_addresses.items() if balancer not in expired
         }
-        if changed or expired or any(added.values()) or self._reported != previously_reported:
+        if has_changed or expired or any(added.values()) or self._reported != previously_reported:
             self._on_change()
 
 
-def _literal_address(balancer: Balancer) -> tuple[str, ...] | None:
+def _literal_address(balancer: LoadBalancerAddress) -> tuple[str, ...] | None:
     """Return the load balancer's IP address, or None if its host is a name."""
     with suppress(ValueError):
         return (str(ip_address(balancer.host)),)
     return None
 
 
-def _parse_balancer(host_port: str) -> Balancer:
+def _parse_balancer(host_port: str) -> LoadBalancerAddress:
     host, _, port = host_port.rpartition(":")
-    return Balancer(host.removeprefix("[").removesuffix("]"), int(port))
+    return LoadBalancerAddress(host.removeprefix("[").removesuffix("]"), int(port))

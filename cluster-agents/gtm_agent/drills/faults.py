@@ -28,33 +28,36 @@ def _do_nothing() -> None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PreparedFault:
-    """A prepared fault. The agent reports its description, then calls `begin`. `end` removes the fault."""
+    """A prepared fault.
+
+    The agent reports its description, then calls `start_fault`. `stop_fault` removes the fault.
+    """
 
     description: str
-    begin: Callable[[], None] = _do_nothing
-    end: Callable[[], None] = _do_nothing
+    start_fault: Callable[[], None] = _do_nothing
+    stop_fault: Callable[[], None] = _do_nothing
 
 
 class FaultInjector:
     """Injects faults. `kubernetes` is None without an API server. `gateway_services` select the local
-    gateways, and `backing_services` maps each exported service to its backing Services.
+    gateways, and `get_backing_services` maps each exported service to its backing Services.
     """
 
     def __init__(
         self,
         heartbeat: HeartbeatLease,
         publisher: ReportPublisher,
-        gateways: Mapping[str, GatewayReplicas],
+        replicas_by_gateway: Mapping[str, GatewayReplicas],
         kubernetes: KubernetesApi | None,
         gateway_services: Sequence[ServiceKey],
-        backing_services: Callable[[], Mapping[ServiceKey, Sequence[ServiceKey]]],
+        get_backing_services: Callable[[], Mapping[ServiceKey, Sequence[ServiceKey]]],
     ) -> None:
         self._heartbeat = heartbeat
         self._publisher = publisher
-        self._gateways = gateways
+        self._gateways = replicas_by_gateway
         self._kubernetes = kubernetes
         self._gateway_services = gateway_services
-        self._backing_services = backing_services
+        self._backing_services = get_backing_services
         self._active_settings: dict[int, Mapping[str, float]] = {}
 
     async def prepare(
@@ -68,15 +71,17 @@ class FaultInjector:
             case ProcessFault(fault="pause"):
                 return PreparedFault(
                     description="the agent is silent",
-                    begin=self._heartbeat.pause_writes,
-                    end=self._heartbeat.resume_writes,
+                    start_fault=self._heartbeat.pause_writes,
+                    stop_fault=self._heartbeat.resume_writes,
                 )
             case ProcessFault():
                 return PreparedFault(description="ended pods" if is_resumed else await self._kill(fault))
             case FreezeFault():
                 publisher = self._publisher
                 return PreparedFault(
-                    description="health reports are frozen", begin=publisher.freeze, end=publisher.thaw
+                    description="health reports are frozen",
+                    start_fault=publisher.freeze,
+                    stop_fault=publisher.thaw,
                 )
             case DelayFault():
                 description = f"{fault.share:.0%} of requests take {fault.latency:g} s longer"
@@ -132,6 +137,6 @@ class FaultInjector:
         names = ", ".join(sorted(self._gateways))
         return PreparedFault(
             description=f"{description} at {names}",
-            begin=lambda: apply(runtime_settings),
-            end=lambda: apply(None),
+            start_fault=lambda: apply(runtime_settings),
+            stop_fault=lambda: apply(None),
         )

@@ -43,12 +43,12 @@ class _ActiveFault:
 
 
 class DrillOrderExecutor:
-    """Executes one cluster's drill orders. `allowed_faults` has the fault names from the settings."""
+    """Executes one cluster's drill orders. `allowed_fault_kinds` has the fault names from the settings."""
 
     def __init__(
         self,
         cluster: str,
-        allowed_faults: tuple[str, ...],
+        allowed_fault_kinds: tuple[str, ...],
         store: Store,
         identity: IdentityFiles,
         heartbeat: HeartbeatLease,
@@ -57,7 +57,7 @@ class DrillOrderExecutor:
         registry: CollectorRegistry,
     ) -> None:
         self._cluster = cluster
-        self._allowed_faults = allowed_faults
+        self._allowed_faults = allowed_fault_kinds
         self._store = store
         self._identity = identity
         self._heartbeat = heartbeat
@@ -105,9 +105,9 @@ class DrillOrderExecutor:
             while self._active:
                 self._active.popitem()[1].stop_fault()
 
-    async def _follow(self, prefix: str, on_change: Callable[[str, bytes | None], None]) -> None:
+    async def _follow(self, etcd_prefix: str, on_change: Callable[[str, bytes | None], None]) -> None:
         seen_keys: set[str] = set()
-        async for event in self._store.follow(prefix):
+        async for event in self._store.follow(etcd_prefix):
             if isinstance(event, Listing):
                 listed = {entry.key: entry.value for entry in event.entries}
                 changes: list[tuple[str, bytes | None]] = [
@@ -128,9 +128,9 @@ class DrillOrderExecutor:
         else:
             self._stored_orders[etcd_key] = signed_order
 
-    def _on_kill_switch(self, etcd_key: str, value: bytes | None) -> None:
+    def _on_kill_switch(self, etcd_key: str, etcd_value: bytes | None) -> None:
         if etcd_key == keys.DRILLS_STOPPED:
-            self._is_kill_switch_set = value is not None
+            self._is_kill_switch_set = etcd_value is not None
 
     async def _reconcile(self) -> None:
         """End expired faults, start new ones, and wait for the next change or expiry."""
@@ -194,8 +194,8 @@ class DrillOrderExecutor:
                 order.id,
                 FaultOrderResult(done=prepared.description, until_s=time.time() + _RESULT_RETENTION_S),
             )
-        self._active[order.id] = _ActiveFault(order.signed_s, deadline_s, prepared.end)
-        return prepared.begin
+        self._active[order.id] = _ActiveFault(order.signed_s, deadline_s, prepared.stop_fault)
+        return prepared.start_fault
 
     async def _end(self, order_id: str) -> None:
         self._active.pop(order_id).stop_fault()

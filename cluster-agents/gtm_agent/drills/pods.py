@@ -6,7 +6,7 @@ from http import HTTPStatus
 
 import msgspec
 
-from gtm.kubernetes.client import UNREACHABLE, ApiRefused, KubernetesApi
+from gtm.kubernetes.client import UNREACHABLE, KubernetesApi, KubernetesApiError
 from gtm.model.ids import ServiceKey
 from gtm_agent.drills.verify import OrderRejected
 
@@ -14,13 +14,13 @@ _GRACE_S = 1
 """The grace period. With zero, a StatefulSet could start a second pod while the first still runs."""
 
 
-class _Target(msgspec.Struct):
+class _TargetRef(msgspec.Struct):
     kind: str = ""
     name: str = ""
 
 
 class _Endpoint(msgspec.Struct, rename="camel"):
-    target_ref: _Target | None = None
+    target_ref: _TargetRef | None = None
 
 
 class _Slice(msgspec.Struct):
@@ -43,7 +43,7 @@ async def kill_pods(api: KubernetesApi, services: Iterable[ServiceKey], *, only_
         for namespace, name in targets:
             await api.delete(f"/api/v1/namespaces/{namespace}/pods/{name}?gracePeriodSeconds={_GRACE_S}")
             killed.append(f"{namespace}/{name}")
-    except ApiRefused as error:
+    except KubernetesApiError as error:
         advice = "; give the agent the role gtm-agent-drills" if error.code == HTTPStatus.FORBIDDEN else ""
         raise OrderRejected(f"{error}{advice}{_describe_deleted(killed)}") from error
     except UNREACHABLE as error:
@@ -53,8 +53,8 @@ async def kill_pods(api: KubernetesApi, services: Iterable[ServiceKey], *, only_
     return killed
 
 
-def _describe_deleted(killed: list[str]) -> str:
-    return f"; already deleted: {', '.join(killed)}" if killed else ""
+def _describe_deleted(deleted_pods: list[str]) -> str:
+    return f"; already deleted: {', '.join(deleted_pods)}" if deleted_pods else ""
 
 
 async def _pods(api: KubernetesApi, service: ServiceKey) -> list[tuple[str, str]]:

@@ -45,7 +45,7 @@ def read_order(signed_order: bytes, bundle: Bundle, now_s: float) -> FaultOrder:
     return order
 
 
-def read_fault(order: FaultOrder, cluster: str, allowed_faults: Collection[str]) -> FaultPart:
+def read_fault(order: FaultOrder, cluster: str, allowed_fault_kinds: Collection[str]) -> FaultPart:
     """Return the order's fault. Raises OrderRejected if it is for another cluster or is not allowed."""
     try:
         fault = _FAULT.validate_python(order.fault)
@@ -58,6 +58,6 @@ def read_fault(order: FaultOrder, cluster: str, allowed_faults: Collection[str])
     name = agent_fault_name(fault)
     if name is None:
         raise OrderRejected(f"{fault.fault}: agents cannot inject this fault")
-    if name not in allowed_faults:
+    if name not in allowed_fault_kinds:
         raise OrderRejected(f"{name} isn't allowed here; add it to drills.allow in agent.yaml")
     return fault

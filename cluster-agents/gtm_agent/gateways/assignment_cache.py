@@ -19,17 +19,18 @@ _log = structlog.get_logger()
 FILE_NAME = "assignment.bin"
 
 
-class _Item(msgspec.Struct, frozen=True, array_like=True):
+class _CachedResource(msgspec.Struct, frozen=True, array_like=True):
     type_url: str
     name: str
     version: str
     body: bytes
 
 
-class _Content(msgspec.Struct, frozen=True, kw_only=True):
+class _CachedAssignment(msgspec.Struct, frozen=True, kw_only=True):
     position: str
+    """The assignment's `Position`, as text."""
     region: str
-    resources: tuple[_Item, ...]
+    resources: tuple[_CachedResource, ...]
 
 
 class AssignmentCache:
@@ -40,11 +41,11 @@ class AssignmentCache:
 
     def save(self, assignment: XdsSnapshot, region: str) -> None:
         """Write and sync the file. This blocks and can raise OSError."""
-        content = _Content(
+        content = _CachedAssignment(
             position=str(assignment.position),
             region=region,
             resources=tuple(
-                _Item(resource.type_url, resource.name, resource.version, resource.body)
+                _CachedResource(resource.type_url, resource.name, resource.version, resource.body)
                 for resources_by_name in assignment.resources.values()
                 for resource in resources_by_name.values()
             ),
@@ -70,7 +71,7 @@ class AssignmentCache:
         try:
             if hashlib.sha256(body).digest() != checksum:
                 raise ValueError("checksum mismatch")
-            content = msgspec.msgpack.decode(body, type=_Content)
+            content = msgspec.msgpack.decode(body, type=_CachedAssignment)
             resources = (Resource(*msgspec.structs.astuple(item)) for item in content.resources)
             return make_snapshot(Position.parse(content.position), resources), content.region
         except (ValueError, msgspec.MsgspecError) as error:

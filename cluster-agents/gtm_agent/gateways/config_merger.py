@@ -25,7 +25,7 @@ from gtm.xds.gateway.localize import (
     LocalizedAssignment,
     add_local_endpoints,
     build_gateway_snapshot,
-    ports_taken,
+    conflicting_ports,
 )
 from gtm.xds.gateway.unreachable_peers import avoid_unreachable_peers
 from gtm.xds.resource import ASSIGNMENT, XdsSnapshot
@@ -50,14 +50,14 @@ MAX_LOGGED_ERRORS = 5
 
 
 class ConfigMerger:
-    """Builds the configuration of the gateways in `replicas`. Gateways keep their configuration until
+    """Builds the configuration of the cluster's gateways. Gateways keep their configuration until
     an assignment and the first endpoints are available.
     """
 
     def __init__(
         self,
         gateways: Sequence[GatewaySettings],
-        replicas: Mapping[str, GatewayReplicas],
+        replicas_by_gateway: Mapping[str, GatewayReplicas],
         gateway_identity: IdentityFiles,
         cache: AssignmentCache,
         registry: CollectorRegistry,
@@ -68,7 +68,7 @@ class ConfigMerger:
         self._allows_drill_faults = allows_drill_faults
         self._modules = wasm_modules if gateways else None
         self._gateways = gateways
-        self._replicas = replicas
+        self._replicas = replicas_by_gateway
         self._identity = gateway_identity
         self._cache = cache
         self._services: dict[ServiceKey, tuple[LocalEndpoint, ...]] | None = None
@@ -161,11 +161,13 @@ class ConfigMerger:
     def _build_snapshots(
         self,
         assignment: XdsSnapshot,
-        services: Mapping[ServiceKey, tuple[LocalEndpoint, ...]],
-        changed: Collection[ServiceKey],
+        endpoints_by_service: Mapping[ServiceKey, tuple[LocalEndpoint, ...]],
+        changed_services: Collection[ServiceKey],
     ) -> dict[str, XdsSnapshot]:
         """Build the snapshot of each gateway that has usable keys."""
-        self._localized = add_local_endpoints(assignment, services, self._localized, changed)
+        self._localized = add_local_endpoints(
+            assignment, endpoints_by_service, self._localized, changed_services
+        )
         localized = avoid_unreachable_peers(self._localized, self._unreachable_gateways)
         snapshots = {}
         for gateway in self._gateways:
@@ -214,7 +216,7 @@ class ConfigMerger:
     def _describe_port_conflicts(self, gateway: GatewaySettings) -> str:
         """Describe the service ports that conflict with the gateway's listeners, or return ''."""
         assert self.assignment is not None
-        conflicts = ports_taken(self.assignment, _local_gateway(gateway))
+        conflicts = conflicting_ports(self.assignment, _local_gateway(gateway))
         ports = ", ".join(str(port) for port in sorted(conflicts))
         return f"port {ports} is reserved by this gateway; change gatewayPort" if conflicts else ""
 
@@ -252,12 +254,12 @@ class ConfigMerger:
 def _local_gateway(gateway: GatewaySettings, *, allows_drill_faults: bool = False) -> LocalGateway:
     return LocalGateway(
         name=gateway.name,
-        address=gateway.bind or gateway.address or "",
+        bind_address=gateway.bind or gateway.address or "",
         egress_port=gateway.egress,
         ingress_port=gateway.ingress,
         public_port=gateway.public,
         http3=gateway.http3,
-        public_secret=gateway.public_secret or "",
+        public_sds_secret_name=gateway.public_secret or "",
         egress_trusted_hops=gateway.egress_trusted_hops,
         public_trusted_hops=gateway.public_trusted_hops,
         allows_drill_faults=allows_drill_faults,
@@ -309,16 +311,16 @@ class ManagerConnection:
     def unserved_since_s(self) -> float | None:
         """Return the Unix time since which no manager is connected, or None while one is."""
         status = self._client.status if self._client else None
-        return None if status is None or status.connected else status.since_s
+        return None if status is None or status.connected else status.changed_at
 
     async def run(
         self,
-        initial: XdsSnapshot | None,
+        initial_assignment: XdsSnapshot | None,
         on_assignment: Callable[[XdsSnapshot], None],
         current_position: Callable[[], Position | None],
     ) -> None:
         """Follow the assignment until cancelled."""
-        latest = initial
+        latest = initial_assignment
 
         def receive(assignment: XdsSnapshot) -> None:
             nonlocal latest

@@ -24,12 +24,12 @@ POLL_INTERVAL_S = 1.0
 class LastAcceptedStore:
     """Saves last known good resources in `state_dir`, and restores them on construction."""
 
-    def __init__(self, state_dir: Path, replicas: Mapping[str, GatewayReplicas]) -> None:
-        self._replicas = replicas
-        self._files = {name: AssignmentCache(state_dir / "accepted" / name) for name in replicas}
+    def __init__(self, state_dir: Path, replicas_by_gateway: Mapping[str, GatewayReplicas]) -> None:
+        self._replicas = replicas_by_gateway
+        self._files = {name: AssignmentCache(state_dir / "accepted" / name) for name in replicas_by_gateway}
         self._saved = {name: loaded[0] for name, file in self._files.items() if (loaded := file.load())}
         for name, accepted in self._saved.items():
-            replicas[name].restore_accepted(accepted)
+            replicas_by_gateway[name].restore_accepted(accepted)
 
     async def run(self) -> None:
         """Keep the files up to date until cancelled."""

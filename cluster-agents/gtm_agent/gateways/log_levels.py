@@ -37,7 +37,7 @@ _SILENT = EnvoyLogLevels(
 
 
 @dataclass(slots=True)
-class _Gateway:
+class _GatewayLogState:
     """One gateway's override, and its open request. `override_expires_at_s` is event loop time."""
 
     override: LogOverride | None = None
@@ -46,7 +46,7 @@ class _Gateway:
     request_revision: int = 0
     """The etcd revision of the open request, or 0 if there is none."""
     levels_by_node_id: dict[str, EnvoyLogLevels] = field(default_factory=dict)
-    changed: asyncio.Event = field(default_factory=asyncio.Event)
+    request_or_reply_received: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
     def active(self) -> LogOverride | None:
@@ -54,18 +54,21 @@ class _Gateway:
 
 
 class LogLevelService:
-    """The gRPC service that Envoys poll. `identify` checks a peer as for xDS, or raises PermissionError."""
+    """The gRPC service that Envoys poll.
+
+    `identify_gateway` checks a peer as for xDS, or raises PermissionError.
+    """
 
     def __init__(
         self,
         cluster: str,
-        replicas: Mapping[str, GatewayReplicas],
-        identify: Callable[[PeerIdentity, NodeInfo], str],
+        replicas_by_gateway: Mapping[str, GatewayReplicas],
+        identify_gateway: Callable[[PeerIdentity, NodeInfo], str],
     ) -> None:
         self._cluster = cluster
-        self._replicas = replicas
-        self._identify = identify
-        self._gateways = {name: _Gateway() for name in replicas}
+        self._replicas = replicas_by_gateway
+        self._identify = identify_gateway
+        self._gateways = {name: _GatewayLogState() for name in replicas_by_gateway}
 
     def register(self, server: grpc.aio.Server) -> None:
         """Register the service. Call this before the server starts."""
@@ -98,13 +101,13 @@ class LogLevelService:
         if change.mod_revision > gateway.request_revision:
             gateway.request_revision = change.mod_revision
             gateway.levels_by_node_id = {}
-            gateway.changed.set()
+            gateway.request_or_reply_received.set()
 
     async def _respond(self, gateway_name: str, publish: _Publish) -> None:
         gateway = self._gateways[gateway_name]
         while True:
-            await gateway.changed.wait()
-            gateway.changed.clear()
+            await gateway.request_or_reply_received.wait()
+            gateway.request_or_reply_received.clear()
             request = gateway.request_revision
             if not request:
                 continue
@@ -113,10 +116,10 @@ class LogLevelService:
                     while (
                         gateway.request_revision == request and _SILENT in self._levels(gateway_name).values()
                     ):
-                        await gateway.changed.wait()
-                        gateway.changed.clear()
+                        await gateway.request_or_reply_received.wait()
+                        gateway.request_or_reply_received.clear()
             if gateway.request_revision != request:
-                gateway.changed.set()  # the response to the newer request serves both
+                gateway.request_or_reply_received.set()  # the response to the newer request serves both
                 continue
             until_s = override.until_s if (override := gateway.active) else None
             report = GatewayLogLevels(revision=request, replicas=self._levels(gateway_name), until_s=until_s)
@@ -130,16 +133,16 @@ class LogLevelService:
             for node_id, extensions in sorted(self._replicas[gateway_name].extensions.items())
         }
 
-    async def _poll(self, message: bytes, context: grpc.aio.ServicerContext) -> bytes:
+    async def _poll(self, serialised_poll: bytes, context: grpc.aio.ServicerContext) -> bytes:
         try:
-            poll = read_poll(message)
+            poll = read_poll(serialised_poll)
             peer = PeerIdentity(spiffe_ids=peer_spiffe_ids_from_grpc(context))
             gateway = self._gateways[gateway_of(self._identify(peer, NodeInfo(id=poll.node_id)))]
         except (ValueError, KeyError, PermissionError) as error:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
         if poll.levels_by_logger and poll.request_id == gateway.request_revision != 0:
             gateway.levels_by_node_id[poll.node_id] = EnvoyLogLevels(levels=poll.levels_by_logger)
-            gateway.changed.set()
+            gateway.request_or_reply_received.set()
         override = gateway.active
         return poll_reply(gateway.request_revision, override.levels if override else {})
 

@@ -36,9 +36,9 @@ class PublicCertificateWatcher:
         self._errors: dict[tuple[Path, Path], str] = {}
         self._reload()
 
-    def key_pair(self, gateway: str) -> PemKeyPair | None:
+    def key_pair(self, gateway_name: str) -> PemKeyPair | None:
         """Return the last valid pair, or None for plain HTTP. Raises ConfigError if none was ever valid."""
-        files = self._files.get(gateway)
+        files = self._files.get(gateway_name)
         if files is None:
             return None
         if files not in self._valid_pairs:

@@ -31,8 +31,8 @@ class GatewayReplicas:
     A disconnected replica is forgotten unless it is the last one.
     """
 
-    def __init__(self, name: str, snapshots: SnapshotCache, on_change: Callable[[], None]) -> None:
-        self.name = name
+    def __init__(self, gateway_name: str, snapshots: SnapshotCache, on_change: Callable[[], None]) -> None:
+        self.name = gateway_name
         self._snapshots = snapshots
         self._on_change = on_change
         self._target: XdsSnapshot | None = None
@@ -41,7 +41,7 @@ class GatewayReplicas:
         self._injected_faults: Settings = {}
         self._published: dict[str, XdsSnapshot] = {}
         self._without_runtime: set[str] = set()
-        self._sessions = {name: self._open_session(name)}
+        self._sessions = {gateway_name: self._open_session(gateway_name)}
 
     @property
     def serving(self) -> ServicesByListener:
@@ -97,27 +97,27 @@ class GatewayReplicas:
         status = self.status
         return status.applied_digest == status.wanted_digest and "RouteConfiguration" in status.versions
 
-    def restore_accepted(self, accepted: XdsSnapshot) -> None:
+    def restore_accepted(self, last_accepted: XdsSnapshot) -> None:
         """Restore the last known good resources from a previous run."""
         for session in self._sessions.values():
-            session.nack_state = NackRecoveryState(acked_resources=accepted.resources)
+            session.nack_state = NackRecoveryState(acked_resources=last_accepted.resources)
 
-    def restore_serving(self, serving: ServicesByListener) -> None:
+    def restore_serving(self, served_services: ServicesByListener) -> None:
         """Use the previous run's served services until the gateway reports its own."""
         for session in self._sessions.values():
-            session.restore_serving(serving)
+            session.restore_serving(served_services)
 
-    def set_target(self, target: XdsSnapshot) -> None:
-        self._target = target
+    def set_target(self, target_snapshot: XdsSnapshot) -> None:
+        self._target = target_snapshot
         for session in self._sessions.values():
-            session.set_target(target)
+            session.set_target(target_snapshot)
 
-    def set_extensions(self, node_id: str, extensions: frozenset[str]) -> None:
+    def set_extensions(self, node_id: str, envoy_extensions: frozenset[str]) -> None:
         """Record an Envoy's extensions before it receives any configuration."""
         if node_id in self._sessions:
-            self._sessions[node_id].set_extensions(extensions)
+            self._sessions[node_id].set_extensions(envoy_extensions)
         else:
-            self._pending_extensions[node_id] = extensions
+            self._pending_extensions[node_id] = envoy_extensions
 
     def set_withheld_reason(self, reason: str) -> None:
         """Record why all or part of an assignment is withheld. An empty string clears the reason."""
@@ -137,22 +137,22 @@ class GatewayReplicas:
         """Return the Envoys whose bootstrap is too old to support fault injection."""
         return self._without_runtime & self._sessions.keys()
 
-    def record_status(self, node_id: str, client: ClientStatus) -> None:
+    def record_status(self, node_id: str, client_status: ClientStatus) -> None:
         """Process an Envoy's ACK, NACK, connection or disconnection."""
         # Envoy subscribes to one type after another on every new stream, and to runtime before listeners.
         if (
-            client.connected
-            and LISTENER in client.acked_versions_by_type
-            and RUNTIME not in client.acked_versions_by_type
+            client_status.connected
+            and LISTENER in client_status.acked_versions_by_type
+            and RUNTIME not in client_status.acked_versions_by_type
         ):
             self._without_runtime.add(node_id)
         else:
             self._without_runtime.discard(node_id)
         if node_id not in self._sessions:
-            if not client.connected:
+            if not client_status.connected:
                 return
             self._add_replica(node_id)
-        self._sessions[node_id].record_status(client)
+        self._sessions[node_id].record_status(client_status)
         connected = [name for name, session in self._sessions.items() if session.status.connected]
         if connected:
             self._forget([name for name in self._sessions if name not in connected])

@@ -34,14 +34,14 @@ class SelfProbe:
     def __init__(
         self,
         cluster: str,
-        gateways: Callable[[], Sequence[Gateway]],
+        get_gateways: Callable[[], Sequence[Gateway]],
         control_identity: IdentityFiles,
         cluster_identity: IdentityFiles,
         on_change: Callable[[], None],
         registry: CollectorRegistry,
     ) -> None:
         self._cluster = cluster
-        self._gateways = gateways
+        self._gateways = get_gateways
         self._cluster_identity = cluster_identity
         self._on_change = on_change
         self._prober = Prober(
@@ -57,9 +57,9 @@ class SelfProbe:
             registry=registry,
         )
 
-    def is_up(self, gateway: str, listener: Side) -> bool:
+    def is_up(self, gateway_name: str, listener: Side) -> bool:
         """Return False only if the listener is known to be down."""
-        state = self._tally.listener_states.get((gateway, listener))
+        state = self._tally.listener_states.get((gateway_name, listener))
         return state is None or state.up is not False
 
     async def run(self) -> None:
@@ -82,11 +82,13 @@ class SelfProbe:
         before = self._tally
         after = apply_probe_round(before, listeners, results, 0, THRESHOLDS)
         self._tally = replace(after, changed_round_by_gateway={})
-        changed = [key for key, state in after.listener_states.items() if _up(before, key) != state.up]
+        changed = [
+            key for key, state in after.listener_states.items() if _is_listener_up(before, key) != state.up
+        ]
         for gateway, listener in changed:
-            up = _up(after, (gateway, listener))
+            up = _is_listener_up(after, (gateway, listener))
             self._up.labels(gateway, listener.value).set(bool(up))
-            reason = results[gateway, listener].reason
+            reason = results[gateway, listener].failure_reason
             _log.info("own_gateway", gateway=gateway, side=listener.value, answers=up, reason=reason)
         if changed:
             self._on_change()
@@ -106,6 +108,6 @@ class SelfProbe:
         ]
 
 
-def _up(tally: ClusterProbeTally, gateway_and_listener: tuple[str, Side]) -> bool | None:
+def _is_listener_up(tally: ClusterProbeTally, gateway_and_listener: tuple[str, Side]) -> bool | None:
     state = tally.listener_states.get(gateway_and_listener)
     return state.up if state else None

@@ -14,7 +14,7 @@ import structlog
 
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.report import GatewayStatus, Nack, SideTraffic
-from gtm.xds.gateway.attempt_stats import counts_attempts
+from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.gateway.capabilities import adapt_to_extensions
 from gtm.xds.gateway.metadata_pins import MetadataPins
 from gtm.xds.internal_hops import InternalHops
@@ -84,12 +84,12 @@ class GatewaySession:
     @property
     def lacks_signals(self) -> bool:
         """Return whether the Envoy is connected, but its release or bootstrap reports no signals."""
-        return self._client.connected and not counts_attempts(self.extensions)
+        return self._client.connected and not can_count_attempts(self.extensions)
 
     @property
     def egress_hosts(self) -> frozenset[str]:
         """Return the egress hosts that the gateway has acknowledged."""
-        routes = self._state.routes.get(ListenerName.EGRESS)
+        routes = self._state.route_states.get(ListenerName.EGRESS)
         hosts = routes.acked.hosts.values() if routes is not None and routes.acked is not None else ()
         return frozenset().union(*(host.domains for host in hosts))
 
@@ -98,27 +98,27 @@ class GatewaySession:
         """Return the NACK message of each replaced resource, by type and name."""
         return reverted_resources(self.nack_state)
 
-    def restore_serving(self, serving: ServicesByListener) -> None:
+    def restore_serving(self, served_services: ServicesByListener) -> None:
         """Use the previous run's served services until the gateway reports its own."""
         for listener in Side:
             if listener not in self._confirmed_listeners:
-                self.serving = replace(self.serving, **{listener.value: serving.of(listener)})
+                self.serving = replace(self.serving, **{listener.value: served_services.of(listener)})
         self._on_change()
 
-    def set_target(self, target: XdsSnapshot) -> None:
+    def set_target(self, target_snapshot: XdsSnapshot) -> None:
         """Set the desired configuration, adapted to this Envoy's extensions."""
-        self._target = adapt_to_extensions(target, self.extensions, self._hops)
+        self._target = adapt_to_extensions(target_snapshot, self.extensions, self._hops)
         if self.extensions:  # only a real Envoy lists them
             self._target = self._metadata_pins.apply(self._target)
-        self._unadapted_target = target
+        self._unadapted_target = target_snapshot
         self._advance_rollout()
         self._update_status()
 
-    def set_extensions(self, extensions: frozenset[str]) -> None:
+    def set_extensions(self, envoy_extensions: frozenset[str]) -> None:
         """Record the Envoy's extensions before it receives any configuration."""
         self.nack_state = mark_blame_unconfirmed(self.nack_state)
-        if extensions != self.extensions:
-            self.extensions = extensions
+        if envoy_extensions != self.extensions:
+            self.extensions = envoy_extensions
             if self._unadapted_target is not None:
                 self.set_target(self._unadapted_target)
 
@@ -128,11 +128,11 @@ class GatewaySession:
             self._withheld_reason = reason
             self._update_status()
 
-    def record_status(self, client: ClientStatus) -> None:
+    def record_status(self, client_status: ClientStatus) -> None:
         """Process an ACK, NACK, connection or disconnection."""
-        self._client = client
+        self._client = client_status
         if self._published is not None:
-            self.nack_state = record_acks_and_nacks(self.nack_state, self._published, client)
+            self.nack_state = record_acks_and_nacks(self.nack_state, self._published, client_status)
         self._advance_rollout()
         self._update_status()
 
@@ -191,7 +191,7 @@ class GatewaySession:
         """Update `serving` for each listener that has acknowledged routes from this run."""
         served = services_served(self._state, self._client.acked_versions_by_type)
         for listener, services in ((Side.INGRESS, served.ingress), (Side.PUBLIC, served.public)):
-            routes = self._state.routes.get(listener.value)
+            routes = self._state.route_states.get(listener.value)
             withdrawn = self._target is not None and listener.value not in self._target.of(ROUTE)
             acknowledged = routes is not None and routes.acked is not None
             if withdrawn or (acknowledged and self._client.acked_versions_by_type.get(ROUTE)):
@@ -216,8 +216,8 @@ class GatewaySession:
         if self._withheld_reason:
             resources_by_nack[ASSIGNMENT, self._withheld_reason] = ()
         reverted = self.rejected_resources
-        for type_url, nack in self._client.nacks.items():
-            if not any((type_url, name) in reverted for name in nack.resources):
+        for type_url, nack in self._client.nacks_by_type.items():
+            if not any((type_url, name) in reverted for name in nack.rejected_version_by_name):
                 resources_by_nack[type_url, nack.message] = ()
         resources_by_nack |= documents_by_nack(self.nack_state)
         since = {(nack.type_url, nack.message): nack.since_s for nack in self.status.nacks}
@@ -230,8 +230,9 @@ class GatewaySession:
 
     def _describe(self) -> GatewayStatus:
         now = round(time.time(), 3)
-        all_types_acknowledged = bool(self._client.synced_versions) and all(
-            type_url in self._client.synced_versions for type_url in self._client.acked_versions_by_type
+        all_types_acknowledged = bool(self._client.synced_version_by_type) and all(
+            type_url in self._client.synced_version_by_type
+            for type_url in self._client.acked_versions_by_type
         )
         status = GatewayStatus(
             connected=self._client.connected,
@@ -239,7 +240,7 @@ class GatewaySession:
             wanted_digest=self._wanted_digest(),
             versions={
                 url.rpartition(".")[2]: version
-                for url, version in sorted(self._client.synced_versions.items())
+                for url, version in sorted(self._client.synced_version_by_type.items())
             },
             nacks=self._nacks(now),
             since_s=self.status.since_s,

@@ -58,7 +58,7 @@ class HealthObserver:
     ) -> None:
         self._source = source
         self._on_change = on_change
-        self._scheduler = ProbeScheduler(self._touch, registry, prometheus, check_settings)
+        self._scheduler = ProbeScheduler(self._mark_dirty, registry, prometheus, check_settings)
         self._services: Services = {}
         self._observed: dict[ServiceKey, ObservedService] = {}
         self._touched: set[ServiceKey] = set()
@@ -137,7 +137,7 @@ class HealthObserver:
         if self._has_results:
             self._flush()
 
-    def _touch(self, service: ServiceKey) -> None:
+    def _mark_dirty(self, service: ServiceKey) -> None:
         self._touched.add(service)
         self._probed.set()
 

@@ -55,19 +55,19 @@ class EvaluatedEndpoint:
 
     endpoint: DesiredEndpoint
     condition: EndpointCondition
-    reason: str = ""
+    condition_reason: str = ""
     inconclusive_reason: str = ""
 
 
-def endpoint_locality(endpoint: DesiredEndpoint, region: str) -> Locality:
+def endpoint_locality(endpoint: DesiredEndpoint, default_region: str) -> Locality:
     """Return the endpoint's locality. The region defaults to the cluster's region."""
     locality = endpoint.locality
-    return locality if locality.region else Locality(region, locality.zone, locality.sub_zone)
+    return locality if locality.region else Locality(default_region, locality.zone, locality.sub_zone)
 
 
-def labels_of(endpoint: DesiredEndpoint, region: str, cluster: str) -> Mapping[str, str]:
+def labels_of(endpoint: DesiredEndpoint, default_region: str, cluster: str) -> Mapping[str, str]:
     """Return the labels that subsets select by: the endpoint's own, and those of its topology."""
-    topology = _topology(endpoint_locality(endpoint, region), cluster)
+    topology = _topology(endpoint_locality(endpoint, default_region), cluster)
     return {**topology, **endpoint.labels} if endpoint.labels else topology
 
 
@@ -93,15 +93,17 @@ def evaluate_endpoints(
 
 
 def _evaluate_endpoint(
-    endpoint: DesiredEndpoint, probe: EndpointProbeStatus | None
+    endpoint: DesiredEndpoint, probe_status: EndpointProbeStatus | None
 ) -> EvaluatedEndpoint | None:
     if not endpoint.ready:
         return EvaluatedEndpoint(endpoint, EndpointCondition.UNHEALTHY, "not ready")
-    inconclusive_reason = probe.inconclusive_reason if probe else ""
-    if probe and probe.up is None and not inconclusive_reason:
+    inconclusive_reason = probe_status.inconclusive_reason if probe_status else ""
+    if probe_status and probe_status.up is None and not inconclusive_reason:
         return None
-    if probe and probe.up is False:
-        return EvaluatedEndpoint(endpoint, EndpointCondition.UNHEALTHY, probe.reason, inconclusive_reason)
+    if probe_status and probe_status.up is False:
+        return EvaluatedEndpoint(
+            endpoint, EndpointCondition.UNHEALTHY, probe_status.reason, inconclusive_reason
+        )
     return EvaluatedEndpoint(
         endpoint,
         EndpointCondition.DRAINING if endpoint.draining else EndpointCondition.HEALTHY,
@@ -113,30 +115,30 @@ def summarize(
     service: DesiredService,
     evaluated_endpoints: Sequence[EvaluatedEndpoint],
     served: Served,
-    region: str = "",
+    default_region: str = "",
     labels_by_subset: Mapping[str, Mapping[str, str]] = MappingProxyType({}),
     cluster: str = "",
 ) -> ServiceReport:
     """Build a service's report, with at most 20 failing endpoints. Endpoint order does not matter.
 
-    `region` is the default for endpoints. Each of the `labels_by_subset` is also counted, even if it is
-    empty.
+    `default_region` is the default for endpoints. Each of the `labels_by_subset` is also counted, even if it
+    is empty.
     """
     if service.backing_services:
-        localities = list(_least_healthy_backing_service(service, evaluated_endpoints, region))
+        localities = list(_least_healthy_backing_service(service, evaluated_endpoints, default_region))
     else:
-        localities = _count_by_locality(evaluated_endpoints, region)
+        localities = _count_by_locality(evaluated_endpoints, default_region)
     for name, labels in sorted(labels_by_subset.items()):
         members = [
             evaluated
             for evaluated in evaluated_endpoints
-            if has_labels(labels_of(evaluated.endpoint, region, cluster), labels)
+            if has_labels(labels_of(evaluated.endpoint, default_region, cluster), labels)
         ]
-        localities += _count_by_locality(members, region, name) or [
-            LocalityHealth(locality=Locality(region), subset=name, total=0, healthy=0)
+        localities += _count_by_locality(members, default_region, name) or [
+            LocalityHealth(locality=Locality(default_region), subset=name, total=0, healthy=0)
         ]
     failing = sorted(
-        (evaluated.endpoint.address, evaluated.endpoint.port, evaluated.reason[:_MAX_REASON])
+        (evaluated.endpoint.address, evaluated.endpoint.port, evaluated.condition_reason[:_MAX_REASON])
         for evaluated in evaluated_endpoints
         if evaluated.condition is EndpointCondition.UNHEALTHY
     )
@@ -150,7 +152,7 @@ def summarize(
         ),
         generation=service.generation,
         export=service.export or msgspec.UNSET,
-        exposure=service.exposure or msgspec.UNSET,
+        exposure=service.exposed_hosts or msgspec.UNSET,
         doubt=next(
             (
                 evaluated.inconclusive_reason[:_MAX_REASON]
@@ -163,7 +165,7 @@ def summarize(
 
 
 def _least_healthy_backing_service(
-    service: DesiredService, evaluated_endpoints: Sequence[EvaluatedEndpoint], region: str
+    service: DesiredService, evaluated_endpoints: Sequence[EvaluatedEndpoint], default_region: str
 ) -> Sequence[LocalityHealth]:
     """Return the counts of the backing Service with the lowest healthy fraction. An empty Service counts as
     one unhealthy endpoint, so that the cluster remains usable as a last resort.
@@ -171,26 +173,28 @@ def _least_healthy_backing_service(
     counts = [
         _count_by_locality(
             [evaluated for evaluated in evaluated_endpoints if evaluated.endpoint.backing_service == name],
-            region,
+            default_region,
         )
-        or [LocalityHealth(locality=Locality(region), total=1, healthy=0)]
+        or [LocalityHealth(locality=Locality(default_region), total=1, healthy=0)]
         for name in service.backing_services
     ]
     return min(counts, key=_health_sort_key)
 
 
-def _health_sort_key(counts: Sequence[LocalityHealth]) -> tuple[float, int]:
-    healthy = sum(count.healthy for count in counts)
-    return healthy / sum(count.total for count in counts), healthy
+def _health_sort_key(locality_health: Sequence[LocalityHealth]) -> tuple[float, int]:
+    healthy = sum(count.healthy for count in locality_health)
+    return healthy / sum(count.total for count in locality_health), healthy
 
 
 def _count_by_locality(
-    evaluated_endpoints: Sequence[EvaluatedEndpoint], region: str, subset: str = ""
+    evaluated_endpoints: Sequence[EvaluatedEndpoint], default_region: str, subset: str = ""
 ) -> list[LocalityHealth]:
     """Count endpoints by locality, in sorted order."""
     counts: dict[Locality, Counter[EndpointCondition]] = {}
     for evaluated in evaluated_endpoints:
-        counts.setdefault(endpoint_locality(evaluated.endpoint, region), Counter())[evaluated.condition] += 1
+        counts.setdefault(endpoint_locality(evaluated.endpoint, default_region), Counter())[
+            evaluated.condition
+        ] += 1
     return [
         LocalityHealth(
             locality=locality,

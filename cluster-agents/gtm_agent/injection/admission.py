@@ -10,11 +10,11 @@ from gtm.injection.selection import skip_reason
 from gtm.model.errors import ConfigError
 
 
-def review_pod(request: Manifest, template: SidecarTemplate) -> Manifest:
-    response = {"uid": request["uid"], "allowed": True}
-    if not skip_reason(request["object"], request["namespace"], template.gtm_namespace):
+def review_pod(admission_request: Manifest, template: SidecarTemplate) -> Manifest:
+    response = {"uid": admission_request["uid"], "allowed": True}
+    if not skip_reason(admission_request["object"], admission_request["namespace"], template.gtm_namespace):
         try:
-            pod = inject_sidecar(request["object"], template)
+            pod = inject_sidecar(admission_request["object"], template)
         except ConfigError as error:
             response |= {"allowed": False, "status": {"code": 400, "message": "; ".join(error.faults)}}
         else:

@@ -43,14 +43,14 @@ def capture_rules(config: PodConfig, environment: Mapping[str, str]) -> CaptureR
 
 
 def write_bootstrap(
-    config: PodConfig, environment: Mapping[str, str], directory: Path, pod_info: Path
+    config: PodConfig, environment: Mapping[str, str], output_directory: Path, pod_info_directory: Path
 ) -> None:
     """Write bootstrap.json and the files that it refers to. Raises OSError."""
     agent = config.agent
     options = SidecarOptions(
         intercept=ip_families(),
         # The downward API writes one name="value" on each line.
-        labels=",".join((pod_info / "labels").read_text().replace('"', "").split()),
+        labels=",".join((pod_info_directory / "labels").read_text().replace('"', "").split()),
         named_ports=",".join(f"{name}={port}" for name, port in config.named_ports.items()),
     )
     bootstrap = json.loads(
@@ -59,7 +59,7 @@ def write_bootstrap(
             cluster=agent.cluster,
             agent_address=agent.address,
             admin_address=f"127.0.0.1:{ADMIN_PORT}",
-            secrets_directory=directory,
+            secrets_directory=output_directory,
             options=options,
             memory_limit_bytes=int(environment["SIDECAR_MEMORY_LIMIT"]),
         )
@@ -71,12 +71,12 @@ def write_bootstrap(
     files = render_sidecar_secrets(
         cluster=agent.cluster,
         trust_domain=agent.trust_domain,
-        bundle_path=directory / "bundle.pem",
-        token_path=pod_info / "token",
+        bundle_path=output_directory / "bundle.pem",
+        token_path=pod_info_directory / "token",
     )
     files |= {"bundle.pem": agent.bundle_pem, "bootstrap.json": json.dumps(bootstrap)}
     for name, content in files.items():
-        replace_file(directory / name, content.encode(), 0o644)
+        replace_file(output_directory / name, content.encode(), 0o644)
 
 
 if __name__ == "__main__":

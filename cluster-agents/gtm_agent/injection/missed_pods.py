@@ -7,7 +7,7 @@ import msgspec
 import structlog
 
 from gtm.injection.selection import INJECT_LABEL, skip_reason
-from gtm.kubernetes.client import UNREACHABLE, ApiRefused, KubernetesApi, list_pages
+from gtm.kubernetes.client import UNREACHABLE, KubernetesApi, KubernetesApiError, list_pages
 from gtm.model.interception import INJECTED_LABEL
 
 _log = structlog.get_logger()
@@ -29,21 +29,21 @@ class MissedPodScanner:
         while True:
             try:
                 await self.scan()
-            except (ApiRefused, *UNREACHABLE) as error:
+            except (KubernetesApiError, *UNREACHABLE) as error:
                 _log.warning("sidecar_scan_failed", reason=str(error))
             await asyncio.sleep(_SCAN_INTERVAL_S)
 
     async def scan(self) -> None:
         names = await self._list_missed("/api/v1/pods", f"{_ENABLED},!{INJECTED_LABEL}")
-        namespaces, _ = await self._kubernetes.list("/api/v1/namespaces", dict, selector=_ENABLED)
+        namespaces, _ = await self._kubernetes.list("/api/v1/namespaces", dict, label_selector=_ENABLED)
         for namespace in namespaces:
             path = f"/api/v1/namespaces/{namespace['metadata']['name']}/pods"
             names |= await self._list_missed(path, f"!{INJECTED_LABEL}")
         self.pod_names = tuple(sorted(names)[:_MAX_REPORTED])
 
-    async def _list_missed(self, path: str, selector: str) -> set[str]:
+    async def _list_missed(self, api_path: str, label_selector: str) -> set[str]:
         names = set()
-        async for page in list_pages(self._kubernetes, path, selector):
+        async for page in list_pages(self._kubernetes, api_path, label_selector):
             for item in page.items or ():
                 pod = msgspec.json.decode(item)
                 metadata = pod["metadata"]

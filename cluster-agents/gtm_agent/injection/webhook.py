@@ -18,12 +18,12 @@ from aiohttp import web
 
 from gtm.federation.identity.svid_files import Identity
 from gtm.injection.config import TEMPLATE_ANNOTATION, AgentConnection, SidecarTemplate
-from gtm.kubernetes.client import UNREACHABLE, ApiRefused, KubernetesApi
+from gtm.kubernetes.client import UNREACHABLE, KubernetesApi, KubernetesApiError
 from gtm.model.errors import ConfigError
 from gtm_agent.injection.admission import review_pod
 from gtm_agent.sidecar_settings import InjectionSettings
 from gtm_agent.sidecars.tokens import Workload
-from gtm_agent.sidecars.workload_ca import issue_workload
+from gtm_agent.sidecars.workload_ca import issue_workload_svid
 
 _log = structlog.get_logger()
 
@@ -63,7 +63,7 @@ class InjectionWebhook:
             while True:
                 try:
                     await self._register(await self._renew_certificate())
-                except (ConfigError, ApiRefused, *UNREACHABLE) as error:
+                except (ConfigError, KubernetesApiError, *UNREACHABLE) as error:
                     _log.warning("injection_webhook_refresh_failed", reason=str(error))
                 await asyncio.sleep(_REFRESH_S)
         finally:
@@ -95,7 +95,7 @@ class InjectionWebhook:
     async def _renew_certificate(self) -> bytes:
         """Use a new certificate for later connections, and return its CA bundle."""
         issued = await asyncio.to_thread(
-            issue_workload,
+            issue_workload_svid,
             self._ca_directory,
             Workload(self._settings.namespace, "gtm-injector"),
             _CERTIFICATE_TTL_S,

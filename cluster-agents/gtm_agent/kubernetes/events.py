@@ -21,8 +21,8 @@ class EventSubject:
     uid: str
 
 
-def warning_event(subject: EventSubject, errors: tuple[str, ...], now: str) -> dict[str, object]:
-    """Return a Warning Event for the object. `now` is an RFC 3339 timestamp."""
+def warning_event(subject: EventSubject, errors: tuple[str, ...], now_timestamp: str) -> dict[str, object]:
+    """Return a Warning Event for the object. `now_timestamp` is an RFC 3339 timestamp."""
     message = "; ".join(errors)[:_MAX_MESSAGE]
     digest = hashlib.sha256(f"{subject.kind} {subject.uid} {message}".encode()).hexdigest()[:16]
     return {
@@ -38,7 +38,7 @@ def warning_event(subject: EventSubject, errors: tuple[str, ...], now: str) -> d
         "reason": _REASON,
         "message": message,
         "source": {"component": "gtm-agent"},
-        "firstTimestamp": now,
-        "lastTimestamp": now,
+        "firstTimestamp": now_timestamp,
+        "lastTimestamp": now_timestamp,
         "count": 1,
     }

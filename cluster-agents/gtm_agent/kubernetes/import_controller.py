@@ -13,7 +13,7 @@ from functools import partial
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from gtm.kubernetes.client import CONFLICT, MERGE, UNREACHABLE, ApiRefused, KubernetesApi, retry_after
+from gtm.kubernetes.client import CONFLICT, MERGE, UNREACHABLE, KubernetesApi, KubernetesApiError, retry_after
 from gtm.kubernetes.informer import Informer, InformerMetrics, InformerState, WatchedResource
 from gtm.kubernetes.objects import Object, ObjectChange
 from gtm.model.errors import WireError
@@ -32,7 +32,7 @@ from gtm_agent.kubernetes.service_import import (
     ImportObjectKind,
     ImportWrite,
     Tree,
-    covers,
+    contains_desired,
     plan_import_writes,
     with_transition_times,
 )
@@ -125,7 +125,7 @@ class Importer:
         if changed or self._imports is None:
             self._on_conflicts({key: imported.conflicts for key, (_, imported) in imports.items()})
             # A previous run may have left objects for services that are not exported any more.
-            self._touch({*changed, *self._existing} if self._imports is None else changed)
+            self._mark_dirty({*changed, *self._existing} if self._imports is None else changed)
         self._imports = imports
         self._import_resources = resources
 
@@ -149,30 +149,30 @@ class Importer:
             self._wake.clear()
             if egress != (current_egress := self._egress_endpoints()):
                 egress = current_egress
-                self._touch(self._imports or ())
-            self._touch([key for key, due in self._retry_at.items() if due <= loop.time()])
+                self._mark_dirty(self._imports or ())
+            self._mark_dirty([key for key, due in self._retry_at.items() if due <= loop.time()])
             if self._imports is None or self._informers[ImportObjectKind.ROOT].state is InformerState.ABSENT:
                 continue
             try:
                 await self._write_dirty(egress)
                 backoff.reset()
-            except (ApiRefused, *UNREACHABLE) as error:
+            except (KubernetesApiError, *UNREACHABLE) as error:
                 self._log_error(str(error) or type(error).__name__)
                 await backoff.wait(retry_after(error))
 
-    async def _write_dirty(self, egress: EgressEndpoints) -> None:
+    async def _write_dirty(self, egress_endpoints: EgressEndpoints) -> None:
         """Reconcile several services concurrently, and the objects of each in order."""
         while self._dirty:
             keys = [self._dirty.pop() for _ in range(min(MAX_CONCURRENT_SERVICES, len(self._dirty)))]
             results = await asyncio.gather(
-                *(self._write_service(key, egress) for key in keys), return_exceptions=True
+                *(self._write_service(key, egress_endpoints) for key in keys), return_exceptions=True
             )
             failed = [(key, result) for key, result in zip(keys, results, strict=True) if result is not None]
-            self._touch([key for key, _ in failed])
+            self._mark_dirty([key for key, _ in failed])
             for _, error in failed:
                 raise error
 
-    async def _write_service(self, key: ServiceKey, egress: EgressEndpoints) -> None:
+    async def _write_service(self, key: ServiceKey, egress_endpoints: EgressEndpoints) -> None:
         """Write one object at a time, because a write may depend on the previous response."""
         self._retry_at.pop(key, None)
         version = self._informers[ImportObjectKind.ROOT].path.split("/")[3]
@@ -180,7 +180,7 @@ class Importer:
         while True:
             entry = (self._imports or {}).get(key)
             wanted = entry[1] if entry is not None and key.namespace in self._namespace_names else None
-            writes = plan_import_writes(key, wanted, self._objects(key), egress, version)
+            writes = plan_import_writes(key, wanted, self._objects(key), egress_endpoints, version)
             write = next((planned for planned in writes if planned.dedup_key not in tried), None)
             if write is None:
                 if entry is None and not any(self._objects(key).values()):
@@ -190,7 +190,7 @@ class Importer:
             try:
                 await self._write(key, write)
                 self._writes.labels("done").inc()
-            except ApiRefused as error:
+            except KubernetesApiError as error:
                 self._writes.labels("refused").inc()
                 if error.retry_after_s:  # pause the writes for all services
                     raise
@@ -225,7 +225,7 @@ class Importer:
             written = await self._api.send(
                 "PUT", f"{collection}/{write.name}", ImportedObject, {**manifest, "metadata": metadata}
             )
-        if "status" in manifest and not covers(written.status, manifest["status"]):
+        if "status" in manifest and not contains_desired(written.status, manifest["status"]):
             # Only some versions of the CRD have a status subresource.
             status = {"status": manifest["status"]}
             written = await self._api.send(
@@ -245,7 +245,7 @@ class Importer:
                 objects[change.key.name] = change.object
             after = change.object.metadata.resource_version if change.object else ""
             if after != (before.metadata.resource_version if before else ""):
-                self._touch([owner])
+                self._mark_dirty([owner])
 
     def _owner(self, kind: ImportObjectKind, change: ObjectChange[ImportedObject]) -> ServiceKey:
         if kind is ImportObjectKind.ROOT:
@@ -265,9 +265,9 @@ class Importer:
                 self._namespace_names.discard(name)
             else:
                 self._namespace_names.add(name)
-            self._touch([key for key in self._imports or () if key.namespace == name])
+            self._mark_dirty([key for key in self._imports or () if key.namespace == name])
 
-    def _touch(self, keys: Iterable[ServiceKey]) -> None:
+    def _mark_dirty(self, keys: Iterable[ServiceKey]) -> None:
         if touched := set(keys):
             self._dirty |= touched
             self._wake.set()
@@ -284,5 +284,7 @@ def _dict(value: object) -> Tree:
     return value
 
 
-def _belongs_to(object_key: ServiceKey, owner: ServiceKey, objects: Mapping[str, ImportedObject]) -> bool:
-    return object_key.namespace == owner.namespace and object_key.name in objects
+def _belongs_to(
+    object_key: ServiceKey, import_key: ServiceKey, objects_by_name: Mapping[str, ImportedObject]
+) -> bool:
+    return object_key.namespace == import_key.namespace and object_key.name in objects_by_name

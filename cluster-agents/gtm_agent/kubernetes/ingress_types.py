@@ -67,7 +67,7 @@ class PortStatus(msgspec.Struct, frozen=True, gc=False):
     protocol: str = "TCP"
 
 
-class IngressPlace(msgspec.Struct, frozen=True):
+class IngressLoadBalancerAddress(msgspec.Struct, frozen=True):
     """A load balancer that an ingress controller published, with either `ip` or `hostname`."""
 
     ip: str = ""
@@ -75,14 +75,14 @@ class IngressPlace(msgspec.Struct, frozen=True):
     ports: tuple[PortStatus, ...] | None = None
 
 
-class IngressPlaces(msgspec.Struct, frozen=True):
+class IngressLoadBalancerStatus(msgspec.Struct, frozen=True):
     """`status.loadBalancer`."""
 
-    ingress: tuple[IngressPlace, ...] | None = None
+    ingress: tuple[IngressLoadBalancerAddress, ...] | None = None
 
 
 class IngressStatus(msgspec.Struct, frozen=True, rename="camel"):
-    load_balancer: IngressPlaces = IngressPlaces()
+    load_balancer: IngressLoadBalancerStatus = IngressLoadBalancerStatus()
 
 
 class Ingress(Object, frozen=True, rename="camel"):

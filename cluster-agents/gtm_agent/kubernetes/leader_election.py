@@ -16,7 +16,14 @@ import msgspec
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from gtm.kubernetes.client import CONFLICT, NOT_FOUND, UNREACHABLE, ApiRefused, KubernetesApi, retry_after
+from gtm.kubernetes.client import (
+    CONFLICT,
+    NOT_FOUND,
+    UNREACHABLE,
+    KubernetesApi,
+    KubernetesApiError,
+    retry_after,
+)
 from gtm.kubernetes.objects import Object
 from gtm.model.ids import ServiceKey
 from gtm.retry import Backoff
@@ -34,7 +41,7 @@ _OUTAGE_S = 2.0
 """A longer gap between two reads is an outage. A shorter outage cannot make the Lease expire."""
 _PROBE_AFTER_S = LEASE_DURATION_S / 2
 _TIMEOUT_S = 10.0
-_FAILURES = (ApiRefused, *UNREACHABLE)
+_FAILURES = (KubernetesApiError, *UNREACHABLE)
 
 
 class LeaseSpec(msgspec.Struct, frozen=True, rename="camel"):
@@ -48,7 +55,7 @@ class Lease(Object, frozen=True, rename="camel"):
     spec: LeaseSpec = LeaseSpec()
 
 
-class _Expiry:
+class _LeaseExpiry:
     """Measures how long the Lease has gone unrenewed while its holder could have renewed it."""
 
     def __init__(self, now: float) -> None:
@@ -131,9 +138,9 @@ class LeaseElection:
         """Stand by, and return once this agent holds the Lease."""
         loop = asyncio.get_running_loop()
         backoff = Backoff(POLL_INTERVAL_S, 2 * POLL_INTERVAL_S)
-        expiry = _Expiry(loop.time())
+        expiry = _LeaseExpiry(loop.time())
         # A restarted container inherits the label of its pod.
-        unlabelling = asyncio.create_task(self._label(None))
+        unlabelling = asyncio.create_task(self._set_pod_label(None))
         _log.info("standing_by", lease=str(self._lease_key), identity=self._identity)
         try:
             while True:
@@ -154,12 +161,12 @@ class LeaseElection:
         _log.info("speaking", lease=str(self._lease_key), identity=self._identity)
         with suppress(TimeoutError):  # the renewal task keeps trying
             async with asyncio.timeout(RENEW_INTERVAL_S):
-                await self._label("true")
+                await self._set_pod_label("true")
 
     async def keep_renewing(self) -> None:
         """Renew the Lease until cancelled, then release it. Raises TakenOver if another agent holds it."""
         self._is_leader.set(1)
-        labelling = asyncio.create_task(self._label("true"))
+        labelling = asyncio.create_task(self._set_pod_label("true"))
         try:
             while True:
                 await asyncio.sleep(RENEW_INTERVAL_S)
@@ -173,7 +180,7 @@ class LeaseElection:
             self._is_leader.set(0)
             await cancel_and_wait(labelling)
 
-    async def _try_acquire(self, expiry: _Expiry) -> bool:
+    async def _try_acquire(self, expiry: _LeaseExpiry) -> bool:
         async with asyncio.timeout(_TIMEOUT_S):
             lease = await self._read()
             expired = expiry.read(lease.spec if lease else None, asyncio.get_running_loop().time())
@@ -232,7 +239,7 @@ class LeaseElection:
     async def _read(self) -> Lease | None:
         try:
             return await self._api.get(f"{self._leases_path}/{self._lease_key.name}", Lease)
-        except ApiRefused as error:
+        except KubernetesApiError as error:
             if error.code == NOT_FOUND:
                 return None
             raise
@@ -244,7 +251,7 @@ class LeaseElection:
         manifest = {"metadata": {"name": self._lease_key.name}, "spec": self._spec(self._identity)}
         try:
             created = await self._api.create(self._leases_path, Lease, manifest)
-        except ApiRefused as error:
+        except KubernetesApiError as error:
             if error.code == CONFLICT:
                 return False
             raise
@@ -256,7 +263,7 @@ class LeaseElection:
         patch = {"metadata": {"resourceVersion": self._resource_version}, "spec": self._spec(holder_identity)}
         try:
             patched = await self._api.patch(f"{self._leases_path}/{self._lease_key.name}", Lease, patch)
-        except ApiRefused as error:
+        except KubernetesApiError as error:
             if error.code in {CONFLICT, NOT_FOUND}:
                 return False
             raise
@@ -267,15 +274,17 @@ class LeaseElection:
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         return {"holderIdentity": holder_identity, "leaseDurationSeconds": LEASE_DURATION_S, "renewTime": now}
 
-    async def _label(self, value: str | None) -> None:
+    async def _set_pod_label(self, label_value: str | None) -> None:
         """Set or remove the pod's label, and retry until that succeeds."""
-        if not self._pod_path or (value and self._labelled):
+        if not self._pod_path or (label_value and self._labelled):
             return
         backoff = Backoff(POLL_INTERVAL_S, 5.0)
         while True:
             try:
-                await self._api.patch(self._pod_path, Object, {"metadata": {"labels": {LEADER_LABEL: value}}})
-                self._labelled = value is not None
+                await self._api.patch(
+                    self._pod_path, Object, {"metadata": {"labels": {LEADER_LABEL: label_value}}}
+                )
+                self._labelled = label_value is not None
                 return
             except _FAILURES as error:
                 if not backoff.failures:

@@ -47,15 +47,15 @@ class ServiceExport(Object, frozen=True, rename="camel"):
     status: ExportStatus = ExportStatus()
 
 
-class ExportedMetadata(msgspec.Struct, frozen=True):
+class ValidatedExportMetadata(msgspec.Struct, frozen=True):
     """The valid labels and annotations for imports, and errors for the invalid ones."""
 
     labels: dict[str, str] = {}
     annotations: dict[str, str] = {}
-    faults: tuple[str, ...] = ()
+    validation_errors: tuple[str, ...] = ()
 
 
-def exported_metadata(export: ServiceExport | None) -> ExportedMetadata:
+def exported_metadata(export: ServiceExport | None) -> ValidatedExportMetadata:
     """Return the exported labels and annotations that are valid on a ServiceImport.
 
     An invalid one would make every API server reject the import, and the service would be unreachable.
@@ -66,31 +66,39 @@ def exported_metadata(export: ServiceExport | None) -> ExportedMetadata:
     size = sum(len(f"{name}{text}".encode()) for name, text in entries)
     if size > MAX_METADATA_BYTES:
         error = f"exportedLabels and exportedAnnotations have {size} bytes, more than {MAX_METADATA_BYTES}"
-        return ExportedMetadata(faults=(f"{error}; none of them are applied to imports",))
-    valid_labels = {name: text for name, text in labels.items() if _is_name(name) and _is_value(text)}
-    valid_annotations = {name: text for name, text in annotations.items() if _is_name(name.lower())}
+        return ValidatedExportMetadata(validation_errors=(f"{error}; none of them are applied to imports",))
+    valid_labels = {
+        name: text
+        for name, text in labels.items()
+        if _is_valid_metadata_key(name) and _is_valid_label_value(text)
+    }
+    valid_annotations = {
+        name: text for name, text in annotations.items() if _is_valid_metadata_key(name.lower())
+    }
     errors = (
         *_describe_invalid("exportedLabels", labels, valid_labels),
         *_describe_invalid("exportedAnnotations", annotations, valid_annotations),
     )
-    return ExportedMetadata(valid_labels, valid_annotations, errors)
+    return ValidatedExportMetadata(valid_labels, valid_annotations, errors)
 
 
-def _is_name(text: str) -> bool:
+def _is_valid_metadata_key(text: str) -> bool:
     prefix, slash, name = text.rpartition("/")
     is_valid_prefix = len(prefix) <= _MAX_PREFIX_LENGTH and re.fullmatch(OBJECT, prefix) is not None
     return _WORD.fullmatch(name) is not None and (is_valid_prefix or not slash)
 
 
-def _is_value(text: str) -> bool:
+def _is_valid_label_value(text: str) -> bool:
     return not text or _WORD.fullmatch(text) is not None
 
 
-def _describe_invalid(field: str, requested: Mapping[str, str], valid: Mapping[str, str]) -> Iterator[str]:
-    if invalid := sorted(requested.keys() - valid.keys()):
+def _describe_invalid(
+    field_name: str, requested_entries: Mapping[str, str], valid_entries: Mapping[str, str]
+) -> Iterator[str]:
+    if invalid := sorted(requested_entries.keys() - valid_entries.keys()):
         names = ", ".join(repr(name[:70]) for name in invalid[:_MAX_NAMES_SHOWN])
         more = f" and {len(invalid) - _MAX_NAMES_SHOWN} more" if len(invalid) > _MAX_NAMES_SHOWN else ""
-        yield f"{field}: Kubernetes does not accept {names}{more}; omitted from imports"
+        yield f"{field_name}: Kubernetes does not accept {names}{more}; omitted from imports"
 
 
 def export_conditions(
@@ -100,9 +108,9 @@ def export_conditions(
     is_exported: bool,
     errors: Sequence[str],
     conflicts: Sequence[Conflict] | None = None,
-    now: str,
+    now_timestamp: str,
 ) -> tuple[Condition, ...] | None:
-    """Return the desired conditions, or None if they are current. `now` is the time of a transition.
+    """Return the desired conditions, or None if they are current. `now_timestamp` dates a transition.
 
     `conflicts` is None until a manager has evaluated them.
     """
@@ -122,16 +130,19 @@ def export_conditions(
         reasons = ",".join(conflict.reason for conflict in conflicts) or "NoConflicts"
         details = "; ".join(conflict.message for conflict in conflicts)[:_MAX_MESSAGE]
         computed.append(Condition("Conflict", str(bool(conflicts)), reasons, details))
-    wanted = tuple(with_transition_time(condition, before.get(condition.type), now) for condition in computed)
+    wanted = tuple(
+        with_transition_time(condition, before.get(condition.type), now_timestamp) for condition in computed
+    )
     # A service that is not exported has no conflicts.
     replaced_types = {condition.type for condition in computed} | (set() if is_exported else {"Conflict"})
     conditions = (*wanted, *(condition for kind, condition in before.items() if kind not in replaced_types))
     return None if {condition.type: condition for condition in conditions} == before else conditions
 
 
-def with_transition_time(condition: Condition, previous: Condition | None, now: str) -> Condition:
-    """Set a condition's transition time to `now`, unless its status is the same as `previous`."""
+def with_transition_time(condition: Condition, previous: Condition | None, now_timestamp: str) -> Condition:
+    """Set a condition's transition time to `now_timestamp`, unless its status is the same as `previous`."""
     is_unchanged = previous is not None and previous.status == condition.status
     return msgspec.structs.replace(
-        condition, last_transition_time=previous.last_transition_time if is_unchanged and previous else now
+        condition,
+        last_transition_time=previous.last_transition_time if is_unchanged and previous else now_timestamp,
     )

@@ -105,17 +105,25 @@ class ImportWrite:
 
 
 def plan_import_writes(
-    key: ServiceKey, imported: Import | None, existing: Objects, egress: EgressEndpoints, api_version: str
+    key: ServiceKey,
+    service_import: Import | None,
+    existing_objects: Objects,
+    egress_endpoints: EgressEndpoints,
+    api_version: str,
 ) -> Iterator[ImportWrite]:
-    """Yield the writes that are possible now; more may follow. `imported` is None if no cluster exports the
+    """Yield the next writes; more may follow. `service_import` is None if no cluster exports the
     service.
 
     While no local gateway is ready, the slices are left unchanged.
     """
-    wanted = _wanted_manifests(key, imported, existing, egress, api_version) if imported else {}
-    is_waiting = imported is not None and _waits_for_gateway(imported, egress)
+    wanted = (
+        _wanted_manifests(key, service_import, existing_objects, egress_endpoints, api_version)
+        if service_import
+        else {}
+    )
+    is_waiting = service_import is not None and _waits_for_gateway(service_import, egress_endpoints)
     for kind in ImportObjectKind:
-        objects = existing[kind]
+        objects = existing_objects[kind]
         manifests = wanted.get(kind, {})
         if not (is_waiting and kind is ImportObjectKind.SLICE):
             for name in objects.keys() - manifests.keys():
@@ -133,48 +141,60 @@ def plan_import_writes(
                 )
 
 
-def _waits_for_gateway(imported: Import, egress: EgressEndpoints) -> bool:
+def _waits_for_gateway(service_import: Import, egress_endpoints: EgressEndpoints) -> bool:
     """Return whether the import needs a local gateway and none is ready."""
-    return not imported.headless and egress == ()
+    return not service_import.headless and egress_endpoints == ()
 
 
-def _needs_recreation(existing: ImportedObject, wanted: Tree) -> bool:
+def _needs_recreation(existing: ImportedObject, desired_manifest: Tree) -> bool:
     """Return whether the Service must be recreated, because being headless is immutable."""
-    spec = wanted["spec"]
+    spec = desired_manifest["spec"]
     return isinstance(spec, dict) and existing.is_headless is not (spec.get("clusterIP") == _NO_IP)
 
 
 def _wanted_manifests(
-    key: ServiceKey, imported: Import, existing: Objects, egress: EgressEndpoints, api_version: str
+    key: ServiceKey,
+    service_import: Import,
+    existing_objects: Objects,
+    egress_endpoints: EgressEndpoints,
+    api_version: str,
 ) -> dict[ImportObjectKind, dict[str, Tree]]:
-    root = existing[ImportObjectKind.ROOT].get(key.name)
-    derived = existing[ImportObjectKind.SERVICE].get(derived_name(key.name))
+    root = existing_objects[ImportObjectKind.ROOT].get(key.name)
+    derived = existing_objects[ImportObjectKind.SERVICE].get(derived_service_name(key.name))
     wanted: dict[ImportObjectKind, dict[str, Tree]] = {}
     if root is not None:
-        owner = owner_of(root, api_version)
-        wanted[ImportObjectKind.SERVICE] = {derived_name(key.name): build_service(key, imported, owner)}
-        wanted[ImportObjectKind.SLICE] = build_slices(key, imported, owner, egress)
+        owner = owner_reference_to(root, api_version)
+        wanted[ImportObjectKind.SERVICE] = {
+            derived_service_name(key.name): build_service(key, service_import, owner)
+        }
+        wanted[ImportObjectKind.SLICE] = build_slices(key, service_import, owner, egress_endpoints)
     has_slices = bool(
         wanted.get(ImportObjectKind.SLICE)
-        or (_waits_for_gateway(imported, egress) and existing[ImportObjectKind.SLICE])
+        or (_waits_for_gateway(service_import, egress_endpoints) and existing_objects[ImportObjectKind.SLICE])
     )
-    addresses = derived.addresses if derived is not None and not imported.headless else {}
+    addresses = derived.addresses if derived is not None and not service_import.headless else {}
     status: Tree = {
-        "clusters": [{"cluster": name} for name in imported.clusters],
+        "clusters": [{"cluster": name} for name in service_import.clusters],
         "endpointSliceObjects": "Present" if has_slices else "Absent",
         "conditions": [
             _ready_condition(
-                imported, derived, existing[ImportObjectKind.SLICE].values() if has_slices else None
+                service_import,
+                derived,
+                existing_objects[ImportObjectKind.SLICE].values() if has_slices else None,
             )
         ],
     }
     return wanted | {
-        ImportObjectKind.ROOT: {key.name: build_service_import(key, imported, api_version, addresses, status)}
+        ImportObjectKind.ROOT: {
+            key.name: build_service_import(key, service_import, api_version, addresses, status)
+        }
     }
 
 
 def _ready_condition(
-    imported: Import, derived: ImportedObject | None, existing_slices: Iterable[ImportedObject] | None
+    service_import: Import,
+    derived_service: ImportedObject | None,
+    existing_slices: Iterable[ImportedObject] | None,
 ) -> Tree:
     """Return the `Ready` condition: whether the objects that route to the service exist.
 
@@ -183,35 +203,37 @@ def _ready_condition(
     """
     families = {endpoint_slice.address_type for endpoint_slice in existing_slices or ()}
     reason, message = "Ready", ""
-    if derived is None or derived.is_headless is not imported.headless:
+    if derived_service is None or derived_service.is_headless is not service_import.headless:
         reason, message = "Pending", "its Service has not been created yet"
-    elif imported.headless:
+    elif service_import.headless:
         pass
     elif existing_slices is None:
         reason, message = "NoGateway", "no ready gateway routes to any of its ports"
     elif not families:
         reason, message = "Pending", "its EndpointSlices have not been created yet"
-    elif families.isdisjoint(derived.families):
+    elif families.isdisjoint(derived_service.families):
         reason = "IPFamilyNotSupported"
         message = (
-            f"no gateway has an {' or '.join(derived.families)} address, which this cluster's "
+            f"no gateway has an {' or '.join(derived_service.families)} address, which this cluster's "
             "Services require"
         )
     return {"type": "Ready", "status": str(reason == "Ready"), "reason": reason, "message": message}
 
 
-def with_transition_times(manifest: Tree, existing: ImportedObject | None, now: str) -> Tree:
+def with_transition_times(manifest: Tree, existing: ImportedObject | None, now_timestamp: str) -> Tree:
     """Add transition times to the object's conditions. They are not part of the hash."""
     status = manifest.get("status")
     if not isinstance(status, dict):
         return manifest
     before = {condition.type: condition for condition in (existing.conditions if existing else ())}
     desired = msgspec.convert(status["conditions"], tuple[Condition, ...])
-    conditions = [with_transition_time(condition, before.get(condition.type), now) for condition in desired]
+    conditions = [
+        with_transition_time(condition, before.get(condition.type), now_timestamp) for condition in desired
+    ]
     return {**manifest, "status": {**status, "conditions": msgspec.to_builtins(conditions)}}
 
 
-def derived_name(import_name: str) -> str:
+def derived_service_name(import_name: str) -> str:
     """Return the name of an import's Service: gtm-NAME, truncated and hashed if it is too long."""
     full_name = f"gtm-{import_name}"
     digest = hashlib.sha256(import_name.encode()).hexdigest()[:8]
@@ -219,20 +241,20 @@ def derived_name(import_name: str) -> str:
 
 
 def build_service_import(
-    key: ServiceKey, imported: Import, api_version: str, addresses: Tree, status: Tree
+    key: ServiceKey, service_import: Import, api_version: str, address_fields: Tree, status: Tree
 ) -> Tree:
-    """Build the ServiceImport with the `addresses` of its Service."""
+    """Build the ServiceImport with the `address_fields` of its Service."""
     policies = {
-        "ipFamilies": list(imported.ip_families),
-        "internalTrafficPolicy": imported.internal_traffic_policy,
-        "trafficDistribution": imported.traffic_distribution,
+        "ipFamilies": list(service_import.ip_families),
+        "internalTrafficPolicy": service_import.internal_traffic_policy,
+        "trafficDistribution": service_import.traffic_distribution,
     }
     spec: Tree = {
-        "type": "Headless" if imported.headless else "ClusterSetIP",
-        "ports": [_port(port, port.name) for port in imported.ports],
-        **_affinity(imported),
+        "type": "Headless" if service_import.headless else "ClusterSetIP",
+        "ports": [_port(port, port.name) for port in service_import.ports],
+        **_affinity(service_import),
         **{name: value for name, value in policies.items() if value},
-        **addresses,
+        **address_fields,
     }
     return _with_content_hash(
         {
@@ -241,8 +263,8 @@ def build_service_import(
             "metadata": {
                 "namespace": key.namespace,
                 "name": key.name,
-                "labels": {**imported.labels, IMPORTED_LABEL: "true"},
-                "annotations": dict(imported.annotations),
+                "labels": {**service_import.labels, IMPORTED_LABEL: "true"},
+                "annotations": dict(service_import.annotations),
             },
             "spec": spec,
             "status": status,
@@ -250,15 +272,15 @@ def build_service_import(
     )
 
 
-def build_service(key: ServiceKey, imported: Import, owner_reference: Tree) -> Tree:
+def build_service(key: ServiceKey, service_import: Import, owner_reference: Tree) -> Tree:
     """Build the Service through which callers reach the import."""
     spec: Tree = {
-        "ports": [_port(port, _port_name(port, imported)) for port in imported.ports],
-        **_affinity(imported),
+        "ports": [_port(port, _port_name(port, service_import)) for port in service_import.ports],
+        **_affinity(service_import),
     }
-    if imported.headless:
+    if service_import.headless:
         spec["clusterIP"] = _NO_IP
-    name = derived_name(key.name)
+    name = derived_service_name(key.name)
     return _with_content_hash(
         {
             "apiVersion": "v1",
@@ -272,22 +294,24 @@ def build_service(key: ServiceKey, imported: Import, owner_reference: Tree) -> T
 
 
 def build_slices(
-    key: ServiceKey, imported: Import, owner_reference: Tree, egress: EgressEndpoints
+    key: ServiceKey, service_import: Import, owner_reference: Tree, egress_endpoints: EgressEndpoints
 ) -> dict[str, Tree]:
     """Build the EndpointSlices by name. Each has one source cluster and one IP family."""
     manifests = {}
-    for cluster in imported.clusters:
-        gateway_ports = imported.public.get(cluster, ()) if egress is None else egress
+    for cluster in service_import.clusters:
+        gateway_ports = (
+            service_import.public.get(cluster, ()) if egress_endpoints is None else egress_endpoints
+        )
         contents = (
-            _direct_slices(imported, imported.direct.get(cluster))
-            if imported.headless
-            else _gateway_slices(imported, gateway_ports)
+            _direct_slices(service_import, service_import.direct.get(cluster))
+            if service_import.headless
+            else _gateway_slices(service_import, gateway_ports)
         )
         for family, number, ports, endpoints in contents:
-            name = f"{derived_name(key.name)}-{cluster}-{family.lower()}-{number}"
+            name = f"{derived_service_name(key.name)}-{cluster}-{family.lower()}-{number}"
             labels = {
                 IMPORTED_LABEL: "true",
-                "kubernetes.io/service-name": derived_name(key.name),
+                "kubernetes.io/service-name": derived_service_name(key.name),
                 SERVICE_NAME: key.name,
                 "multicluster.kubernetes.io/source-cluster": cluster,
                 "endpointslice.kubernetes.io/managed-by": MANAGED_BY,
@@ -305,38 +329,38 @@ def build_slices(
     return manifests
 
 
-def owner_of(root: ImportedObject, api_version: str) -> Tree:
+def owner_reference_to(import_object: ImportedObject, api_version: str) -> Tree:
     """Return the owner reference that deletes an object with its ServiceImport."""
     return {
         "apiVersion": f"{GROUP}/{api_version}",
         "kind": "ServiceImport",
-        "name": root.metadata.name,
-        "uid": root.metadata.uid,
+        "name": import_object.metadata.name,
+        "uid": import_object.metadata.uid,
     }
 
 
-def covers(actual: object, wanted: object) -> bool:
-    """Return whether `actual` contains everything in `wanted`. The API server may add defaults."""
-    if isinstance(wanted, dict):
+def contains_desired(actual: object, desired: object) -> bool:
+    """Return whether `actual` contains everything in `desired`. The API server may add defaults."""
+    if isinstance(desired, dict):
         return isinstance(actual, dict) and all(
-            covers(actual.get(key), value) for key, value in wanted.items()
+            contains_desired(actual.get(key), value) for key, value in desired.items()
         )
-    if isinstance(wanted, list):
+    if isinstance(desired, list):
         return (
             isinstance(actual, list)
-            and len(actual) == len(wanted)
+            and len(actual) == len(desired)
             and all(
-                covers(actual_item, wanted_item)
-                for actual_item, wanted_item in zip(actual, wanted, strict=True)
+                contains_desired(actual_item, wanted_item)
+                for actual_item, wanted_item in zip(actual, desired, strict=True)
             )
         )
-    return actual == wanted
+    return actual == desired
 
 
-def is_up_to_date(existing: ImportedObject, wanted: Tree) -> bool:
+def is_up_to_date(existing: ImportedObject, desired_manifest: Tree) -> bool:
     """Return whether an object was written with the wanted content and is unmodified."""
     annotations = (existing.metadata.annotations or {}) if existing.metadata else {}
-    if annotations.get(CONTENT_HASH_ANNOTATION) != _annotations(wanted)[CONTENT_HASH_ANNOTATION]:
+    if annotations.get(CONTENT_HASH_ANNOTATION) != _annotations(desired_manifest)[CONTENT_HASH_ANNOTATION]:
         return False
     fields = {
         "spec": existing.spec,
@@ -344,7 +368,11 @@ def is_up_to_date(existing: ImportedObject, wanted: Tree) -> bool:
         "ports": existing.ports,
         "endpoints": existing.endpoints,
     }
-    return all(covers(value, wanted[name]) for name, value in fields.items() if wanted.get(name))
+    return all(
+        contains_desired(value, desired_manifest[name])
+        for name, value in fields.items()
+        if desired_manifest.get(name)
+    )
 
 
 def _annotations(manifest: Tree) -> dict[str, str]:
@@ -360,13 +388,13 @@ def _with_content_hash(manifest: Tree) -> Tree:
     return manifest
 
 
-def _metadata(namespace: str, name: str, owner: Tree, labels: Mapping[str, str]) -> Tree:
+def _metadata(namespace: str, name: str, owner_reference: Tree, labels: Mapping[str, str]) -> Tree:
     return {
         "namespace": namespace,
         "name": name,
         "labels": dict(labels),
         "annotations": {},
-        "ownerReferences": [owner],
+        "ownerReferences": [owner_reference],
     }
 
 
@@ -379,15 +407,15 @@ def _port(port: ImportedPort, name: str) -> Tree:
     return fields
 
 
-def _port_name(port: ImportedPort, imported: Import) -> str:
+def _port_name(port: ImportedPort, service_import: Import) -> str:
     """Return the port name, or generate one if the Service has several ports and it is unnamed."""
-    return port.name or (f"port-{port.port}" if len(imported.ports) > 1 else "")
+    return port.name or (f"port-{port.port}" if len(service_import.ports) > 1 else "")
 
 
-def _affinity(imported: Import) -> Tree:
-    if not imported.affinity_s or imported.headless:
+def _affinity(service_import: Import) -> Tree:
+    if not service_import.affinity_s or service_import.headless:
         return {"sessionAffinity": "None"}
-    config = {"clientIP": {"timeoutSeconds": imported.affinity_s}}
+    config = {"clientIP": {"timeoutSeconds": service_import.affinity_s}}
     return {"sessionAffinity": "ClientIP", "sessionAffinityConfig": config}
 
 
@@ -395,34 +423,44 @@ _SliceContent = tuple[str, int, list[Tree], list[Tree]]
 """IP family, slice number within the family, ports and endpoints."""
 
 
-def _gateway_slices(imported: Import, gateway_ports: Sequence[PublicGatewayPort]) -> Iterator[_SliceContent]:
+def _gateway_slices(
+    service_import: Import, gateway_ports: Sequence[PublicGatewayPort]
+) -> Iterator[_SliceContent]:
     """Yield the slices for the gateways, without the ports that they cannot carry."""
     for number, gateway_port in enumerate(gateway_ports):
         ports: list[Tree] = [
             {
-                "name": _port_name(port, imported),
+                "name": _port_name(port, service_import),
                 "protocol": port.transport,
                 "port": port.at or gateway_port.port,
             }
-            for port in imported.ports
+            for port in service_import.ports
             if port.at is not None
         ]
         if ports:
-            yield from _by_family(ports, (("", address) for address in gateway_port.addresses), number)
+            yield from _slices_by_ip_family(
+                ports, (("", address) for address in gateway_port.addresses), number
+            )
 
 
-def _direct_slices(imported: Import, direct: DirectEndpoints | None) -> Iterator[_SliceContent]:
-    if direct is not None:
+def _direct_slices(
+    service_import: Import, direct_endpoints: DirectEndpoints | None
+) -> Iterator[_SliceContent]:
+    if direct_endpoints is not None:
         ports: list[Tree] = [
-            {"name": _port_name(port, imported), "protocol": port.transport, "port": direct.ports[port.name]}
-            for port in imported.ports
-            if port.name in direct.ports
+            {
+                "name": _port_name(port, service_import),
+                "protocol": port.transport,
+                "port": direct_endpoints.ports[port.name],
+            }
+            for port in service_import.ports
+            if port.name in direct_endpoints.ports
         ]
-        yield from _by_family(ports, direct.endpoints)
+        yield from _slices_by_ip_family(ports, direct_endpoints.endpoints)
 
 
-def _by_family(
-    ports: list[Tree], named_addresses: Iterable[tuple[str, str]], first_number: int = 0
+def _slices_by_ip_family(
+    ports: list[Tree], named_addresses: Iterable[tuple[str, str]], first_slice_number: int = 0
 ) -> Iterator[_SliceContent]:
     families: dict[str, list[Tree]] = {}
     for name, address in named_addresses:
@@ -430,5 +468,5 @@ def _by_family(
         endpoint: Tree = {"addresses": [address], "conditions": {"ready": True}}
         families.setdefault(family, []).append({**endpoint, "hostname": name} if name else endpoint)
     for family, endpoints in sorted(families.items()):
-        for number, start in enumerate(range(0, len(endpoints), MAX_ENDPOINTS_PER_SLICE), first_number):
+        for number, start in enumerate(range(0, len(endpoints), MAX_ENDPOINTS_PER_SLICE), first_slice_number):
             yield family, number, ports, endpoints[start : start + MAX_ENDPOINTS_PER_SLICE]

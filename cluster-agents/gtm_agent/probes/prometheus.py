@@ -41,7 +41,7 @@ class Prometheus:
         url = f"{self._settings.url.rstrip('/')}/api/v1/query"
         try:
             headers = self._headers(self._settings.token_file)
-            tls_context = self._context(self._settings.ca_file)
+            tls_context = self._ssl_context(self._settings.ca_file)
             if self._session is None:
                 self._session = aiohttp.ClientSession()
             async with (
@@ -59,7 +59,7 @@ class Prometheus:
         except TimeoutError as error:
             raise ProbeInconclusive(f"Prometheus: timeout after {timeout_s:g}s") from error
         except (aiohttp.ClientError, OSError) as error:
-            raise ProbeInconclusive(f"Prometheus: {_reason(error)}") from error
+            raise ProbeInconclusive(f"Prometheus: {_describe_error(error)}") from error
 
     def _headers(self, token_file: Path | None) -> dict[str, str]:
         """Read the token for each query, because service account tokens rotate hourly."""
@@ -68,10 +68,10 @@ class Prometheus:
         try:
             text = require_header_value(read_secret(Path(os.path.realpath(token_file)), _MAX_TOKEN_BYTES))
         except (OSError, ValueError) as error:
-            raise ProbeInconclusive(f"prometheus.token_file {token_file}: {_reason(error)}") from None
+            raise ProbeInconclusive(f"prometheus.token_file {token_file}: {_describe_error(error)}") from None
         return {"Authorization": f"Bearer {text}"}
 
-    def _context(self, ca_file: Path | None) -> ssl.SSLContext | bool:
+    def _ssl_context(self, ca_file: Path | None) -> ssl.SSLContext | bool:
         if ca_file is None:
             return True
         try:
@@ -79,12 +79,14 @@ class Prometheus:
             if self._cached_context is None or self._cached_context[0] != stamp:
                 self._cached_context = stamp, ssl.create_default_context(cafile=ca_file)
         except OSError as error:
-            reason = "is not a PEM file in UTF-8" if isinstance(error, ssl.SSLError) else _reason(error)
+            reason = (
+                "is not a PEM file in UTF-8" if isinstance(error, ssl.SSLError) else _describe_error(error)
+            )
             raise ProbeInconclusive(f"prometheus.ca_file {ca_file}: {reason}") from None
         return self._cached_context[1]
 
 
-def _reason(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     """Describe the error without aiohttp's object representations."""
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         error = error.certificate_error

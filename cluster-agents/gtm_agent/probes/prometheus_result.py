@@ -53,7 +53,7 @@ def evaluate_query_response(http_status: int, body: bytes, bounds: Bounds) -> st
     breaches = [
         (value, _format_labels(labels), breach)
         for value, labels in samples
-        if (breach := bounds.breach(value))
+        if (breach := bounds.describe_violation(value))
     ]
     if not breaches:
         return None

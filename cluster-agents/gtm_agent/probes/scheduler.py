@@ -212,17 +212,17 @@ class ProbeScheduler:
         query.inconclusive_reason, query.has_error = reason, is_error
         self._on_change(key.service)
 
-    def _record_result(self, key: EndpointKey, spec: ProbeSpec, failure: str | None) -> None:
-        self._results.labels("failed" if failure else "passed").inc()
+    def _record_result(self, key: EndpointKey, spec: ProbeSpec, failure_reason: str | None) -> None:
+        self._results.labels("failed" if failure_reason else "passed").inc()
         query = self._queries.get(key)
         if query is None or query.spec is not spec:
             return
         was_up, inconclusive_reason = query.state.up, query.inconclusive_reason
         if was_up is None:
             # A first network failure may be a lost packet, but a first query result is conclusive.
-            query.state = ProbeState(up=failure is None)
+            query.state = ProbeState(up=failure_reason is None)
         else:
-            query.state = next_probe_state(query.state, failure is None, spec.thresholds)
+            query.state = next_probe_state(query.state, failure_reason is None, spec.thresholds)
         if inconclusive_reason:
             query.inconclusive_reason, query.has_error = "", False
             _log.info("probe_answered_again", service=str(key.service))
@@ -230,7 +230,7 @@ class ProbeScheduler:
             if inconclusive_reason:
                 self._on_change(key.service)
             return
-        query.reason = failure or ""
+        query.reason = failure_reason or ""
         _log_transition(key, was_up, query.status)
         self._on_change(key.service)
 
@@ -255,7 +255,7 @@ def check_target(spec: ProbeSpec, endpoint: EndpointKey) -> CheckTarget:
     """Return the check of one endpoint. The Host header defaults to its address and port."""
     address, port = endpoint.address, spec.port or endpoint.port
     authority = f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
-    return CheckTarget(spec.check or _health_check(spec), address, port, authority)
+    return CheckTarget(spec.full_health_check or _health_check(spec), address, port, authority)
 
 
 @lru_cache(maxsize=4096)
@@ -263,8 +263,8 @@ def _health_check(spec: ProbeSpec) -> HealthCheck:
     """Convert a simple probe, which its own rules have validated."""
     return HealthCheck.model_construct(
         protocol=_PROTOCOLS[spec.kind],
-        path=spec.target or "/",
-        service=spec.target,
+        path=spec.path_service_or_query or "/",
+        service=spec.path_service_or_query,
         interval=spec.interval_s,
         timeout=spec.timeout_s,
         rise=spec.thresholds.rise,
@@ -274,7 +274,7 @@ def _health_check(spec: ProbeSpec) -> HealthCheck:
 
 async def check_query(prometheus: Prometheus, spec: ProbeSpec) -> str | None:
     """Run a probe's query once and compare the result with its bounds."""
-    status, body = await prometheus.query(spec.target, spec.timeout_s)
+    status, body = await prometheus.query(spec.path_service_or_query, spec.timeout_s)
     return evaluate_query_response(status, body, spec.query_bounds)
 
 

@@ -80,16 +80,16 @@ class ReportPublisher:
         self._is_frozen = False
         self._wake.set()
 
-    def want(self, key: str, value: bytes, *, is_urgent: bool = True) -> None:
-        """Set the desired value of `key`. Raises ValueError outside the cluster's prefix.
+    def want(self, etcd_key: str, value: bytes, *, is_urgent: bool = True) -> None:
+        """Set the desired value of `etcd_key`. Raises ValueError outside the cluster's prefix.
 
         Without `is_urgent`, the write waits for the next urgent write or a short delay, because every write
         wakes all planners.
         """
-        if not key.startswith(self._prefix):
-            raise ValueError(f"{key} isn't under {self._prefix}")
-        if self._wanted.get(key) != value:
-            self._wanted[key] = value
+        if not etcd_key.startswith(self._prefix):
+            raise ValueError(f"{etcd_key} isn't under {self._prefix}")
+        if self._wanted.get(etcd_key) != value:
+            self._wanted[etcd_key] = value
             if is_urgent:
                 self._wake.set()
             else:
@@ -108,8 +108,8 @@ class ReportPublisher:
         self._last_deferred_at_s = now_s
         self._wake.set()
 
-    def drop(self, key: str) -> None:
-        if self._wanted.pop(key, None) is not None:
+    def drop(self, etcd_key: str) -> None:
+        if self._wanted.pop(etcd_key, None) is not None:
             self._wake.set()
 
     async def run(self) -> None:
@@ -218,11 +218,11 @@ class ReportPublisher:
             )
 
 
-def _first_batch(waiting: list[Put | Delete]) -> list[Put | Delete]:
+def _first_batch(pending_operations: list[Put | Delete]) -> list[Put | Delete]:
     """Return the leading operations that fit in one transaction, and at least one."""
     size = 0
-    for count, operation in enumerate(waiting):
+    for count, operation in enumerate(pending_operations):
         size += len(operation.value) if isinstance(operation, Put) else 0
         if count and size > _MAX_BYTES:
-            return waiting[:count]
-    return waiting
+            return pending_operations[:count]
+    return pending_operations

@@ -31,7 +31,7 @@ DemandKey = tuple[ServiceKey, str]
 Rates = Mapping[DemandKey, float]
 
 
-def smoothed(previous_rate: float | None, sampled_rate: float, elapsed_s: float) -> float:
+def smooth_rate(previous_rate: float | None, sampled_rate: float, elapsed_s: float) -> float:
     """Smooth a rate exponentially, over 30 s when rising and 300 s when falling. The first sample is
     unchanged.
 
@@ -58,14 +58,14 @@ def rates_by_source(load: GatewayLoad, default_source: str) -> Rates:
     return rates
 
 
-def update_rates(previous: Rates | None, sample: Rates, interval_s: float) -> Rates:
-    """Return a gateway's rates after a report, without withdrawn rows. `previous` is None for the first.
+def update_rates(previous_rates: Rates | None, sampled_rates: Rates, interval_s: float) -> Rates:
+    """Return a gateway's rates after a report, without withdrawn rows. The first has no `previous_rates`.
 
     A row that appears later starts at zero, because its first interval may be a burst.
     """
     return {
-        row: smoothed(None if previous is None else previous.get(row, 0.0), rate, interval_s)
-        for row, rate in sample.items()
+        row: smooth_rate(None if previous_rates is None else previous_rates.get(row, 0.0), rate, interval_s)
+        for row, rate in sampled_rates.items()
     }
 
 
@@ -81,31 +81,34 @@ def sum_rates(gateway_rates: Iterable[Rates], minimum_rates: Rates) -> dict[Dema
     return {row: rounded[row] for row in sorted(rounded) if rounded[row] > 0}
 
 
-def rates_changed(reported: Rates, current: Rates) -> bool:
+def rates_changed(reported_rates: Rates, current_rates: Rates) -> bool:
     """Return whether a rate differs from the reported rate by over 10% and 0.1 requests/s."""
     return any(
-        abs(current.get(row, 0.0) - reported.get(row, 0.0))
-        > max(_NOISE, MIN_RELATIVE_CHANGE * reported.get(row, 0.0))
-        for row in current.keys() | reported.keys()
+        abs(current_rates.get(row, 0.0) - reported_rates.get(row, 0.0))
+        > max(_NOISE, MIN_RELATIVE_CHANGE * reported_rates.get(row, 0.0))
+        for row in current_rates.keys() | reported_rates.keys()
     )
 
 
-def with_changed_shards(reported: Rates, current: Rates) -> Rates:
-    """Update the shards of `reported` that have a changed rate. The others need not be written again."""
-    updated = dict(reported)
-    rows = list(reported)
+def with_changed_shards(reported_rates: Rates, current_rates: Rates) -> Rates:
+    """Update the shards of `reported_rates` that have a changed rate.
+
+    The others need not be written again.
+    """
+    updated = dict(reported_rates)
+    rows = list(reported_rates)
     for start in range(0, len(rows), SHARD_SIZE):
-        old = {row: reported[row] for row in rows[start : start + SHARD_SIZE]}
-        new = {row: current.get(row, rate) for row, rate in old.items()}
+        old = {row: reported_rates[row] for row in rows[start : start + SHARD_SIZE]}
+        new = {row: current_rates.get(row, rate) for row, rate in old.items()}
         if rates_changed(old, new):
             updated |= new
     return updated
 
 
-def _removed_and_added(reported: Rates, current: Rates) -> tuple[Rates, Rates]:
+def _removed_and_added(reported_rates: Rates, current_rates: Rates) -> tuple[Rates, Rates]:
     """Return the rows that have left and those that are new. Either shifts the rows of all later shards."""
-    removed = {row: reported[row] for row in reported.keys() - current.keys()}
-    added = {row: current[row] for row in current.keys() - reported.keys()}
+    removed = {row: reported_rates[row] for row in reported_rates.keys() - current_rates.keys()}
+    added = {row: current_rates[row] for row in current_rates.keys() - reported_rates.keys()}
     return removed, added
 
 
@@ -129,9 +132,9 @@ class LoadTracker:
     locality, are attributed to the cluster, because they are served where they arrive.
     """
 
-    def __init__(self, cluster: str, gateways: Sequence[str]) -> None:
+    def __init__(self, cluster: str, gateway_names: Sequence[str]) -> None:
         self._cluster = cluster
-        self._gateways = frozenset(gateways)
+        self._gateways = frozenset(gateway_names)
         self._cluster_source = str(Source(SourceKind.CLUSTER, cluster))
         self._rates: dict[str, Rates] = {}
         self._inherited: Rates = {}

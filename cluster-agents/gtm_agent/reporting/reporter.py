@@ -31,7 +31,7 @@ class Reporter:
         self,
         cluster: str,
         gateways_in_region: Callable[[str], tuple[Gateway, ...]],
-        replicas: Mapping[str, GatewayReplicas],
+        replicas_by_gateway: Mapping[str, GatewayReplicas],
         is_listener_up: Callable[[str, Side], bool],
         observed_services: Callable[[], Mapping[ServiceKey, ObservedService]],
         balancers: LoadBalancerTracker,
@@ -41,7 +41,7 @@ class Reporter:
         self._services_prefix = keys.service_report(cluster, ServiceKey("", "")).rstrip("/") + "/"
         self._gateways_in_region = gateways_in_region
         self._previous_gateways: tuple[Gateway, ...] = ()
-        self._replicas = replicas
+        self._replicas = replicas_by_gateway
         self._is_listener_up = is_listener_up
         self._observed_services = observed_services
         self._balancers = balancers
@@ -60,10 +60,16 @@ class Reporter:
             self.publish_profile()
             self.publish_services(self._observed_services())
 
-    def set_subsets(self, subsets: Mapping[ServiceKey, Mapping[str, Mapping[str, str]]]) -> None:
+    def set_subsets(
+        self, subset_labels_by_service: Mapping[ServiceKey, Mapping[str, Mapping[str, str]]]
+    ) -> None:
         """Set the subset labels of each service and republish the services whose subsets changed."""
-        before, self._subsets = self._subsets, subsets
-        changed = {key for key in {*before, *subsets} if before.get(key) != subsets.get(key)}
+        before, self._subsets = self._subsets, subset_labels_by_service
+        changed = {
+            key
+            for key in {*before, *subset_labels_by_service}
+            if before.get(key) != subset_labels_by_service.get(key)
+        }
         self.publish_services(sorted(changed & self._observed_services().keys()))
 
     def publish_profile(self) -> None:
@@ -99,10 +105,14 @@ class Reporter:
             )
             self._publisher.want(report_key, encode(report))
 
-    def _publish_endpoints(self, key: ServiceKey, observed: ObservedService | None) -> None:
+    def _publish_endpoints(self, key: ServiceKey, observed_service: ObservedService | None) -> None:
         """Publish a headless service's ready endpoints and delete surplus shards."""
-        headless = observed is not None and observed.service.headless
-        shards = ready_endpoints(observed.evaluated_endpoints) if observed is not None and headless else ()
+        headless = observed_service is not None and observed_service.service.headless
+        shards = (
+            ready_endpoints(observed_service.evaluated_endpoints)
+            if observed_service is not None and headless
+            else ()
+        )
         for number, shard in enumerate(shards):
             self._publisher.want(keys.endpoints(self._cluster, key, str(number)), encode(shard))
         for number in range(len(shards), self._shard_counts.get(key, 0)):
@@ -170,7 +180,7 @@ class Reporter:
             self._replicas[name].restore_serving(ServicesByListener(ingress=ingress, public=public))
 
     def _served_by(
-        self, key: ServiceKey, observed: ObservedService, healthy_gateways: "_GatewaysByListener"
+        self, key: ServiceKey, observed_service: ObservedService, healthy_gateways: "_GatewaysByListener"
     ) -> Served:
         ingress, public = (
             tuple(
@@ -180,10 +190,12 @@ class Reporter:
             )
             for listener in (Side.INGRESS, Side.PUBLIC)
         )
-        if observed.service.balancers is not None:
+        if observed_service.service.load_balancers is not None:
             # An Ingress without an address does not displace the local gateways.
-            public = self._balancers.names(key) or (() if observed.service.backing_services else public)
-        return Served(ingress=() if observed.service.backing_services else ingress, public=public)
+            public = self._balancers.names(key) or (
+                () if observed_service.service.backing_services else public
+            )
+        return Served(ingress=() if observed_service.service.backing_services else ingress, public=public)
 
     def _healthy_gateways(self) -> "_GatewaysByListener":
         # External gateways report nothing. By contract they serve every exported service.

@@ -76,8 +76,8 @@ def _skip_ports(ports: Iterable[int]) -> Iterator[str]:
         yield f"tcp dport {port} return"
 
 
-def _match_networks(networks: Iterable[str], action: str) -> Iterator[str]:
-    for text in networks:
+def _match_networks(cidrs: Iterable[str], nft_action: str) -> Iterator[str]:
+    for text in cidrs:
         try:
             network = ip_network(text, strict=False)
         except ValueError:
@@ -85,4 +85,4 @@ def _match_networks(networks: Iterable[str], action: str) -> Iterator[str]:
         # Python accepts any text as an IPv6 zone, and nft would parse that text as rules.
         if network is None or "%" in text:
             raise ConfigError([f"{text!r} must be an IP address or a network such as 10.0.0.0/8."])
-        yield f"{'ip6' if ':' in text else 'ip'} daddr {network} {action}"
+        yield f"{'ip6' if ':' in text else 'ip'} daddr {network} {nft_action}"

@@ -34,7 +34,7 @@ from gtm.xds.sidecar.tls import WORKLOAD_CERTIFICATE
 from gtm_agent.identities import Identities
 from gtm_agent.sidecar_settings import SidecarSettings
 from gtm_agent.sidecars.tokens import TokenVerifier, Workload
-from gtm_agent.sidecars.workload_ca import issue_workload
+from gtm_agent.sidecars.workload_ca import issue_workload_svid
 
 _log = structlog.get_logger()
 
@@ -51,7 +51,7 @@ class _Certificate:
 
 
 @dataclass(slots=True)
-class _View:
+class _SidecarGroup:
     """The sidecars with one identity and the same options.
 
     `last_snapshot_inputs` are those of their last snapshot.
@@ -87,12 +87,12 @@ class SidecarXdsServer:
         self._egress_addresses = egress_addresses
         self._tokens = TokenVerifier(settings.workloads, kubernetes)
         agent_identities = [files.current() for files in identities.in_use]
-        trial = issue_workload(
+        trial = issue_workload_svid(
             settings.ca, Workload("default", "default"), settings.certificate_ttl, agent_identities
         )
         self._trust_domain = trial.spiffe_id.trust_domain
         self._snapshots = SnapshotCache()
-        self._views: dict[str, _View] = {}
+        self._views: dict[str, _SidecarGroup] = {}
         self._certificates: dict[Workload, _Certificate] = {}
         self._assignment: XdsSnapshot | None = None
         self._changed = asyncio.Event()
@@ -123,7 +123,7 @@ class SidecarXdsServer:
         It first waits until endpoints are discovered, so that a restart takes no gateway from a sidecar.
         """
         await endpoints_discovered.wait()
-        credentials = grpc_server_credentials(self._identities.cluster, mutual=False)
+        credentials = grpc_server_credentials(self._identities.cluster, require_client_certificate=False)
         await self._server.start(str(self._settings.listen), credentials)
         try:
             while True:
@@ -147,10 +147,10 @@ class SidecarXdsServer:
         *_, namespace, _, account = spiffe_id.split("/")
         return json.dumps([namespace, account, asdict(options)])
 
-    def _on_status(self, view: str, _node_id: str, status: ClientStatus) -> None:
-        if status.connected and view not in self._views:
-            namespace, account, options = json.loads(view)
-            self._views[view] = _View(Workload(namespace, account), SidecarOptions(**options))
+    def _on_status(self, view_name: str, _node_id: str, status: ClientStatus) -> None:
+        if status.connected and view_name not in self._views:
+            namespace, account, options = json.loads(view_name)
+            self._views[view_name] = _SidecarGroup(Workload(namespace, account), SidecarOptions(**options))
             self._changed.set()
 
     def _forget_disconnected(self) -> None:
@@ -171,7 +171,7 @@ class SidecarXdsServer:
             name=self._cluster,
             trust_domain=identity.spiffe_id.trust_domain,
             bundle_pem=identity.bundle_pem.decode(),
-            gateway_addresses=tuple(sorted(self._egress_addresses())),
+            egress_addresses=tuple(sorted(self._egress_addresses())),
         )
         if any(view.options.intercept for view in self._views.values()):
             current = intercepted_services(assignment, self._cluster_services())
@@ -197,7 +197,7 @@ class SidecarXdsServer:
         agent_identities = [files.current() for files in self._identities.in_use]
         try:
             issued = await asyncio.to_thread(
-                issue_workload, settings.ca, workload, settings.certificate_ttl, agent_identities
+                issue_workload_svid, settings.ca, workload, settings.certificate_ttl, agent_identities
             )
         except ConfigError as error:
             self._issued.labels("failed").inc()

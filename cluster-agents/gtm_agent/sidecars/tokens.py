@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from gtm.kubernetes.client import UNREACHABLE, ApiRefused, KubernetesApi
+from gtm.kubernetes.client import UNREACHABLE, KubernetesApi, KubernetesApiError
 from gtm_agent.sidecar_settings import WorkloadTokenSettings
 
 AUDIENCE = "gtm-sidecar"
@@ -78,5 +78,5 @@ class TokenVerifier:
         try:
             async with self._reviews:
                 return (await kubernetes.create(_REVIEWS_PATH, _TokenReview, request)).status
-        except (ApiRefused, *UNREACHABLE) as error:
+        except (KubernetesApiError, *UNREACHABLE) as error:
             raise ConnectionAbortedError(f"the agent's TokenReview failed: {error}") from error

@@ -34,7 +34,7 @@ from gtm.model.errors import ConfigError, WireError
 from gtm_agent.sidecars.tokens import Workload
 
 
-def issue_workload(
+def issue_workload_svid(
     ca_directory: Path,
     workload: Workload,
     ttl_s: float,
@@ -54,13 +54,13 @@ def issue_workload(
             authority = Authority.open(ca_directory)
             issued = authority.issue(SpiffeId(authority.trust_domain, path), ttl_s=ttl_s, dns_names=dns_names)
         for identity in agent_identities:
-            _check_separate(issued, identity)
+            _check_ca_is_separate(issued, identity)
     except (OSError, ValueError, TypeError, WireError) as error:
         raise ConfigError([f"sidecars.ca: {ca_directory} is unusable: {error}"]) from error
     return issued
 
 
-def _check_separate(issued: IssuedSvid, identity: Identity) -> None:
+def _check_ca_is_separate(issued: IssuedSvid, identity: Identity) -> None:
     chain = load_pem_chain(issued.chain_pem + issued.bundle_pem)
     roots = load_pem_chain(identity.bundle_pem)
     domain = identity.spiffe_id.trust_domain

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 
 from gtm.model.signals import HANG_WINDOW_S, Signal
-from gtm_agent.signals.significance import latency_change, rate_change, ratio_change
+from gtm_agent.signals.significance import latency_change_score, rate_change_score, ratio_change_score
 from gtm_agent.signals.window import ENOUGH_ATTEMPTS, is_failing
 
 _SIGNIFICANT_SCORE = 12.0
@@ -31,12 +31,12 @@ class Grade(IntEnum):
     """A failure or slowdown began or ended."""
 
 
-def grade_change(stored: Signal | None, current: Signal | None) -> Grade:
+def grade_change(stored_signal: Signal | None, current_signal: Signal | None) -> Grade:
     """Return the highest grade among a service and its subsets. None means no data."""
-    before = stored.subsets if stored else {}
-    after = current.subsets if current else {}
+    before = stored_signal.subsets if stored_signal else {}
+    after = current_signal.subsets if current_signal else {}
     subsets = (_grade(before.get(name), after.get(name)) for name in before.keys() | after.keys())
-    return max((_grade(stored, current), *subsets))
+    return max((_grade(stored_signal, current_signal), *subsets))
 
 
 def _grade(old: Signal | None, new: Signal | None) -> Grade:
@@ -128,19 +128,20 @@ def _health_changed(
 ) -> bool:
     """Return whether the given fraction of the attempts changed its outcome or its latency."""
     return (
-        ratio_change(old.errors, old.attempts, new.errors, new.attempts, min_error_fraction)
+        ratio_change_score(old.errors, old.attempts, new.errors, new.attempts, min_error_fraction)
         > _SIGNIFICANT_SCORE
-        or ratio_change(
+        or ratio_change_score(
             old.client_errors, old.attempts, new.client_errors, new.attempts, min_client_error_fraction
         )
         > _SIGNIFICANT_SCORE
-        or latency_change(old.latency, new.latency, min_latency_fraction) > _SIGNIFICANT_SCORE
+        or latency_change_score(old.latency, new.latency, min_latency_fraction) > _SIGNIFICANT_SCORE
     )
 
 
 def _rate_changed(old: Signal, new: Signal, min_factor: float) -> bool:
     return (
-        rate_change(old.attempts, old.window_s, new.attempts, new.window_s, min_factor) > _SIGNIFICANT_SCORE
+        rate_change_score(old.attempts, old.window_s, new.attempts, new.window_s, min_factor)
+        > _SIGNIFICANT_SCORE
     )
 
 
@@ -148,7 +149,7 @@ def _failing_callers_changed(old: Signal, new: Signal) -> bool:
     """Return whether the errors moved between classes of callers."""
     pairs = ((old.callers[name], new.callers[name]) for name in old.callers.keys() & new.callers.keys())
     return any(
-        ratio_change(before[1], before[0], after[1], after[0], 0.05) > _SIGNIFICANT_SCORE
+        ratio_change_score(before[1], before[0], after[1], after[0], 0.05) > _SIGNIFICANT_SCORE
         for before, after in pairs
     )
 
@@ -162,5 +163,5 @@ def _latency_drifted(old_histogram: Sequence[int], new_histogram: Sequence[int])
     return moved > 0.4 and moved**2 > _SIGNIFICANT_SCORE * (1 / old_total + 1 / new_total)
 
 
-def _bucket_sum(histogram: Sequence[int]) -> int:
-    return sum(bucket * count for bucket, count in enumerate(histogram))
+def _bucket_sum(bucket_counts: Sequence[int]) -> int:
+    return sum(bucket * count for bucket, count in enumerate(bucket_counts))

@@ -99,7 +99,7 @@ class PrometheusSignals:
             except ProbeInconclusive as error:
                 problem = f"{name}: {error}"
                 break
-        signal = signal_from_results(queries, **results)
+        signal = signal_from_results(queries, results["requests"], results["errors"], results["latency"])
         if signal and queries.latency and not (signal.latency or problem):
             problem = "latency: the result is not a histogram; keep the label le, as in `sum by (le)`"
         return signal, problem

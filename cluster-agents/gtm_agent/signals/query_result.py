@@ -22,28 +22,34 @@ _MIN_BOUND_MS, _MAX_BOUND_MS = 1e-9, 1e15
 
 
 def signal_from_results(
-    queries: SignalQueries, requests: Series, errors: Series, latency: Series
+    queries: SignalQueries, request_rates: Series, error_rates: Series, latency_buckets: Series
 ) -> Signal | None:
     """Return the signal, or None if there are no requests, or if requests or errors are unknown."""
-    service_signal = _signal(queries, requests, errors, latency) if errors else None
+    service_signal = _signal(queries, request_rates, error_rates, latency_buckets) if error_rates else None
     label = queries.subset_label
-    names = sorted({labels.get(label, "") for _, labels in requests} - {""})
+    names = sorted({labels.get(label, "") for _, labels in request_rates} - {""})
     # An error rate that is not split by subset says nothing about any subset, unless it is zero.
     if (
         service_signal is None
         or len(names) > MAX_SUBSETS
-        or any(rate and label not in labels for rate, labels in errors)
+        or any(rate and label not in labels for rate, labels in error_rates)
     ):
         return service_signal
     subsets = {
-        name: _signal(queries, *(_select(series, label, name) for series in (requests, errors, latency)))
+        name: _signal(
+            queries,
+            *(
+                _series_with_label(series, label, name)
+                for series in (request_rates, error_rates, latency_buckets)
+            ),
+        )
         for name in names
     }
     return replace(service_signal, subsets={name: signal for name, signal in subsets.items() if signal})
 
 
-def _select(series: Series, label: str, value: str) -> Series:
-    return [sample for sample in series if sample[1].get(label) == value]
+def _series_with_label(series: Series, label_name: str, label_value: str) -> Series:
+    return [sample for sample in series if sample[1].get(label_name) == label_value]
 
 
 def _are_rates(series: Series) -> bool:
@@ -51,23 +57,27 @@ def _are_rates(series: Series) -> bool:
     return all(0 <= value < _MAX_RATE for value, _ in series)
 
 
-def _signal(queries: SignalQueries, requests: Series, errors: Series, latency: Series) -> Signal | None:
-    if not (_are_rates(requests) and _are_rates(errors)):
+def _signal(
+    queries: SignalQueries, request_rates: Series, error_rates: Series, latency_buckets: Series
+) -> Signal | None:
+    if not (_are_rates(request_rates) and _are_rates(error_rates)):
         return None
     window_s = queries.window_s
-    attempts, failed = (round(window_s * sum(value for value, _ in series)) for series in (requests, errors))
+    attempts, failed = (
+        round(window_s * sum(value for value, _ in series)) for series in (request_rates, error_rates)
+    )
     if not attempts:
         return None
-    histogram = _histogram(latency, 1000 if queries.latency_unit == "s" else 1, window_s)
+    histogram = _histogram(latency_buckets, 1000 if queries.latency_unit == "s" else 1, window_s)
     return Signal(attempts=attempts, window_s=window_s, errors=min(attempts, failed), latency=histogram)
 
 
-def _histogram(series: Series, unit_ms: float, window_s: float) -> tuple[int, ...]:
+def _histogram(series: Series, ms_per_unit: float, window_s: float) -> tuple[int, ...]:
     """Convert cumulative buckets to gtm's buckets. Returns () unless the series form a histogram."""
     totals = defaultdict[float, float](float)
     try:
         for rate, labels in series:
-            totals[float(labels["le"]) * unit_ms] += rate * window_s
+            totals[float(labels["le"]) * ms_per_unit] += rate * window_s
     except (KeyError, ValueError):
         return ()
     points = sorted(
@@ -86,9 +96,9 @@ def _histogram(series: Series, unit_ms: float, window_s: float) -> tuple[int, ..
     return tuple(counts)
 
 
-def _count_below(cumulative_buckets: Sequence[tuple[float, float]], bound: float) -> float:
+def _count_below(cumulative_buckets: Sequence[tuple[float, float]], upper_bound: float) -> float:
     """Interpolate a cumulative count on a logarithmic scale."""
     for (low, low_count), (high, high_count) in pairwise(cumulative_buckets):
-        if bound <= high:
-            return low_count + (high_count - low_count) * max(0.0, math.log(bound / low, high / low))
+        if upper_bound <= high:
+            return low_count + (high_count - low_count) * max(0.0, math.log(upper_bound / low, high / low))
     return cumulative_buckets[-1][1]

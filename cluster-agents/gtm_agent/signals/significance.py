@@ -9,18 +9,22 @@ import math
 from collections.abc import Sequence
 
 
-def ratio_change(hits: int, total: int, other_hits: int, other_total: int, min_difference: float) -> float:
+def ratio_change_score(
+    hit_count: int, total_count: int, other_hit_count: int, other_total_count: int, min_difference: float
+) -> float:
     """Score two proportions. They must differ by `min_difference`, and by a quarter of the larger one."""
-    if not (total and other_total):
+    if not (total_count and other_total_count):
         return 0.0
-    ratio, other_ratio = hits / total, other_hits / other_total
+    ratio, other_ratio = hit_count / total_count, other_hit_count / other_total_count
     if abs(ratio - other_ratio) < max(min_difference, max(ratio, other_ratio) / 4):
         return 0.0
-    share = total / (total + other_total)
-    return _split_score(hits, other_hits, share) + _split_score(total - hits, other_total - other_hits, share)
+    share = total_count / (total_count + other_total_count)
+    return _split_score(hit_count, other_hit_count, share) + _split_score(
+        total_count - hit_count, other_total_count - other_hit_count, share
+    )
 
 
-def rate_change(
+def rate_change_score(
     count: int, duration: float, other_count: int, other_duration: float, min_factor: float
 ) -> float:
     """Score two rates. One must be more than `min_factor` times the other."""
@@ -30,18 +34,22 @@ def rate_change(
     return _split_score(count, other_count, duration / (duration + other_duration))
 
 
-def latency_change(histogram: Sequence[int], other_histogram: Sequence[int], min_fraction: float) -> float:
+def latency_change_score(
+    histogram: Sequence[int], other_histogram: Sequence[int], min_fraction: float
+) -> float:
     """Score two histograms. A fraction of `min_fraction` of the attempts must move by more than one bucket.
 
     A move by one bucket is no evidence, because a steady latency can sit on the bound between two.
     """
     return max(
-        _slowdown(histogram, other_histogram, min_fraction),
-        _slowdown(other_histogram, histogram, min_fraction),
+        _slowdown_score(histogram, other_histogram, min_fraction),
+        _slowdown_score(other_histogram, histogram, min_fraction),
     )
 
 
-def _slowdown(slow_histogram: Sequence[int], fast_histogram: Sequence[int], min_fraction: float) -> float:
+def _slowdown_score(
+    slow_histogram: Sequence[int], fast_histogram: Sequence[int], min_fraction: float
+) -> float:
     slow_total, fast_total = sum(slow_histogram), sum(fast_histogram)
     slow_tail, fast_tail = slow_total, fast_total
     best = 0.0
@@ -51,7 +59,7 @@ def _slowdown(slow_histogram: Sequence[int], fast_histogram: Sequence[int], min_
         if not slow_tail:
             break
         if slow_tail * fast_total > fast_tail * slow_total:
-            best = max(best, ratio_change(slow_tail, slow_total, fast_tail, fast_total, min_fraction))
+            best = max(best, ratio_change_score(slow_tail, slow_total, fast_tail, fast_total, min_fraction))
         fast_tail -= fast_histogram[bucket] if bucket < len(fast_histogram) else 0
     return best
 

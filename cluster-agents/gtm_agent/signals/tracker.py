@@ -23,13 +23,13 @@ class SignalTracker:
 
     def __init__(
         self,
-        gateways: Mapping[str, GatewayReplicas],
-        services: Callable[[], Mapping[ServiceKey, ObservedService]],
+        replicas_by_gateway: Mapping[str, GatewayReplicas],
+        observed_services: Callable[[], Mapping[ServiceKey, ObservedService]],
         prometheus: Prometheus,
         registry: CollectorRegistry,
     ) -> None:
-        self._gateways = gateways
-        self._services = services
+        self._gateways = replicas_by_gateway
+        self._services = observed_services
         self._gateway_signals = GatewaySignals()
         self._prometheus_signals = PrometheusSignals(prometheus)
         self._changed = asyncio.Event()
@@ -63,9 +63,9 @@ class SignalTracker:
                 self._changed.clear()
                 services = self._services()
                 queries = {
-                    key: observed.service.signals
+                    key: observed.service.signal_queries
                     for key, observed in services.items()
-                    if observed.service.signals
+                    if observed.service.signal_queries
                 }
                 self._prometheus_signals.set_queries(queries, group)
                 self._gateway_signals.expire(loop.time())

@@ -15,7 +15,7 @@ from operator import add, sub
 
 from gtm.model.signals import LATENCY_BOUNDS_MS, UNANSWERED_BUCKET, CallerClass, Signal, latency_quantile_ms
 from gtm.xds.server.load_reports import AttemptCounts
-from gtm_agent.signals.significance import latency_change, rate_change, ratio_change
+from gtm_agent.signals.significance import latency_change_score, rate_change_score, ratio_change_score
 from gtm_agent.signals.usual_latency import UsualLatency
 
 WINDOW_S, MAX_WINDOW_S = 60, 300
@@ -43,9 +43,9 @@ _LATENCY = 6 + 2 * len(_CALLERS)
 _SIZE = _LATENCY + len(LATENCY_BOUNDS_MS) + 1
 
 
-def is_failing(errors: int, attempts: int) -> bool:
+def is_failing(error_count: int, attempt_count: int) -> bool:
     """Return whether a sample has more errors than the usual background."""
-    return errors >= max(_FAILING_ERRORS, _FAILING_RATIO * attempts)
+    return error_count >= max(_FAILING_ERRORS, _FAILING_RATIO * attempt_count)
 
 
 class Sample:
@@ -58,23 +58,29 @@ class Sample:
         self.statuses: dict[int, int] = {}
 
     def add(
-        self, caller_class: str, errors: int, latency_buckets: Sequence[int], failed_without_latency: int = 0
+        self,
+        caller_class: str,
+        error_count: int,
+        latency_bucket_counts: Sequence[int],
+        failed_without_latency: int = 0,
     ) -> None:
         """Add errors, attempts by latency bucket, and failed attempts that have no latency."""
         counts = self.counts
-        attempts = sum(latency_buckets) + failed_without_latency
-        end = _LATENCY + len(latency_buckets)
+        attempts = sum(latency_bucket_counts) + failed_without_latency
+        end = _LATENCY + len(latency_bucket_counts)
         columns = (_ATTEMPTS, _CALLERS[caller_class]) if caller_class in _CALLERS else (_ATTEMPTS,)
         for column in columns:
             counts[column] += attempts
-            counts[column + 1] += errors
-        counts[_LATENCY:end] = map(add, counts[_LATENCY:end], latency_buckets)
+            counts[column + 1] += error_count
+        counts[_LATENCY:end] = map(add, counts[_LATENCY:end], latency_bucket_counts)
 
     def add_counts(self, report: AttemptCounts) -> None:
         """Add a gateway's counts. A waiting attempt leaves a bucket when it enters the next one."""
-        self.add(report.caller_class, report.errors, report.latency_bucket_counts, report.failed_or_4xx)
-        self.counts[_ANSWERED_LATE] += report.late_successes
-        self.counts[_LATE_ERRORS] += report.late_errors
+        self.add(
+            report.caller_class, report.error_count, report.latency_bucket_counts, report.failed_or_4xx_count
+        )
+        self.counts[_ANSWERED_LATE] += report.late_success_count
+        self.counts[_LATE_ERRORS] += report.late_error_count
         if any(report.waiting_bucket_counts):
             moves = [entered - left for entered, left in pairwise((*report.waiting_bucket_counts, 0))]
             self.add(report.caller_class, 0, [0] * UNANSWERED_BUCKET + moves)
@@ -165,7 +171,7 @@ class SignalWindow:
             new_failures, new_attempts = _failures_between(totals[split_index], totals[-1])
             if new_failures * old_attempts >= old_failures * new_attempts:
                 return 0.0
-            return ratio_change(new_failures, new_attempts, old_failures, old_attempts, _ERROR_STEP)
+            return ratio_change_score(new_failures, new_attempts, old_failures, old_attempts, _ERROR_STEP)
 
         split = max(range(start_index, len(totals) - 1), key=fall)
         return split if fall(split) > _LIKELY_SCORE else start_index
@@ -228,18 +234,18 @@ class SignalWindow:
 
     def _health_score(self, split_index: int) -> float:
         return max(
-            self._error_score(split_index), latency_change(*self._latencies(split_index), _LATENCY_STEP)
+            self._error_score(split_index), latency_change_score(*self._latencies(split_index), _LATENCY_STEP)
         )
 
     def _error_score(self, split_index: int) -> float:
         old = _failures_between(self._reference, self._totals[split_index])
         new = _failures_between(self._totals[split_index], self._totals[-1])
-        return ratio_change(*new, *old, _ERROR_STEP)
+        return ratio_change_score(*new, *old, _ERROR_STEP)
 
     def _client_error_score(self, split_index: int) -> float:
         old = _errors_between(self._totals[0], self._totals[split_index], _CLIENT_ERRORS)
         new = _errors_between(self._totals[split_index], self._totals[-1], _CLIENT_ERRORS)
-        return ratio_change(*new, *old, _CLIENT_ERROR_STEP)
+        return ratio_change_score(*new, *old, _CLIENT_ERROR_STEP)
 
     def _rate_score(self, split_index: int) -> float:
         if split_index >= len(self._totals) - 2:
@@ -247,7 +253,7 @@ class SignalWindow:
         first, middle, last = self._totals[0], self._totals[split_index], self._totals[-1]
         old = middle[_ATTEMPTS] - first[_ATTEMPTS], middle[_MS] - first[_MS]
         new = last[_ATTEMPTS] - middle[_ATTEMPTS], last[_MS] - middle[_MS]
-        return rate_change(*new, *old, _RATE_FACTOR)
+        return rate_change_score(*new, *old, _RATE_FACTOR)
 
     def _latencies(self, split_index: int) -> tuple[list[int], list[int]]:
         """Return the histograms before and after `split_index`."""
@@ -273,13 +279,13 @@ class SignalWindow:
         return False
 
 
-def _merge_unanswered(latency: Sequence[int]) -> list[int]:
+def _merge_unanswered(latency_bucket_counts: Sequence[int]) -> list[int]:
     """Put all unanswered attempts into one bucket.
 
     Their buckets show how long they have waited so far. In a steady hang, that varies with the arrivals and
     would look like a change of latency.
     """
-    return [*latency[:UNANSWERED_BUCKET], sum(latency[UNANSWERED_BUCKET:])]
+    return [*latency_bucket_counts[:UNANSWERED_BUCKET], sum(latency_bucket_counts[UNANSWERED_BUCKET:])]
 
 
 def _failures_between(start_totals: Sequence[int], end_totals: Sequence[int]) -> tuple[int, int]:
@@ -302,7 +308,7 @@ def _unanswered_between(start_totals: Sequence[int], end_totals: Sequence[int]) 
 
 
 def _errors_between(
-    start_totals: Sequence[int], end_totals: Sequence[int], column: int = _ERRORS
+    start_totals: Sequence[int], end_totals: Sequence[int], error_column: int = _ERRORS
 ) -> tuple[int, int]:
     """Return the errors and the attempts between two running totals.
 
@@ -311,9 +317,9 @@ def _errors_between(
     """
     attempts, errors = (
         end_totals[_ATTEMPTS] - start_totals[_ATTEMPTS],
-        end_totals[column] - start_totals[column],
+        end_totals[error_column] - start_totals[error_column],
     )
-    if column == _ERRORS and (late := end_totals[_LATE_ERRORS] - start_totals[_LATE_ERRORS]):
+    if error_column == _ERRORS and (late := end_totals[_LATE_ERRORS] - start_totals[_LATE_ERRORS]):
         errors -= max(0, late - _unanswered_between(start_totals, end_totals))
     return min(attempts, errors), attempts
 

@@ -28,10 +28,10 @@ _DRIFT_BYTES = round(DRIFT_INTERVAL_S * BYTES_PER_S)
 class KeyPublisher(Protocol):
     """The part of `ReportPublisher` that signals use."""
 
-    def want(self, key: str, value: bytes) -> None:
+    def want(self, etcd_key: str, value: bytes) -> None:
         """Set the desired value of a key."""
 
-    def drop(self, key: str) -> None:
+    def drop(self, etcd_key: str) -> None:
         """Delete a key."""
 
 
@@ -72,18 +72,18 @@ class SignalWriter:
                 self._budget_bytes = max(self._budget_bytes, -_BURST_BYTES) - cost
                 self._written_at_s[shard] = now_s
 
-    def _changes(self, current: Mapping[str, Signal]) -> dict[str, dict[str, Grade]]:
+    def _changes(self, signals_by_service: Mapping[str, Signal]) -> dict[str, dict[str, Grade]]:
         """Return the grade of each changed service, by shard."""
         changes = defaultdict[str, dict[str, Grade]](dict)
-        for name in set(current).union(*self._stored.values()):
+        for name in set(signals_by_service).union(*self._stored.values()):
             shard = signal_shard(name)
-            if grade := grade_change(self._stored[shard].get(name), current.get(name)):
+            if grade := grade_change(self._stored[shard].get(name), signals_by_service.get(name)):
                 changes[shard][name] = grade
         return changes
 
-    def _write(self, shard: str, changed: Mapping[str, Signal | None]) -> int:
+    def _write(self, shard: str, changed_by_service: Mapping[str, Signal | None]) -> int:
         """Write a shard and return its size."""
-        merged = {**self._stored[shard], **changed}
+        merged = {**self._stored[shard], **changed_by_service}
         self._stored[shard] = {name: signal for name, signal in sorted(merged.items()) if signal}
         key = keys.signals(self._cluster, shard)
         value = encode(SignalReport(services=self._stored[shard]))

@@ -15,7 +15,7 @@ from gtm.model.errors import ConfigError
 from gtm.settings.load import load_settings
 from gtm_agent.services import Services
 from gtm_agent.settings import StaticServices
-from gtm_agent.sources.static_document import desired_services, number_generations
+from gtm_agent.sources.static_document import assign_generations, desired_services
 
 _log = structlog.get_logger()
 
@@ -127,7 +127,7 @@ class StaticSource:
                 return None
             if withdraws_services:
                 raise ConfigError([f"{self._path}: is empty; to withdraw all services, write `services: []`"])
-        return number_generations(self._services, desired_services(document, self._path.name))
+        return assign_generations(self._services, desired_services(document, self._path.name))
 
 
 def _is_empty(document: StaticServices) -> bool:

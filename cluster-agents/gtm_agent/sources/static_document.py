@@ -12,10 +12,10 @@ from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.report import ServicePort
 from gtm_agent.services import (
-    Balancer,
     Bounds,
     DesiredEndpoint,
     DesiredService,
+    LoadBalancerAddress,
     ProbeKind,
     ProbeSpec,
     Services,
@@ -39,14 +39,14 @@ def desired_services(services_file: StaticServices, file_name: str) -> Services:
     return {key: _service(key, service) for key, service in zip(keys, services_file.services, strict=True)}
 
 
-def number_generations(
-    old: Mapping[ServiceKey, DesiredService], new: Mapping[ServiceKey, DesiredService]
+def assign_generations(
+    old_services: Mapping[ServiceKey, DesiredService], new_services: Mapping[ServiceKey, DesiredService]
 ) -> Services:
     """Return the new services, with the generation incremented for each service that changed."""
-    return {key: _numbered(old.get(key), service) for key, service in new.items()}
+    return {key: _with_generation(old_services.get(key), service) for key, service in new_services.items()}
 
 
-def _numbered(old: DesiredService | None, new: DesiredService) -> DesiredService:
+def _with_generation(old: DesiredService | None, new: DesiredService) -> DesiredService:
     if old is None:
         return new
     renumbered = replace(new, generation=old.generation)
@@ -67,7 +67,7 @@ def _service(key: ServiceKey, service: StaticService) -> DesiredService:
             DesiredEndpoint(
                 address=endpoint.address,
                 port=endpoint.port,
-                additional_ports={
+                additional_ports_by_name={
                     port.name: endpoint.further.get(port.name, port.port) for port in service.further
                 },
                 locality=Locality(zone=endpoint.zone),
@@ -77,9 +77,10 @@ def _service(key: ServiceKey, service: StaticService) -> DesiredService:
             for endpoint in service.endpoints
         ),
         probe=probe_spec(probe) if (probe := service.health_check or service.probe) else None,
-        signals=service.signals,
+        signal_queries=service.signals,
         headless=service.headless,
-        balancers=tuple(Balancer(address.host, address.port) for address in service.balancers) or None,
+        load_balancers=tuple(LoadBalancerAddress(address.host, address.port) for address in service.balancers)
+        or None,
     )
 
 
@@ -91,12 +92,12 @@ def probe_spec(settings: ProbeSettings | HealthCheck) -> ProbeSpec:
             interval_s=settings.interval,
             timeout_s=settings.timeout,
             thresholds=Thresholds(rise=settings.rise, fall=settings.fall),
-            check=settings,
+            full_health_check=settings,
         )
     query = settings.prometheus
     return ProbeSpec(
         kind=ProbeKind(settings.kind),
-        target=query.query if query else settings.http or settings.grpc or "",
+        path_service_or_query=query.query if query else settings.http or settings.grpc or "",
         query_bounds=Bounds(at_least=query.at_least, at_most=query.at_most) if query else Bounds(),
         interval_s=settings.interval,
         timeout_s=settings.timeout,

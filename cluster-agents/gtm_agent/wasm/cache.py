@@ -40,13 +40,15 @@ class ModuleCache:
                 self._saved[plugin.settings.key] = plugin
         return dict(self._saved)
 
-    def save(self, plugins: Mapping[str, FetchedPlugin]) -> None:
+    def save(self, plugins_by_key: Mapping[str, FetchedPlugin]) -> None:
         """Write the changed plugins and delete all other files. Raises OSError."""
-        paths = {key: self._directory / f"{hashlib.sha256(key.encode()).hexdigest()}.bin" for key in plugins}
-        self._saved = {key: plugin for key, plugin in self._saved.items() if key in plugins}
+        paths = {
+            key: self._directory / f"{hashlib.sha256(key.encode()).hexdigest()}.bin" for key in plugins_by_key
+        }
+        self._saved = {key: plugin for key, plugin in self._saved.items() if key in plugins_by_key}
         for path in set(self._directory.glob("*")) - set(paths.values()):
             path.unlink()
-        for key, plugin in plugins.items():
+        for key, plugin in plugins_by_key.items():
             if self._saved.get(key) is not plugin:
                 body = msgspec.msgpack.encode(plugin)
                 self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)

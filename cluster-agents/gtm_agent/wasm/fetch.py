@@ -24,8 +24,8 @@ class ModuleFetcher:
         self._http = Downloader(allowed_networks, settings.ca_file)
         self._slots = asyncio.Semaphore(_PARALLEL_FETCHES)
 
-    async def fetch(self, url: str, sha256: str = "") -> bytes:
-        """Return the module of a WasmPlugin with this `url` and `sha256`. Raises FetchError."""
+    async def fetch(self, url: str, expected_sha256: str = "") -> bytes:
+        """Return the module of a WasmPlugin with this `url` and `expected_sha256`. Raises FetchError."""
         try:
             source = parse_module_url(url)
         except ValueError as error:
@@ -34,7 +34,7 @@ class ModuleFetcher:
         try:
             async with asyncio.timeout(self._settings.timeout), self._slots:
                 if isinstance(source, ImageReference):
-                    image = source._replace(digest=sha256 or source.digest)
+                    image = source._replace(digest=expected_sha256 or source.digest)
                     module = await pull_module(self._http, image, max_bytes)
                 elif isinstance(source, str):
                     module = await self._http.get(source, max_bytes)
@@ -44,8 +44,8 @@ class ModuleFetcher:
             raise FetchError(f"the download took more than {self._settings.timeout:g} s") from None
         if not module.startswith(_WASM_HEADER):
             raise FetchError("the file is not a WebAssembly module")
-        if sha256 and not isinstance(source, ImageReference):
-            await asyncio.to_thread(verify_digest, module, sha256, "module")
+        if expected_sha256 and not isinstance(source, ImageReference):
+            await asyncio.to_thread(verify_digest, module, expected_sha256, "module")
         return module
 
     def _read_file(self, requested_path: PurePosixPath) -> bytes:

@@ -38,16 +38,18 @@ class Downloader:
         self._ca_file = ca_file
         self._client = AllowListClient(allowed_networks, make_tls_context=self._tls_context)
 
-    async def get(self, start_url: str, max_bytes: int, *, accept: str = "*/*", token: str = "") -> bytes:
+    async def get(
+        self, start_url: str, max_bytes: int, *, accept_header: str = "*/*", bearer_token: str = ""
+    ) -> bytes:
         """Return a response body of at most `max_bytes` bytes. Raises FetchError."""
         host = "the server"
         try:
             url = first_url = URL(start_url, encoded=True)
             for _ in range(_MAX_REDIRECTS + 1):
                 host = url.raw_host or ""
-                headers = {"accept": accept, "accept-encoding": "identity"}
-                if token and url.origin() == first_url.origin():
-                    headers["authorization"] = f"Bearer {token}"
+                headers = {"accept": accept_header, "accept-encoding": "identity"}
+                if bearer_token and url.origin() == first_url.origin():
+                    headers["authorization"] = f"Bearer {bearer_token}"
                 result = await self._request(url, headers, max_bytes)
                 if isinstance(result, bytes):
                     return result

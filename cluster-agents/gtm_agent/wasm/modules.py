@@ -13,9 +13,9 @@ from pathlib import Path
 import structlog
 
 from gtm.retry import Backoff
-from gtm.supervision import contained
+from gtm.supervision import log_and_suppress
 from gtm.xds.patches.wasm_placeholders import plugins_in, with_extension_configs
-from gtm.xds.phased_updates.route_tables import read_table
+from gtm.xds.phased_updates.route_tables import parse_route_config
 from gtm.xds.resource import ROUTE, Resource, XdsSnapshot
 from gtm.xds.resources.http_filters.wasm import PluginSettings, build_fallback_config, build_module_config
 from gtm_agent.wasm.cache import FetchedPlugin, ModuleCache
@@ -150,7 +150,7 @@ class WasmModules:
     async def _attempt(self, plugin: PluginSettings) -> tuple[bytes, str]:
         """Return the module, or why it cannot be fetched. No error reaches the other plugins."""
         module, reason = b"", ""
-        with contained("wasm_fetch_failed", plugin=plugin.key) as outcome:
+        with log_and_suppress("wasm_fetch_failed", plugin=plugin.key) as outcome:
             try:
                 module = await self._fetcher.fetch(plugin.url, plugin.sha256)
             except FetchError as error:
@@ -164,10 +164,11 @@ def _has_new_host(plugin: PluginSettings, before: XdsSnapshot, after: XdsSnapsho
     """Return whether the plugin applies to a virtual host that gateways do not serve yet."""
     for name, routes in after.of(ROUTE).items():
         old = before.of(ROUTE).get(name)
-        served = read_table(old).hosts if old else {}
+        served = parse_route_config(old).hosts if old else {}
         plugin_name = plugin.name.encode()
         if any(
-            key not in served and plugin_name in host.body for key, host in read_table(routes).hosts.items()
+            key not in served and plugin_name in host.body
+            for key, host in parse_route_config(routes).hosts.items()
         ):
             return True
     return False

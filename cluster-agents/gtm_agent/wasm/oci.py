@@ -80,37 +80,41 @@ async def pull_module(downloader: Downloader, image: ImageReference, max_bytes: 
     )
     content = await repository.get("blobs", layer.digest, max_bytes)
     return (
-        content if layer.media_type in _WASM_LAYERS else await asyncio.to_thread(_extract, content, max_bytes)
+        content
+        if layer.media_type in _WASM_LAYERS
+        else await asyncio.to_thread(_extract_module, content, max_bytes)
     )
 
 
 class _Repository:
     """Reads one repository, with an anonymous bearer token if the registry asks for one."""
 
-    def __init__(self, http: Downloader, image: ImageReference) -> None:
-        self._http = http
+    def __init__(self, downloader: Downloader, image: ImageReference) -> None:
+        self._http = downloader
         self._image = image
         self._token = ""
 
-    async def manifest(self, reference: str) -> _Manifest:
-        body = await self.get("manifests", reference, _MAX_METADATA_BYTES)
+    async def manifest(self, tag_or_digest: str) -> _Manifest:
+        body = await self.get("manifests", tag_or_digest, _MAX_METADATA_BYTES)
         try:
             return msgspec.json.decode(body, type=_Manifest)
         except _JSON_ERRORS as error:
             raise FetchError(f"{self._image.registry} sent an invalid manifest: {error}") from None
 
-    async def get(self, api_collection: str, reference: str, max_bytes: int) -> bytes:
-        """Return a manifest or a blob. It is verified if `reference` is a digest."""
-        url = f"https://{self._image.registry}/v2/{self._image.repository}/{api_collection}/{reference}"
+    async def get(self, api_collection: str, tag_or_digest: str, max_bytes: int) -> bytes:
+        """Return a manifest or a blob. It is verified if `tag_or_digest` is a digest."""
+        url = f"https://{self._image.registry}/v2/{self._image.repository}/{api_collection}/{tag_or_digest}"
         accept = _MANIFEST_TYPES if api_collection == "manifests" else "*/*"
         try:
-            content = await self._http.get(url, max_bytes, accept=accept, token=self._token)
+            content = await self._http.get(url, max_bytes, accept_header=accept, bearer_token=self._token)
         except Unauthorized as error:
             self._token = await self._request_token(error)
-            content = await self._http.get(url, max_bytes, accept=accept, token=self._token)
-        if reference.startswith("sha256:"):
+            content = await self._http.get(url, max_bytes, accept_header=accept, bearer_token=self._token)
+        if tag_or_digest.startswith("sha256:"):
             content_name = "image" if api_collection == "manifests" else "image layer"
-            await asyncio.to_thread(verify_digest, content, reference.removeprefix("sha256:"), content_name)
+            await asyncio.to_thread(
+                verify_digest, content, tag_or_digest.removeprefix("sha256:"), content_name
+            )
         return content
 
     async def _request_token(self, error: Unauthorized) -> str:
@@ -128,23 +132,23 @@ class _Repository:
         return response.token or response.access_token
 
 
-def _extract(layer: bytes, max_bytes: int) -> bytes:
+def _extract_module(layer_tar: bytes, max_bytes: int) -> bytes:
     """Return `plugin.wasm` from a tar layer, which may be compressed with gzip."""
     too_large = FetchError(f"the unpacked image layer is larger than the limit of {max_bytes} bytes")
     try:
-        if layer.startswith(b"\x1f\x8b"):
-            with gzip.open(io.BytesIO(layer)) as unpacked:
-                layer = unpacked.read(max_bytes + _MAX_METADATA_BYTES + 1)
-        if len(layer) > max_bytes + _MAX_METADATA_BYTES:
+        if layer_tar.startswith(b"\x1f\x8b"):
+            with gzip.open(io.BytesIO(layer_tar)) as unpacked:
+                layer_tar = unpacked.read(max_bytes + _MAX_METADATA_BYTES + 1)
+        if len(layer_tar) > max_bytes + _MAX_METADATA_BYTES:
             raise too_large
-        with tarfile.open(fileobj=io.BytesIO(layer), mode="r:") as archive:
+        with tarfile.open(fileobj=io.BytesIO(layer_tar), mode="r:") as archive:
             for member in archive:
                 if member.size < 0 or archive.offset <= member.offset:  # tarfile would loop forever
                     raise tarfile.ReadError("a member has a negative size")
                 if member.isfile() and PurePosixPath(member.name).name == "plugin.wasm":
                     if member.size > max_bytes:
                         raise too_large
-                    return layer[member.offset_data : member.offset_data + member.size]
+                    return layer_tar[member.offset_data : member.offset_data + member.size]
     except _TAR_ERRORS:
         raise FetchError("the image's last layer is not a tar or tar.gz archive") from None
     raise FetchError("the image's last layer has no plugin.wasm")

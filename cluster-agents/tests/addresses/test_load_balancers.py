@@ -7,12 +7,16 @@ from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.report import Gateway, GatewayPorts
 from gtm_agent.addresses.load_balancers import LoadBalancerTracker
-from gtm_agent.services import Balancer
+from gtm_agent.services import LoadBalancerAddress
 
 pytestmark = pytest.mark.asyncio
 
 WEB, API = ServiceKey("shop", "web"), ServiceKey("shop", "api")
-ONE, SIX, NAMED = Balancer("192.0.2.1", 443), Balancer("2001:db8:0::1", 443), Balancer("localhost", 80)
+ONE, SIX, NAMED = (
+    LoadBalancerAddress("192.0.2.1", 443),
+    LoadBalancerAddress("2001:db8:0::1", 443),
+    LoadBalancerAddress("localhost", 80),
+)
 
 
 def foreign(name: str, address: str, port: int) -> Gateway:
@@ -76,7 +80,7 @@ async def test_a_briefly_unreported_address_is_kept_even_across_a_restart() -> N
     told.balancers.update({WEB: ()})
     assert told.balancers.names(WEB) == (ONE.name,)
     again = Told()
-    again.balancers.update({WEB: (), API: (Balancer("-gone.invalid", 443),)})
+    again.balancers.update({WEB: (), API: (LoadBalancerAddress("-gone.invalid", 443),)})
     stood = [foreign("-gone.invalid:443", "192.0.2.5", 443), foreign(ONE.name, ONE.host, 443)]
     again.balancers.restore({WEB: [ONE.name, "eu-gw-1"], API: ["-gone.invalid:443"]}, stood)
     await again.balancers.refresh()

@@ -23,7 +23,7 @@ from gtm.xds.gateway.localize import (
 )
 from gtm.xds.gateway.unreachable_peers import first_priority_peers
 from gtm.xds.protocol.client_status import ClientStatus
-from gtm.xds.protocol.subscription import NackDetails
+from gtm.xds.protocol.subscription import XdsNack
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot, changed_resources, make_resource
 from gtm.xds.resources.names import egress_cluster
 from gtm.xds.snapshot import build_snapshot
@@ -79,8 +79,8 @@ class Desk(GatewaySession):
         super().__init__("eu-1", lambda _: None, lambda: None)
         self.targets: list[XdsSnapshot] = []
 
-    def set_target(self, target: XdsSnapshot) -> None:
-        self.targets.append(target)
+    def set_target(self, target_snapshot: XdsSnapshot) -> None:
+        self.targets.append(target_snapshot)
 
 
 def relay(
@@ -117,7 +117,7 @@ async def test_an_incremental_merge_equals_a_full_merge(
     made = relay(parts, desk, tmp_path / "none")
     made.assignment = parts.assignment
     held: dict[ServiceKey, tuple[LocalEndpoint, ...]] = {}
-    local = LocalGateway(name="eu-1", address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3)
+    local = LocalGateway(name="eu-1", bind_address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3)
     keys = read_keys(parts.identity)
     for step in steps:
         made.set_services(step)
@@ -252,7 +252,9 @@ class Stage:
         self.target = self.target_of(parts.assignment)
 
     def target_of(self, assignment: XdsSnapshot) -> XdsSnapshot:
-        local = LocalGateway(name="eu-1", address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3)
+        local = LocalGateway(
+            name="eu-1", bind_address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3
+        )
         found = {key: (LocalEndpoint(address="10.0.0.1", port=80),) for key in SERVICES}
         return build_gateway_snapshot(add_local_endpoints(assignment, found), local, self._keys)
 
@@ -266,7 +268,7 @@ class Stage:
         }
         versions = {type_url: self.published[-1].version(type_url) for type_url in held}
         self.desk.record_status(
-            ClientStatus(connected=True, acked_versions_by_type=held, synced_versions=versions)
+            ClientStatus(connected=True, acked_versions_by_type=held, synced_version_by_type=versions)
         )
 
 
@@ -309,11 +311,11 @@ async def test_a_restart_inherits_until_the_gateway_is_heard(parts: Parts) -> No
 async def test_a_nack_is_reported_with_the_time_it_first_occurred(parts: Parts) -> None:
     stage = Stage(parts)
     stage.desk.set_target(stage.target)
-    refusal = NackDetails(message="no such filter", version="1", resources={})
-    stage.desk.record_status(ClientStatus(connected=True, nacks={LISTENER: refusal}))
+    refusal = XdsNack(message="no such filter", version="1", rejected_version_by_name={})
+    stage.desk.record_status(ClientStatus(connected=True, nacks_by_type={LISTENER: refusal}))
     first = stage.desk.status
     assert [(nack.type_url, nack.message) for nack in first.nacks] == [(LISTENER, "no such filter")]
-    stage.desk.record_status(ClientStatus(connected=True, nacks={LISTENER: refusal}))
+    stage.desk.record_status(ClientStatus(connected=True, nacks_by_type={LISTENER: refusal}))
     assert stage.desk.status == first
     stage.desk.record_status(ClientStatus(connected=True))
     assert stage.desk.status.nacks == ()
@@ -327,10 +329,10 @@ async def test_a_nacked_patch_is_reported_with_its_resource_and_reverted(parts: 
     stage.desk.set_target(stage.target_of(parts.patched))
     bad = stage.published[-1].of(LISTENER)
     assert bad["public"] != stage.target.of(LISTENER)["public"]
-    refused = NackDetails(
-        message="no", version="", resources={name: one.version for name, one in bad.items()}
+    refused = XdsNack(
+        message="no", version="", rejected_version_by_name={name: one.version for name, one in bad.items()}
     )
-    stage.desk.record_status(ClientStatus(connected=True, nacks={LISTENER: refused}))
+    stage.desk.record_status(ClientStatus(connected=True, nacks_by_type={LISTENER: refused}))
     assert stage.published[-1].of(LISTENER) == stage.target.of(LISTENER)
     stage.acknowledge()
     (nack,) = stage.desk.status.nacks

@@ -13,7 +13,7 @@ from gtm.xds.gateway.localize import (
     build_gateway_snapshot,
 )
 from gtm.xds.protocol.client_status import ClientStatus
-from gtm.xds.protocol.subscription import NackDetails
+from gtm.xds.protocol.subscription import XdsNack
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, RUNTIME, XdsSnapshot, make_snapshot
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.snapshot import build_snapshot
@@ -43,7 +43,7 @@ def target_with(pki: LabPki, *services: ServiceKey, drained: bool = False) -> Xd
         drained=("eu",) if drained else (),
     )
     local = {key: (LocalEndpoint(address="10.0.0.1", port=80),) for key in services}
-    bound = LocalGateway(name="eu-gw", address="0.0.0.0", egress_port=1, ingress_port=2, public_port=3)
+    bound = LocalGateway(name="eu-gw", bind_address="0.0.0.0", egress_port=1, ingress_port=2, public_port=3)
     keys = GatewayKeys(certificate_chain=b"chain", private_key=b"key")
     return build_gateway_snapshot(
         add_local_endpoints(build_snapshot(fleet.world(), fleet.plan(), "eu"), local), bound, keys
@@ -69,7 +69,8 @@ class Stage:
             held = {url: {name: one.version for name, one in given.of(url).items()} for url in TYPES}
             versions = {url: given.version(url) for url in TYPES}
             self.gateway.record_status(
-                node_id, ClientStatus(connected=True, acked_versions_by_type=held, synced_versions=versions)
+                node_id,
+                ClientStatus(connected=True, acked_versions_by_type=held, synced_version_by_type=versions),
             )
 
 
@@ -125,8 +126,8 @@ async def test_a_nack_from_one_replica_shows_in_the_gateway_status(stage: Stage,
     for node in ("eu-gw.a", "eu-gw.b", "eu-gw.c"):
         stage.gateway.record_status(node, ClientStatus(connected=True))
         stage.obey(node)
-    refusal = NackDetails(message="no such filter", version="1", resources={})
-    stage.gateway.record_status("eu-gw.b", ClientStatus(connected=True, nacks={LISTENER: refusal}))
+    refusal = XdsNack(message="no such filter", version="1", rejected_version_by_name={})
+    stage.gateway.record_status("eu-gw.b", ClientStatus(connected=True, nacks_by_type={LISTENER: refusal}))
     assert [nack.message for nack in stage.gateway.status.nacks] == ["no such filter"]
     assert stage.gateway.serving == serves(WEB)
 

@@ -18,8 +18,8 @@ from gtm.xds.gateway.localize import (
     build_gateway_snapshot,
 )
 from gtm.xds.protocol.client_status import stream_client_status
-from gtm.xds.protocol.ordering import StreamState, handle_stream_request, next_response
-from gtm.xds.protocol.subscription import Variant, XdsRequest
+from gtm.xds.protocol.ordering import XdsStreamState, handle_stream_request, next_response
+from gtm.xds.protocol.subscription import ParsedXdsRequest, Variant
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot, changed_resources
 from gtm.xds.resources.names import INTERNAL_LISTENERS, egress_cluster
 from gtm.xds.server.snapshot_cache import SnapshotCache
@@ -31,7 +31,7 @@ from tests.support.fleet_records import report
 from tests.support.operations import lines_run
 
 SERVICE = ServiceKey("bench", "s0000")
-GATEWAY = LocalGateway(name="gw", address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3)
+GATEWAY = LocalGateway(name="gw", bind_address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3)
 KEYS = GatewayKeys(certificate_chain=b"chain", private_key=b"key")
 
 
@@ -46,10 +46,12 @@ class UpdatePath:
         self.snapshots = SnapshotCache()
         self.session = GatewaySession("gw", partial(self.snapshots.publish, "gw"), lambda: None)
         self.session.set_extensions(frozenset({INTERNAL_LISTENERS}))
-        self.stream = StreamState(variant=Variant.DELTA)
+        self.stream = XdsStreamState(variant=Variant.DELTA)
         self.sent_names: list[str] = []
         for type_url in (CLUSTER, ENDPOINT, LISTENER, ROUTE):
-            self.stream, _ = handle_stream_request(self.stream, XdsRequest(type_url=type_url, names=("*",)))
+            self.stream, _ = handle_stream_request(
+                self.stream, ParsedXdsRequest(type_url=type_url, resource_names=("*",))
+            )
         self.report_peer_endpoints(1)
 
     def report_peer_endpoints(self, count: int) -> None:
@@ -79,12 +81,12 @@ class UpdatePath:
         self.session.set_target(target)
         self.sent_names = []
         while True:
-            snapshot, _ = self.snapshots.view_name("gw")
+            snapshot, _ = self.snapshots.get_indexed("gw")
             self.stream, response = next_response(self.stream, snapshot, "1")
             if response is None:
                 return
             self.sent_names += response.names
-            ack = XdsRequest(type_url=response.type_url, nonce="1")
+            ack = ParsedXdsRequest(type_url=response.type_url, nonce="1")
             self.stream, _ = handle_stream_request(self.stream, ack)
             self.session.record_status(stream_client_status(self.stream, snapshot, connected=True))
 

@@ -50,7 +50,7 @@ def test_every_row_of_the_table() -> None:
     said = verdicts(h1=UP, h2=DOWN, h3=UNKNOWN, h4=UP, h5=UP)
     judged = evaluate_endpoints(web, said.get)
     assert judged is not None
-    assert [(one.endpoint.address[-1], one.condition, one.reason) for one in judged] == [
+    assert [(one.endpoint.address[-1], one.condition, one.condition_reason) for one in judged] == [
         ("1", EndpointCondition.HEALTHY, ""),
         ("2", EndpointCondition.UNHEALTHY, "HTTP 503"),
         ("4", EndpointCondition.DRAINING, ""),

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.kubernetes.client import CONFLICT, NOT_FOUND, ApiRefused, KubernetesApi
+from gtm.kubernetes.client import CONFLICT, NOT_FOUND, KubernetesApi, KubernetesApiError
 from gtm.model.ids import ServiceKey
 from gtm.witness.heartbeat_lease import TakenOver
 from gtm_agent.kubernetes.leader_election import (
@@ -37,12 +37,12 @@ class Server:
 
     def handle(self, method, body):
         if method == "POST" and self.spec:
-            raise ApiRefused(CONFLICT, "exists")
+            raise KubernetesApiError(CONFLICT, "exists")
         if method != "POST" and not self.spec:
-            raise ApiRefused(NOT_FOUND, "not found")
+            raise KubernetesApiError(NOT_FOUND, "not found")
         if method != "GET":
             if body["metadata"].get("resourceVersion", str(self.version)) != str(self.version):
-                raise ApiRefused(CONFLICT, "changed")
+                raise KubernetesApiError(CONFLICT, "changed")
             self.spec, self.version = body.get("spec", self.spec), self.version + 1
         return {"metadata": {"resourceVersion": str(self.version)}, "spec": self.spec}
 
@@ -72,9 +72,9 @@ class Api(KubernetesApi):
             case "sluggish":
                 await advance(1.2)
             case "throttled":
-                raise ApiRefused(429, "too many requests", 10.0)
+                raise KubernetesApiError(429, "too many requests", 10.0)
             case "read-only" if method != "GET":
-                raise ApiRefused(500, "database space exceeded")
+                raise KubernetesApiError(500, "database space exceeded")
         if "/pods/" in path:
             self.label = body["metadata"]["labels"][LEADER_LABEL]
             return response_type()

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.kubernetes.client import CONFLICT, NOT_FOUND, ApiRefused, Decoded, KubernetesApi
+from gtm.kubernetes.client import CONFLICT, NOT_FOUND, Decoded, KubernetesApi, KubernetesApiError
 from gtm.kubernetes.objects import ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm_agent.kubernetes.core_types import Service
@@ -38,7 +38,7 @@ class Api(KubernetesApi):
         response_type: type[Decoded],
         body: Any = None,
         *,
-        accept: str = "",
+        accept_header: str = "",
         content_type: str = "",
     ) -> Decoded:
         if "/leases" in path:
@@ -52,9 +52,9 @@ class Api(KubernetesApi):
         if method == "POST":
             self.made += 1
         elif self.lease is None:
-            raise ApiRefused(NOT_FOUND, "not found")
+            raise KubernetesApiError(NOT_FOUND, "not found")
         elif method == "PATCH" and body["metadata"]["resourceVersion"] != self.lease["version"]:
-            raise ApiRefused(CONFLICT, "changed")
+            raise KubernetesApiError(CONFLICT, "changed")
         if method != "GET":
             version = str(self.made + len(self.written))
             self.lease = {"metadata": {"resourceVersion": version}, "spec": body["spec"], "version": version}
@@ -76,7 +76,7 @@ async def test_the_leader_labels_its_pod_and_keeps_leading_if_the_lease_is_delet
 
 
 @pytest.mark.parametrize(
-    "trouble", [AWAY, ApiRefused(403, "forbidden"), ApiRefused(429, "too many requests")]
+    "trouble", [AWAY, KubernetesApiError(403, "forbidden"), KubernetesApiError(429, "too many requests")]
 )
 async def test_an_event_is_written_once_the_api_server_takes_it(trouble: Exception) -> None:
     api, inventory = Api(trouble), Inventory()

@@ -64,7 +64,7 @@ class Backend:
 
 
 def http(path: str = "/healthz", timeout_s: float = 45.0) -> ProbeSpec:
-    return ProbeSpec(kind=ProbeKind.HTTP, target=path, timeout_s=timeout_s)
+    return ProbeSpec(kind=ProbeKind.HTTP, path_service_or_query=path, timeout_s=timeout_s)
 
 
 async def probe_once(spec: ProbeSpec, port: int) -> str | None:
@@ -110,7 +110,7 @@ def test_http_and_tcp_on_uvloop() -> None:
 
 @pytest.mark.parametrize("kind", [ProbeKind.HTTP, ProbeKind.TCP, ProbeKind.GRPC])
 async def test_nobody_listening(kind: ProbeKind) -> None:
-    assert await probe_once(ProbeSpec(kind=kind, target="/"), free_port()) == "connect refused"
+    assert await probe_once(ProbeSpec(kind=kind, path_service_or_query="/"), free_port()) == "connect refused"
 
 
 async def test_tcp_needs_only_a_connection() -> None:
@@ -141,7 +141,9 @@ async def test_grpc_health(status: bytes, reason: str | None) -> None:
     port = server.add_insecure_port(f"{HOST}:0")
     await server.start()
     try:
-        assert await probe_once(ProbeSpec(kind=ProbeKind.GRPC, target="shop.Web"), port) == reason
+        assert (
+            await probe_once(ProbeSpec(kind=ProbeKind.GRPC, path_service_or_query="shop.Web"), port) == reason
+        )
         assert asked == [b"\x0a\x08shop.Web"]
     finally:
         await server.stop(None)
@@ -193,7 +195,7 @@ class Turns:
 def service_at(*ports: int, interval_s: float = 0.05) -> dict[ServiceKey, DesiredService]:
     spec = ProbeSpec(
         kind=ProbeKind.HTTP,
-        target="/",
+        path_service_or_query="/",
         interval_s=interval_s,
         timeout_s=45,
         thresholds=Thresholds(rise=3, fall=2),

@@ -26,7 +26,7 @@ from gtm_agent.reporting.load import (
     rates_by_source,
     rates_changed,
     shard_load_reports,
-    smoothed,
+    smooth_rate,
     sum_rates,
     update_rates,
 )
@@ -47,7 +47,7 @@ def load(interval_s: float = 5.0, /, **by_name: float) -> GatewayLoad:
 
 @given(rates, rates, st.floats(0, 1e6))
 def test_smoothing_stays_between_before_and_sample(before: float, sample: float, elapsed_s: float) -> None:
-    after = smoothed(before, sample, elapsed_s)
+    after = smooth_rate(before, sample, elapsed_s)
     low, high = min(before, sample), max(before, sample)
     assert low - 1e-6 * high <= after <= high * (1 + 1e-6)
 
@@ -56,16 +56,16 @@ def test_smoothing_stays_between_before_and_sample(before: float, sample: float,
 def test_smoothing_does_not_depend_on_how_time_is_cut(
     before: float, sample: float, first_s: float, second_s: float
 ) -> None:
-    at_once = smoothed(before, sample, first_s + second_s)
-    in_two = smoothed(smoothed(before, sample, first_s), sample, second_s)
+    at_once = smooth_rate(before, sample, first_s + second_s)
+    in_two = smooth_rate(smooth_rate(before, sample, first_s), sample, second_s)
     assert math.isclose(at_once, in_two, rel_tol=1e-6, abs_tol=1e-6)
 
 
 def test_smoothing_follows_fast_up_and_slowly_down() -> None:
-    assert math.isclose(smoothed(0.0, 100.0, 30.0), 100 * (1 - 1 / math.e))
-    assert math.isclose(smoothed(100.0, 0.0, 300.0), 100 / math.e)
-    assert smoothed(None, 42.0, 5.0) == 42.0
-    assert smoothed(7.0, 42.0, -1.0) == 7.0
+    assert math.isclose(smooth_rate(0.0, 100.0, 30.0), 100 * (1 - 1 / math.e))
+    assert math.isclose(smooth_rate(100.0, 0.0, 300.0), 100 / math.e)
+    assert smooth_rate(None, 42.0, 5.0) == 42.0
+    assert smooth_rate(7.0, 42.0, -1.0) == 7.0
 
 
 def test_a_gateways_first_report_counts_at_once_and_a_later_service_ramps() -> None:

@@ -11,7 +11,7 @@ from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.errors import ConfigError
 from gtm_agent.sidecars.tokens import Workload
-from gtm_agent.sidecars.workload_ca import issue_workload
+from gtm_agent.sidecars.workload_ca import issue_workload_svid
 
 ORDERS = Workload("shop", "orders")
 
@@ -42,7 +42,7 @@ def own(tmp_path):
 def test_it_issues_a_valid_svid(tmp_path, own, mounted):
     ca = Authority.create(tmp_path / "ca", "workloads.test")
     folder = as_secret(ca, tmp_path / "secret") if mounted else ca.directory
-    identity = load(tmp_path / "out", issue_workload(folder, ORDERS, 7200, own))
+    identity = load(tmp_path / "out", issue_workload_svid(folder, ORDERS, 7200, own))
     assert str(identity.spiffe_id) == "spiffe://workloads.test/ns/shop/sa/orders"
     assert (identity.not_after - identity.not_before).total_seconds() == 7200 + 300
 
@@ -50,14 +50,14 @@ def test_it_issues_a_valid_svid(tmp_path, own, mounted):
 def test_a_ca_that_could_issue_the_agents_identities_is_rejected(tmp_path, own):
     for ca in (Authority.open(tmp_path / "cluster"), Authority.create(tmp_path / "same-name", "eu.test")):
         with pytest.raises(ConfigError, match="could issue gtm's own identities"):
-            issue_workload(ca.directory, ORDERS, 60, own)
+            issue_workload_svid(ca.directory, ORDERS, 60, own)
 
 
 def test_a_ca_whose_root_is_in_the_agents_bundle_is_rejected(tmp_path, own):
     ca = Authority.create(tmp_path / "ca", "workloads.test")
     trusting = replace(own[0], bundle_pem=own[0].bundle_pem + ca.bundle().pem())
     with pytest.raises(ConfigError, match="could issue gtm's own identities"):
-        issue_workload(ca.directory, ORDERS, 60, [trusting])
+        issue_workload_svid(ca.directory, ORDERS, 60, [trusting])
 
 
 @pytest.mark.parametrize("name", ["tls.crt", "tls.key", "ca.crt"])
@@ -65,4 +65,4 @@ def test_a_damaged_secret_is_reported(tmp_path, own, name):
     folder = as_secret(Authority.create(tmp_path / "ca", "workloads.test"), tmp_path / "secret")
     (folder / name).write_text("damaged")
     with pytest.raises(ConfigError, match="is unusable"):
-        issue_workload(folder, ORDERS, 60, own)
+        issue_workload_svid(folder, ORDERS, 60, own)

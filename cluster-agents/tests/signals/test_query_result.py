@@ -77,4 +77,4 @@ def test_the_example_in_the_guide_loads():
     guide = (Path(__file__).parents[3] / "docs/guides/signals.md").read_text()
     text = re.search(r"# services.yaml\n(.*?)```", guide, re.DOTALL)[1]
     (service,) = desired_services(StaticServices.model_validate(yaml.safe_load(text)), "guide").values()
-    assert (service.signals.window_s, service.signals.subset_label) == (240, "version")
+    assert (service.signal_queries.window_s, service.signal_queries.subset_label) == (240, "version")

@@ -33,9 +33,9 @@ def extensions(*, load_reports):
         trust_domain="eu.test",
         locality=Locality(),
         agent_address="127.0.0.1:1",
-        identity=PurePath("/identity"),
+        identity_source=PurePath("/identity"),
         admin_address="127.0.0.1:2",
-        load_reports=load_reports,
+        send_load_reports=load_reports,
     )
     return BUILT_IN | {each["name"] for each in json.loads(bootstrap)["node"]["extensions"]}
 

@@ -17,7 +17,7 @@ from gtm.model.locality import Locality
 from gtm.waiting import cancel_and_wait, wait_for_event
 from gtm_agent.services import ProbeKind, ProbeSpec, Services
 from gtm_agent.sources.static import StaticSource, read_services
-from gtm_agent.sources.static_document import number_generations
+from gtm_agent.sources.static_document import assign_generations
 
 WEB = ServiceKey("shop", "web")
 FILE = """
@@ -43,7 +43,7 @@ def test_the_documented_example_is_read(path: Path) -> None:
     service = read_services(path)[WEB]
     assert service.probe == ProbeSpec(
         kind=ProbeKind.HTTP,
-        target="/healthz",
+        path_service_or_query="/healthz",
         interval_s=1.0,
         timeout_s=0.5,
         thresholds=Thresholds(rise=3, fall=2),
@@ -72,8 +72,8 @@ def test_a_wrong_file_is_a_config_error(path: Path, text: str) -> None:
 
 def test_generation_counts_changes_of_the_declaration(path: Path) -> None:
     first = read_services(path)
-    same = number_generations(first, read_services(path))
-    changed = number_generations(same, parse(path, FILE.replace("9000", "9001")))
+    same = assign_generations(first, read_services(path))
+    changed = assign_generations(same, parse(path, FILE.replace("9000", "9001")))
     assert (first[WEB].generation, same[WEB].generation, changed[WEB].generation) == (0, 0, 1)
 
 

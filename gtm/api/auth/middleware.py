@@ -84,7 +84,7 @@ class Authenticator:
             self._count_request(f"refused {request.remote}", _FAILED_AUTH_RATE)
             _log.warning("caller_refused", address=request.remote, path=request.path, reason=str(error))
             raise
-        self._count_request(f"{caller.proof.value} {caller.name}", self._rate)
+        self._count_request(f"{caller.auth_method.value} {caller.name}", self._rate)
         if session_cookie and request.method not in _SAFE_METHODS:
             csrf_token = request.headers.get(CSRF_HEADER, "")
             if not hmac.compare_digest(csrf_token.encode(), _csrf_token(session_cookie).encode()):
@@ -136,7 +136,7 @@ class Authenticator:
             role = Role.ADMIN
         elif kind == PERSON and self._access_file:
             role = self._access_file.by_name(name)
-        return Caller(name=name, role=role, proof=Proof.CERTIFICATE)
+        return Caller(name=name, role=role, auth_method=Proof.CERTIFICATE)
 
     def _count_request(self, caller_key: str, rate: AdmissionRate) -> None:
         """Count one request against the rate limit of `caller_key`. Raises RateLimited above the limit."""
@@ -162,7 +162,7 @@ class OwnerAuthenticator(Authenticator):
         super().__init__("")
         self._login_hint = login_hint
         self._token = token.encode()
-        self._owner = Caller(name=owner_name, role=Role.ADMIN, proof=Proof.BEARER)
+        self._owner = Caller(name=owner_name, role=Role.ADMIN, auth_method=Proof.BEARER)
 
     async def _identify(self, request: web.Request) -> tuple[Caller, str]:
         if "Authorization" not in request.headers and not request.cookies.get(_cookie_name(request)):
@@ -208,9 +208,9 @@ def _cookie_name(request: web.Request) -> str:
     return COOKIE if request.secure else request.app.get(COOKIE_NAME, LOCAL_COOKIE)
 
 
-def _session_body(caller: Caller, cookie: str) -> dict[str, str]:
-    identity = {"name": caller.name, "role": caller.role.value, "proof": caller.proof.value}
-    return {**identity, "csrf": _csrf_token(cookie) if cookie else ""}
+def _session_body(caller: Caller, session_cookie: str) -> dict[str, str]:
+    identity = {"name": caller.name, "role": caller.role.value, "proof": caller.auth_method.value}
+    return {**identity, "csrf": _csrf_token(session_cookie) if session_cookie else ""}
 
 
 def _csrf_token(secret: str) -> str:

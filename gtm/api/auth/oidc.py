@@ -92,7 +92,7 @@ class OidcVerifier:
                 f"{name} has no role: the token's {settings.role_claim} claim contains {values_text}; ask "
                 "an administrator to add a matching value to api.oidc.roles"
             )
-        return Caller(name=name, role=max(roles, key=list(Role).index), proof=Proof.OIDC)
+        return Caller(name=name, role=max(roles, key=list(Role).index), auth_method=Proof.OIDC)
 
     async def _key(self, key_id: str, now_s: float) -> jwt.PyJWK:
         """Return the key with id `key_id`. Fetch the keys again if it is unknown or the cache is old."""

@@ -57,7 +57,7 @@ class AccessFileWatcher:
         name, role, expires = grant
         if expires is not None and today > expires:
             return None
-        return Caller(name=name, role=role, proof=Proof.BEARER)
+        return Caller(name=name, role=role, auth_method=Proof.BEARER)
 
     def by_name(self, person_name: str) -> Role:
         """Return the role of a person who authenticates with a certificate."""

@@ -14,7 +14,7 @@ from aiohttp import web
 from gtm.api.auth.middleware import COOKIE_NAME, LOCAL_COOKIE, OwnerAuthenticator, Sessions
 from gtm.api.client import ApiClient, ApiUnreachable
 from gtm.api.dashboard.pages import add_pages
-from gtm.api.http.responses import errors, failure
+from gtm.api.http.responses import error_middleware, error_response
 from gtm.api.http.route import MAX_BODY_BYTES
 
 _REQUEST_HEADERS = ("Accept", "Content-Type", "If-Match", "If-None-Match", "Last-Event-ID")
@@ -27,7 +27,9 @@ def proxy_application(client: ApiClient, token: str, user_name: str) -> web.Appl
     authenticator = OwnerAuthenticator(
         token, user_name, login_hint="the token in the link of `gtm dashboard`"
     )
-    application = web.Application(middlewares=[errors, authenticator.admit], client_max_size=MAX_BODY_BYTES)
+    application = web.Application(
+        middlewares=[error_middleware, authenticator.admit], client_max_size=MAX_BODY_BYTES
+    )
     application[COOKIE_NAME] = f"{LOCAL_COOKIE}-{secrets.token_hex(4)}"
     add_pages(application)
     sessions = Sessions()
@@ -42,7 +44,7 @@ async def _forward(client: ApiClient, request: web.Request) -> web.StreamRespons
     try:
         upstream = await client.forward(request.method, request.path_qs, await request.read(), headers)
     except ApiUnreachable as error:
-        return failure(502, "unreachable", str(error).splitlines())
+        return error_response(502, "unreachable", str(error).splitlines())
     async with upstream:
         response = web.StreamResponse(status=upstream.status)
         for name, value in upstream.headers.items():

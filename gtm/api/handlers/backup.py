@@ -63,7 +63,7 @@ class Restore(DryRunRequest):
     backup: Backup
 
 
-def take(world: World, now_s: float) -> Backup:
+def take_backup(world: World, now_s: float) -> Backup:
     """Return a backup of `world` at its position. Resources that are pending deletion are included."""
     records = {
         keys.document(key): msgspec.Raw(codec.encode(document))
@@ -92,7 +92,7 @@ class RestorePlan:
     """The changes that restore a backup."""
 
     resource_change: PlannedChange
-    deleted: Sequence[DocumentKey]
+    keys_to_delete: Sequence[DocumentKey]
     missing_records: Sequence[Put]
     """The puts for the overrides and trust bundles that the store lacks."""
     overrides: Sequence[Override]
@@ -104,7 +104,10 @@ class RestorePlan:
         value = self.resource_change.to_response()
         return {
             **value,
-            "changes": [*self.resource_change.changes, *(f"added {put.key}" for put in self.missing_records)],
+            "changes": [
+                *self.resource_change.change_descriptions,
+                *(f"added {put.key}" for put in self.missing_records),
+            ],
         }
 
 
@@ -144,7 +147,7 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
     refused = [*prepared.failed_checks, *refused]
     return RestorePlan(
         resource_change=prepared,
-        deleted=deleted,
+        keys_to_delete=deleted,
         missing_records=absent,
         overrides=added,
         failed_checks=refused,
@@ -197,7 +200,7 @@ class Backups:
 
     async def take(self, _request: web.Request) -> web.Response:
         """Take a backup: resources, overrides and trust bundles at one revision."""
-        return json_response(await asyncio.to_thread(take, self._manager.world, time.time()))
+        return json_response(await asyncio.to_thread(take_backup, self._manager.world, time.time()))
 
 
 class _ConflictBeforeWriting(GuardRefused):
@@ -216,7 +219,7 @@ class Restores:
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
         # Managers publish their trust bundle to an empty etcd, which is just when a restore runs.
         result = await Backoff(0.05, 1.0).call(
-            partial(self._restore, body, actor), retry_on=_ConflictBeforeWriting, attempts=_ATTEMPTS
+            partial(self._restore, body, actor), retry_on=_ConflictBeforeWriting, max_attempts=_ATTEMPTS
         )
         return json_response(result)
 
@@ -225,7 +228,7 @@ class Restores:
         plan = await asyncio.to_thread(plan_restore, world, body.backup, time.time())
         refused = [
             *check_file_owned(
-                self._manager, plan.resource_change.documents, plan.deleted, dry_run=body.dry_run
+                self._manager, plan.resource_change.documents, plan.keys_to_delete, dry_run=body.dry_run
             ),
             *plan.failed_checks,
             *(await transactions.lock_refusals(self._manager.store) if plan.overrides else ()),
@@ -246,11 +249,13 @@ class Restores:
         written = plan.resource_change.documents
         store = self._manager.store
         lock = await transactions.require_unlocked(store, actor) if plan.overrides else []
-        is_bulk_deletion = transactions.guard_documents(world, written, plan.deleted, actor)
+        is_bulk_deletion = transactions.guard_documents(world, written, plan.keys_to_delete, actor)
         restored: list[str] = []
         revision = 0
-        count = len(written) + len(plan.missing_records) + len(plan.deleted)
-        for documents, absent, deleted in _transaction_batches(written, plan.missing_records, plan.deleted):
+        count = len(written) + len(plan.missing_records) + len(plan.keys_to_delete)
+        for documents, absent, deleted in _transaction_batches(
+            written, plan.missing_records, plan.keys_to_delete
+        ):
             details = {"backup": backup.position, "others": [put.key for put in absent]}
             overrides = [
                 record for put in absent if isinstance(record := codec.decode(put.key, put.value), Override)
@@ -264,18 +269,18 @@ class Restores:
                     deleted,
                     actor,
                     "restore",
-                    create_only=absent,
+                    create_only_puts=absent,
                     extra_guards=guards,
-                    details=details,
+                    audit_details=details,
                 )
             except (StoreUnavailable, StaleWrite) as error:
-                raise _interrupted(error, len(restored), count) from error
+                raise _interrupted_restore_error(error, len(restored), count) from error
             if guards[1]:
                 world = world.evolve(revisions=world.revisions.set(keys.OVERRIDES_REVISION, revision))
             restored += [*(str(document.key) for document in documents), *(put.key for put in absent)]
             restored += [str(key) for key in deleted]
         if is_bulk_deletion:
-            await transactions.accept_deletions(store, world, revision, actor, len(plan.deleted))
+            await transactions.accept_deletions(store, world, revision, actor, len(plan.keys_to_delete))
         return restored
 
 
@@ -289,7 +294,9 @@ def _override_guards(
     return [*compares, *lock_compares], [bump, *puts]
 
 
-def _interrupted(error: StoreUnavailable | StaleWrite, restored_count: int, total_count: int) -> GtmError:
+def _interrupted_restore_error(
+    error: StoreUnavailable | StaleWrite, restored_count: int, total_count: int
+) -> GtmError:
     """Return an error that also says how far the restore got."""
     text = (
         f"{restored_count} of {total_count} records are restored, {total_count - restored_count} aren't; "
@@ -305,12 +312,14 @@ _Change = Document | Put | DocumentKey
 
 
 def _transaction_batches(
-    written: Sequence[Document], missing_records: Sequence[Put], deleted: Sequence[DocumentKey]
+    documents_to_write: Sequence[Document],
+    missing_records: Sequence[Put],
+    keys_to_delete: Sequence[DocumentKey],
 ) -> Iterator[tuple[list[Document], list[Put], list[DocumentKey]]]:
     """Split the changes into batches of one transaction each."""
     batch: list[_Change] = []
     batch_bytes = 0
-    for change in (*written, *missing_records, *deleted):
+    for change in (*documents_to_write, *missing_records, *keys_to_delete):
         change_bytes = _size(change)
         if batch and (len(batch) == BATCH_CHANGES or batch_bytes + change_bytes > BATCH_BYTES):
             yield _split_by_type(batch)

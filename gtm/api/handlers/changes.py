@@ -23,7 +23,7 @@ from gtm.api.roles import Role, role_error, role_for_documents
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
-from gtm.control.writes.bulk import until_visible
+from gtm.control.writes.bulk import wait_until_visible
 from gtm.control.writes.plan_change import deletion_warnings, prepare_text
 from gtm.control.writes.transactions import Actor, check_file_owned, check_not_emptying, lock_refusals
 from gtm.health.fleet import view_fleet
@@ -31,7 +31,7 @@ from gtm.health.liveness import caught_up_plan_time
 from gtm.model.document import KINDS, Document
 from gtm.model.errors import ConfigError
 from gtm.model.ids import DocumentKey, Side
-from gtm.model.override import Action, Override, names_address
+from gtm.model.override import Action, Override, is_address_or_host_name
 from gtm.model.syntax.target_address import canonical_address
 from gtm.model.world import World
 from gtm.routing.guards.overrides import check_switch
@@ -40,7 +40,7 @@ from gtm.routing.simulation.impact import Outlook, forecast
 from gtm.routing.simulation.scenarios import with_override_changes
 from gtm.store.bulk.staging import Progress, no_progress
 from gtm.store.bulk.stored_format import BATCH_OPERATIONS
-from gtm.supervision import contained
+from gtm.supervision import log_and_suppress
 
 DEFAULT_STEP = 0.1
 
@@ -141,7 +141,7 @@ class ChangeHandlers:
             "written": [],
         }
         if actor is not None:
-            require(request, *role_for_documents(document.key for document in prepared.documents))
+            require_role(request, *role_for_documents(document.key for document in prepared.documents))
             transactions.raise_unless_forced(prepared.failed_checks, actor)
             result["written"] = await self._write(world, prepared.documents, actor, on_progress)
         return json_response(result)
@@ -151,16 +151,16 @@ class ChangeHandlers:
     ) -> list[str]:
         is_bulk = False
 
-        def report(fraction: float) -> None:
+        def report(fraction_done: float) -> None:
             nonlocal is_bulk
             is_bulk = True
-            on_progress(fraction)
+            on_progress(fraction_done)
 
         written = await transactions.apply_documents(
             self._manager.store, world, documents, actor, on_progress=report
         )
         if is_bulk:
-            await until_visible(
+            await wait_until_visible(
                 self._manager,
                 world,
                 next(document.key for document in documents if str(document.key) == written[0]),
@@ -180,18 +180,20 @@ class ChangeHandlers:
         await require_if_match(request, partial(documents_response, request, world))
         file_errors = check_file_owned(self._manager, (), targets, dry_run=body.dry_run)
         warnings: list[str] = []
-        with contained("deletion_warnings_failed"):  # a resource that breaks the gateways must stay deletable
+        with log_and_suppress(
+            "deletion_warnings_failed"
+        ):  # a resource that breaks the gateways must stay deletable
             warnings = await asyncio.to_thread(deletion_warnings, world, set(targets))
         findings = {"findings": warnings} if warnings else {}
         if actor is None:
-            deletable = transactions.deletable(world, targets)
+            deletable = transactions.validate_deletion_keys(world, targets)
             changes = [f"removed {key}" for key in deletable]
             refused = [*file_errors, *check_not_emptying(world, (), deletable)]
             return json_response({"deleted": [], "changes": changes, "refused": refused, **findings})
-        require(request, *role_for_documents(targets))
+        require_role(request, *role_for_documents(targets))
         deleted = await transactions.delete_documents(self._manager.store, world, targets, actor)
         if len(deleted) > BATCH_OPERATIONS:
-            await until_visible(self._manager, world, targets[0])
+            await wait_until_visible(self._manager, world, targets[0])
         return json_response({"deleted": deleted, **findings})
 
     async def override(self, request: web.Request) -> web.Response:
@@ -210,7 +212,7 @@ class ChangeHandlers:
             expires_at=None if body.for_s is None else caught_up_plan_time(world) + body.for_s,
             service=body.service,
             weight=body.weight,
-            step=1.0 if names_address(body.cluster) else body.step,
+            step=1.0 if is_address_or_host_name(body.cluster) else body.step,
             every_s=body.every_s,
             side=body.side or msgspec.UNSET,
         )
@@ -236,7 +238,7 @@ class ChangeHandlers:
             action_text = f"{body.action.value} " if body.action else ""
             raise NotFound([f"{subject}: no {action_text}override is set; see `gtm override list`"])
         if actor is None:
-            return await dry_run_overrides(self._manager, transactions.removable(world, ids), ())
+            return await dry_run_overrides(self._manager, transactions.validate_override_ids(world, ids), ())
         return json_response(
             {"removed": await transactions.remove_overrides(self._manager.store, world, ids, actor)}
         )
@@ -250,7 +252,7 @@ class ChangeHandlers:
         return json_response({"confirmed": count})
 
 
-def require(request: web.Request, role: Role, action: str) -> None:
+def require_role(request: web.Request, role: Role, action: str) -> None:
     """Raise Forbidden, naming the required role, unless the caller has `role`."""
     refusal = role_error(caller_of(request), role, action)
     if refusal:
@@ -262,20 +264,27 @@ def actor_of(request: web.Request, reason: str, *, forced: bool = False) -> Acto
 
     `forced` overrides safety checks, which takes the admin role and a reason. Raises Forbidden.
     """
-    require(request, Role.OPERATOR, "changing anything")
+    require_role(request, Role.OPERATOR, "changing anything")
     route = declared_route(request)
-    require(request, *((route.role, route.action) if route else (Role.ADMIN, "an undeclared route")))
+    require_role(
+        request,
+        *((route.required_role, route.action_description) if route else (Role.ADMIN, "an undeclared route")),
+    )
     if forced:
-        require(request, Role.ADMIN, "overriding a safety check with --force")
+        require_role(request, Role.ADMIN, "overriding a safety check with --force")
         require_reason(reason, "--force")
     caller = caller_of(request)
-    return Actor(name=caller.name, reason=reason, forced=forced, auth_method=caller.proof.value)
+    return Actor(name=caller.name, reason=reason, forced=forced, auth_method=caller.auth_method.value)
 
 
-def _canonical_subject(subject: str) -> str:
+def _canonical_subject(cluster_or_address: str) -> str:
     """Return a cluster's name as it is, and an address or host name as resources store it."""
     try:
-        return canonical_address(subject) if names_address(subject) else subject
+        return (
+            canonical_address(cluster_or_address)
+            if is_address_or_host_name(cluster_or_address)
+            else cluster_or_address
+        )
     except ValueError as error:
         raise ConfigError([str(error)]) from None
 
@@ -303,11 +312,11 @@ def _validate_override(body: NewOverride, world: World) -> None:
         require_reason(body.reason)
     clusters = world.cluster_names()
     services = {str(key) for key in world.global_services()}
-    if body.cluster not in clusters and not names_address(body.cluster):
+    if body.cluster not in clusters and not is_address_or_host_name(body.cluster):
         raise NotFound([f"{body.cluster}: there is no such cluster (known: {', '.join(clusters)})"])
     if body.service and body.service not in services:
         raise NotFound([f"{body.service}: there is no such service; see `gtm services`"])
-    if names_address(body.cluster):
+    if is_address_or_host_name(body.cluster):
         _check_address(body, world)
     errors = []
     if (body.action is Action.WEIGHT) != (body.weight is not None):

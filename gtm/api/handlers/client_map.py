@@ -8,7 +8,7 @@ from pathlib import Path
 from aiohttp import web
 from msgspec import Struct
 
-from gtm.api.http.responses import failure, json_response
+from gtm.api.http.responses import error_response, json_response
 from gtm.control.manager_protocol import Manager
 from gtm.dns.geo.maxmind import read_place
 from gtm.model.errors import ConfigError
@@ -43,5 +43,5 @@ class ClientMapReads:
         try:
             location = await asyncio.to_thread(read_place, Path(client_map.spec.maxmind), client)
         except ConfigError as error:
-            return failure(503, "unavailable", list(error.faults))
+            return error_response(503, "unavailable", list(error.faults))
         return json_response(ClientLocation(*location))

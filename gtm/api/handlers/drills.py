@@ -8,7 +8,7 @@ import msgspec
 from aiohttp import web
 
 from gtm.api.handlers.changes import ReasonedRequest, actor_of, require_reason
-from gtm.api.http.pagination import page
+from gtm.api.http.pagination import paginate
 from gtm.api.http.responses import json_response, read_body
 from gtm.control.drills import history
 from gtm.control.drills.kill_switch import start_blockers
@@ -84,7 +84,7 @@ class DrillReads:
         """List the running and past drills, and show whether drills are stopped."""
         self._index = self._index or history.DrillIndex(self._manager.store)
         overview = await self._index.overview(self._manager.world.clock)
-        rows, status, headers = page(request, overview["drills"], lambda row: str(row["id"]))
+        rows, status, headers = paginate(request, overview["drills"], lambda row: str(row["id"]))
         return json_response({**overview, "drills": rows}, status, headers)
 
     async def one(self, request: web.Request) -> web.Response:

@@ -11,7 +11,7 @@ import time
 import msgspec
 from aiohttp import web
 
-from gtm.api.http.pagination import page
+from gtm.api.http.pagination import paginate
 from gtm.api.http.responses import json_response, query_choice
 from gtm.control.manager_protocol import Manager
 from gtm.control.views.decision_buffer import DecisionBuffer, Entry
@@ -44,7 +44,7 @@ class Events:
             if (not subject or subject == entry.subject or subject in {**entry.before, **entry.after})
             and (not kind or kind == entry.kind)
         ]
-        return json_response(*page(request, entries, lambda entry: entry.id))
+        return json_response(*paginate(request, entries, lambda entry: entry.id))
 
     async def events(self, request: web.Request) -> web.StreamResponse:
         """Stream server-sent events: the state (unnamed), `decision`, `health`, `intent` and `reset`."""

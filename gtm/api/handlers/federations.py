@@ -30,7 +30,7 @@ class Federator(Protocol):
         """Return the SPIFFE bundle document in effect, or None if there is none."""
         ...
 
-    async def refresh(self, name: str) -> "TrustBundleStatus | None":
+    async def refresh(self, federation_name: str) -> "TrustBundleStatus | None":
         """Fetch one bundle now. Return None if there is no Federation with this name."""
         ...
 
@@ -76,7 +76,9 @@ class FederationChanges:
         ):
             raise NotFound([f"{name}: there is no such Federation in effect; see `gtm federation show`"])
         details = {"federation": name}
-        await transactions.record(self._manager.store, self._manager.world, actor, "refresh-bundle", details)
+        await transactions.write_audit_record(
+            self._manager.store, self._manager.world, actor, "refresh-bundle", details
+        )
         try:
             status = await self._federator.refresh(name)
         except FetchFailed as error:

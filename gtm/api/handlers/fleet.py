@@ -16,7 +16,7 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry
 
 from gtm import __version__
-from gtm.api.http.pagination import page
+from gtm.api.http.pagination import paginate
 from gtm.api.http.responses import json_response, query_choice, read_body
 from gtm.control.demand.forecaster import expected_demand
 from gtm.control.diagnostics.etcd_space import MonitorsDatabase
@@ -142,12 +142,12 @@ class FleetHandlers:
         search = request.query.get("find", "")
         kind = _kind_of(request.query.get("from", ""))
         rows = await asyncio.to_thread(fleet.service_views, self._manager.plan, search, kind)
-        return json_response(*page(request, rows, lambda row: f"{row['service']} {row['source']}"))
+        return json_response(*paginate(request, rows, lambda row: f"{row['service']} {row['source']}"))
 
     async def shares(self, request: web.Request) -> web.Response:
         """List each cluster's share of each service, with its endpoint counts."""
         rows = await asyncio.to_thread(fleet.share_views, self._manager.world, self._manager.plan)
-        return json_response(*page(request, rows, lambda row: str(row["service"])))
+        return json_response(*paginate(request, rows, lambda row: str(row["service"])))
 
     async def gateways(self, request: web.Request) -> web.Response:
         """List the gateways."""
@@ -155,7 +155,7 @@ class FleetHandlers:
         rows = fleet.gateway_views(
             manager.world, manager.assignment_digests(), etcd_connected=manager.connected
         )
-        return json_response(*page(request, rows, lambda row: f"{row['cluster']} {row['gateway']}"))
+        return json_response(*paginate(request, rows, lambda row: f"{row['cluster']} {row['gateway']}"))
 
     async def flows(self, request: web.Request) -> web.Response:
         """List the traffic flows from each source to each cluster, for all services or for one."""
@@ -173,14 +173,16 @@ class FleetHandlers:
     async def service(self, request: web.Request) -> web.Response:
         """Show one service in detail."""
         key = _service_of(request)
-        return json_response(fleet.service_view(self._manager.world, key, _planned(self._manager.plan, key)))
+        return json_response(
+            fleet.service_view(self._manager.world, key, _service_plan(self._manager.plan, key))
+        )
 
     async def explain(self, request: web.Request) -> web.Response:
         """Explain a service's traffic split."""
         world = self._manager.world
         plan = self._manager.plan
         key = _service_of(request)
-        source = _source_of(request.query.get("from"), _planned(plan, key))
+        source = _source_of(request.query.get("from"), _service_plan(plan, key))
         lines = await asyncio.to_thread(explain.explain_service, world, plan, key, source)
         deviations = local_answer_alerts(self._manager, str(key))
         return json_response(
@@ -197,7 +199,7 @@ class FleetHandlers:
         """Show a service's planned and measured shares over the last hour."""
         plan = self._manager.plan
         key = _service_of(request)
-        source = _source_of(request.query.get("from"), _planned(plan, key))
+        source = _source_of(request.query.get("from"), _service_plan(plan, key))
         return json_response(self._history.of(str(key), str(source or "")))
 
     async def whatif(self, request: web.Request) -> web.StreamResponse:
@@ -206,7 +208,9 @@ class FleetHandlers:
         world = self._manager.world
         plan = self._manager.plan
         _validate_whatif(body, world.cluster_names())
-        lost = scenarios.failure_combinations(world.cluster_names(), singles=body.each, pairs=body.pairs)
+        lost = scenarios.failure_combinations(
+            world.cluster_names(), include_singles=body.each, include_pairs=body.pairs
+        )
         demand = _demand_of(body.demand, plan)
         if body.at is not None:
             expected = await expected_demand(self._manager, body.at)
@@ -241,7 +245,7 @@ async def documents_response(request: web.Request, world: World) -> web.Response
     documents = await asyncio.to_thread(
         partial(fleet.document_views, world, **filters, include_implied=implied)
     )
-    return json_response(*page(request, documents, _document_name))
+    return json_response(*paginate(request, documents, _document_name))
 
 
 def _document_name(document: fleet.View) -> str:
@@ -253,7 +257,7 @@ def _service_of(request: web.Request) -> ServiceKey:
     return ServiceKey(request.match_info["namespace"], request.match_info["name"])
 
 
-def _planned(plan: RoutingPlan, key: ServiceKey) -> ServicePlan:
+def _service_plan(plan: RoutingPlan, key: ServiceKey) -> ServicePlan:
     service_plan = plan.services.get(str(key))
     if service_plan is None:
         raise NotFound([f"{key}: there is no such service; see `gtm services`"])
@@ -307,13 +311,13 @@ def _demand_of(rates_by_service: Mapping[str, Mapping[str, float]], plan: Routin
     return demand
 
 
-def _validate_whatif(body: WhatIf, clusters: Sequence[str]) -> None:
+def _validate_whatif(body: WhatIf, known_clusters: Sequence[str]) -> None:
     """Raise NotFound for unknown clusters, and ConfigError for an invalid combination of options."""
     named = [*body.without, *body.drain, *(name for link in body.cut for name in link)]
-    unknown = [name for name in dict.fromkeys(named) if name not in clusters]
+    unknown = [name for name in dict.fromkeys(named) if name not in known_clusters]
     if unknown:
         raise NotFound(
-            [f"{name}: there is no such cluster (known: {', '.join(clusters)})" for name in unknown]
+            [f"{name}: there is no such cluster (known: {', '.join(known_clusters)})" for name in unknown]
         )
     if not (body.each or body.pairs or named or body.demand or body.at is not None):
         raise ConfigError(["whatif: set at least one of without, drain, cut, demand, at, each and pairs"])
@@ -335,8 +339,8 @@ def _forecast(world: World, body: WhatIf, demand: scenarios.Wanted, *, etcd_conn
     planned = replan(None, world)
     loss = after_loss(after, replan(planned.memory, after), body.without, is_connected=etcd_connected)
     outlook = forecast_from_baseline(forecast_baseline(world, planned.plan), loss.world, loss.plan)
-    result: fleet.View = fleet.plain(
-        msgspec.structs.replace(outlook, undetected=loss.undetected_warnings or msgspec.UNSET)
+    result: fleet.View = fleet.to_json_value(
+        msgspec.structs.replace(outlook, undetected=loss.undetected_loss_warnings or msgspec.UNSET)
     )
     return result
 
@@ -368,7 +372,7 @@ async def _forecast_each(
     def loss_of(lost_clusters: Sequence[str]) -> bytes:
         after = after_loss(world, planned, lost_clusters, is_connected=etcd_connected)
         outlook = forecast_from_baseline(baseline, after.world, after.plan)
-        outlook = msgspec.structs.replace(outlook, undetected=after.undetected_warnings or msgspec.UNSET)
+        outlook = msgspec.structs.replace(outlook, undetected=after.undetected_loss_warnings or msgspec.UNSET)
         loss = Loss(**{name: getattr(outlook, name) for name in Loss.__struct_fields__})
         return msgspec.json.encode("+".join(lost_clusters)) + b":" + msgspec.json.encode(loss)
 

@@ -61,11 +61,11 @@ class Publisher(Protocol):
         """Return all publications, sorted by name."""
         ...
 
-    def publish_function(self, name: str) -> Publish | None:
+    def publish_function(self, publication_name: str) -> Publish | None:
         """Return the publication with this name, or None if there is none."""
         ...
 
-    def reconcile_now(self, name: str) -> None:
+    def reconcile_now(self, publication_name: str) -> None:
         """Reconcile a publication with its target now."""
         ...
 
@@ -104,7 +104,9 @@ class PublicationChanges:
             raise NotFound([f"{name}: there is no such DnsPublication; see `gtm get DnsPublication`"])
         if actor is not None and body.force:
             details = {"publication": name}
-            await transactions.record(self._manager.store, self._manager.world, actor, "publish", details)
+            await transactions.write_audit_record(
+                self._manager.store, self._manager.world, actor, "publish", details
+            )
         try:
             result = await publish_once(dry_run=body.dry_run, force=body.force)
         except ConfigError:

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 import msgspec
 from aiohttp import web
 
-from gtm.api.handlers.changes import DryRunRequest, actor_of, require
-from gtm.api.http.pagination import page_headers, page_limit, unknown_row
+from gtm.api.handlers.changes import DryRunRequest, actor_of, require_role
+from gtm.api.http.pagination import page_headers, page_limit, unknown_cursor_error
 from gtm.api.http.responses import json_response, read_body
 from gtm.api.roles import role_for_documents
 from gtm.control.errors import NotFound
@@ -69,9 +69,9 @@ _COMMON_FIELDS = frozenset(_Record.__struct_fields__) | {"previous", "plan_time"
 class RollbackPlan:
     """The writes that undo a change."""
 
-    documents: list[Document] = field(default_factory=list)
-    deleted: list[DocumentKey] = field(default_factory=list)
-    changed_since: list[str] = field(default_factory=list)
+    documents_to_write: list[Document] = field(default_factory=list)
+    keys_to_delete: list[DocumentKey] = field(default_factory=list)
+    resources_changed_since: list[str] = field(default_factory=list)
     """The resources that were changed again after the audit record."""
 
 
@@ -91,12 +91,12 @@ class AuditLog:
         if after:
             end = int(after) if after.isascii() and after.isdigit() and len(after) <= 12 else 0
             if not end or not (await store.list(audit_log.key_of(end), keys_only=True)).entries:
-                raise unknown_row(after)
+                raise unknown_cursor_error(after)
         listed = await audit_store.keys_before(store, end, limit or end, first)
         records = [entry for entry in listed if audit_log.sequence_of(entry.key)]
         undoable_ids = await staging.undoable_ids(store)
         rows = [
-            _row(entry, undoable_ids)
+            _audit_row(entry, undoable_ids)
             async for _, chunk in read_values(store, records)
             for entry in reversed(chunk)
         ]
@@ -105,7 +105,7 @@ class AuditLog:
         return json_response(rows, 200, page_headers(request, total, str(oldest) if oldest > first else ""))
 
 
-def _row(entry: Entry, undoable_bulk_ids: Collection[str]) -> dict[str, object]:
+def _audit_row(entry: Entry, undoable_bulk_ids: Collection[str]) -> dict[str, object]:
     record = _decode_record(entry)
     return {
         "record": record.sequence,
@@ -134,38 +134,43 @@ class Rollbacks:
         manager = self._manager
         entry = await self._entry(body.record)
         world, rollback_plan = await self._plan_rollback(entry)
-        prepared = await asyncio.to_thread(prepare, world, rollback_plan.documents, rollback_plan.deleted)
+        prepared = await asyncio.to_thread(
+            prepare, world, rollback_plan.documents_to_write, rollback_plan.keys_to_delete
+        )
         file_errors = check_file_owned(
-            manager, rollback_plan.documents, rollback_plan.deleted, dry_run=body.dry_run
+            manager, rollback_plan.documents_to_write, rollback_plan.keys_to_delete, dry_run=body.dry_run
         )
         refused = [
             *file_errors,
-            *_changed_since_errors(body.record, rollback_plan.changed_since),
+            *_changed_since_errors(body.record, rollback_plan.resources_changed_since),
             *prepared.failed_checks,
         ]
         result = {
             **prepared.to_response(),
             "refused": refused,
-            "changed_since": rollback_plan.changed_since,
+            "changed_since": rollback_plan.resources_changed_since,
             "written": [],
         }
         result |= prepared.diff_response(dry_run=body.dry_run)
         if actor is not None:
-            require(
+            require_role(
                 request,
                 *role_for_documents(
-                    [*(document.key for document in rollback_plan.documents), *rollback_plan.deleted]
+                    [
+                        *(document.key for document in rollback_plan.documents_to_write),
+                        *rollback_plan.keys_to_delete,
+                    ]
                 ),
             )
             transactions.raise_unless_forced(refused, actor)
             result["written"] = await transactions.change_documents(
                 manager.store,
                 world,
-                rollback_plan.documents,
-                rollback_plan.deleted,
+                rollback_plan.documents_to_write,
+                rollback_plan.keys_to_delete,
                 actor,
                 "rollback",
-                details={"undoes": body.record},
+                audit_details={"undoes": body.record},
             )
         return json_response(result)
 
@@ -222,7 +227,7 @@ def undo(world: World, entry: Entry) -> RollbackPlan:
         problem = "changed no resources" if not record.documents else "has no previous values recorded"
         raise ConfigError([f"record {record.sequence}: {record.action} {problem}, so it can't be undone"])
     try:
-        before = audit_log.unpack(record.before)
+        before = audit_log.unpack_previous_values(record.before)
         rollback_plan = RollbackPlan()
         for key, value in before.items():
             _undo_key(
@@ -235,9 +240,9 @@ def undo(world: World, entry: Entry) -> RollbackPlan:
     return rollback_plan
 
 
-def _undo_bulk(world: World, previous: Sequence[Previous], change_revisions: range) -> RollbackPlan:
+def _undo_bulk(world: World, previous_values: Sequence[Previous], change_revisions: range) -> RollbackPlan:
     rollback_plan = RollbackPlan()
-    for previous_value in previous:
+    for previous_value in previous_values:
         _undo_key(
             world,
             previous_value.key,
@@ -266,16 +271,16 @@ def _undo_key(
     current_revision = world.revisions.get(store_key, 0)
     expected_revisions = (0,) if was_deleted else change_revisions
     if current_revision not in expected_revisions:
-        rollback_plan.changed_since.append(str(document_key))
+        rollback_plan.resources_changed_since.append(str(document_key))
     if previous_value is not None:
         document = codec.decode(store_key, previous_value)
         assert isinstance(document, Document)  # every key below config/ is a resource
         if world.documents.get(document_key) != document or transactions.is_missing_from_store(
             world, document_key
         ):
-            rollback_plan.documents.append(document)
+            rollback_plan.documents_to_write.append(document)
     elif current_revision:
-        rollback_plan.deleted.append(document_key)
+        rollback_plan.keys_to_delete.append(document_key)
 
 
 async def wait_until_caught_up(manager: Manager, revision: int, timeout_s: float = _CATCH_UP_S) -> None:

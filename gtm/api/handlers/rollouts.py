@@ -8,7 +8,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from gtm.api.handlers.changes import ReasonedRequest, actor_of
-from gtm.api.http.pagination import page
+from gtm.api.http.pagination import paginate
 from gtm.api.http.responses import json_response, read_body
 from gtm.control.errors import sanitize_input
 from gtm.control.manager_protocol import Manager
@@ -52,7 +52,7 @@ class RolloutHandlers:
 
     async def rollouts(self, request: web.Request) -> web.Response:
         """List the rollouts, each with its latest run."""
-        rows, status, headers = page(request, rollout_rows(self._manager.world), lambda row: row.name)
+        rows, status, headers = paginate(request, rollout_rows(self._manager.world), lambda row: row.name)
         stale = not self._manager.connected
         return json_response([replace(row, stale=stale) for row in rows], status, headers)
 
@@ -89,7 +89,7 @@ class RolloutHandlers:
         wave_and_step = (body.wave, body.step) if body.step else None
         return json_response(
             await self._repository(request).promote(
-                actor, body.run_id, full=body.full, wave_and_step=wave_and_step
+                actor, body.run_id, skip_remaining_steps=body.full, wave_and_step=wave_and_step
             )
         )
 

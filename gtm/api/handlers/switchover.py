@@ -75,7 +75,7 @@ class Switches:
         if added or removed_ids:
             compares, bump = transactions.overrides_guard(world)
             compares += await transactions.require_unlocked(store, actor)
-            operations = transactions.removals(world, removed_ids)
+            operations = transactions.override_removal_operations(world, removed_ids)
             operations += [Put(keys.override(name), codec.encode(drain)) for name, drain in added.items()]
             details = {"overrides": [*added], "removed": removed_ids, "overruled": refusals}
             await transactions.commit(store, world, compares, [*operations, bump], actor, "switch", details)

@@ -6,7 +6,7 @@ import time
 
 from aiohttp import web
 
-from gtm.api.http.pagination import page
+from gtm.api.http.pagination import paginate
 from gtm.api.http.responses import json_response
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.manager_protocol import Manager
@@ -27,7 +27,7 @@ class TimelineReads:
         since, service = request.query.get("since", "0"), request.query.get("service", "")
         if not re.fullmatch(r"[0-9]{1,11}(\.[0-9]+)?", since):
             raise ConfigError([f"since: {since[:20]!r} is not a Unix time in seconds"])
-        events = newest_first((await self._reader.read()).events.values())
+        events = newest_first((await self._reader.read()).events_by_id.values())
         if service:
             plan = self._manager.plan.services.get(service)
             if plan is None and not any(service in event.services for event in events):
@@ -35,5 +35,5 @@ class TimelineReads:
             events = [event for event in events if event.affects(service, plan.clusters if plan else ())]
         oldest_s = max(float(since), time.time() - MAX_AGE_S)
         events = [event for event in events if event.updated_s >= oldest_s]
-        rows, status, headers = page(request, events, lambda event: event.id)
+        rows, status, headers = paginate(request, events, lambda event: event.id)
         return json_response(Timeline(events=list(rows)), status, headers)

@@ -14,7 +14,7 @@ from typing import TypeVar
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from gtm.api.http.pagination import page
+from gtm.api.http.pagination import paginate
 from gtm.api.http.responses import json_response
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.manager_protocol import Manager
@@ -57,7 +57,7 @@ class TrafficReads:
     async def services(self, request: web.Request) -> web.Response:
         """List each service's health, request rate, errors and latency, the worst first."""
         rows = await self._current(lambda: self._traffic.services(request.query.get("find", "")))
-        return json_response(*page(request, rows, lambda row: row.service))
+        return json_response(*paginate(request, rows, lambda row: row.service))
 
     async def service(self, request: web.Request) -> web.Response:
         """Show a service's planned and measured traffic by cluster, now and over time."""
@@ -78,7 +78,7 @@ class TrafficReads:
         if service and service not in self._manager.plan.services:
             raise _unknown_service(service)
         rows = await self._current(lambda: self._checks.rows(service, search))
-        return json_response(*page(request, rows, row_key))
+        return json_response(*paginate(request, rows, row_key))
 
     async def dns_rates(self, request: web.Request) -> web.Response:
         """Show the rate of DNS queries that this process answered, over time."""

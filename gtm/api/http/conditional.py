@@ -90,10 +90,10 @@ async def require_if_match(request: web.Request, get_current: Callable[[], Await
         raise StaleWrite
 
 
-def _etag_matches(tags: tuple[ETag, ...] | None, tag: str) -> bool:
+def _etag_matches(request_etags: tuple[ETag, ...] | None, current_etag: str) -> bool:
     return any(
-        candidate.value == "*" or candidate.value.removesuffix(_GZIP_SUFFIX) == tag
-        for candidate in tags or ()
+        candidate.value == "*" or candidate.value.removesuffix(_GZIP_SUFFIX) == current_etag
+        for candidate in request_etags or ()
     )
 
 

@@ -16,7 +16,7 @@ MAX_PAGE_ROWS = 10_000
 Row = TypeVar("Row")
 
 
-def page(
+def paginate(
     request: web.Request, rows: Sequence[Row], cursor_of: Callable[[Row], str]
 ) -> tuple[Sequence[Row], int, dict[str, str]]:
     """Return the rows that `limit` and `after` select, with the status and headers.
@@ -31,7 +31,7 @@ def page(
             (position for position, row in enumerate(rows, start=1) if cursor_of(row) == after), None
         )
         if start is None:
-            raise unknown_row(after)
+            raise unknown_cursor_error(after)
         rows = rows[start:]
     page_rows = rows[: page_limit(request)]
     return (
@@ -51,14 +51,14 @@ def page_limit(request: web.Request) -> int | None:
     return int(limit)
 
 
-def page_headers(request: web.Request, total: int, next_cursor: str) -> dict[str, str]:
+def page_headers(request: web.Request, total_rows: int, next_cursor: str) -> dict[str, str]:
     """The headers of one page. `next_cursor` is the last row's key, or empty on the last page."""
-    headers = {"X-Total-Count": str(total)}
+    headers = {"X-Total-Count": str(total_rows)}
     if next_cursor:
         headers["Link"] = f'<{request.rel_url.update_query({"after": next_cursor})}>; rel="next"'
     return headers
 
 
-def unknown_row(cursor: str) -> NotFound:
+def unknown_cursor_error(cursor: str) -> NotFound:
     """The error for an `cursor` that names no row."""
     return NotFound([f"after: {cursor[:100]!r} matches no row; start again from the first page"])

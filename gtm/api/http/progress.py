@@ -12,7 +12,7 @@ from contextlib import suppress
 from aiohttp import web
 
 from gtm.api.bulk import PERCENT
-from gtm.api.http.responses import errors
+from gtm.api.http.responses import error_middleware
 
 
 async def with_progress(
@@ -20,7 +20,7 @@ async def with_progress(
 ) -> web.StreamResponse:
     """Run `work` to its end, whether or not the client keeps reading."""
     fractions: asyncio.Queue[float | None] = asyncio.Queue()
-    task = asyncio.ensure_future(errors(request, lambda _request: work(fractions.put_nowait)))
+    task = asyncio.ensure_future(error_middleware(request, lambda _request: work(fractions.put_nowait)))
     task.add_done_callback(lambda _task: fractions.put_nowait(None))
     stream = web.StreamResponse(headers={"Content-Type": "application/json"})
     sent_percent = 0

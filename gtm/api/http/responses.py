@@ -48,8 +48,8 @@ def json_response(value: object, status: int = 200, headers: Mapping[str, str] |
     return web.Response(body=body, status=status, headers=headers, content_type="application/json")
 
 
-def failure(status: int, code: str, messages: list[str]) -> web.Response:
-    return json_response({"error": {"code": code, "faults": messages}}, status)
+def error_response(status: int, error_code: str, messages: list[str]) -> web.Response:
+    return json_response({"error": {"code": error_code, "faults": messages}}, status)
 
 
 _JSON = re.compile(r"application/(json|[\w.-]+\+json|octet-stream)")
@@ -72,17 +72,17 @@ async def read_body(request: web.Request, model: type[Body]) -> Body:
         raise ConfigError([f"{request.method} {request.path}: body: is nested too deeply"]) from error
 
 
-def query_choice(request: web.Request, name: str, choices: Iterable[str]) -> str:
-    """Return the value in `choices` that query parameter `name` matches, ignoring case, or "" if it is
+def query_choice(request: web.Request, parameter_name: str, choices: Iterable[str]) -> str:
+    """Return the value in `choices` that the query parameter matches, ignoring case, or "" if it is
     absent.
 
     Raises ConfigError for any other value, because an empty result would hide the typo.
     """
-    text = request.query.get(name, "")
+    text = request.query.get(parameter_name, "")
     by_name = {choice.lower(): choice for choice in choices}
     if text and text.lower() not in by_name:
         raise ConfigError(
-            [f"{name}: {sanitize_input(text)} is unknown (known: {', '.join(by_name.values())})"]
+            [f"{parameter_name}: {sanitize_input(text)} is unknown (known: {', '.join(by_name.values())})"]
         )
     return by_name[text.lower()] if text else ""
 
@@ -102,49 +102,49 @@ def peer_of(request: web.Request) -> SpiffeId:
 
 
 @web.middleware
-async def errors(request: web.Request, handler: Handler) -> web.StreamResponse:
+async def error_middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Map known exceptions to their documented status codes. Log any other as a bug and return 500."""
     try:
         return await handler(request)
     except web.HTTPException as error:
         return _aiohttp_error(request, error)
     except NotFound as error:
-        return failure(404, "not-found", list(error.faults))
+        return error_response(404, "not-found", list(error.faults))
     except ConfigError as error:
-        return failure(400, "invalid", list(error.faults))
+        return error_response(400, "invalid", list(error.faults))
     except (Unauthenticated, Forbidden, RateLimited) as error:
         return _access_error(error)
     except GuardRefused as error:
-        return failure(409, "refused", str(error).splitlines())
+        return error_response(409, "refused", str(error).splitlines())
     except StaleWrite:
-        return failure(412, "stale", ["conflict with a concurrent change; check it and try again"])
+        return error_response(412, "stale", ["conflict with a concurrent change; check it and try again"])
     except RecordError as error:
-        return failure(413, "too-large", [str(error)])
+        return error_response(413, "too-large", [str(error)])
     except NotJson as error:
-        return failure(415, "media-type", [str(error)])
+        return error_response(415, "media-type", [str(error)])
     except UpstreamError as error:
-        return failure(502, "other-side", [str(error)])
+        return error_response(502, "other-side", [str(error)])
     except StoreUnavailable as error:
         text = f"{error}. The change may or may not have been made; check `gtm status` once etcd is reachable"
         is_certain = isinstance(error, NotSaved) or request.method == "GET"
-        return failure(503, "unavailable", [str(error) if is_certain else text])
+        return error_response(503, "unavailable", [str(error) if is_certain else text])
     except Exception:
         _log.exception("request_failed", method=request.method, path=request.path)
-        return failure(500, "internal", ["internal error; see the manager's log"])
+        return error_response(500, "internal", ["internal error; see the manager's log"])
 
 
 def _access_error(error: Unauthenticated | Forbidden | RateLimited) -> web.Response:
     """Return a 401, 403 or 429 response, with the headers that tell a client how to retry."""
     if isinstance(error, Unauthenticated):
-        response = failure(401, "unauthenticated", [str(error)])
+        response = error_response(401, "unauthenticated", [str(error)])
         response.headers["WWW-Authenticate"] = 'Bearer realm="gtm"'
         # The certificate may have expired on this connection. A new one presents the renewed certificate.
         response.force_close()
     elif isinstance(error, RateLimited):
-        response = failure(429, "too-many", [str(error)])
+        response = error_response(429, "too-many", [str(error)])
         response.headers["Retry-After"] = "1"
     else:
-        response = failure(403, "forbidden", [str(error)])
+        response = error_response(403, "forbidden", [str(error)])
     return response
 
 
@@ -165,7 +165,7 @@ def _aiohttp_error(request: web.Request, error: web.HTTPException) -> web.Respon
         case _:
             message = f"{request.path}: {error.reason}"
     codes = {404: "not-found", 405: "method", 413: "too-large"}
-    response = failure(error.status, codes.get(error.status, "invalid"), [message])
+    response = error_response(error.status, codes.get(error.status, "invalid"), [message])
     if "Allow" in error.headers:
         response.headers["Allow"] = error.headers["Allow"]
     return response

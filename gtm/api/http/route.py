@@ -25,12 +25,12 @@ class ApiRoute:
     """The path below `PREFIX`."""
     handler: Callable[..., Awaitable[web.StreamResponse]]
     """A function, or an unbound method of a handler class. Its docstring is the OpenAPI description."""
-    role: Role
+    required_role: Role
     """The minimum role. A handler enforces it by calling `actor_of`, which dry runs skip."""
     response_type: object
     """The type of the JSON response, a tuple of alternative types, or None for an event stream."""
-    body: type[msgspec.Struct] | None = None
-    constraints: tuple[Mapping[str, object], ...] = ()
+    body_type: type[msgspec.Struct] | None = None
+    body_constraints: tuple[Mapping[str, object], ...] = ()
     """JSON Schemas for the checks that the handler makes on the body beyond its field types."""
     _: KW_ONLY
     query_parameters: tuple[str, ...] = ()
@@ -42,17 +42,22 @@ class ApiRoute:
     """Whether to reject the request until the process has state. Aborts need only etcd, so they do not."""
     catch_up_timeout_s: float = 20.0
     """How long a change waits for this process to load earlier changes. Less than the client's timeout."""
-    action: str = "changing anything"
-    """Names the operation in the error for a caller who lacks `role`."""
+    action_description: str = "changing anything"
+    """Names the operation in the error for a caller who lacks `required_role`."""
 
 
 class _RouteHandler(partial[Awaitable[web.StreamResponse]]):
     route: ApiRoute
 
 
-def add_routes(router: web.UrlDispatcher, routes: Iterable[ApiRoute], instances: Sequence[object]) -> None:
-    """Register `routes`. A handler that is a method is bound to the instance of its class in `instances`."""
-    by_class = {type(instance).__name__: instance for instance in instances}
+def add_routes(
+    router: web.UrlDispatcher, routes: Iterable[ApiRoute], handler_instances: Sequence[object]
+) -> None:
+    """Register `routes`.
+
+    A handler that is a method is bound to the instance of its class in `handler_instances`.
+    """
+    by_class = {type(instance).__name__: instance for instance in handler_instances}
     for route in routes:
         owner = route.handler.__qualname__.rpartition(".")[0]
         bound_arguments = [by_class[owner]] if owner else []

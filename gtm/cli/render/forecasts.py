@@ -21,9 +21,9 @@ def show_impact(impact: Row, console: Console) -> None:
     console.print(make_grid(*describe_impact(msgspec.convert(impact, type=Impact))))
 
 
-def show_loads(changes: Row, console: Console, lost_clusters: Sequence[str] = ()) -> None:
+def show_loads(forecast: Row, console: Console, lost_clusters: Sequence[str] = ()) -> None:
     """Print the remaining clusters' requests per second, if demand and capacity are known."""
-    totals = [total for total in changes["totals"] if total["cluster"] not in lost_clusters]
+    totals = [total for total in forecast["totals"] if total["cluster"] not in lost_clusters]
     if totals:
         table = make_table("cluster", "load before", "after", "limit")
         for total in totals:
@@ -33,11 +33,11 @@ def show_loads(changes: Row, console: Console, lost_clusters: Sequence[str] = ()
         console.print(table)
 
 
-def show_shares(changes: Row, console: Console) -> None:
+def show_shares(forecast: Row, console: Console) -> None:
     """Print the shares that change. If there are too many, print the largest changes."""
-    shares = changes["shares"]
+    shares = forecast["shares"]
     if not shares:
-        scope = " between clusters" if changes.get("addresses") else ""
+        scope = " between clusters" if forecast.get("addresses") else ""
         console.print(f"the traffic split{scope} does not change")
         return
     if len(shares) > MAX_ROWS:
@@ -47,12 +47,12 @@ def show_shares(changes: Row, console: Console) -> None:
         percents = (f"{share['before']} %", f"{share['after']} %")
         table.add_row(share["service"], share["source"], share["cluster"], *percents)
     console.print(table)
-    _print_truncation_note(changes["shares"], "shares change", console)
+    _print_truncation_note(forecast["shares"], "shares change", console)
 
 
-def show_addresses(changes: Row, console: Console) -> None:
+def show_addresses(forecast: Row, console: Console) -> None:
     """Print the targets that leave or enter DNS answers."""
-    rows = changes.get("addresses")
+    rows = forecast.get("addresses")
     if rows:
         table = make_table("service", "leaves DNS answers", "enters DNS answers")
         for row in rows[:MAX_ROWS]:
@@ -61,11 +61,11 @@ def show_addresses(changes: Row, console: Console) -> None:
         _print_truncation_note(rows, "services change", console)
 
 
-def problems_of(changes: Row, impact: Row) -> list[tuple[str, str]]:
+def problems_of(forecast: Row, impact: Row) -> list[tuple[str, str]]:
     """Return (kind, description) for each problem that a change causes, most severe first."""
-    problems = [("not detected", description) for description in changes.get("undetected", ())]
-    problems += [("no target", description) for description in changes["outcomes"]]
-    problems += [("no capacity", f"{name}: {lost:.0f}/s") for name, lost in changes["unserved"].items()]
+    problems = [("not detected", description) for description in forecast.get("undetected", ())]
+    problems += [("no target", description) for description in forecast["outcomes"]]
+    problems += [("no capacity", f"{name}: {lost:.0f}/s") for name, lost in forecast["unserved"].items()]
     return problems + [("over its limit", description) for description in impact["over_limit"]]
 
 
@@ -83,13 +83,13 @@ def _print_truncation_note(rows: Sequence[object], noun_phrase: str, console: Co
         console.print(f"{MAX_ROWS} of {len(rows)} {noun_phrase}; --output json has all")
 
 
-def show_changes(changes: Row, console: Console, lost_clusters: Sequence[str] = ()) -> None:
+def show_changes(forecast: Row, console: Console, lost_clusters: Sequence[str] = ()) -> None:
     """Print a whole forecast. The load of the clusters in `lost_clusters` is omitted."""
-    show_impact(changes["impact"], console)
-    show_loads(changes, console, lost_clusters)
-    show_shares(changes, console)
-    show_addresses(changes, console)
-    show_problems(problems_of(changes, changes["impact"]), console)
+    show_impact(forecast["impact"], console)
+    show_loads(forecast, console, lost_clusters)
+    show_shares(forecast, console)
+    show_addresses(forecast, console)
+    show_problems(problems_of(forecast, forecast["impact"]), console)
 
 
 def show_drain_advice(response: Row, console: Console) -> None:
@@ -112,7 +112,7 @@ def show_dry_run(response: Row, output: Output) -> None:
     def print_table(console: Console) -> None:
         show_changes(response["forecast"], console)
         show_drain_advice(response, console)
-        show_refusals(response["refused"], console)
+        show_failed_checks(response["refused"], console)
         console.print("nothing was changed")
 
     show(response, output, print_table)
@@ -120,7 +120,7 @@ def show_dry_run(response: Row, output: Output) -> None:
         raise typer.Exit(EXIT_REFUSED)
 
 
-def show_refusals(failed_checks: Sequence[str], console: Console) -> None:
+def show_failed_checks(failed_checks: Sequence[str], console: Console) -> None:
     """Print the safety checks that a dry run failed."""
     if failed_checks:
         console.print(make_grid(*((Text("rejected", style="red"), reason) for reason in failed_checks)))

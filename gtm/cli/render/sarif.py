@@ -30,7 +30,7 @@ class LocatedFinding:
 
 
 def render_sarif(
-    findings: Sequence[LocatedFinding], rule_descriptions: Mapping[str, str], version: str
+    findings: Sequence[LocatedFinding], rule_descriptions: Mapping[str, str], gtm_version: str
 ) -> dict[str, object]:
     """Return a SARIF log with one run.
 
@@ -40,7 +40,7 @@ def render_sarif(
     index = {name: number for number, name in enumerate(rules)}
     driver = {
         "name": "gtm",
-        "semanticVersion": version,
+        "semanticVersion": gtm_version,
         "rules": [_rule(name, text) for name, text in rules.items()],
     }
     run = {
@@ -51,24 +51,24 @@ def render_sarif(
     return {"$schema": SCHEMA, "version": "2.1.0", "runs": [run]}
 
 
-def _rule(name: str, text: str) -> dict[str, object]:
+def _rule(rule_id: str, text: str) -> dict[str, object]:
     description = " ".join(text.split())
     return {
-        "id": name,
-        "shortDescription": {"text": name.replace("-", " ")},
+        "id": rule_id,
+        "shortDescription": {"text": rule_id.replace("-", " ")},
         "fullDescription": {"text": description},
         "help": {"text": f"{description} See docs/traffic-policy/ and docs/reference/documents.md."},
     }
 
 
-def _result(located: LocatedFinding, rule_indexes: dict[str, int]) -> dict[str, object]:
-    finding = located.finding
-    rule = rule_of(located.finding)
+def _result(located_finding: LocatedFinding, rule_indexes: dict[str, int]) -> dict[str, object]:
+    finding = located_finding.finding
+    rule = rule_of(located_finding.finding)
     hint = f" ({finding.hint})" if finding.hint else ""
     location: dict[str, object] = {}
-    if located.file and located.file != "-":
+    if located_finding.file and located_finding.file != "-":
         region = {"region": {"startLine": finding.line}} if finding.line is not None else {}
-        location["physicalLocation"] = {"artifactLocation": {"uri": _uri(located.file)}, **region}
+        location["physicalLocation"] = {"artifactLocation": {"uri": _uri(located_finding.file)}, **region}
     name = ": ".join(segment for segment in (finding.document, finding.path) if segment)
     if name:
         location["logicalLocations"] = [{"fullyQualifiedName": name}]

@@ -24,7 +24,7 @@ from gtm.forecast.headroom import Headroom, headrooms
 from gtm.forecast.models import Prediction, predict
 from gtm.forecast.outlook import fleet_overloads, overload_alert, source_fractions, steps_between
 from gtm.forecast.series import Series
-from gtm.forecast.steps import HOUR, MAX_HORIZON_S, STEP_S, step_at, utc
+from gtm.forecast.steps import HOUR, MAX_HORIZON_S, STEP_S, format_utc_minute, step_at
 from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
@@ -235,12 +235,12 @@ class DemandForecaster:
         for headroom in service_headrooms:
             if not headroom.demand and not (is_demand_reported and headroom.service in known):
                 continue
-            sources = {source for source, rate in headroom.demand_by_source.items() if rate}
+            sources = {source for source, rate in headroom.rps_by_source.items() if rate}
             sources |= known.get(headroom.service, set()) & headroom.route_by_source.keys()
             sources = sources if len(sources) <= remaining_series else set()
             remaining_series -= len(sources)
             rates = {TOTAL: headroom.demand} | {
-                source: headroom.demand_by_source.get(source, 0.0) for source in sources
+                source: headroom.rps_by_source.get(source, 0.0) for source in sources
             }
             means[headroom.service] = source_means = dict(earlier.get(headroom.service, {}))
             for source, rate in rates.items():
@@ -286,7 +286,7 @@ class DemandForecaster:
 
 
 @runtime_checkable
-class KeepsHistory(Protocol):
+class HasForecaster(Protocol):
     """A process that may forecast demand."""
 
     forecaster: DemandForecaster | None
@@ -294,7 +294,7 @@ class KeepsHistory(Protocol):
 
 def forecaster_of(manager: object) -> DemandForecaster | None:
     """Return a manager's forecaster. DNS nodes and `--break-glass` have none."""
-    return manager.forecaster if isinstance(manager, KeepsHistory) else None
+    return manager.forecaster if isinstance(manager, HasForecaster) else None
 
 
 def require_forecaster(manager: Manager) -> DemandForecaster:
@@ -311,7 +311,9 @@ async def expected_demand(manager: Manager, at_s: float) -> dict[str, dict[str, 
     plan = manager.plan
     now_s = forecaster.clock()
     if not now_s - STEP_S <= at_s <= now_s + MAX_HORIZON_S + STEP_S:
-        raise ConfigError([f"at: must be within the next 7 days; the manager's time is {utc(now_s)}"])
+        raise ConfigError(
+            [f"at: must be within the next 7 days; the manager's time is {format_utc_minute(now_s)}"]
+        )
     await forecaster.copy_seeds()
 
     def work() -> dict[str, dict[str, float]]:

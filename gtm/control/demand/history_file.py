@@ -40,11 +40,11 @@ class HistoryFile:
         self._path = path
         self._lock = threading.Lock()
 
-    def record(self, time_step: int, rates: Mapping[SeriesName, float]) -> None:
+    def record(self, time_step: int, request_rates: Mapping[SeriesName, float]) -> None:
         """Store the rates of one step, and drop the oldest days beyond the limit."""
         day, offset = divmod(time_step, DAY)
-        with self._transaction(writes=True) as db:
-            for name, rate in rates.items():
+        with self._transaction(is_write=True) as db:
+            for name, rate in request_rates.items():
                 query = "SELECT rates FROM days WHERE service = ? AND source = ? AND day = ?"
                 row = db.execute(query, (*name, day)).fetchone()
                 values = np.frombuffer(row[0], _RATE).copy() if row else np.full(DAY, np.nan, _RATE)
@@ -55,7 +55,9 @@ class HistoryFile:
             oldest = db.execute(newest, (HISTORY_DAYS + 1,)).fetchall()[-1:]
             db.executemany("DELETE FROM days WHERE day < ?", oldest)
 
-    def read(self, service: str, current_step: int, unsaved: Mapping[str, Series]) -> dict[str, Series]:
+    def read(
+        self, service: str, current_step: int, unsaved_by_source: Mapping[str, Series]
+    ) -> dict[str, Series]:
         """Return a service's history by source. In its `TOTAL`, recorded values replace seeded ones."""
         with self._transaction() as db:
             query = "SELECT source, day, rates FROM days WHERE service = ? ORDER BY source != ?"
@@ -64,7 +66,7 @@ class HistoryFile:
         for source, day, rates in rows:
             series = Series(day * DAY, np.frombuffer(rates, _RATE).astype(np.float64))
             days_by_source.setdefault(TOTAL if source == SEEDED else source, []).append(series)
-        for source, series in unsaved.items():
+        for source, series in unsaved_by_source.items():
             days_by_source.setdefault(source, []).append(series)
         return {
             source: merged for source, days in days_by_source.items() if (merged := merge(days, current_step))
@@ -86,7 +88,7 @@ class HistoryFile:
 
     def replace_seed(self, service: str, revision: int, seed: Series | None) -> None:
         """Replace the copy of a service's seed. Revision 0 means that the store has none."""
-        with self._transaction(writes=True) as db:
+        with self._transaction(is_write=True) as db:
             db.execute("DELETE FROM days WHERE service = ? AND source = ?", (service, SEEDED))
             db.execute("INSERT OR REPLACE INTO seeds VALUES (?, ?)", (service, revision))
             db.execute("DELETE FROM seeds WHERE revision = 0")
@@ -96,12 +98,12 @@ class HistoryFile:
                     db.execute(_PUT, (service, SEEDED, day, values.tobytes()))
 
     @contextmanager
-    def _transaction(self, *, writes: bool = False) -> Iterator[sqlite3.Connection]:
+    def _transaction(self, *, is_write: bool = False) -> Iterator[sqlite3.Connection]:
         with self._lock:
-            if writes:
+            if is_write:
                 self._path.parent.mkdir(parents=True, exist_ok=True)
             try:
-                target = self._path if writes or self._path.exists() else ":memory:"
+                target = self._path if is_write or self._path.exists() else ":memory:"
                 with closing(sqlite3.connect(target)) as db, db:
                     db.executescript(_SCHEMA)
                     yield db

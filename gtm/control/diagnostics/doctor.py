@@ -22,12 +22,12 @@ from gtm.control.diagnostics.service_health import (
     impairment_problems,
     unhealthy_target_problems,
 )
-from gtm.health.quorum import Electorate, counted_witnesses, electorate, isolated_by, tally
-from gtm.health.target_checks import undetected_live_loss
+from gtm.health.quorum import Electorate, counted_witnesses, electorate, tally, witnesses_isolated_by
+from gtm.health.target_checks import undetected_live_loss_reason
 from gtm.health.target_quorum import target_voters
 from gtm.model.document import Cluster
 from gtm.model.world import World
-from gtm.routing.compute import Replanned, replan
+from gtm.routing.compute import ReplanResult, replan
 from gtm.routing.simulation.plan_diff import compare_with_baseline, comparison_baseline
 from gtm.routing.simulation.scenarios import without_clusters
 from gtm.store.etcd.space import Database
@@ -78,7 +78,7 @@ class DoctorInput:
         return [name for name in self.world.cluster_names() if name not in inactive]
 
     @cached_property
-    def planned(self) -> Replanned:
+    def planned(self) -> ReplanResult:
         return replan(None, self.world)
 
     def site_of(self, witness: str) -> str:
@@ -162,7 +162,7 @@ def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
         problem = f"no automatic failover if {name} goes down: too few witnesses at other sites can vote"
         yield problem, remedy + _local_checks_note(fleet.world, name)
     for name in [name for name in active if name not in undetected]:
-        isolated = isolated_by(fleet.world, [active[name].site])
+        isolated = witnesses_isolated_by(fleet.world, [active[name].site])
         rounds = {
             witness: last_round
             for witness, last_round in voters.completed_round_by_voter.items()
@@ -245,7 +245,7 @@ def targets(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
             ):
                 continue  # unchecked on purpose, such as a CDN
             site = declared[cluster].site if cluster in declared else cluster
-            if reason := undetected_live_loss(world, voters, document, cluster, [site]):
+            if reason := undetected_live_loss_reason(world, voters, document, cluster, [site]):
                 undetected[cluster, reason].append(str(key))
     for (cluster, reason), services in sorted(undetected.items()):
         yield (
@@ -267,7 +267,9 @@ def health(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 def _has_failover_quorum(voters: Electorate, cluster_name: str, cluster: Cluster) -> bool:
     """Return whether the witnesses that can vote now would form a quorum if none reached the cluster."""
     counted = counted_witnesses(voters, cluster_name, cluster.site, cluster.spec.locality.region)
-    return tally(voters, counted, lambda _witness: False, is_cluster_stale=False, silence=None).has_quorum
+    return tally(
+        voters, counted, lambda _witness: False, is_cluster_stale=False, heartbeat_loss=None
+    ).has_quorum
 
 
 def balancers(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
@@ -331,7 +333,7 @@ def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     if fleet.etcd_members is None:
         yield "the etcd member list is unavailable", "see `gtm status`"
     elif fleet.etcd_members:
-        host, count = Counter(member.host for member in fleet.etcd_members).most_common(1)[0]
+        host, count = Counter(member.peer_host for member in fleet.etcd_members).most_common(1)[0]
         if 2 * (len(fleet.etcd_members) - count) <= len(fleet.etcd_members):
             problem = (
                 f"{host} runs {count} of {len(fleet.etcd_members)} etcd members: if it goes down, "

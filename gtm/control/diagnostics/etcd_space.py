@@ -4,8 +4,8 @@
 from collections.abc import Iterator
 from typing import Protocol, runtime_checkable
 
-from gtm.incidents.facts import EtcdShortage
-from gtm.incidents.wording import sentence
+from gtm.incidents.facts import EtcdSpaceAlert
+from gtm.incidents.wording import as_sentence
 from gtm.store.etcd.space import Database
 
 _DAY_S = 86400
@@ -27,24 +27,24 @@ def database_of(manager: object) -> Database | None:
     return manager.database() if isinstance(manager, MonitorsDatabase) else None
 
 
-def etcd_shortage(database: Database | None) -> EtcdShortage | None:
+def etcd_shortage(database: Database | None) -> EtcdSpaceAlert | None:
     """For `gtm status`: etcd is full, or will be within a day."""
-    if database is None or not (problem := _shortage(database, max_fraction=0.9, within_s=_DAY_S)):
+    if database is None or not (problem := _shortage(database, max_fraction=0.9, full_within_s=_DAY_S)):
         return None
-    return EtcdShortage(problem=problem[0], fix=problem[1], is_full=database.nospace)
+    return EtcdSpaceAlert(problem=problem[0], fix=problem[1], is_full=database.nospace)
 
 
 def database_alerts(database: Database | None) -> list[str]:
     """Return `etcd_shortage` as text."""
     shortage = etcd_shortage(database)
-    return [f"{shortage.problem}. {sentence(shortage.fix)[:-1]}"] if shortage else []
+    return [f"{shortage.problem}. {as_sentence(shortage.fix)[:-1]}"] if shortage else []
 
 
 def database_risks(database: Database | None) -> Iterator[tuple[str, str]]:
     """For `gtm doctor`: problems with their fixes, weeks ahead."""
     if database is None:
         return
-    if problem := _shortage(database, max_fraction=0.8, within_s=30 * _DAY_S):
+    if problem := _shortage(database, max_fraction=0.8, full_within_s=30 * _DAY_S):
         yield problem
     if database.compaction == "missing":
         yield (
@@ -55,11 +55,11 @@ def database_risks(database: Database | None) -> Iterator[tuple[str, str]]:
 
 def describe_size(size_bytes: int, quota_bytes: int | None, full_in_s: float | None) -> str:
     """For example `1.5 GiB of 2.0 GiB, full in 3 days`."""
-    text = _bytes(size_bytes) + (f" of {_bytes(quota_bytes)}" if quota_bytes else "")
-    return f"{text}, full in {_duration(full_in_s)}" if full_in_s else text
+    text = _format_bytes(size_bytes) + (f" of {_format_bytes(quota_bytes)}" if quota_bytes else "")
+    return f"{text}, full in {_format_duration(full_in_s)}" if full_in_s else text
 
 
-def _shortage(database: Database, *, max_fraction: float, within_s: float) -> tuple[str, str] | None:
+def _shortage(database: Database, *, max_fraction: float, full_within_s: float) -> tuple[str, str] | None:
     size = describe_size(database.size_bytes, database.quota_bytes, database.full_in_s)
     if database.nospace:
         problem = (
@@ -69,7 +69,9 @@ def _shortage(database: Database, *, max_fraction: float, within_s: float) -> tu
         return problem, f"compact and defragment etcd, then disarm the alarm ({_GUIDE})"
     limit = max_fraction * database.quota_bytes if database.quota_bytes else float("inf")
     problem = f"etcd is running out of space ({size}). When it is full, reports, drains and failover stop"
-    if database.in_use_bytes >= limit or (database.full_in_s is not None and database.full_in_s < within_s):
+    if database.in_use_bytes >= limit or (
+        database.full_in_s is not None and database.full_in_s < full_within_s
+    ):
         alternative = "" if database.compaction == "on" else f"{_AUTO_COMPACT}, or "
         return problem, f"{alternative}raise etcd's --quota-backend-bytes ({_GUIDE})"
     if database.size_bytes >= limit:
@@ -77,11 +79,11 @@ def _shortage(database: Database, *, max_fraction: float, within_s: float) -> tu
     return None
 
 
-def _bytes(count: int) -> str:
-    return f"{count / 2**30:.1f} GiB" if count >= 2**30 else f"{count / 2**20:.1f} MiB"
+def _format_bytes(size_bytes: int) -> str:
+    return f"{size_bytes / 2**30:.1f} GiB" if size_bytes >= 2**30 else f"{size_bytes / 2**20:.1f} MiB"
 
 
-def _duration(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     if seconds >= 2 * _DAY_S:
         return f"{seconds / _DAY_S:.0f} days"
     return f"{seconds / 3600:.0f} h" if seconds >= 7200 else f"{max(1, seconds / 60):.0f} min"

@@ -60,19 +60,19 @@ class ReportedService:
 class ReportedState:
     """The stored state that agents and gateways use, and that state with the analyzed resources applied."""
 
-    stored: World
-    proposed: World
+    stored_world: World
+    proposed_world: World
     services: Sequence[ReportedService]
     etcd_connected: bool
 
 
-def reported_findings(stored: World, proposed: World, *, etcd_connected: bool) -> list[Finding]:
-    """Check the resources of `proposed` against the reports in `stored`.
+def reported_findings(stored_world: World, proposed_world: World, *, etcd_connected: bool) -> list[Finding]:
+    """Check the resources of `proposed_world` against the reports in `stored_world`.
 
     `etcd_connected` says whether etcd is reachable.
     """
-    documents = proposed.global_services()
-    ir_services, _ = translate_services(proposed)
+    documents = proposed_world.global_services()
+    ir_services, _ = translate_services(proposed_world)
     observed = {key for key, document in documents.items() if document.spec.mode == "observe"}
     routes_by_service: dict[ServiceKey | None, list[RouteDestination]] = defaultdict(list)
     for ir_service in ir_services:
@@ -80,19 +80,24 @@ def reported_findings(stored: World, proposed: World, *, etcd_connected: bool) -
             continue
         for route, destination in _route_destinations(ir_service):
             routes_by_service[destination.service].append((route, destination))
-    rules = index_rules_by_host(proposed.destination_rules())
+    rules = index_rules_by_host(proposed_world.destination_rules())
     services = [
         ReportedService(
             document=documents[ir_service.key],
             rules=rules.of(documents[ir_service.key]),
             subsets=ir_service.ports[0].backend.traffic_policy.subsets,
-            reports=stored.services.get(ir_service.key, {}),
+            reports=stored_world.services.get(ir_service.key, {}),
             route_destinations=routes_by_service[ir_service.key],
         )
         for ir_service in ir_services
         if ir_service.key in documents  # no cluster reports on external hosts
     ]
-    fleet = ReportedState(stored=stored, proposed=proposed, services=services, etcd_connected=etcd_connected)
+    fleet = ReportedState(
+        stored_world=stored_world,
+        proposed_world=proposed_world,
+        services=services,
+        etcd_connected=etcd_connected,
+    )
     return [replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(fleet)]
 
 
@@ -127,12 +132,12 @@ def _abbreviate_names(names: Sequence[str]) -> str:
 
 
 def _missing_destination(
-    document: str, field_path: str, message: str, hint: str, routes: Sequence[str]
+    resource_key: str, field_path: str, message: str, hint: str, routes: Sequence[str]
 ) -> Finding:
     """Return a finding about a missing destination. It is an error if `routes` send traffic there."""
     return Finding(
         severity=Severity.ERROR if routes else Severity.WARNING,
-        document=document,
+        document=resource_key,
         path=field_path,
         message=f"{message}; traffic is sent there by {_abbreviate_names(routes)}" if routes else message,
         hint=hint,
@@ -158,8 +163,8 @@ def subsets_without_endpoints(fleet: ReportedState) -> Iterator[Finding]:
     """Each subset has a healthy endpoint in some cluster. It is an error if a route sends traffic to one that
     does not. Agents count a subset only after it is applied, so a new or relabelled subset is unknown.
     """
-    stored = fleet.stored.global_services()
-    rules = index_rules_by_host(fleet.stored.destination_rules())
+    stored = fleet.stored_world.global_services()
+    rules = index_rules_by_host(fleet.stored_world.destination_rules())
     for service in fleet.services:
         if not (service.reports and service.subsets):
             continue
@@ -303,17 +308,17 @@ def gateways_refuse(fleet: ReportedState) -> Iterator[Finding]:
     rejected Envoy cluster's DestinationRule. It is not an error if the manifests change that resource.
     """
     gateways_by_nack: dict[tuple[str, str, str], list[str]] = defaultdict(list)
-    for cluster, nodes in sorted(fleet.stored.gateways.items()):
+    for cluster, nodes in sorted(fleet.stored_world.gateways.items()):
         for node, status in sorted(nodes.items()):
             if not status.connected:
                 continue
             for nack in status.nacks:
-                for name, path in _nack_causes(fleet.stored, nack):
+                for name, path in _nack_causes(fleet.stored_world, nack):
                     gateways_by_nack[name, path, nack.message].append(f"{node} of {cluster}")
     changed = {
         str(key)
-        for key, document in fleet.proposed.documents.items()
-        if fleet.stored.documents.get(key) != document
+        for key, document in fleet.proposed_world.documents.items()
+        if fleet.stored_world.documents.get(key) != document
     }
     for (name, path, nack_message), gateways in gateways_by_nack.items():
         severity = Severity.ERROR
@@ -340,7 +345,7 @@ def gateways_refuse(fleet: ReportedState) -> Iterator[Finding]:
 def reports_old(fleet: ReportedState) -> Iterator[Finding]:
     """The reports are current. If an agent is silent or etcd is unreachable, the last known state is used."""
     exporters = {cluster for service in fleet.services for cluster in service.reports}
-    silent = [name for name in sorted(exporters) if liveness(fleet.stored, name) is not Liveness.FRESH]
+    silent = [name for name in sorted(exporters) if liveness(fleet.stored_world, name) is not Liveness.FRESH]
     if silent or not fleet.etcd_connected:
         reason = (
             f"the agent is silent in {_abbreviate_names(silent)}"

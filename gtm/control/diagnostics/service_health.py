@@ -20,12 +20,12 @@ def services_failing_open(plan: RoutingPlan) -> dict[str, list[str]]:
 
 def all_down_problems(plan: RoutingPlan) -> list[tuple[str, str]]:
     """Return the problem and its fix for services that have no cluster in rotation and do not fail open."""
-    return _problems(_down(plan, fails_open=False), "services are down")
+    return _problems(_down_incidents(plan, fails_open=False), "services are down")
 
 
 def fail_open_problems(plan: RoutingPlan) -> Iterator[tuple[str, str]]:
     """Yield the problem and its fix for services that fail open."""
-    yield from _problems(_down(plan, fails_open=True), "services fail open")
+    yield from _problems(_down_incidents(plan, fails_open=True), "services fail open")
 
 
 def impairment_problems(plan: RoutingPlan) -> Iterator[tuple[str, str]]:
@@ -56,7 +56,7 @@ def unhealthy_target_problems(plan: RoutingPlan) -> list[tuple[str, str]]:
     return _first_problems(problems, "services have unhealthy targets")
 
 
-def _down(plan: RoutingPlan, *, fails_open: bool) -> list[Incident]:
+def _down_incidents(plan: RoutingPlan, *, fails_open: bool) -> list[Incident]:
     failing_open = services_failing_open(plan)
     return [
         incident
@@ -65,17 +65,17 @@ def _down(plan: RoutingPlan, *, fails_open: bool) -> list[Incident]:
     ]
 
 
-def _problems(incidents: Iterable[Incident], summary: str) -> list[tuple[str, str]]:
+def _problems(incidents: Iterable[Incident], overflow_label: str) -> list[tuple[str, str]]:
     problems = [
         (incident.summary, incident.next_step[0].lower() + incident.next_step[1:].rstrip("."))
         for incident in incidents
     ]
-    return _first_problems(problems, summary)
+    return _first_problems(problems, overflow_label)
 
 
-def _first_problems(problems: list[tuple[str, str]], summary: str) -> list[tuple[str, str]]:
-    rest = len(problems) - _MAX_LISTED
-    listed = sorted(problems)[:_MAX_LISTED]
+def _first_problems(problems_and_fixes: list[tuple[str, str]], overflow_label: str) -> list[tuple[str, str]]:
+    rest = len(problems_and_fixes) - _MAX_LISTED
+    listed = sorted(problems_and_fixes)[:_MAX_LISTED]
     if rest > 0:
-        listed.append((f"{rest} more {summary}", "see `gtm services`"))
+        listed.append((f"{rest} more {overflow_label}", "see `gtm services`"))
     return listed

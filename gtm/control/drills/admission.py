@@ -27,6 +27,7 @@ class DrillAssessment(msgspec.Struct, frozen=True, kw_only=True):
     clusters: tuple[str, ...]
     forecast: Forecast
     refusals: tuple[str, ...]
+    """The failed safety checks."""
 
 
 def assess_drill(

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from gtm.control.drills.kill_switch import entry_at, read
+from gtm.control.drills.kill_switch import decode_entry, entry_at
 from gtm.control.manager_protocol import Manager
 from gtm.drill.forecast import active_agent_clusters
 from gtm.drill.records import State
@@ -61,7 +61,8 @@ class DrillOrders:
         if identity is None:
             raise GuardRefused("only a manager can have agents inject faults; point --api at one")
         return [
-            _signed(_with_blocked_callers(order, fault, world, identity), identity) for order, fault in orders
+            _signed_order_put(_with_blocked_callers(order, fault, world, identity), identity)
+            for order, fault in orders
         ]
 
     async def renewals(self, state: State) -> tuple[list[Compare], list[Put]]:
@@ -102,7 +103,7 @@ class DrillOrders:
 
     async def _report(self, cluster: str) -> DrillReport:
         entry = await entry_at(self._manager.store, keys.drill_report(cluster))
-        return read(entry, DrillReport) or DrillReport()  # the agent rewrites an unreadable report
+        return decode_entry(entry, DrillReport) or DrillReport()  # the agent rewrites an unreadable report
 
 
 def disallowed_faults(
@@ -134,9 +135,9 @@ def disallowed_faults(
     return errors
 
 
-def delete_orders(orders: Sequence[Entry]) -> list[Delete]:
+def delete_orders(order_entries: Sequence[Entry]) -> list[Delete]:
     """Return the deletes for these orders, which end their faults immediately."""
-    return [Delete(entry.key) for entry in orders]
+    return [Delete(entry.key) for entry in order_entries]
 
 
 def _fault_label(fault: FaultPart) -> str:
@@ -173,13 +174,13 @@ def _orders_of(state: State, world: World) -> list[tuple[FaultOrder, FaultPart]]
 
 
 def _with_blocked_callers(
-    order: FaultOrder, fault: FaultPart, world: World, manager: "Identity"
+    order: FaultOrder, fault: FaultPart, world: World, manager_identity: "Identity"
 ) -> FaultOrder:
     """For a cut link, add the SPIFFE IDs of the gateways and witnesses at the other end to the order."""
     if not isinstance(fault, CutFault):
         return order
     clusters = world.clusters()
-    control_domain = manager.spiffe_id.trust_domain
+    control_domain = manager_identity.spiffe_id.trust_domain
     peers = [clusters[name] for name in fault.clusters_cut_off(order.cluster, active_agent_clusters(world))]
     sites = {document.site for document in peers} - {clusters[order.cluster].site}
     callers = [gateway_id(document.spec.trust_domain, document.metadata.name) for document in peers]
@@ -189,7 +190,7 @@ def _with_blocked_callers(
     return replace(order, callers=tuple(map(str, callers)))
 
 
-def _signed(order: FaultOrder, identity: "Identity") -> Put:
+def _signed_order_put(order: FaultOrder, identity: "Identity") -> Put:
     from gtm.federation.signed_text import sign
 
     signed = sign(identity, PURPOSE, msgspec.json.encode(order).decode())

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from gtm.control.drills.kill_switch import describe_kill_switch, entry_at, read
+from gtm.control.drills.kill_switch import decode_entry, describe_kill_switch, entry_at
 from gtm.control.errors import NotFound
 from gtm.control.views.fleet import View
 from gtm.drill.records import (
@@ -27,20 +27,20 @@ from gtm.store.protocol import Entry, Store
 from gtm.store.ranges import read_values
 
 
-class _Measured(msgspec.Struct):
+class _ReportTimings(msgspec.Struct):
     """The timings in a report, which show whether failover improves over time."""
 
     times: Times = Times()
 
 
 @dataclass(frozen=True, slots=True)
-class Summary:
-    """What lists and retention need of a stored state or report. `link` is None for a state."""
+class DrillRecordSummary:
+    """What lists and retention need of a stored state or report. `chain_link` is None for a state."""
 
     mod_revision: int
     size_bytes: int
-    columns: View
-    link: ReportChainLink | str | None
+    list_columns: View
+    chain_link: ReportChainLink | str | None
 
 
 class DrillIndex:
@@ -48,7 +48,7 @@ class DrillIndex:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self.summaries: dict[str, Summary] = {}
+        self.summaries: dict[str, DrillRecordSummary] = {}
 
     async def refresh(self, budget_bytes: int | None = None) -> bool:
         """Read what changed. Return False if `budget_bytes` ran out first; the next call continues."""
@@ -80,17 +80,21 @@ class DrillIndex:
             lock_entry, stop = await asyncio.gather(entry_at(self._store, LOCK), entry_at(self._store, STOP))
             if (chain_ends := await self._read_chain_ends()) == previous_ends:
                 break
-        lock = read(lock_entry, DrillLock)
+        lock = decode_entry(lock_entry, DrillLock)
         running = lock.drill if lock is not None and lock.expires_at > now else ""
         rows = []
         for state in (
-            summary.columns for summary in summaries.values() if summary.link is None and summary.columns
+            summary.list_columns
+            for summary in summaries.values()
+            if summary.chain_link is None and summary.list_columns
         ):
             report = summaries.get(report_key(state["id"]))
             outcome = state["outcome"] or ("running" if state["id"] == running else "lost")
-            times = report.columns if report else {}
+            times = report.list_columns if report else {}
             rows.append({**state, "outcome": outcome, "moved_s": None, "restored_s": None, **times})
-        links = {key: summary.link for key, summary in summaries.items() if summary.link is not None}
+        links = {
+            key: summary.chain_link for key, summary in summaries.items() if summary.chain_link is not None
+        }
         return {
             "stopped": describe_kill_switch(stop) if stop else "",
             "running": running,
@@ -115,20 +119,20 @@ async def read_drill(store: Store, drill_id: str) -> View:
     entry, report = await asyncio.gather(
         entry_at(store, state_key(drill_id)), entry_at(store, report_key(drill_id))
     )
-    state = read(entry, State)
+    state = decode_entry(entry, State)
     if state is None:
         raise NotFound([f"{drill_id}: there is no such drill; see `gtm drill history`"])
-    return {"state": msgspec.to_builtins(state), "report": read(report, dict)}
+    return {"state": msgspec.to_builtins(state), "report": decode_entry(report, dict)}
 
 
-def _summarize(entry: Entry) -> Summary:
+def _summarize(entry: Entry) -> DrillRecordSummary:
     if entry.key.endswith("/report"):
-        measured = read(entry, _Measured)
+        measured = decode_entry(entry, _ReportTimings)
         times = (
             {"moved_s": measured.times.moved_99, "restored_s": measured.times.restored} if measured else {}
         )
-        return Summary(entry.mod_revision, len(entry.value), times, link_of(entry.value))
-    state = read(entry, State)
+        return DrillRecordSummary(entry.mod_revision, len(entry.value), times, link_of(entry.value))
+    state = decode_entry(entry, State)
     names = ("id", "title", "owner", "reason", "wall_time_s", "plan", "clusters", "phase", "outcome")
     columns = {name: getattr(state, name) for name in names} if state else {}
-    return Summary(entry.mod_revision, len(entry.value), columns, None)
+    return DrillRecordSummary(entry.mod_revision, len(entry.value), columns, None)

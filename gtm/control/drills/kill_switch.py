@@ -7,7 +7,7 @@ import msgspec
 
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
-from gtm.drill.records import LOCK, STOP, DrillLock, Stop
+from gtm.drill.records import LOCK, STOP, DrillKillSwitch, DrillLock
 from gtm.model.errors import GuardRefused, StoreUnavailable
 from gtm.model.rollout import RolloutRecord
 from gtm.store import keys
@@ -29,7 +29,7 @@ async def require_can_start(store: Store, now: float, actor: Actor) -> list[Comp
 async def require_no_drill(store: Store, now: float) -> Compare:
     """Return the compare that keeps the drill lock free until commit. Raises GuardRefused if it is held."""
     lock = await entry_at(store, LOCK)
-    holder = read(lock, DrillLock)
+    holder = decode_entry(lock, DrillLock)
     if holder is not None and holder.expires_at > now:
         raise GuardRefused(
             f"{holder.drill} by {holder.owner} is running; see `gtm drill status`, or end it with "
@@ -42,7 +42,7 @@ async def _require_no_rollout(store: Store) -> Compare:
     """Raise GuardRefused if a rollout is active. A later start makes the returned compare fail."""
     counter = await entry_at(store, keys.OVERRIDES_REVISION)
     for entry in (await store.list(_ROLLOUTS)).entries:
-        if (record := read(entry, RolloutRecord)) and record.active:
+        if (record := decode_entry(entry, RolloutRecord)) and record.active:
             name = f"{entry.key.split('/')[1]}/{record.name}"
             raise GuardRefused(
                 f"rollout {name} is {record.phase}, and a drill would distort its checks; wait for it with "
@@ -68,12 +68,12 @@ async def entry_at(store: Store, key: str) -> Entry | None:
 
 def describe_kill_switch(entry: Entry) -> str:
     """Describe the engaged kill switch. Every value engages it, because it may have been written by hand."""
-    stop = read(entry, Stop)
+    stop = decode_entry(entry, DrillKillSwitch)
     attribution = f" by {stop.owner}: {stop.reason}" if stop is not None else f" ({STOP} is set)"
     return f"all drills are stopped{attribution}; `gtm drill allow` lets them begin again"
 
 
-def read(entry: Entry | None, record_type: type[T]) -> T | None:
+def decode_entry(entry: Entry | None, record_type: type[T]) -> T | None:
     """Decode an entry. Return None if it is missing or unreadable."""
     if entry is None:
         return None

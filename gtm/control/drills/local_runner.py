@@ -18,7 +18,7 @@ from gtm.control.views import fleet
 from gtm.control.views.alerts import active_incidents
 from gtm.control.writes.transactions import Actor
 from gtm.drill.manager_api import ManagerStatus, Targets, unserved_sources
-from gtm.drill.probes import NoLab
+from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.records import Event, State
 from gtm.drill.report.result import Report
 from gtm.drill.runner import Runner
@@ -45,7 +45,7 @@ class LocalDrills:
     async def start(self, spec: DrillPlanSpec, actor: Actor, plan_name: str) -> State:
         """Start a drill and return once it holds the lock. Raises GuardRefused if it cannot start."""
         control = LocalControl(self._manager, spec, actor, plan_name)
-        runner = Runner(control, NoLab(), None, lambda text: _log.info("drill", what=text))
+        runner = Runner(control, NoLabFaultInjector(), None, lambda text: _log.info("drill", what=text))
         task = asyncio.create_task(runner.run(spec))
         self._running.add(task)
         task.add_done_callback(self._running.discard)
@@ -76,7 +76,7 @@ def remaining_request_rates(world: World, clusters: Iterable[str]) -> dict[str, 
 
 
 class LocalControl:
-    """Implements `gtm.drill.manager_api.Control` inside a manager. The drill may come from a DrillPlan.
+    """Implements `gtm.drill.manager_api.DrillControl` inside a manager. The drill may come from a DrillPlan.
 
     `begun` resolves to the drill's state once the lock is acquired.
     """
@@ -94,17 +94,17 @@ class LocalControl:
         self.begun.set_result(state)
         return state
 
-    async def approved(self, drill: str) -> str:
+    async def approved(self, drill_id: str) -> str:
         """Return the actor. Applying the schedule or starting the drill here counts as approval."""
-        return self._actor.name if drill else ""
+        return self._actor.name if drill_id else ""
 
-    async def enter(self, drill: str, phase: int) -> Sequence[str]:
+    async def enter(self, drill_id: str, phase_number: int) -> Sequence[str]:
         """Repeat the safety checks, set a phase's overrides and inject its faults. Return what agents did."""
-        await self._repository.enter(drill, phase, self._actor)
-        return await self._repository.wait_for_agents(drill) if phase == 1 else ()
+        await self._repository.enter(drill_id, phase_number, self._actor)
+        return await self._repository.wait_for_agents(drill_id) if phase_number == 1 else ()
 
     async def beat(
-        self, drill: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
+        self, drill_id: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
     ) -> str:
         """Send a heartbeat. Return why the drill must end, or "" if it can continue.
 
@@ -112,14 +112,14 @@ class LocalControl:
         """
         remaining_rates = remaining_request_rates(self._manager.world, self._spec.clusters)
         return await self._repository.beat(
-            drill, phase, events, {**progress, "still_coming": remaining_rates}
+            drill_id, phase, events, {**progress, "still_coming": remaining_rates}
         )
 
-    async def restore(self, drill: str) -> None:
-        await self._repository.restore(drill, self._actor)
+    async def restore(self, drill_id: str) -> None:
+        await self._repository.restore(drill_id, self._actor)
 
-    async def finish(self, drill: str, outcome: str, report: Mapping[str, object]) -> None:
-        await self._repository.finish(drill, outcome, report, self._actor)
+    async def finish(self, drill_id: str, outcome: str, report: Mapping[str, object]) -> None:
+        await self._repository.finish(drill_id, outcome, report, self._actor)
 
     async def status(self) -> ManagerStatus:
         manager = self._manager
@@ -142,5 +142,7 @@ class LocalControl:
     async def unserved(self, service: str) -> Sequence[str]:
         service_plan = self._manager.plan.services.get(service)
         return (
-            unserved_sources(fleet.plain(service_plan)["routes"]) if service_plan is not None else ["anybody"]
+            unserved_sources(fleet.to_json_value(service_plan)["routes"])
+            if service_plan is not None
+            else ["anybody"]
         )

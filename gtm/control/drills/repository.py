@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from gtm.control.drills.admission import DrillAssessment, assess_drill
 from gtm.control.drills.agent_orders import DrillOrders, delete_orders
-from gtm.control.drills.kill_switch import describe_kill_switch, entry_at, read, require_can_start
+from gtm.control.drills.kill_switch import decode_entry, describe_kill_switch, entry_at, require_can_start
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
@@ -29,12 +29,12 @@ from gtm.drill.records import (
     HEAD,
     LOCK,
     STOP,
+    DrillKillSwitch,
     DrillLock,
     Event,
     ReportChainHead,
     State,
-    Stop,
-    chain,
+    append_to_report_chain,
     report_key,
     state_key,
 )
@@ -64,7 +64,7 @@ class DrillRepository:
 
         `is_lab`: the runner has a lab. Raises ConfigError for unknown names.
         """
-        errors = safety_checks.unknown_names(self._manager.world, spec)
+        errors = safety_checks.unknown_name_errors(self._manager.world, spec)
         if errors:
             raise ConfigError(errors)
         allowed = await self._orders.allowed_faults(spec, is_lab=is_lab)
@@ -148,26 +148,28 @@ class DrillRepository:
             store, world, [], [_put(state_key(state.id), state)], actor, "refuse-drill", details
         )
 
-    async def enter(self, drill_id: str, phase: int, actor: Actor) -> tuple[str, ...]:
-        """Repeat the safety checks, set the overrides of `phase` (from 1) for 30 s, and return their ids.
+    async def enter(self, drill_id: str, phase_number: int, actor: Actor) -> tuple[str, ...]:
+        """Repeat the safety checks, set the overrides of a phase (from 1) for 30 s, and return their ids.
 
         Raises GuardRefused if the state has changed so that the drill must not continue.
         """
         state = await self._running(drill_id)
         spec = DrillPlanSpec.model_validate(state.scenario)
-        if not 1 <= phase <= len(spec.phases):
-            raise ConfigError([f"phase: {phase} is not in 1..{len(spec.phases)}"])
+        if not 1 <= phase_number <= len(spec.phases):
+            raise ConfigError([f"phase: {phase_number} is not in 1..{len(spec.phases)}"])
         if state.approval and not state.approved_by:
             raise GuardRefused(f"{drill_id} needs a second person's approval: gtm drill approve {drill_id}")
         world = self._manager.world
         assessment = await self.assess(spec, is_lab=state.lab)
         # The effects of the drill's own first phase must not block its later phases.
         refusals = (
-            assessment.refusals if phase == 1 else safety_checks.check_drill(world, spec, assessment.forecast)
+            assessment.refusals
+            if phase_number == 1
+            else safety_checks.check_drill(world, spec, assessment.forecast)
         )
         if refusals and not actor.forced:
             raise GuardRefused("\n".join(refusals))
-        share = spec.phases[phase - 1].share
+        share = spec.phases[phase_number - 1].share
         overrides = overrides_of(spec, share, owner=state.owner, now=world.clock, duration_s=DRILL_TTL_S)
         overrides_by_id = {
             f"{drill_id}-{number}": override for number, override in enumerate(overrides, start=1)
@@ -177,9 +179,9 @@ class DrillRepository:
         puts = [
             Put(keys.override(name), codec.encode(override)) for name, override in overrides_by_id.items()
         ]
-        details = {"drill": drill_id, "phase": phase, "overrides": list(overrides_by_id)}
+        details = {"drill": drill_id, "phase": phase_number, "overrides": list(overrides_by_id)}
         operations = [*puts, bump] if puts else []
-        orders = await self._orders.signed_orders(state) if phase == 1 else []
+        orders = await self._orders.signed_orders(state) if phase_number == 1 else []
         await transactions.commit(
             self._manager.store,
             world,
@@ -202,7 +204,7 @@ class DrillRepository:
         lock, stop, entry = await asyncio.gather(
             self._entry(LOCK), self._entry(STOP), self._entry(state_key(drill_id))
         )
-        state, holder = read(entry, State), read(lock, DrillLock)
+        state, holder = decode_entry(entry, State), decode_entry(lock, DrillLock)
         if entry is None or state is None:
             raise NotFound([f"{drill_id}: there is no such drill; see `gtm drill history`"])
         if stop is not None:
@@ -265,7 +267,7 @@ class DrillRepository:
             head, lock, entry = await asyncio.gather(
                 self._entry(HEAD), self._entry(LOCK), self._entry(state_key(drill_id))
             )
-            state, holder = read(entry, State), read(lock, DrillLock)
+            state, holder = decode_entry(entry, State), decode_entry(lock, DrillLock)
             if entry is None or state is None:
                 raise NotFound([f"{drill_id}: there is no such drill; see `gtm drill history`"])
             if state.outcome:
@@ -274,8 +276,10 @@ class DrillRepository:
             authorization = {
                 name: getattr(state, name) for name in ("owner", "reason", "approved_by", "overruled")
             }
-            value, new_head = chain(
-                read(head, ReportChainHead) or ReportChainHead(), drill_id, {**report, **authorization}
+            value, new_head = append_to_report_chain(
+                decode_entry(head, ReportChainHead) or ReportChainHead(),
+                drill_id,
+                {**report, **authorization},
             )
             operations: list[Put | Delete] = [
                 Put(report_key(drill_id), value),
@@ -310,20 +314,20 @@ class DrillRepository:
         )
 
     async def _update_state(
-        self, drill: str, actor: Actor, action: str, change: Callable[[State], State]
+        self, drill_id: str, actor: Actor, audit_action: str, change: Callable[[State], State]
     ) -> None:
         async def write() -> None:
-            entry = await self._entry(state_key(drill))
-            state = read(entry, State)
+            entry = await self._entry(state_key(drill_id))
+            state = decode_entry(entry, State)
             if entry is None or state is None:
-                raise NotFound([f"{drill}: there is no such drill; see `gtm drill history`"])
+                raise NotFound([f"{drill_id}: there is no such drill; see `gtm drill history`"])
             if state.outcome:
-                raise ConfigError([f"{drill}: has already ended"])
+                raise ConfigError([f"{drill_id}: has already ended"])
             compares = [Compare(entry.key, entry.mod_revision)]
             put = _put(entry.key, change(state))
             store = self._manager.store
             world = self._manager.world
-            await transactions.commit(store, world, compares, [put], actor, action, {"drill": drill})
+            await transactions.commit(store, world, compares, [put], actor, audit_action, {"drill": drill_id})
 
         await _retry_on_conflict(write)
 
@@ -333,7 +337,7 @@ class DrillRepository:
         async def write() -> tuple[str, ...]:
             entries = [entry for entry, _ in await self._overrides(DRILL_PREFIX)]
             names = tuple(entry.key.removeprefix(keys.override("")) for entry in entries)
-            kill_switch = Stop(owner=actor.name, reason=actor.reason, at=self._manager.world.clock)
+            kill_switch = DrillKillSwitch(owner=actor.name, reason=actor.reason, at=self._manager.world.clock)
             operations: list[Put | Delete] = [
                 _put(STOP, kill_switch),
                 *delete_orders(await self._orders.stored_orders()),
@@ -367,11 +371,11 @@ class DrillRepository:
         await self._remove(expired, [], actor, "end-drill-overrides", {"overrides": list(names)})
         return names
 
-    async def _remove_orphaned_orders(self, orders: Sequence[Entry]) -> None:
+    async def _remove_orphaned_orders(self, order_entries: Sequence[Entry]) -> None:
         """Delete the orders of drills that are not running. Agents have already ended those faults."""
-        lock = read(await self._entry(LOCK), DrillLock)
+        lock = decode_entry(await self._entry(LOCK), DrillLock)
         running_id = lock.drill if lock is not None and lock.expires_at > self._manager.world.clock else ""
-        orphaned = [entry for entry in orders if not running_id or f"/{running_id}-" not in entry.key]
+        orphaned = [entry for entry in order_entries if not running_id or f"/{running_id}-" not in entry.key]
         if orphaned:
             await self._manager.store.commit(
                 [Compare(entry.key, entry.mod_revision) for entry in orphaned], delete_orders(orphaned)
@@ -387,30 +391,30 @@ class DrillRepository:
         world = self._manager.world
         await transactions.commit(store, world, compares, [Delete(STOP)], actor, "allow-drills", {})
 
-    async def _running(self, drill: str) -> State:
-        lock, entry = await asyncio.gather(self._entry(LOCK), self._entry(state_key(drill)))
-        state, holder = read(entry, State), read(lock, DrillLock)
+    async def _running(self, drill_id: str) -> State:
+        lock, entry = await asyncio.gather(self._entry(LOCK), self._entry(state_key(drill_id)))
+        state, holder = decode_entry(entry, State), decode_entry(lock, DrillLock)
         if state is None:
-            raise NotFound([f"{drill}: there is no such drill; see `gtm drill history`"])
-        if holder is None or holder.drill != drill or state.outcome:
-            raise GuardRefused(f"{drill} is not running")
+            raise NotFound([f"{drill_id}: there is no such drill; see `gtm drill history`"])
+        if holder is None or holder.drill != drill_id or state.outcome:
+            raise GuardRefused(f"{drill_id} is not running")
         return state
 
     async def _entry(self, key: str) -> Entry | None:
         return await entry_at(self._manager.store, key)
 
-    async def _overrides(self, prefix: str) -> list[tuple[Entry, Override | None]]:
+    async def _overrides(self, override_id_prefix: str) -> list[tuple[Entry, Override | None]]:
         """List overrides by prefix. An unreadable one is None: it cannot be renewed, but is still removed."""
-        entries = (await self._manager.store.list(keys.override(prefix))).entries
-        return [(entry, read(entry, Override)) for entry in entries]
+        entries = (await self._manager.store.list(keys.override(override_id_prefix))).entries
+        return [(entry, decode_entry(entry, Override)) for entry in entries]
 
     async def _remove(
         self,
         override_entries: Sequence[Entry],
         extra_operations: Sequence[Put | Delete],
         actor: Actor,
-        action: str,
-        details: Mapping[str, object],
+        audit_action: str,
+        audit_details: Mapping[str, object],
     ) -> None:
         """Delete overrides. This cannot worsen a forecast, so it does not wait for the state to catch up."""
         counter = await self._entry(keys.OVERRIDES_REVISION)
@@ -424,12 +428,12 @@ class DrillRepository:
             operations.append(bump)
         store = self._manager.store
         world = self._manager.world
-        await transactions.commit(store, world, compares, operations, actor, action, details)
+        await transactions.commit(store, world, compares, operations, actor, audit_action, audit_details)
 
 
 async def _retry_on_conflict(write: Callable[[], Awaitable[T]]) -> T:
     """Retry a read-modify-write that lost against a concurrent writer."""
-    return await Backoff(0.01, 0.2).call(write, retry_on=StaleWrite, attempts=_ATTEMPTS)
+    return await Backoff(0.01, 0.2).call(write, retry_on=StaleWrite, max_attempts=_ATTEMPTS)
 
 
 def _new_id(now: float) -> str:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from gtm.control.drills.kill_switch import entry_at, read, require_no_drill
+from gtm.control.drills.kill_switch import decode_entry, entry_at, require_no_drill
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.control.rollouts import admission
@@ -70,15 +70,15 @@ class RolloutRepository:
             text = f"{self._name}: etcd is unreachable, and the last known state has no such Rollout"
             raise StoreUnavailable(text) from error
 
-    async def start(self, actor: Actor, trigger: str) -> RolloutRow:
-        """Start a run. If the latest run has this `trigger`, return it and change nothing."""
+    async def start(self, actor: Actor, trigger_token: str) -> RolloutRow:
+        """Start a run. If the latest run has this `trigger_token`, return it and change nothing."""
         if resource_file_of(self._manager):
             raise ConfigError(["rollouts need the agents' traffic signals, and `gtm up` has no agents"])
 
         async def attempt() -> StoredRun:
             manager = self._manager
             run = await self._stored_run()
-            if run and trigger and run.record.trigger == trigger:
+            if run and trigger_token and run.record.trigger == trigger_token:
                 return run
             if run and run.record.active:
                 raise GuardRefused(f"rollout {self._name} is {run.record.phase}; wait for it or abort it")
@@ -98,7 +98,7 @@ class RolloutRepository:
                 run_id=uuid.uuid4().hex[:12],
                 actor=actor.name,
                 reason=actor.reason[:_MAX_REASON_LENGTH],
-                trigger=trigger,
+                trigger=trigger_token,
                 plan=plan.services.get(str(rollout.service)),
             )
             compares += await self._require_locks_free(actor)
@@ -121,38 +121,38 @@ class RolloutRepository:
 
     async def resume(self, actor: Actor, run_id: str) -> RolloutRow:
         """End an operator's pause."""
-        return await self._change("resume", commands.resume, actor, run_id, check=lambda _record: [])
+        return await self._change("resume", commands.resume, actor, run_id, safety_check=lambda _record: [])
 
     async def promote(
-        self, actor: Actor, run_id: str, *, full: bool, wave_and_step: tuple[int, int] | None
+        self, actor: Actor, run_id: str, *, skip_remaining_steps: bool, wave_and_step: tuple[int, int] | None
     ) -> RolloutRow:
         """Move past the step `wave_and_step` (wave and step, from 1), or else past the step that is current
         now.
         """
 
-        def promote(record: RolloutRecord, now: float, by: str, reason: str) -> RolloutRecord:
+        def promote(record: RolloutRecord, now: float, actor_name: str, reason: str) -> RolloutRecord:
             nonlocal wave_and_step
             current = (record.wave + 1, record.step + 1)
             wave_and_step = wave_and_step or current  # a retry must not promote the following step
-            if wave_and_step != current and not full:
+            if wave_and_step != current and not skip_remaining_steps:
                 raise GuardRefused(f"rollout {self._name} is at another step: {record.message}")
-            return commands.promote(record, now, by, reason, skip_all_steps=full)
+            return commands.promote(record, now, actor_name, reason, skip_all_steps=skip_remaining_steps)
 
         def check(record: RolloutRecord) -> list[str]:
-            return admission.check_promotion(record, actor.name, skip_remaining_steps=full)
+            return admission.check_promotion(record, actor.name, skip_remaining_steps=skip_remaining_steps)
 
-        return await self._change("promote", promote, actor, run_id, check=check)
+        return await self._change("promote", promote, actor, run_id, safety_check=check)
 
     async def _change(
         self,
-        verb: str,
+        audit_verb: str,
         command: Callable[[RolloutRecord, float, str, str], RolloutRecord],
         actor: Actor,
         run_id: str,
         *,
-        check: Callable[[RolloutRecord], list[str]] | None = None,
+        safety_check: Callable[[RolloutRecord], list[str]] | None = None,
     ) -> RolloutRow:
-        """Apply `command`. With `check`, the locks and the common safety checks apply too."""
+        """Apply `command`. With `safety_check`, the locks and the common safety checks apply too."""
 
         async def attempt() -> StoredRun:
             manager = self._manager
@@ -168,12 +168,14 @@ class RolloutRepository:
                 return run
             compares = [Compare(keys.rollout(run.service), run.mod_revision)]
             refusals = []
-            if check is not None:
+            if safety_check is not None:
                 compares += await self._require_locks_free(actor)
-                refusals = check(run.record)
+                refusals = safety_check(run.record)
                 refusals += admission.check_settled(manager.world, manager.plan, run.service, record)
                 transactions.raise_unless_forced(refusals, actor)
-            return await self._commit(StoredRun(run.service, record, 0), verb, actor, compares, refusals)
+            return await self._commit(
+                StoredRun(run.service, record, 0), audit_verb, actor, compares, refusals
+            )
 
         return await self._retry(attempt)
 
@@ -183,7 +185,7 @@ class RolloutRepository:
     async def _commit(
         self,
         run: StoredRun,
-        verb: str,
+        audit_verb: str,
         actor: Actor,
         compares: Sequence[Compare],
         overridden_checks: Sequence[str],
@@ -198,7 +200,7 @@ class RolloutRepository:
         }
         store = self._manager.store
         world = self._manager.world
-        await transactions.commit(store, world, compares, puts, actor, f"{verb}-rollout", details)
+        await transactions.commit(store, world, compares, puts, actor, f"{audit_verb}-rollout", details)
         return run
 
     async def _require_locks_free(self, actor: Actor) -> list[Compare]:
@@ -224,7 +226,7 @@ class RolloutRepository:
         runs = []
         for entry in (await self._manager.store.list(keys.rollout(ServiceKey(namespace, "")))).entries:
             service = ServiceKey(namespace, entry.key.rpartition("/")[2])
-            if record := read(entry, RolloutRecord) or self._manager.world.rollouts.get(service):
+            if record := decode_entry(entry, RolloutRecord) or self._manager.world.rollouts.get(service):
                 runs.append(StoredRun(service, record, entry.mod_revision))
         return self._latest(runs)
 

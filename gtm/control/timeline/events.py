@@ -9,7 +9,7 @@ from enum import StrEnum
 import msgspec
 from msgspec.structs import replace
 
-from gtm.notify.message import lines, one_line
+from gtm.notify.message import distinct_lines, one_line
 
 MAX_EVENTS = 500
 MAX_BYTES = 2 << 20
@@ -92,11 +92,11 @@ class StoredEvent(TimelineEvent, frozen=True, kw_only=True):
         return replace(self, services=tuple(sorted({*self.services, *services})[: MAX_SERVICES + 1]))
 
 
-class Draft:
+class TimelineUpdate:
     """The stored events, and the changes that one transaction will make to them."""
 
-    def __init__(self, events: Mapping[str, StoredEvent], now_s: float, plan_time: float) -> None:
-        self.events = dict(events)
+    def __init__(self, events_by_id: Mapping[str, StoredEvent], now_s: float, plan_time: float) -> None:
+        self.events = dict(events_by_id)
         self.changed: set[str] = set()
         self.now_s = now_s
         self._plan_time = plan_time
@@ -128,7 +128,9 @@ class Draft:
     def save(self, event: StoredEvent, at_s: float, step_texts: Iterable[str], summary: str = "") -> None:
         """Save an event with further steps. It skips repeated steps, so a replay is harmless."""
         recent = {step.text for step in event.steps if abs(step.at_s - at_s) < _SAME_STEP_S}
-        added = [TimelineStep(round(at_s, 3), text) for text in lines(step_texts) if text not in recent]
+        added = [
+            TimelineStep(round(at_s, 3), text) for text in distinct_lines(step_texts) if text not in recent
+        ]
         steps = sorted([*event.steps, *added], key=lambda step: step.at_s)
         del steps[_FIRST_STEPS_KEPT : _FIRST_STEPS_KEPT - MAX_STEPS]
         event = replace(
@@ -155,18 +157,18 @@ def newest_first(events: Iterable[StoredEvent]) -> list[TimelineEvent]:
     return [event.public() for event in reversed(ordered)]
 
 
-def beyond_limits(
-    events: Mapping[str, StoredEvent], bytes_by_event_id: Mapping[str, int], now_s: float
+def event_ids_to_prune(
+    events_by_id: Mapping[str, StoredEvent], bytes_by_event_id: Mapping[str, int], now_s: float
 ) -> list[str]:
     """Return the IDs to delete. `bytes_by_event_id` covers every record, including the unreadable ones.
 
     Unreadable records go first. Then the most frequent kind loses its oldest event, so that a pipeline that
     applies all day cannot push out the failovers.
     """
-    oldest_first = sorted(events.values(), key=lambda event: event.updated_s)
+    oldest_first = sorted(events_by_id.values(), key=lambda event: event.updated_s)
     deleted = [event.id for event in oldest_first if event.updated_s < now_s - MAX_AGE_S]
     remaining = oldest_first[len(deleted) :]
-    unreadable = sorted(bytes_by_event_id.keys() - events.keys())
+    unreadable = sorted(bytes_by_event_id.keys() - events_by_id.keys())
     total_bytes = sum(bytes_by_event_id.values()) - sum(bytes_by_event_id[event_id] for event_id in deleted)
     while len(bytes_by_event_id) - len(deleted) > MAX_EVENTS or total_bytes > MAX_BYTES:
         if unreadable:

@@ -10,12 +10,12 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from gtm.control.timeline.events import MAX_SERVICES, Draft, EventKind, StoredEvent
+from gtm.control.timeline.events import MAX_SERVICES, EventKind, StoredEvent, TimelineUpdate
 from gtm.model.ledger import ServiceLedger
 from gtm.model.plan import RoutingPlan
 from gtm.model.reason import Reason
 from gtm.model.world import World
-from gtm.notify.conditions import Changes, observe, report
+from gtm.notify.conditions import ConditionChanges, take_cluster_messages, track_conditions
 from gtm.notify.message import Message
 
 GROUP_S = 60.0
@@ -57,25 +57,32 @@ _STAGE_TOPICS = {
 
 
 def record_changes(
-    draft: Draft, before: Changes, world: World, plan: RoutingPlan, *, backfill: bool
-) -> Changes:
-    """Add the changes since `before` to the draft. Those that do not fit stay in the result.
+    draft: TimelineUpdate,
+    recorded_changes: ConditionChanges,
+    world: World,
+    plan: RoutingPlan,
+    *,
+    is_backfill: bool,
+) -> ConditionChanges:
+    """Add the changes since `recorded_changes` to the draft. Those that do not fit stay in the result.
 
-    Only a `backfill` takes the times from the ledger, because plan time lags for a moment after an outage.
+    Only a `is_backfill` takes the times from the ledger, because plan time lags for a moment after an outage.
     """
-    changes = observe(before, world, plan)
+    changes = track_conditions(recorded_changes, world, plan)
     for cluster in sorted(changes.waiting()):
         if draft.is_full:
             break
-        changes, messages = report(changes, cluster, plan)
+        changes, messages = take_cluster_messages(changes, cluster, plan)
         for message in messages:
             if message.type in _TOPICS:
-                at_s = draft.unix_time(_failure_time(message, world)) if backfill else draft.now_s
+                at_s = draft.unix_time(_failure_time(message, world)) if is_backfill else draft.now_s
                 _record(draft, message, at_s)
     return changes
 
 
-def record_stages(draft: Draft, previous_stage_by_cluster: Mapping[str, str], world: World) -> dict[str, str]:
+def record_stages(
+    draft: TimelineUpdate, previous_stage_by_cluster: Mapping[str, str], world: World
+) -> dict[str, str]:
     """Add a step for each stage that differs from `previous_stage_by_cluster`. Return the new stages."""
     recorded = dict(previous_stage_by_cluster)
     stages = _stages(world)
@@ -85,7 +92,7 @@ def record_stages(draft: Draft, previous_stage_by_cluster: Mapping[str, str], wo
         if draft.is_full or text == previous_stage_by_cluster.get(key, ""):
             continue
         topic = _STAGE_TOPICS.get(stage, "")
-        event = _latest(draft, topic, cluster, services)
+        event = _latest_event(draft, topic, cluster, services)
         ramp_ended = f"The ramp of {cluster} ended"
         if not text:
             del recorded[key]
@@ -147,24 +154,24 @@ def _recoveries(ledger: ServiceLedger) -> Iterator[tuple[str, str]]:
             yield f"waiting {cluster}", f"{cluster} recovered and began to wait for failback"
 
 
-def _record(draft: Draft, message: Message, at_s: float) -> None:
+def _record(draft: TimelineUpdate, message: Message, at_s: float) -> None:
     topic = _TOPICS[message.type]
     cluster = message.cluster
     event = _continued_event(draft, message, at_s) or _new_event(draft, message.type, cluster, at_s)
     event = event.including(message.services)
-    summary = topic.summary_template.format(cluster=cluster, services=_describe(event.services))
+    summary = topic.summary_template.format(cluster=cluster, services=_describe_services(event.services))
     if event.relapses:
         summary += f", and failed again {'once' if event.relapses == 1 else f'{event.relapses} times'}"
-    step = topic.summary_template.format(cluster=cluster, services=_describe(message.services))
+    step = topic.summary_template.format(cluster=cluster, services=_describe_services(message.services))
     at_s = max(at_s, event.updated_s) if event.relapses else at_s
     draft.save(event, at_s, [step, *message.details], summary)
 
 
-def _continued_event(draft: Draft, message: Message, at_s: float) -> StoredEvent | None:
+def _continued_event(draft: TimelineUpdate, message: Message, at_s: float) -> StoredEvent | None:
     """Return the event that a change belongs to. A relapse turns the return before it into steps."""
-    earlier = _latest(draft, message.type, message.cluster, message.services)
+    earlier = _latest_event(draft, message.type, message.cluster, message.services)
     opposite = _UNDONE_BY.get(message.type) or _TOPICS[message.type].undoes_topic
-    undone = _latest(draft, opposite, message.cluster, message.services)
+    undone = _latest_event(draft, opposite, message.cluster, message.services)
     if earlier and _covers(earlier, message.services):
         if undone is None or undone.started_s < earlier.started_s:
             if at_s < earlier.updated_s + RELAPSE_S:
@@ -172,22 +179,24 @@ def _continued_event(draft: Draft, message: Message, at_s: float) -> StoredEvent
         elif _is_relapse(message, earlier) and at_s < undone.updated_s + RELAPSE_S:
             draft.remove(undone)
             return replace(earlier, steps=(*earlier.steps, *undone.steps), relapses=earlier.relapses + 1)
-    latest = _latest(draft, message.type, message.cluster, ())
+    latest = _latest_event(draft, message.type, message.cluster, ())
     if latest is None or (undone and undone.started_s >= latest.started_s):
         return None
     return latest if abs(at_s - latest.started_s) < GROUP_S else None
 
 
-def _is_relapse(message: Message, earlier: StoredEvent) -> bool:
+def _is_relapse(message: Message, earlier_event: StoredEvent) -> bool:
     """One service that fails after a whole cluster has returned is no relapse of that cluster."""
-    return message.type in _UNDONE_BY and 2 * len(message.services) >= len(earlier.services)
+    return message.type in _UNDONE_BY and 2 * len(message.services) >= len(earlier_event.services)
 
 
 def _covers(event: StoredEvent, services: Collection[str]) -> bool:
     return len(event.services) > MAX_SERVICES or set(services) <= set(event.services)
 
 
-def _latest(draft: Draft, topic: str, cluster: str, services: Collection[str]) -> StoredEvent | None:
+def _latest_event(
+    draft: TimelineUpdate, topic: str, cluster: str, services: Collection[str]
+) -> StoredEvent | None:
     """Return a cluster's latest event with this topic. If `services` are given, it must have one of them."""
     service_names = set(services)
     candidates = (
@@ -203,7 +212,7 @@ def _latest(draft: Draft, topic: str, cluster: str, services: Collection[str]) -
     return max(candidates, key=lambda event: event.started_s, default=None)
 
 
-def _new_event(draft: Draft, topic: str, cluster: str, at_s: float) -> StoredEvent:
+def _new_event(draft: TimelineUpdate, topic: str, cluster: str, at_s: float) -> StoredEvent:
     event = draft.event(f"{topic} {cluster} {at_s:.3f}", _TOPICS[topic].kind, at_s, [cluster])
     return replace(event, topic=topic)
 
@@ -222,7 +231,7 @@ def _failure_time(message: Message, world: World) -> float:
     return max(times, default=world.clock)
 
 
-def _describe(services: tuple[str, ...]) -> str:
+def _describe_services(services: tuple[str, ...]) -> str:
     if len(services) > MAX_SERVICES:
         return f"more than {MAX_SERVICES} services"
     return services[0] if len(services) == 1 else f"{len(services)} services"

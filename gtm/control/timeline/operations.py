@@ -5,9 +5,9 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from gtm.control.timeline.events import Draft, EventKind, StoredEvent
+from gtm.control.timeline.events import EventKind, StoredEvent, TimelineUpdate
 from gtm.drill.records import State
-from gtm.model.override import DRILL_PREFIX, Action, Override, names_address
+from gtm.model.override import DRILL_PREFIX, Action, Override, is_address_or_host_name
 from gtm.model.rollout import RolloutPhase
 from gtm.model.syntax.quantity import render_duration
 from gtm.model.world import World
@@ -50,6 +50,7 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The reason that the caller gave."""
     documents: tuple[str, ...] = ()
     deleted: tuple[str, ...] = ()
+    """The names of the deleted resources."""
     resources: int = 0
     """The size of a bulk change, whose `documents` may be incomplete."""
     override: str = ""
@@ -65,7 +66,11 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def record_audit(
-    draft: Draft, record: AuditRecord, world: World, drill: State | None, active_overrides: set[str]
+    draft: TimelineUpdate,
+    record: AuditRecord,
+    world: World,
+    drill_state: State | None,
+    active_override_ids: set[str],
 ) -> bool:
     """Add one audit record, and update the active overrides. Return False if only a part of it fitted."""
     added: Sequence[str] = [record.override] if record.override else ()
@@ -75,49 +80,49 @@ def record_audit(
         removed = record.removed
     if record.documents:
         _record_apply(draft, record)
-    elif drill and record.action in _DRILL_SENTENCES:
-        _record_drill(draft, record, drill)
+    elif drill_state and record.action in _DRILL_SENTENCES:
+        _record_drill(draft, record, drill_state)
     for override_id in (*removed, *added):
         if draft.is_full:
             return False
         if override_id in added:
             _record_override(draft, record, override_id, world.overrides.get(override_id))
-            active_overrides.add(override_id)
-        elif override_id in active_overrides:
+            active_override_ids.add(override_id)
+        elif override_id in active_override_ids:
             text = record.with_reason(f"{record.who} removed the override")
             _end_override(draft, override_id, record.wall_time_s, text, "removed")
-            active_overrides.remove(override_id)
+            active_override_ids.remove(override_id)
     return True
 
 
-def record_overrides(draft: Draft, world: World, active_overrides: set[str]) -> None:
+def record_overrides(draft: TimelineUpdate, world: World, active_override_ids: set[str]) -> None:
     """Match the active overrides to the state, after every audit record that the state includes is recorded.
 
     The audit log lacks expiries, and has no record of its own for an override that a backup restored.
     """
-    for override_id in sorted({*active_overrides, *world.overrides}):
+    for override_id in sorted({*active_override_ids, *world.overrides}):
         override = world.overrides.get(override_id)
         if draft.is_full or override_id.startswith(DRILL_PREFIX):
             continue
         if override is None:
             _end_override(draft, override_id, draft.now_s, "The override no longer exists", "ended")
-            active_overrides.remove(override_id)
+            active_override_ids.remove(override_id)
         elif override.expires_at is not None and override.expires_at <= world.clock:
-            if override_id in active_overrides:
+            if override_id in active_override_ids:
                 at_s = draft.unix_time(override.expires_at)
                 _end_override(draft, override_id, at_s, "The override expired", "expired")
-                active_overrides.remove(override_id)
-        elif override_id not in active_overrides:
+                active_override_ids.remove(override_id)
+        elif override_id not in active_override_ids:
             at_s = draft.unix_time(override.created_at)
             record = AuditRecord(
                 sequence=0, action="", wall_time_s=at_s, who=override.owner, why=override.reason
             )
             _record_override(draft, record, override_id, override)
-            active_overrides.add(override_id)
+            active_override_ids.add(override_id)
 
 
 def record_rollouts(
-    draft: Draft, recorded_progress: Mapping[str, tuple[str, int]], world: World
+    draft: TimelineUpdate, recorded_progress: Mapping[str, tuple[str, int]], world: World
 ) -> dict[str, tuple[str, int]]:
     """Add the rollout steps after `recorded_progress`.
 
@@ -144,7 +149,7 @@ def record_rollouts(
     return recorded
 
 
-def _record_apply(draft: Draft, record: AuditRecord) -> None:
+def _record_apply(draft: TimelineUpdate, record: AuditRecord) -> None:
     count = max(record.resources, len(record.documents))
     resources = [name.partition("/") for name in record.documents]
     kinds = {kind for kind, _, _ in resources} if count == len(resources) else set()
@@ -165,15 +170,17 @@ def _record_apply(draft: Draft, record: AuditRecord) -> None:
     draft.save(event, record.wall_time_s, steps, summary)
 
 
-def _override_event(draft: Draft, override_id: str, at_s: float) -> tuple[StoredEvent, Action, str]:
+def _override_event(draft: TimelineUpdate, override_id: str, at_s: float) -> tuple[StoredEvent, Action, str]:
     """Return an override's event, action and cluster. A removed one has only `<action>-<cluster>-<hex>`."""
     action = next((action for action in Action if override_id.startswith(f"{action}-")), Action.DRAIN)
     cluster = override_id.removeprefix(f"{action}-").rpartition("-")[0]
-    clusters = (cluster,) if cluster and not names_address(cluster) else ()
+    clusters = (cluster,) if cluster and not is_address_or_host_name(cluster) else ()
     return draft.event(f"override {override_id}", EventKind.DRAIN, at_s, clusters), action, cluster
 
 
-def _record_override(draft: Draft, record: AuditRecord, override_id: str, override: Override | None) -> None:
+def _record_override(
+    draft: TimelineUpdate, record: AuditRecord, override_id: str, override: Override | None
+) -> None:
     event, action, cluster = _override_event(draft, override_id, record.wall_time_s)
     if event.steps:
         return
@@ -193,19 +200,21 @@ def _record_override(draft: Draft, record: AuditRecord, override_id: str, overri
     draft.save(event, record.wall_time_s, steps)
 
 
-def _end_override(draft: Draft, override_id: str, at_s: float, step_text: str, outcome: str) -> None:
+def _end_override(draft: TimelineUpdate, override_id: str, at_s: float, step_text: str, outcome: str) -> None:
     event, _, _ = _override_event(draft, override_id, at_s)
     subject = event.steps[0].text if event.steps else f"Override {override_id}"
     draft.save(event, max(at_s, event.updated_s), [step_text], f"{subject} ({outcome})")
 
 
-def _record_drill(draft: Draft, record: AuditRecord, drill: State) -> None:
-    event = draft.event(f"drill {drill.id}", EventKind.DRILL, record.wall_time_s, drill.clusters)
+def _record_drill(draft: TimelineUpdate, record: AuditRecord, drill_state: State) -> None:
+    event = draft.event(f"drill {drill_state.id}", EventKind.DRILL, record.wall_time_s, drill_state.clusters)
     text = _DRILL_SENTENCES[record.action].format(record=record)
-    summary = f'{drill.owner} started the drill "{drill.title}"'
+    summary = f'{drill_state.owner} started the drill "{drill_state.title}"'
     if record.action == "refuse-drill":
-        summary = f'The scheduled drill "{drill.title}" was rejected'
+        summary = f'The scheduled drill "{drill_state.title}" was rejected'
     elif record.outcome:
-        summary = f'The drill "{drill.title}" by {drill.owner} ended with the result {record.outcome}'
+        summary = (
+            f'The drill "{drill_state.title}" by {drill_state.owner} ended with the result {record.outcome}'
+        )
     is_automatic = record.action in ("drill-phase", "end-drill")
     draft.save(event, record.wall_time_s, [text if is_automatic else record.with_reason(text)], summary)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from gtm.control.timeline.events import Draft, beyond_limits
+from gtm.control.timeline.events import TimelineUpdate, event_ids_to_prune
 from gtm.control.timeline.health import record_changes, record_stages
 from gtm.control.timeline.operations import AuditRecord, record_audit, record_overrides, record_rollouts
 from gtm.control.timeline.storage import EVENTS, HEAD, Head, Snapshot, TimelineReader
@@ -17,7 +17,7 @@ from gtm.control.writes import audit_log, audit_store
 from gtm.drill.records import State, state_key
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.notify.conditions import Changes
+from gtm.notify.conditions import ConditionChanges
 from gtm.notify.records import decode, pack, unpack
 from gtm.store.protocol import Compare, Delete, Put, Store
 from gtm.store.ranges import read_entry
@@ -61,7 +61,7 @@ class TimelineRecorder:
         head = stored.head or Head(
             position=world.position,
             audit_sequence=max(0, last_sequence - _AUDIT_BACKFILL),
-            changes=pack(Changes(clock=world.clock)),
+            changes=pack(ConditionChanges(plan_time=world.clock)),
         )
         if head.audit_sequence > last_sequence:  # the audit log was deleted, and its numbers start again
             head = replace(head, audit_sequence=0)
@@ -105,20 +105,27 @@ def _same_sources(before: World, after: World) -> bool:
 
 
 def _operations(
-    stored: Snapshot, head: Head, audited: Sequence[_Audited], world: World, plan: RoutingPlan, now_s: float
+    stored_timeline: Snapshot,
+    head: Head,
+    audit_entries: Sequence[_Audited],
+    world: World,
+    plan: RoutingPlan,
+    now_s: float,
 ) -> list[Put | Delete]:
     """Return the next transaction, which is empty if nothing is new. Pure."""
-    draft = Draft(stored.events, now_s, world.clock)
-    changes = record_changes(draft, unpack(head.changes), world, plan, backfill=stored.head is None)
+    draft = TimelineUpdate(stored_timeline.events_by_id, now_s, world.clock)
+    changes = record_changes(
+        draft, unpack(head.changes), world, plan, is_backfill=stored_timeline.head is None
+    )
     stages = record_stages(draft, head.stages, world)
     rollouts = record_rollouts(draft, head.rollouts, world)
     sequence = head.audit_sequence
     overrides = set(head.overrides)
-    for number, record, drill in audited:
+    for number, record, drill in audit_entries:
         if draft.is_full or (record and not record_audit(draft, record, world, drill, overrides)):
             break
         sequence = number
-    if not audited:
+    if not audit_entries:
         record_overrides(draft, world, overrides)
     head = replace(
         head,
@@ -128,14 +135,16 @@ def _operations(
         overrides=tuple(sorted(overrides)),
         rollouts=rollouts,
     )
-    if head == stored.head and not draft.changed:
+    if head == stored_timeline.head and not draft.changed:
         return []
     values = {name: msgspec.json.encode(draft.events[name]) for name in draft.changed & draft.events.keys()}
-    sizes = {name: size for name, size in stored.bytes_by_event_id.items() if name not in draft.changed}
+    sizes = {
+        name: size for name, size in stored_timeline.bytes_by_event_id.items() if name not in draft.changed
+    }
     sizes |= {name: len(value) for name, value in values.items()}
     deleted = {
         *(draft.changed - values.keys()),
-        *beyond_limits(draft.events, sizes, now_s)[:_DELETES_PER_WRITE],
+        *event_ids_to_prune(draft.events, sizes, now_s)[:_DELETES_PER_WRITE],
     }
     return [
         *(Put(EVENTS + name, value) for name, value in values.items() if name not in deleted),

@@ -41,7 +41,7 @@ class Snapshot:
 
     head: Head | None
     head_revision: int
-    events: Mapping[str, StoredEvent]
+    events_by_id: Mapping[str, StoredEvent]
     bytes_by_event_id: Mapping[str, int]
 
 
@@ -56,7 +56,9 @@ class TimelineReader:
     async def read(self) -> Snapshot:
         """Return the current timeline, without the unreadable records. Raises StoreUnavailable."""
         listing = await self._store.list(keys.TIMELINE, keys_only=True)
-        cached = self._entries if listing.cluster_id == self._cluster_id and not listing.regressed else {}
+        cached = (
+            self._entries if listing.cluster_id == self._cluster_id and not listing.history_regressed else {}
+        )
         revisions = {entry.key: entry.mod_revision for entry in listing.entries}
         entries = {key: entry for key, entry in cached.items() if revisions.get(key) == entry.mod_revision}
         async for _, chunk in read_values(self._store, listing.entries, set(entries)):

@@ -144,7 +144,10 @@ def _state_of(status: TargetStatus) -> CheckState:
 
 
 def _gateway_statuses(
-    cluster: str, verdict: ClusterVerdict, vantages: Mapping[str, Vantage], voting_witnesses: frozenset[str]
+    cluster: str,
+    verdict: ClusterVerdict,
+    vantage_by_witness: Mapping[str, Vantage],
+    voting_witnesses: frozenset[str],
 ) -> Iterator[TargetStatus]:
     for listener, in_rotation in (
         (Side.INGRESS, verdict.ingress_gateways),
@@ -160,7 +163,7 @@ def _gateway_statuses(
                     counts=witness in voting_witnesses,
                     reason="" if up else "unreachable",
                 )
-                for witness, vantage in vantages.items()
+                for witness, vantage in vantage_by_witness.items()
                 if (up := getattr(vantage.gateways.get(gateway.name), listener.value, None)) is not None
             )
             yield TargetStatus(

@@ -105,7 +105,7 @@ class IncidentTracker:
         manager = self._manager
         forecaster = forecaster_of(self._manager)
         return ProcessFacts(
-            name=manager.name,
+            process_name=manager.name,
             now_s=float(round(time.time())),
             state_age_s=round(manager.state_age_s()),
             is_etcd_connected=manager.connected,

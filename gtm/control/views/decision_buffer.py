@@ -58,20 +58,20 @@ class DecisionBuffer:
         number = int(digits[:18])
         return number if self._first - 1 <= number <= self._count else None
 
-    def after(self, number: int) -> list[Entry] | None:
-        """Return the entries after `number`, oldest first, or None if some have left the buffer."""
-        if number < self._first - 1:
+    def after(self, entry_number: int) -> list[Entry] | None:
+        """Return the entries after `entry_number`, oldest first, or None if some have left the buffer."""
+        if entry_number < self._first - 1:
             return None
-        return list(self._entries)[number - self._first + 1 :]
+        return list(self._entries)[entry_number - self._first + 1 :]
 
     def latest(self) -> list[Entry]:
         """Return all entries, newest first."""
         return list(reversed(self._entries))
 
-    def subscribe(self, changed: asyncio.Event) -> Callable[[], None]:
-        """Set `changed` whenever entries are added. Return a function that unsubscribes."""
-        self._readers.add(changed)
-        return lambda: self._readers.discard(changed)
+    def subscribe(self, change_event: asyncio.Event) -> Callable[[], None]:
+        """Set `change_event` whenever entries are added. Return a function that unsubscribes."""
+        self._readers.add(change_event)
+        return lambda: self._readers.discard(change_event)
 
     async def run(self, _application: object) -> AsyncIterator[None]:
         """Record decisions while the application runs (an aiohttp cleanup context)."""

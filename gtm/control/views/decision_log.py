@@ -59,13 +59,13 @@ def decisions_between(before: tuple[World, RoutingPlan], after: tuple[World, Rou
     new_world, new = after
     decisions = list(_override_decisions(old_world.overrides, new_world.overrides))
     for name in sorted(changed_keys(new.clusters, old.clusters)):
-        decisions += _liveness(name, old.clusters.get(name), new.clusters.get(name))
+        decisions += _liveness_decisions(name, old.clusters.get(name), new.clusters.get(name))
     shares: list[Decision] = []
     for name in sorted(changed_keys(new.services, old.services)):
         old_service = old.services.get(name)
         new_service = new.services.get(name)
-        decisions += _health(name, old_service, new_service)
-        shares += _shares(name, old_service, new_service)
+        decisions += _health_decisions(name, old_service, new_service)
+        shares += _share_decisions(name, old_service, new_service)
     return decisions + shares
 
 
@@ -82,7 +82,9 @@ def _override_decisions(old: Mapping[str, Override], new: Mapping[str, Override]
         )
 
 
-def _liveness(cluster: str, old: ClusterVerdict | None, new: ClusterVerdict | None) -> Iterator[Decision]:
+def _liveness_decisions(
+    cluster: str, old: ClusterVerdict | None, new: ClusterVerdict | None
+) -> Iterator[Decision]:
     old_text, new_text = _liveness_text(old), _liveness_text(new)
     if old_text != new_text:
         before: dict[str, int | str] = {cluster: old_text} if old_text else {}
@@ -99,8 +101,8 @@ def _liveness_text(verdict: ClusterVerdict | None) -> str:
     return ", ".join([verdict.liveness.value, *unreachable, *links])
 
 
-def _health(service: str, old: ServicePlan | None, new: ServicePlan | None) -> Iterator[Decision]:
-    old_counts, new_counts = _counts(old), _counts(new)
+def _health_decisions(service: str, old: ServicePlan | None, new: ServicePlan | None) -> Iterator[Decision]:
+    old_counts, new_counts = _health_by_cluster(old), _health_by_cluster(new)
     changed = sorted(
         name for name in old_counts.keys() | new_counts.keys() if old_counts.get(name) != new_counts.get(name)
     )
@@ -113,12 +115,12 @@ def _health(service: str, old: ServicePlan | None, new: ServicePlan | None) -> I
         )
 
 
-def _counts(plan: ServicePlan | None) -> dict[str, int | str]:
+def _health_by_cluster(plan: ServicePlan | None) -> dict[str, int | str]:
     clusters = plan.clusters if plan else {}
     return {name: f"{cluster.healthy} of {cluster.total} healthy" for name, cluster in clusters.items()}
 
 
-def _shares(service: str, old: ServicePlan | None, new: ServicePlan | None) -> list[Decision]:
+def _share_decisions(service: str, old: ServicePlan | None, new: ServicePlan | None) -> list[Decision]:
     """Return one entry for all sources that change in the same way, so that one failure is one line."""
     if old and new and old.routes == new.routes:
         return []
@@ -147,15 +149,15 @@ def _targets(route: Route | None) -> dict[str, int | str]:
 
 
 def _change_reason(
-    before: Mapping[str, int | str], after: Mapping[str, int | str], route: Route | None
+    old_shares: Mapping[str, int | str], new_shares: Mapping[str, int | str], route: Route | None
 ) -> str:
     """Return the reasons of the clusters whose share changed, largest loss first."""
     if route is None:
         return "the source was removed"
     entries: tuple[Exclusion | Fallback | Target, ...] = (*route.excluded, *route.fallbacks, *route.targets)
     by_cluster = {entry.cluster: entry for entry in entries}
-    changed = [name for name in by_cluster if before.get(name) != after.get(name)]
-    changed.sort(key=lambda name: int(after.get(name, 0)) - int(before.get(name, 0)))
+    changed = [name for name in by_cluster if old_shares.get(name) != new_shares.get(name)]
+    changed.sort(key=lambda name: int(new_shares.get(name, 0)) - int(old_shares.get(name, 0)))
     reasons = [str(by_cluster[name].because) for name in changed]
     if route.outcome:
         reasons.append(str(route.outcome))

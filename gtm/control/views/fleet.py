@@ -39,7 +39,7 @@ AGENT_RECONNECT_S = 3.0
 """The time that an agent may take to move to another manager, as it does when its connection ages out."""
 
 
-def plain(value: object) -> Any:
+def to_json_value(value: object) -> Any:
     """Convert a record to JSON-compatible values."""
     return msgspec.to_builtins(value, str_keys=True)
 
@@ -57,7 +57,7 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[View]:
                 targets.setdefault(name, []).append(service_cluster)
     rows = []
     declared = world.clusters()
-    services_out = _services_out(world, plan)
+    services_out = _services_out_of_rotation(world, plan)
     for name, view in view_fleet(world).items():
         verdict = plan.clusters.get(name)
         liveness = verdict.liveness if verdict else None
@@ -90,7 +90,7 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[View]:
     return rows
 
 
-def _services_out(world: World, plan: RoutingPlan) -> dict[str, list[str]]:
+def _services_out_of_rotation(world: World, plan: RoutingPlan) -> dict[str, list[str]]:
     """Return, by cluster, the services for which it is recorded as out of rotation for any callers."""
     by_cluster: dict[str, list[str]] = {}
     for key, ledger in sorted(world.service_ledgers.items()):
@@ -204,22 +204,22 @@ def share_views(world: World, plan: RoutingPlan) -> list[View]:
 def _cluster_shares(
     service: ServicePlan,
     shares: Mapping[str, float],
-    unweighted: Mapping[str, float],
-    reports: Mapping[str, ServiceReport],
+    unweighted_shares: Mapping[str, float],
+    report_by_cluster: Mapping[str, ServiceReport],
 ) -> View:
     reasons: dict[str, str] = {}
     for route in service.routes:
         for target in route.targets:
             reasons.setdefault(target.cluster, str(target.because))
     empty_report = ServiceReport()
-    counts: dict[str, ServiceCluster | ServiceReport] = {**service.clusters, **reports}
+    counts: dict[str, ServiceCluster | ServiceReport] = {**service.clusters, **report_by_cluster}
     return {
         cluster: {
             "share": round(shares.get(cluster, 0.0), 4),
             "reason": reasons.get(cluster, "no share"),
             "healthy": counts.get(cluster, empty_report).healthy,
             "total": counts.get(cluster, empty_report).total,
-            "unweighted_share": round(unweighted.get(cluster, 0.0), 4),
+            "unweighted_share": round(unweighted_shares.get(cluster, 0.0), 4),
         }
         for cluster in sorted(reasons.keys() | counts.keys())
     }
@@ -235,10 +235,10 @@ def service_view(world: World, service: ServiceKey, plan: ServicePlan) -> View:
     """Return one service in detail: each cluster's report and failback state, and the plan."""
     return {
         "service": str(service),
-        "reports": plain(dict(sorted(world.services.get(service, Map()).items()))),
+        "reports": to_json_value(dict(sorted(world.services.get(service, Map()).items()))),
         "standing": _failback_rows(world.service_ledgers.get(service, ServiceLedger()), world.clock),
-        "plan": plain(plan),
-        "targets": plain(_target_rows(world, service)),
+        "plan": to_json_value(plan),
+        "targets": to_json_value(_target_rows(world, service)),
     }
 
 
@@ -279,7 +279,7 @@ def override_views(world: World) -> list[View]:
     return [
         {
             "id": override_id,
-            **plain(override),
+            **to_json_value(override),
             "remaining_s": None
             if override.expires_at is None
             else max(0.0, override.expires_at - world.clock),
@@ -321,7 +321,7 @@ def gateway_views(
             "applied": status.applied_digest,
             "wanted": status.wanted_digest,
             "assignment": assignment_digests.get(cluster, ""),
-            "remaining": {listener: plain(traffic) for listener, traffic in status.remaining.items()},
+            "remaining": {listener: to_json_value(traffic) for listener, traffic in status.remaining.items()},
             "nacks": [
                 {
                     "type": nack.type_url.rpartition(".")[2],
@@ -363,8 +363,8 @@ def _gateway_state(
 
 
 def alarms(
-    world: World, plan: RoutingPlan, now_s: float, *, etcd_connected: bool, ready: bool = True
+    world: World, plan: RoutingPlan, now_s: float, *, etcd_connected: bool, has_loaded_state: bool = True
 ) -> list[str]:
     """Return one line for each incident that the state shows. `now_s` is this process's Unix time."""
-    facts = ProcessFacts(now_s=now_s, is_etcd_connected=etcd_connected, has_loaded_state=ready)
+    facts = ProcessFacts(now_s=now_s, is_etcd_connected=etcd_connected, has_loaded_state=has_loaded_state)
     return [alert_text(incident) for incident in compute_incidents(world, plan, facts)]

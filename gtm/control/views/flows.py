@@ -53,10 +53,10 @@ def flows(world: World, plan: RoutingPlan, service: str = "") -> list[Flow]:
             source_routes[source] += 1
             for target in route.targets:
                 flow = planned[source, target.cluster]
-                flow.services += 1
-                flow.weight += target.weight
-                flow.rate += rates.get(source, 0.0) * target.weight / 100
-                flow.current_rate += current_rates.get(source, 0.0) * target.weight / 100
+                flow.service_count += 1
+                flow.weight_sum += target.weight
+                flow.requests_per_s += rates.get(source, 0.0) * target.weight / 100
+                flow.current_requests_per_s += current_rates.get(source, 0.0) * target.weight / 100
     arrivals = _arrivals_by_source(demand, set(names), silent)
     has_demand = any(source_rates.values())
     pairs = {(source, cluster) for source, percentages in arrivals.items() for cluster in percentages}
@@ -65,17 +65,21 @@ def flows(world: World, plan: RoutingPlan, service: str = "") -> list[Flow]:
         flow = planned[source, cluster]
         source_rate = source_rates[source]
         # A source that sends no traffic weights all services equally.
-        share = 100 * flow.rate / source_rate if source_rate else flow.weight / max(1, source_routes[source])
+        share = (
+            100 * flow.requests_per_s / source_rate
+            if source_rate
+            else flow.weight_sum / max(1, source_routes[source])
+        )
         measured = figures.arrival_percentage(arrivals.get(source, {}), cluster, silent)
         rows.append(
             Flow(
                 source=source,
                 cluster=cluster,
                 share=round(share, 1),
-                requests_per_s=round(flow.current_rate, 3) if has_demand else None,
-                stale_requests_per_s=round(flow.rate - flow.current_rate, 3),
+                requests_per_s=round(flow.current_requests_per_s, 3) if has_demand else None,
+                stale_requests_per_s=round(flow.requests_per_s - flow.current_requests_per_s, 3),
                 measured=None if measured is None else round(measured, 1),
-                services=flow.services,
+                services=flow.service_count,
             )
         )
     return rows
@@ -84,18 +88,20 @@ def flows(world: World, plan: RoutingPlan, service: str = "") -> list[Flow]:
 class _PlannedFlow(msgspec.Struct):
     """Sums over the services that route one source to one cluster."""
 
-    services: int = 0
-    weight: int = 0
-    rate: float = 0.0
-    current_rate: float = 0.0
+    service_count: int = 0
+    weight_sum: int = 0
+    requests_per_s: float = 0.0
+    current_requests_per_s: float = 0.0
 
 
 def _arrivals_by_source(
-    demand: Demand, services: set[str], silent: figures.SilentClusters
+    demand: Demand, services: set[str], silent_clusters: figures.SilentClusters
 ) -> dict[str, dict[str, float]]:
     """Return each client locality's percentages by the cluster whose public listener received them."""
     by_source = defaultdict[str, list[dict[str, float]]](list)
-    for (service, source), rates in figures.client_arrivals(demand, silent).items():
+    for (service, source), rates in figures.client_arrivals(demand, silent_clusters).items():
         if service in services:
             by_source[source].append(rates)
-    return {source: figures.arrival_percentages(rates, silent) for source, rates in by_source.items()}
+    return {
+        source: figures.arrival_percentages(rates, silent_clusters) for source, rates in by_source.items()
+    }

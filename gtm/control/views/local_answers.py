@@ -30,7 +30,7 @@ def local_answer_alerts(manager: Manager, service: str = "") -> list[str]:
     `service` limits them to one service, as `namespace/name`.
     """
     own = local_answers_of(manager)
-    facts = ProcessFacts(name=manager.name, is_etcd_connected=manager.connected, local_answers=own)
+    facts = ProcessFacts(process_name=manager.name, is_etcd_connected=manager.connected, local_answers=own)
     alerts = []
     for node, (answers, count) in local_answers_by_node(manager.world, facts).items():
         shown = [answer for answer in answers if service in ("", answer.service)]

@@ -175,10 +175,10 @@ def run_row(
     )
 
 
-def _wave_weight(record: RolloutRecord, index: int) -> int:
-    if not record.active or index == record.wave:
+def _wave_weight(record: RolloutRecord, wave_index: int) -> int:
+    if not record.active or wave_index == record.wave:
         return record.weight
-    return 100 if index < record.wave else 0
+    return 100 if wave_index < record.wave else 0
 
 
 def _version(name: str, sample: RequestSample, limits: RolloutLimits) -> VersionRow:

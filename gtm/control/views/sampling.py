@@ -26,17 +26,17 @@ def is_small_state(world: World) -> bool:
 
 @asynccontextmanager
 async def sampling(
-    manager: Manager, take_sample: Callable[[], Awaitable[None]], every_s: float
+    manager: Manager, take_sample: Callable[[], Awaitable[None]], interval_s: float
 ) -> AsyncIterator[None]:
-    """Call `take_sample` every `every_s` seconds while the manager has a state, until the block ends."""
-    task = asyncio.create_task(_sample(manager, take_sample, every_s), name="history")
+    """Call `take_sample` every `interval_s` seconds while the manager has a state, until the block ends."""
+    task = asyncio.create_task(_sample(manager, take_sample, interval_s), name="history")
     try:
         yield
     finally:
         await cancel_and_wait(task)
 
 
-async def _sample(manager: Manager, take_sample: Callable[[], Awaitable[None]], every_s: float) -> None:
+async def _sample(manager: Manager, take_sample: Callable[[], Awaitable[None]], interval_s: float) -> None:
     while True:
         if not manager.ready:
             await asyncio.sleep(1.0)
@@ -47,5 +47,5 @@ async def _sample(manager: Manager, take_sample: Callable[[], Awaitable[None]], 
         except Exception:  # a gap in a chart must not stop the manager
             _log.exception("history_sample_failed")
         await asyncio.sleep(
-            max(until_tick_s(every_s), min(MAX_PAUSE_S, PAUSE_FACTOR * (time.monotonic() - started_s)))
+            max(until_tick_s(interval_s), min(MAX_PAUSE_S, PAUSE_FACTOR * (time.monotonic() - started_s)))
         )

@@ -41,7 +41,7 @@ class ExportsServices(Protocol):
         ...
 
 
-class _Rendered(NamedTuple):
+class _RenderedMetrics(NamedTuple):
     inputs: tuple[object, ...]
     text_by_metric: Mapping[str, str]
 
@@ -54,7 +54,7 @@ class ServiceMetrics:
         self._lock = asyncio.Lock()
         self._demand: Demand = {}
         self._shared: object = None
-        self._services: dict[str, _Rendered] = {}
+        self._services: dict[str, _RenderedMetrics] = {}
         self.render_count = 0
 
     async def text(self, world: World, plan: RoutingPlan) -> bytes:
@@ -80,7 +80,7 @@ class ServiceMetrics:
                 for family, labels, value in _samples(world, key, service, demand, silent, max_clusters):
                     # Resource names contain nothing that a label value must escape.
                     lines[family.name] += f'{family.name}{{{labels}service="{name}"}} {value:.6g}\n'
-                rendered = _Rendered(inputs, lines)
+                rendered = _RenderedMetrics(inputs, lines)
                 self.render_count += 1
             services[name] = rendered
         self._demand, self._shared, self._services = demand, shared, services
@@ -96,18 +96,18 @@ def _samples(
     key: ServiceKey,
     service: ServicePlan,
     demand: Demand,
-    silent: figures.SilentClusters,
+    silent_clusters: figures.SilentClusters,
     max_clusters: int,
 ) -> Iterator[tuple[GaugeMetricFamily, str, float]]:
     """Yield one service's samples. A value that is unknown has no sample."""
-    signals = figures.current_signals(world, key, silent)
+    signals = figures.current_signals(world, key, silent_clusters)
     clusters = service.clusters
-    if rates := offered_load(figures.current_demand(demand, silent), str(key)):
+    if rates := offered_load(figures.current_demand(demand, silent_clusters), str(key)):
         yield _DEMAND, "", sum(rates.values())
     if attempts := sum(signal.requests_per_second for signal in signals.values()):
         yield _ERRORS, "", sum(signal.errors / signal.window_s for signal in signals.values()) / attempts
-    healthy, endpoints = figures.endpoint_counts(service, silent)
-    if endpoints or not any(map(silent.includes, clusters)):
+    healthy, endpoints = figures.endpoint_counts(service, silent_clusters)
+    if endpoints or not any(map(silent_clusters.includes, clusters)):
         yield _HEALTHY, "", healthy / max(1, endpoints)
     ledger = world.service_ledgers.get(key)
     out = {path.partition("/")[0] for path in (ledger.out if ledger else ())} & clusters.keys()
@@ -117,13 +117,13 @@ def _samples(
     yield _CLUSTERS, 'state="ok",', len(clusters.keys() - out - impaired)
     yield _CLUSTERS, 'state="impaired",', len(impaired)
     yield _CLUSTERS, 'state="out",', len(out)
-    rates = offered_load(figures.demand_in_effect(demand, silent), str(key))
-    shares = figures.planned_shares(service, rates, silent)
+    rates = offered_load(figures.demand_in_effect(demand, silent_clusters), str(key))
+    shares = figures.planned_shares(service, rates, silent_clusters)
     ranked = sorted(clusters, key=lambda name: (name not in impaired, name not in out, -shares[name], name))
     for name in ranked[:max_clusters]:
         label = f'cluster="{name}",'
         yield _SHARE, label, shares[name]
-        if not silent.includes(name):
+        if not silent_clusters.includes(name):
             yield _CLUSTER_HEALTHY, label, clusters[name].healthy / max(1, clusters[name].total)
         if name in signals:
             yield _CLUSTER_ERRORS, label, signals[name].error_ratio

@@ -63,7 +63,7 @@ class Samples:
         slot = self._count % MAX_SAMPLES
         for ring in self._rings.values():
             ring[slot] = 0
-        for key, percent in _planned(plan):
+        for key, percent in _planned_percents(plan):
             self._put(key, slot, percent)
         silent = figures.SilentClusters.of(plan)
         arrivals = {
@@ -86,7 +86,7 @@ class Samples:
         for key in idle:
             del self._rings[key]
 
-    def of(self, service: str, source: str = "") -> Past:
+    def of(self, service: str, traffic_source: str = "") -> Past:
         """Return the history of one service, optionally for one source only."""
         begin = self._count - len(self._times)
         slots = [number % MAX_SAMPLES for number in range(begin, self._count)]
@@ -96,22 +96,22 @@ class Samples:
                 Series(
                     source=key[1],
                     cluster=key[2],
-                    planned=[_known(ring[slot]) for slot in slots],
-                    measured=[_known(ring[MAX_SAMPLES + slot]) for slot in slots],
+                    planned=[_percent_or_none(ring[slot]) for slot in slots],
+                    measured=[_percent_or_none(ring[MAX_SAMPLES + slot]) for slot in slots],
                 )
                 for key, ring in sorted(self._rings.items())
-                if key[0] == service and source in ("", key[1])
+                if key[0] == service and traffic_source in ("", key[1])
             ],
         )
 
-    def _put(self, key: _Key, offset: int, percent: int) -> None:
+    def _put(self, key: _Key, ring_offset: int, percent: int) -> None:
         ring = self._rings.get(key)
         if ring is None:
             if len(self._rings) >= self._max_series:
                 return
             # Before this sample, the key had no planned share and no measurement.
             ring = self._rings[key] = bytearray(MAX_SAMPLES) + bytearray([UNKNOWN]) * MAX_SAMPLES
-        ring[offset] = percent
+        ring[ring_offset] = percent
 
 
 class ShareHistory:
@@ -122,8 +122,8 @@ class ShareHistory:
         self._samples = Samples()
         self._demand: Demand = {}
 
-    def of(self, service: str, source: str = "") -> Past:
-        return self._samples.of(service, source)
+    def of(self, service: str, traffic_source: str = "") -> Past:
+        return self._samples.of(service, traffic_source)
 
     async def run(self, _application: object) -> AsyncIterator[None]:
         """Take samples while the application runs (an aiohttp cleanup context)."""
@@ -138,7 +138,7 @@ class ShareHistory:
         self._samples.add(time.time(), plan, self._demand)
 
 
-def _planned(plan: RoutingPlan) -> Iterator[tuple[_Key, int]]:
+def _planned_percents(plan: RoutingPlan) -> Iterator[tuple[_Key, int]]:
     for kind in (SourceKind.CLIENTS, SourceKind.CLUSTER):
         for service, service_plan in plan.services.items():
             for route in service_plan.routes:
@@ -147,9 +147,9 @@ def _planned(plan: RoutingPlan) -> Iterator[tuple[_Key, int]]:
                         yield (service, str(route.source), target.cluster), target.weight
 
 
-def _known(percent: int) -> int | None:
+def _percent_or_none(percent: int) -> int | None:
     return None if percent == UNKNOWN else percent
 
 
-def _is_idle(measured: bytearray) -> bool:
-    return all(percent in (0, UNKNOWN) for percent in measured)
+def _is_idle(measured_percents: bytearray) -> bool:
+    return all(percent in (0, UNKNOWN) for percent in measured_percents)

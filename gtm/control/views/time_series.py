@@ -38,27 +38,27 @@ class TimeSeries(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SeriesStore:
-    """Groups of named series that have the same `metrics`. Reads keep the spikes of the peak metrics."""
+    """Groups of named series that have the same `metric_names`. Reads keep the spikes of the peak metrics."""
 
     def __init__(
-        self, metrics: Sequence[str], *, peak_metrics: Collection[str] = (), max_points: int = MAX_POINTS
+        self, metric_names: Sequence[str], *, peak_metrics: Collection[str] = (), max_points: int = MAX_POINTS
     ) -> None:
-        self._metrics = metrics
+        self._metrics = metric_names
         self._peaks = peak_metrics
         self._max_points = max_points
-        self._point = struct.Struct(f"<d{len(metrics)}f")
+        self._point = struct.Struct(f"<d{len(metric_names)}f")
         self._groups: dict[str, dict[str, bytearray]] = {}
         self._no_data = self._pack(0.0, ())[8:]
         self._since = self._latest = -math.inf
         self._series_count = 0
         self.point_count = 0
 
-    def record(self, at_s: float, group: str, values_by_series: Mapping[str, Values]) -> None:
+    def record(self, at_s: float, series_group: str, values_by_series: Mapping[str, Values]) -> None:
         """Set the current values of a group. Its other series have no data from now on."""
         self._latest = at_s = max(at_s, self._latest)  # the wall clock can be set back
         if self._since == -math.inf:
             self._since = at_s
-        group_series = self._groups.get(group, {})
+        group_series = self._groups.get(series_group, {})
         for name in group_series.keys() | values_by_series.keys():
             point = self._pack(at_s, values_by_series.get(name, ()))
             if (
@@ -67,7 +67,7 @@ class SeriesStore:
                 and self._series_count < self._max_points // 2
             ):
                 group_series[name] = bytearray()
-                self._groups[group] = group_series
+                self._groups[series_group] = group_series
                 self._series_count += 1
             if name in group_series and not group_series[name].endswith(point[8:]):
                 group_series[name] += point
@@ -78,20 +78,22 @@ class SeriesStore:
             while self.point_count > 0.9 * self._max_points:
                 self._drop_before(min(at_s, self._since + max(1.0, (at_s - self._since) / 4)))
 
-    def names(self, group: str) -> list[str]:
+    def names(self, series_group: str) -> list[str]:
         """Return the names of a group's series, sorted."""
-        return sorted(self._groups.get(group, ()))
+        return sorted(self._groups.get(series_group, ()))
 
-    def read(self, group: str, names: Iterable[str], now_s: float, range_s: float) -> TimeSeries:
+    def read(
+        self, series_group: str, series_names: Iterable[str], now_s: float, range_s: float
+    ) -> TimeSeries:
         """Return the last `range_s` seconds. Steps are aligned, so that a chart is steady between reads."""
         now_s = max(now_s, self._latest)
         step = range_s / STEPS
         last = math.ceil(now_s / step)
         times = [*(number * step for number in range(last - STEPS, last)), now_s]
-        group_series = self._groups.get(group, {})
+        group_series = self._groups.get(series_group, {})
         resampled = [
             NamedSeries(name=name, values=self._resample(group_series[name], times, step))
-            for name in names
+            for name in series_names
             if name in group_series
         ]
         return TimeSeries(at_s=times, series=[series for series in resampled if _has_data(series)])
@@ -101,15 +103,17 @@ class SeriesStore:
         return self._point.pack(at_s, *numbers, *[math.nan] * (len(self._metrics) - len(values)))
 
     def _resample(
-        self, packed_points: bytearray, times: Sequence[float], step_s: float
+        self, packed_points: bytearray, sample_times_s: Sequence[float], step_s: float
     ) -> dict[str, list[float | None]]:
         """Return each metric's value at each time, or for a peak metric its maximum since the time before."""
         points = list(
-            self._point.iter_unpack(packed_points[self._offset_at(packed_points, times[0] - step_s) :])
+            self._point.iter_unpack(
+                packed_points[self._offset_at(packed_points, sample_times_s[0] - step_s) :]
+            )
         )
         values: dict[str, list[float | None]] = {metric: [] for metric in self._metrics}
         end = 0
-        for at_s in times:
+        for at_s in sample_times_s:
             begin = end
             while end < len(points) and points[end][0] <= at_s:
                 end += 1

@@ -195,20 +195,20 @@ class TrafficTable:
             key=lambda row: (order.index(row.health), -(row.requests_per_s or 0), row.service),
         )
 
-    def service(self, name: str, now_s: float, range_s: float) -> ServiceTraffic | None:
+    def service(self, service_name: str, now_s: float, range_s: float) -> ServiceTraffic | None:
         """Return one service with its history, or None if it does not exist."""
-        if name not in self._summaries:
+        if service_name not in self._summaries:
             return None
-        summary = self._summaries[name]
-        rows = sorted(self._clusters(name), key=lambda row: _urgency(row, summary.affected))
-        names = [*dict.fromkeys([*(row.cluster for row in rows), *self._history.names(name)])]
-        history = self._history.read(name, sorted(names[:CHARTED_CLUSTERS]), now_s, range_s)
+        summary = self._summaries[service_name]
+        rows = sorted(self._clusters(service_name), key=lambda row: _urgency(row, summary.affected))
+        names = [*dict.fromkeys([*(row.cluster for row in rows), *self._history.names(service_name)])]
+        history = self._history.read(service_name, sorted(names[:CHARTED_CLUSTERS]), now_s, range_s)
         return ServiceTraffic(
             summary=summary,
             clusters=rows,
             history=history,
-            responses=self._responses.read(name, self._responses.names(name), now_s, range_s),
-            subsets=self._subsets(name, summary.requests_per_s),
+            responses=self._responses.read(service_name, self._responses.names(service_name), now_s, range_s),
+            subsets=self._subsets(service_name, summary.requests_per_s),
         )
 
     def graph(self, search: str = "") -> ServiceGraph:
@@ -250,9 +250,9 @@ class TrafficTable:
         # A STALE cluster still gets traffic, so a silent agent does not make a service down.
         is_up = any(counts.healthy for cluster, counts in plan.clusters.items() if cluster not in silent.lost)
         causes: dict[Health, list[str]] = {
-            "impaired": _impaired(plan, ImpairmentState.IMPAIRED),
+            "impaired": _impaired_clusters(plan, ImpairmentState.IMPAIRED),
             "failing": [cluster for cluster, signal in signals.items() if _is_failing(signal)],
-            "recovering": _impaired(plan, ImpairmentState.RECOVERING),
+            "recovering": _impaired_clusters(plan, ImpairmentState.RECOVERING),
             "degraded": sorted(
                 cluster
                 for cluster, counts in plan.clusters.items()
@@ -278,7 +278,7 @@ class TrafficTable:
         planned = figures.planned_shares(
             plan, offered_load(self._demand_in_effect, service_name), self._silent
         )
-        impaired = _impaired(plan, ImpairmentState.IMPAIRED, ImpairmentState.RECOVERING)
+        impaired = _impaired_clusters(plan, ImpairmentState.IMPAIRED, ImpairmentState.RECOVERING)
         total_rate = sum(signal.requests_per_second for signal in signals.values())
         rows = []
         for cluster in sorted(plan.clusters.keys() | signals.keys()):
@@ -362,7 +362,7 @@ def _merged_latency(signals: Collection[Signal]) -> tuple[int, ...]:
     )
 
 
-def _impaired(plan: ServicePlan, *states: ImpairmentState) -> list[str]:
+def _impaired_clusters(plan: ServicePlan, *states: ImpairmentState) -> list[str]:
     return sorted(
         cluster for cluster, impairment in (plan.impaired or {}).items() if impairment.state in states
     )

@@ -48,10 +48,10 @@ class Link:
     digest: str
 
 
-def read_head(value: bytes, mod_revision: int) -> Head:
+def read_head(stored_head: bytes, mod_revision: int) -> Head:
     """Decode the stored head. Raises ValueError if it is unreadable."""
     try:
-        sequence, digest = msgspec.json.decode(value, type=tuple[int, str])
+        sequence, digest = msgspec.json.decode(stored_head, type=tuple[int, str])
     except msgspec.DecodeError as error:
         raise ValueError(f"{HEAD}: {error}") from error
     return Head(sequence, digest, mod_revision)
@@ -68,15 +68,15 @@ def is_behind(head: Head, last_key: str) -> bool:
     return last_key > key_of(head.sequence)
 
 
-def next_records(head: Head, body: Mapping[str, object]) -> list[Put]:
+def next_records(head: Head, record_fields: Mapping[str, object]) -> list[Put]:
     """Return the puts that append one record after `head`."""
     sequence = head.sequence + 1
-    value = msgspec.json.encode({"sequence": sequence, "previous": head.digest, **body})
+    value = msgspec.json.encode({"sequence": sequence, "previous": head.digest, **record_fields})
     chain = msgspec.json.encode((sequence, _digest(value)))
     return [Put(key_of(sequence), value), Put(HEAD, chain)]
 
 
-def pack(previous_values: Mapping[str, bytes | None]) -> str:
+def pack_previous_values(previous_values: Mapping[str, bytes | None]) -> str:
     """Encode the previous values by key (None if absent). Return "" if the result is too large to keep.
 
     They are compressed so that a large resource and its previous value fit into one transaction.
@@ -86,11 +86,11 @@ def pack(previous_values: Mapping[str, bytes | None]) -> str:
     return packed if len(packed) <= MAX_PREVIOUS_BYTES else ""
 
 
-def unpack(packed: str) -> dict[str, bytes | None]:
-    """Decode the output of `pack`. Raises ValueError for anything else."""
+def unpack_previous_values(packed_values: str) -> dict[str, bytes | None]:
+    """Decode the output of `pack_previous_values`. Raises ValueError for anything else."""
     try:
         plain = msgspec.json.decode(
-            zlib.decompress(base64.b64decode(packed, validate=True)), type=dict[str, msgspec.Raw]
+            zlib.decompress(base64.b64decode(packed_values, validate=True)), type=dict[str, msgspec.Raw]
         )
     except (ValueError, zlib.error, msgspec.DecodeError) as error:
         raise ValueError(f"the previous values can't be read: {error}") from error
@@ -104,10 +104,10 @@ def check_chain(records: Sequence[tuple[str, bytes]]) -> list[str]:
     return check_links({key: link_of(value) for key, value in stored.items()}, head)
 
 
-def check_links(links: Mapping[str, Link], stored_head: bytes | None) -> list[str]:
+def check_links(link_by_key: Mapping[str, Link], stored_head: bytes | None) -> list[str]:
     """Like `check_chain`, from each record's hashes and the value of `audit/_head`."""
-    records = sorted(key for key in links if sequence_of(key))
-    problems = [f"{key}: is not an audit record" for key in sorted(links.keys() - set(records))]
+    records = sorted(key for key in link_by_key if sequence_of(key))
+    problems = [f"{key}: is not an audit record" for key in sorted(link_by_key.keys() - set(records))]
     if stored_head is None:
         return (
             [*problems, f"{HEAD}: is missing, so the end of the log can't be checked"]
@@ -125,7 +125,7 @@ def check_links(links: Mapping[str, Link], stored_head: bytes | None) -> list[st
         if previous_key and sequence_of(key) - sequence_of(previous_key) > 1:
             problems.append(f"between {previous_key} and {key}: records are missing")
             expected_digest = None
-        link = links.get(key)
+        link = link_by_key.get(key)
         if link is None:
             problems.append(f"{key}: is missing")
         elif expected_digest is not None and link.previous_digest != expected_digest:
@@ -181,6 +181,7 @@ def link_of(encoded_record: bytes) -> Link:
 
 class _Chained(msgspec.Struct):
     previous: str
+    """The digest of the previous audit record."""
 
 
 def _digest(value: bytes) -> str:

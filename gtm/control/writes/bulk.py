@@ -18,7 +18,7 @@ from gtm.model.ids import DocumentKey
 from gtm.model.world import World
 from gtm.store import keys
 from gtm.store.bulk import staging
-from gtm.store.bulk.staging import Progress, Staged
+from gtm.store.bulk.staging import Progress, StagedChange
 from gtm.store.bulk.stored_format import Previous, Write
 from gtm.store.protocol import Store
 from gtm.waiting import cancel_and_wait, until_tick_s
@@ -36,8 +36,8 @@ _log = structlog.get_logger()
 async def write_bulk(
     store: Store,
     writes: Sequence[Write],
-    previous: Sequence[Previous],
-    commit: Callable[[Staged, Check], Awaitable[object]],
+    previous_values: Sequence[Previous],
+    commit: Callable[[StagedChange, Check], Awaitable[object]],
     *,
     deletion_actor_and_reason: tuple[str, str] | None,
     on_progress: Progress,
@@ -47,13 +47,13 @@ async def write_bulk(
     Raises StaleWrite if one of the resources is not at its previous revision, ConfigError if etcd's limits
     are below its defaults, and StoreUnavailable.
     """
-    expected = {previous_value.key: previous_value.mod_revision for previous_value in previous}
+    expected = {previous_value.key: previous_value.mod_revision for previous_value in previous_values}
     try:
         async with staging.stage(
             store,
             writes,
-            previous,
-            confirm_as=deletion_actor_and_reason,
+            previous_values,
+            confirm_owner_and_reason=deletion_actor_and_reason,
             on_progress=lambda fraction: on_progress(fraction / 2),
         ) as staged:
             await commit(staged, _ConflictCheck(store, expected))
@@ -100,13 +100,13 @@ class _ConflictCheck:
         return any(b'"documents"' in entry.value for entry in later.entries)
 
 
-def audited_names(names: Sequence[str]) -> list[str]:
+def audited_names(resource_names: Sequence[str]) -> list[str]:
     """The first names, as many as an audit record has room for."""
-    sizes = accumulate(len(name) + 3 for name in names)
-    return [name for name, size in zip(names, sizes, strict=True) if size <= _AUDITED_NAME_BYTES]
+    sizes = accumulate(len(name) + 3 for name in resource_names)
+    return [name for name, size in zip(resource_names, sizes, strict=True) if size <= _AUDITED_NAME_BYTES]
 
 
-async def until_visible(manager: Manager, before: World, written_key: DocumentKey) -> None:
+async def wait_until_visible(manager: Manager, world_before: World, written_key: DocumentKey) -> None:
     """Wait until this manager shows a bulk change, so that the client's next request sees it.
 
     A bulk change takes seconds to load. It is written either way, so a timeout is not an error.
@@ -117,7 +117,7 @@ async def until_visible(manager: Manager, before: World, written_key: DocumentKe
     try:
         with suppress(TimeoutError):
             async with asyncio.timeout(_VISIBLE_WITHIN_S):
-                while manager.world.revisions.get(key) == before.revisions.get(key):
+                while manager.world.revisions.get(key) == world_before.revisions.get(key):
                     changed.clear()
                     await changed.wait()
     finally:

@@ -26,23 +26,23 @@ class PlannedChange:
     """A planned change. It fails a safety check if it adds an error or empties the fleet."""
 
     documents: Sequence[Document]
-    changes: list[str]
+    change_descriptions: list[str]
     findings: list[Finding]
     failed_checks: list[str]
-    diff: Sequence[str] = ()
+    diff_lines: Sequence[str] = ()
 
     def to_response(self) -> dict[str, object]:
         findings = [str(finding) for finding in self.findings]
-        return {"changes": self.changes, "findings": findings, "refused": self.failed_checks}
+        return {"changes": self.change_descriptions, "findings": findings, "refused": self.failed_checks}
 
     def diff_response(self, *, dry_run: bool) -> dict[str, object]:
         """Return the response field that only a dry run has."""
-        return {"diff": self.diff} if dry_run else {}
+        return {"diff": self.diff_lines} if dry_run else {}
 
 
-def prepare_text(world: World, text: str) -> PlannedChange:
-    """Plan applying the manifests in `text`. Raises ConfigError with all their validation errors."""
-    documents, findings = load.load_documents(text)
+def prepare_text(world: World, manifest_text: str) -> PlannedChange:
+    """Plan applying the manifests in `manifest_text`. Raises ConfigError with all their validation errors."""
+    documents, findings = load.load_documents(manifest_text)
     errors = [str(finding) for finding in findings if finding.severity is Severity.ERROR]
     if errors:
         raise ConfigError(errors)
@@ -53,12 +53,12 @@ def prepare_text(world: World, text: str) -> PlannedChange:
 def prepare(
     world: World,
     documents: Sequence[Document],
-    deleted: Collection[DocumentKey] = (),
+    keys_to_delete: Collection[DocumentKey] = (),
     *,
     findings: Sequence[Finding] = (),
 ) -> PlannedChange:
-    """Plan writing `documents` and deleting `deleted`. `findings` are listed first in the result."""
-    changed = with_changes_applied(world, documents, deleted)
+    """Plan writing `documents` and deleting `keys_to_delete`. `findings` are listed first in the result."""
+    changed = with_changes_applied(world, documents, keys_to_delete)
     present = world.documents
     merged = changed.documents
     stored = [document for document in present.values() if not is_implied(document)]
@@ -82,19 +82,21 @@ def prepare(
     ]
     return PlannedChange(
         documents=documents,
-        changes=[*map(str, changes), *restored],
-        diff=[*(line for change in changes for line in change.lines()), *restored],
+        change_descriptions=[*map(str, changes), *restored],
+        diff_lines=[*(line for change in changes for line in change.lines()), *restored],
         findings=[*findings, *after, *_drain_warnings(world, changed)],
         failed_checks=[
             *(error for error in errors if error not in before),
-            *check_not_emptying(world, documents, deleted),
+            *check_not_emptying(world, documents, keys_to_delete),
         ],
     )
 
 
-def deletion_warnings(world: World, deleted: Collection[DocumentKey]) -> list[str]:
+def deletion_warnings(world: World, keys_to_delete: Collection[DocumentKey]) -> list[str]:
     """Return the warnings about the connections that deleting these resources closes."""
-    return [str(finding) for finding in _drain_warnings(world, with_changes_applied(world, (), deleted))]
+    return [
+        str(finding) for finding in _drain_warnings(world, with_changes_applied(world, (), keys_to_delete))
+    ]
 
 
 def _drain_warnings(stored_world: World, new_world: World) -> list[Finding]:
@@ -107,9 +109,9 @@ def _drain_warnings(stored_world: World, new_world: World) -> list[Finding]:
 
 
 def with_changes_applied(
-    world: World, documents: Iterable[Document], deleted: Collection[DocumentKey] = ()
+    world: World, documents: Iterable[Document], keys_to_delete: Collection[DocumentKey] = ()
 ) -> World:
-    remaining = {key: document for key, document in world.documents.items() if key not in deleted}
+    remaining = {key: document for key, document in world.documents.items() if key not in keys_to_delete}
     return world.evolve(documents=Map(remaining | {document.key: document for document in documents}))
 
 

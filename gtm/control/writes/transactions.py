@@ -23,7 +23,7 @@ from gtm.retry import Backoff
 from gtm.routing.guards.overrides import check_switch
 from gtm.routing.guards.wait_period import override_end_records
 from gtm.store import codec, keys
-from gtm.store.bulk.staging import Progress, Staged, finish, no_progress
+from gtm.store.bulk.staging import Progress, StagedChange, finish, no_progress
 from gtm.store.bulk.stored_format import MAX_INLINE_BYTES, PENDING, Previous, Write, size_of
 from gtm.store.codec import Confirm
 from gtm.store.fold import fold_batch
@@ -65,11 +65,11 @@ async def apply_documents(
     Raises StaleWrite if one of them was changed concurrently, and ConfigError if etcd's limits are below its
     defaults.
     """
-    changed = await asyncio.to_thread(_changed, world, documents)
+    changed = await asyncio.to_thread(_changed_documents, world, documents)
     return await change_documents(store, world, changed, [], actor, "apply", on_progress=on_progress)
 
 
-def _changed(world: World, documents: Sequence[Document]) -> list[Document]:
+def _changed_documents(world: World, documents: Sequence[Document]) -> list[Document]:
     return [
         document
         for document in documents
@@ -78,18 +78,23 @@ def _changed(world: World, documents: Sequence[Document]) -> list[Document]:
 
 
 async def delete_documents(
-    store: Store, world: World, targets: Sequence[DocumentKey], actor: Actor
+    store: Store, world: World, keys_to_delete: Sequence[DocumentKey], actor: Actor
 ) -> list[str]:
     """Delete resources. Raises ConfigError for unknown ones and GuardRefused for a bulk deletion.
 
     Followers keep a bulk deletion pending until it is confirmed. A forced one is confirmed immediately.
     """
-    return await change_documents(store, world, [], deletable(world, targets), actor, "delete")
+    return await change_documents(
+        store, world, [], validate_deletion_keys(world, keys_to_delete), actor, "delete"
+    )
 
 
-def deletable(world: World, targets: Sequence[DocumentKey]) -> list[DocumentKey]:
-    """Return `targets` without duplicates. Raises ConfigError if it is empty or names an unknown resource."""
-    unique_keys = list(dict.fromkeys(targets))
+def validate_deletion_keys(world: World, keys_to_delete: Sequence[DocumentKey]) -> list[DocumentKey]:
+    """Return `keys_to_delete` without duplicates.
+
+    Raises ConfigError if it is empty or names an unknown resource.
+    """
+    unique_keys = list(dict.fromkeys(keys_to_delete))
     if not unique_keys:
         raise ConfigError(["name at least one resource"])
     written = {key for key in unique_keys if key in world.documents and not is_implied(world.documents[key])}
@@ -102,59 +107,61 @@ def deletable(world: World, targets: Sequence[DocumentKey]) -> list[DocumentKey]
 async def change_documents(
     store: Store,
     world: World,
-    written: Sequence[Document],
-    deleted: Sequence[DocumentKey],
+    documents_to_write: Sequence[Document],
+    keys_to_delete: Sequence[DocumentKey],
     actor: Actor,
-    action: str,
+    audit_action: str,
     *,
-    details: Mapping[str, object] | None = None,
+    audit_details: Mapping[str, object] | None = None,
     on_progress: Progress = no_progress,
 ) -> list[str]:
     """Write and delete resources as one safety-checked change, and return their names.
 
     Raises GuardRefused, StaleWrite and ConfigError as `apply_documents` and `delete_documents` do.
     """
-    if not (written or deleted):
+    if not (documents_to_write or keys_to_delete):
         return []
-    is_bulk_deletion = await asyncio.to_thread(guard_documents, world, written, deleted, actor)
+    is_bulk_deletion = await asyncio.to_thread(
+        guard_documents, world, documents_to_write, keys_to_delete, actor
+    )
     revision = await write_documents(
         store,
         world,
-        written,
-        deleted,
+        documents_to_write,
+        keys_to_delete,
         actor,
-        action,
-        details=details,
+        audit_action,
+        audit_details=audit_details,
         confirm_deletion=is_bulk_deletion,
         on_progress=on_progress,
     )
     if is_bulk_deletion:
-        await accept_deletions(store, world, revision, actor, len(deleted))
-    return [str(key) for key in (*(document.key for document in written), *deleted)]
+        await accept_deletions(store, world, revision, actor, len(keys_to_delete))
+    return [str(key) for key in (*(document.key for document in documents_to_write), *keys_to_delete)]
 
 
 def guard_documents(
-    world: World, written: Sequence[Document], deleted: Sequence[DocumentKey], actor: Actor
+    world: World, documents_to_write: Sequence[Document], keys_to_delete: Sequence[DocumentKey], actor: Actor
 ) -> bool:
     """Raise GuardRefused if the change would empty the fleet. Return whether it is a bulk deletion, which
     followers keep pending until it is confirmed.
     """
-    raise_unless_forced(check_not_emptying(world, written, deleted), actor)
-    return _would_be_pending(world, deleted)
+    raise_unless_forced(check_not_emptying(world, documents_to_write, keys_to_delete), actor)
+    return _would_be_pending(world, keys_to_delete)
 
 
 def check_not_emptying(
-    world: World, written: Sequence[Document], deleted: Collection[DocumentKey]
+    world: World, documents_to_write: Sequence[Document], keys_to_delete: Collection[DocumentKey]
 ) -> list[str]:
     """Return the failed safety checks of a change: a bulk deletion, or no active cluster left."""
     refusals = []
-    if _would_be_pending(world, deleted):
+    if _would_be_pending(world, keys_to_delete):
         refusals.append(
-            f"this deletes {len(deleted)} of {len(world.documents)} resources, more than 30 % of "
+            f"this deletes {len(keys_to_delete)} of {len(world.documents)} resources, more than 30 % of "
             "all resources, clusters or hosts at once: delete fewer at a time"
         )
-    remaining = {key: document for key, document in world.documents.items() if key not in deleted}
-    remaining |= {document.key: document for document in written}
+    remaining = {key: document for key, document in world.documents.items() if key not in keys_to_delete}
+    remaining |= {document.key: document for document in documents_to_write}
     had_active_cluster = any(cluster.spec.state == "active" for cluster in world.clusters().values())
     has_targets = any(
         isinstance(document, GlobalService) and document.spec.targets for document in remaining.values()
@@ -174,29 +181,29 @@ def check_not_emptying(
 async def write_documents(
     store: Store,
     world: World,
-    written: Sequence[Document],
-    deleted: Sequence[DocumentKey],
+    documents_to_write: Sequence[Document],
+    keys_to_delete: Sequence[DocumentKey],
     actor: Actor,
-    action: str,
+    audit_action: str,
     *,
-    create_only: Sequence[Put] = (),
+    create_only_puts: Sequence[Put] = (),
     extra_guards: tuple[Sequence[Compare], Sequence[Put]] = ((), ()),
-    details: Mapping[str, object] | None = None,
+    audit_details: Mapping[str, object] | None = None,
     confirm_deletion: bool = False,
     on_progress: Progress = no_progress,
 ) -> int:
     """Write one change with its audit record, and return its revision. Call `guard_documents` first.
 
-    `create_only` are puts of keys that must not exist yet, and `extra_guards` is compared and written
+    `create_only_puts` are puts of keys that must not exist yet, and `extra_guards` is compared and written
     besides. A change that etcd rejects for its size is written as a bulk change. `confirm_deletion` lets
     whoever finishes that bulk change confirm its mass deletion.
     """
-    writes, previous, before = await asyncio.to_thread(_encode, world, written, deleted)
-    names = [str(key) for key in (*(document.key for document in written), *deleted)]
-    deleted_keys = [keys.document(key) for key in deleted]
+    writes, previous, before = await asyncio.to_thread(_encode, world, documents_to_write, keys_to_delete)
+    names = [str(key) for key in (*(document.key for document in documents_to_write), *keys_to_delete)]
+    deleted_keys = [keys.document(key) for key in keys_to_delete]
     guard_compares, guard_puts = extra_guards
-    other_compares = [*(Compare(put.key, 0) for put in create_only), *guard_compares]
-    other_puts = [*create_only, *guard_puts]
+    other_compares = [*(Compare(put.key, 0) for put in create_only_puts), *guard_compares]
+    other_puts = [*create_only_puts, *guard_puts]
     if before is not None:
         compares = [
             *(Compare(previous_value.key, previous_value.mod_revision) for previous_value in previous),
@@ -206,25 +213,25 @@ async def write_documents(
             *(Delete(key) if value is None else Put(key, value) for key, value in writes),
             *other_puts,
         ]
-        body = {"documents": names, "deleted": deleted_keys, "before": before, **(details or {})}
+        body = {"documents": names, "deleted": deleted_keys, "before": before, **(audit_details or {})}
         try:
-            return await _commit_after_bulk(store, world, compares, operations, actor, action, body)
+            return await _commit_after_bulk(store, world, compares, operations, actor, audit_action, body)
         except _Oversized:
             if not writes:
                 raise
 
-    async def commit_staged(staged: Staged, check: Check) -> Committed:
+    async def commit_staged(staged: StagedChange, check: Check) -> Committed:
         body = {
             "documents": audited_names(names),
             "deleted": audited_names(deleted_keys),
             "before": "",
-            "bulk": staged.id,
+            "bulk": staged.change_id,
             "resources": len(names),
-            **(details or {}),
+            **(audit_details or {}),
         }
         compares = [*staged.compares, *other_compares]
         puts = [*staged.operations, *other_puts]
-        return await commit(store, world, compares, puts, actor, action, body, check=check)
+        return await commit(store, world, compares, puts, actor, audit_action, body, check=check)
 
     confirm_as = (actor.name, actor.reason) if confirm_deletion else None
     return await write_bulk(
@@ -233,18 +240,18 @@ async def write_documents(
 
 
 def _encode(
-    world: World, written: Sequence[Document], deleted: Sequence[DocumentKey]
+    world: World, documents_to_write: Sequence[Document], keys_to_delete: Sequence[DocumentKey]
 ) -> tuple[list[Write], list[Previous], str | None]:
     """The new and previous values, and the audit record's `before`, which is None for a bulk change."""
     values = [
-        *((document.key, codec.encode(document)) for document in written),
-        *((key, None) for key in deleted),
+        *((document.key, codec.encode(document)) for document in documents_to_write),
+        *((key, None) for key in keys_to_delete),
     ]
     writes: list[Write] = [(keys.document(key), value) for key, value in values]
     previous = [
         Previous(
             stored,
-            _stored(world, key),
+            _stored_value(world, key),
             world.revisions.get(stored, 0),
             world.created.get(key, 0),
             value is None,
@@ -254,7 +261,7 @@ def _encode(
     if len(writes) > _MAX_SINGLE_OPERATIONS or size_of(writes) > _MAX_SINGLE_BYTES:
         return writes, previous, None
     old_values = {previous_value.key: previous_value.value for previous_value in previous}
-    before = audit_log.pack(old_values)
+    before = audit_log.pack_previous_values(old_values)
     # Replacing what only a bulk change could store must be possible to roll back too.
     return writes, previous, before if before or size_of(old_values.items()) <= MAX_INLINE_BYTES else None
 
@@ -265,19 +272,19 @@ async def _commit_after_bulk(
     compares: Sequence[Compare],
     operations: Sequence[Put | Delete],
     actor: Actor,
-    action: str,
-    details: Mapping[str, object],
+    audit_action: str,
+    audit_details: Mapping[str, object],
 ) -> int:
     """Commit one transaction. A pending bulk change would overwrite it, so finish such a change first."""
     compares = [*compares, Compare(PENDING, 0)]
     try:
-        return (await commit(store, world, compares, operations, actor, action, details)).revision
+        return (await commit(store, world, compares, operations, actor, audit_action, audit_details)).revision
     except StaleWrite:
         await finish(store)
-    return (await commit(store, world, compares, operations, actor, action, details)).revision
+    return (await commit(store, world, compares, operations, actor, audit_action, audit_details)).revision
 
 
-def _stored(world: World, key: DocumentKey) -> bytes | None:
+def _stored_value(world: World, key: DocumentKey) -> bytes | None:
     """Return a resource's value in etcd, or None if it has none, even while it is still in effect."""
     document = None if keys.document(key) in world.held else world.documents.get(key)
     return codec.encode(document) if document is not None and not is_implied(document) else None
@@ -299,21 +306,29 @@ async def write_override(store: Store, world: World, override: Override, actor: 
     return override_id
 
 
-async def remove_overrides(store: Store, world: World, ids: Sequence[str], actor: Actor) -> list[str]:
+async def remove_overrides(
+    store: Store, world: World, override_ids: Sequence[str], actor: Actor
+) -> list[str]:
     """Remove overrides by id; raises ConfigError for unknown ones, GuardRefused within a waitPeriod."""
-    unique_ids = removable(world, ids)
+    unique_ids = validate_override_ids(world, override_ids)
     refusals = await asyncio.to_thread(check_switch, world, unique_ids, ())
     raise_unless_forced(refusals, actor)
     compares, bump = overrides_guard(world)
     compares += await require_unlocked(store, actor)
     details = {"overrides": unique_ids, "overruled": refusals}
     await commit(
-        store, world, compares, [*removals(world, unique_ids), bump], actor, "remove-override", details
+        store,
+        world,
+        compares,
+        [*override_removal_operations(world, unique_ids), bump],
+        actor,
+        "remove-override",
+        details,
     )
     return unique_ids
 
 
-def removable(world: World, override_ids: Sequence[str]) -> list[str]:
+def validate_override_ids(world: World, override_ids: Sequence[str]) -> list[str]:
     """Return `override_ids` without duplicates. Raises ConfigError for an unknown id."""
     unique_ids = list(dict.fromkeys(override_ids))
     known = {*world.overrides, *(key.removeprefix(keys.override("")) for key in world.rejected)}
@@ -333,7 +348,7 @@ def raise_unless_forced(failed_checks: Sequence[str], actor: Actor) -> None:
         )
 
 
-def removals(world: World, override_ids: Sequence[str]) -> list[Put | Delete]:
+def override_removal_operations(world: World, override_ids: Sequence[str]) -> list[Put | Delete]:
     """Return the operations that delete these overrides and record the time of their removal."""
     records = [
         Put(keys.cleared(name), codec.encode(record))
@@ -378,17 +393,17 @@ async def accept_deletions(store: Store, world: World, revision: int, actor: Act
     await commit(store, world, [], [put], actor, "confirm", {"keys": key_count, "revision": revision})
 
 
-async def record(
-    store: Store, world: World, actor: Actor, action: str, details: Mapping[str, object]
+async def write_audit_record(
+    store: Store, world: World, actor: Actor, audit_action: str, audit_details: Mapping[str, object]
 ) -> None:
     """Write an audit record for an action outside etcd, which changes no key."""
-    await commit(store, world, [], [], actor, action, details)
+    await commit(store, world, [], [], actor, audit_action, audit_details)
 
 
-def _would_be_pending(world: World, targets: Collection[DocumentKey]) -> bool:
+def _would_be_pending(world: World, keys_to_delete: Collection[DocumentKey]) -> bool:
     """Return whether followers would keep this deletion pending, by running their own rule."""
     revision = world.position.revision + 1
-    changes = [Change(keys.document(key), None, revision) for key in targets]
+    changes = [Change(keys.document(key), None, revision) for key in keys_to_delete]
     return len(fold_batch(world, changes, revision).held) > len(world.held)
 
 
@@ -406,8 +421,8 @@ async def commit(
     compares: Sequence[Compare],
     operations: Sequence[Put | Delete],
     actor: Actor,
-    action: str,
-    details: Mapping[str, object],
+    audit_action: str,
+    audit_details: Mapping[str, object],
     *,
     check: Check | None = None,
 ) -> Committed:
@@ -417,10 +432,10 @@ async def commit(
         "proof": actor.auth_method,
         "why": actor.reason,
         "forced": actor.forced,
-        "action": action,
+        "action": audit_action,
         "plan_time": world.clock,
         "wall_time_s": round(time.time(), 3),
-        **details,
+        **audit_details,
     }
 
     async def append() -> Committed:
@@ -433,14 +448,14 @@ async def commit(
                 [*compares, compare], [*operations, *audit_log.next_records(head, body)]
             )
         except RecordError as error:
-            raise _Oversized([_oversized(operations, error)]) from error
+            raise _Oversized([_oversized_error(operations, error)]) from error
         except StaleWrite:
             # Retry only a race for the end of the audit log. The caller's own compares would fail again.
             if (await audit_store.read_head(store)).mod_revision == head.mod_revision:
                 raise
             raise _HeadMoved("the audit log changed with every attempt") from None
 
-    return await Backoff(0.01, 2.0).call(append, retry_on=_HeadMoved, attempts=_ATTEMPTS)
+    return await Backoff(0.01, 2.0).call(append, retry_on=_HeadMoved, max_attempts=_ATTEMPTS)
 
 
 class _Oversized(ConfigError):
@@ -451,7 +466,7 @@ class _HeadMoved(StaleWrite):
     """Another change was appended to the audit log first."""
 
 
-def _oversized(operations: Sequence[Put | Delete], error: RecordError) -> str:
+def _oversized_error(operations: Sequence[Put | Delete], error: RecordError) -> str:
     """Describe the oversized transaction and how to fix it."""
     sizes = {operation.key: len(operation.value) for operation in operations if isinstance(operation, Put)}
     largest = max(sizes, key=lambda key: sizes[key], default="")
@@ -464,7 +479,11 @@ def _oversized(operations: Sequence[Put | Delete], error: RecordError) -> str:
 
 
 def check_file_owned(
-    manager: Manager, written: Sequence[Document], deleted: Collection[DocumentKey], *, dry_run: bool
+    manager: Manager,
+    documents_to_write: Sequence[Document],
+    keys_to_delete: Collection[DocumentKey],
+    *,
+    dry_run: bool,
 ) -> list[str]:
     """Reject changes to resources from the file of `gtm up`, because the next reload would undo them.
 
@@ -474,7 +493,10 @@ def check_file_owned(
     if file is None:
         return []
     stored = manager.world.documents
-    changed = [*(document.key for document in written if stored.get(document.key) != document), *deleted]
+    changed = [
+        *(document.key for document in documents_to_write if stored.get(document.key) != document),
+        *keys_to_delete,
+    ]
     refusals = [
         f"{key}: comes from {file.path}; edit that file instead"
         for key in changed

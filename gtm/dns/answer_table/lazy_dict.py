@@ -20,9 +20,11 @@ class LazyDict(dict[bytes, Value]):
 
     __slots__ = ("_decode", "raw")
 
-    def __init__(self, raw: Mapping[bytes, msgspec.Raw], decode: Callable[[msgspec.Raw], Value]) -> None:
+    def __init__(
+        self, encoded_values: Mapping[bytes, msgspec.Raw], decode: Callable[[msgspec.Raw], Value]
+    ) -> None:
         super().__init__()
-        self.raw = raw
+        self.raw = encoded_values
         self._decode = decode
 
     def __missing__(self, key: bytes) -> Value:
@@ -72,8 +74,10 @@ class LazyDict(dict[bytes, Value]):
 class _UncachedView(Mapping[bytes, Value]):
     """A view that decodes values without caching them."""
 
-    def __init__(self, raw: Mapping[bytes, msgspec.Raw], decode: Callable[[msgspec.Raw], Value]) -> None:
-        self.raw = raw
+    def __init__(
+        self, encoded_values: Mapping[bytes, msgspec.Raw], decode: Callable[[msgspec.Raw], Value]
+    ) -> None:
+        self.raw = encoded_values
         self._decode = decode
 
     def __getitem__(self, key: bytes) -> Value:

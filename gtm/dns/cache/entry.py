@@ -127,7 +127,12 @@ def query_labels(qtype: int, rcode: int, decision: AnswerDecision, cluster: str)
 
 
 def to_native_entry(
-    entry: CacheEntry, variant_index: int, response: Response, labels: QueryLabels, *, has_signed_zone: bool
+    entry: CacheEntry,
+    variant_index: int,
+    response: Response,
+    metric_labels: QueryLabels,
+    *,
+    has_signed_zone: bool,
 ) -> NativeCacheEntry | None:
     """Convert a variant for the compiled loop.
 
@@ -158,7 +163,7 @@ def to_native_entry(
         header=wire[:10] + additionals.to_bytes(2, "big"),
         body=wire[qname_end + 4 : len(wire) - opt_size],
         ede_option=ede_option,
-        labels=labels,
+        labels=metric_labels,
         requires_dnssec_ok=edns_flags & 0x80 != 0,
     )
 

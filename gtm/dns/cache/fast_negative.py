@@ -29,7 +29,7 @@ NegativeResponse = tuple[bytes, Rcode, int, AnswerDecision]
 
 
 class NegativeResponder:
-    """Builds negative responses of at most `max_size` bytes from one table. It caches up to a few hundred
+    """Builds negative responses of at most `max_response_bytes` from one table. It caches up to a few hundred
     rendered SOAs per zone, by offset and TTL. Without `signer`, signed denials use the slow path.
     """
 
@@ -43,10 +43,12 @@ class NegativeResponder:
         "_table",
     )
 
-    def __init__(self, table: AnswerTable, max_size: int = UDP_SIZE, signer: Signer | None = None) -> None:
+    def __init__(
+        self, table: AnswerTable, max_response_bytes: int = UDP_SIZE, signer: Signer | None = None
+    ) -> None:
         self._signed_denials = SignedDenials(table, signer) if signer is not None else None
         self._table = table
-        self._max_size = max_size
+        self._max_size = max_response_bytes
         self._soa_sections: dict[tuple[bytes, int, int | None], bytes] = {}
         self._redirects_by_origin: dict[bytes, bool] = {}
         self._has_no_nested_zones = not any(_is_nested_zone(key, table) for key in table.zones)

@@ -23,13 +23,16 @@ _OPT_PREFIX, _OPT_SIZE = b"\0\0\x29", 11
 
 
 class StaticResponder:
-    """Builds single-record responses from one table. UDP responses are limited to `max_size` bytes."""
+    """Builds single-record responses from one table.
+
+    UDP responses are limited to `max_response_bytes` bytes.
+    """
 
     __slots__ = ("_max_size", "_table")
 
-    def __init__(self, table: AnswerTable, max_size: int = UDP_SIZE) -> None:
+    def __init__(self, table: AnswerTable, max_response_bytes: int = UDP_SIZE) -> None:
         self._table = table
-        self._max_size = max_size
+        self._max_size = max_response_bytes
 
     def answer(self, query: bytes, qname_end: int, transport: str) -> tuple[bytes, int] | None:
         """Return the response and type for a lowercase query whose name ends at `qname_end`, or None if

@@ -26,16 +26,16 @@ _NO_OPTIONS = b"\0\0"
 class QueryShape:
     """A parsed OPT record.
 
-    `normalized_opt` is an equivalent OPT record without options, and `max_size` the maximum response size.
-    `ecs_address` is the ECS address, or None to use the source address. `options_with_scope` and
-    `options_without_scope` are the response's OPT RDLENGTH and options, with and without an ECS scope; they
-    replace the last two bytes of a cached response. `has_valid_cookie` means that a cookie proves the source
-    address. `has_cookie` means that there is a cookie, which expires. A query is not `is_cacheable` if its
-    cookie lifts the size limit that cached responses obey.
+    `normalized_opt` is an equivalent OPT record without options, and `max_response_bytes` the maximum
+    response size. `ecs_address` is the ECS address, or None to use the source address. `options_with_scope`
+    and `options_without_scope` are the response's OPT RDLENGTH and options, with and without an ECS scope;
+    they replace the last two bytes of a cached response. `has_valid_cookie` means that a cookie proves the
+    source address. `has_cookie` means that there is a cookie, which expires. A query is not `is_cacheable` if
+    its cookie lifts the size limit that cached responses obey.
     """
 
     normalized_opt: bytes
-    max_size: int
+    max_response_bytes: int
     ecs_address: IPAddress | None
     options_with_scope: bytes
     options_without_scope: bytes
@@ -97,7 +97,7 @@ def _shape_from_edns(
     )
     return QueryShape(
         normalized_opt=bare_opt_record(max_size, dnssec_ok=edns.dnssec_ok, compact_ok=edns.compact_ok),
-        max_size=max_size if transport == "udp" else 65535,
+        max_response_bytes=max_size if transport == "udp" else 65535,
         ecs_address=ecs_address,
         options_with_scope=options_with_scope,
         options_without_scope=options_without_scope,

@@ -272,7 +272,7 @@ class ResponseCache:
                 return self._answer_uncached(query, client_ip, transport)
             normalized_query = query[: qname_end + 4] + shape.normalized_opt
             wire = self._answer_negative(
-                normalized_query, transport, len(shape.options_without_scope), shape.max_size
+                normalized_query, transport, len(shape.options_without_scope), shape.max_response_bytes
             )
             if wire is not None:
                 return wire[:-2] + shape.options_without_scope
@@ -300,7 +300,7 @@ class ResponseCache:
             options = (
                 (int.from_bytes(options[:2], "big") + ede_size).to_bytes(2, "big") + options[2:] + ede_option
             )
-        if len(body) - ede_size + len(options) > shape.max_size:
+        if len(body) - ede_size + len(options) > shape.max_response_bytes:
             response = self._respond(
                 query, self._locate_host(client_ip)[1], transport, entry.cycle.draws[index]
             )
@@ -308,11 +308,11 @@ class ResponseCache:
         return query[:2] + body[:10] + query[12:qname_end] + body[qname_end - 2 : -2 - ede_size] + options
 
     def _answer_negative(
-        self, query: bytes, transport: str, options_size: int = 2, max_size: int = 65535
+        self, query: bytes, transport: str, options_size: int = 2, max_response_bytes: int = 65535
     ) -> bytes | None:
         """Return NXDOMAIN or NODATA if the fast path can prove it and the options still fit."""
         negative = self._negative_responder.answer(query, self.now, over_tcp=transport != "udp")
-        if negative is None or len(negative[0]) - 2 + options_size > max_size:
+        if negative is None or len(negative[0]) - 2 + options_size > max_response_bytes:
             return None
         wire, rcode, qtype, decision = negative
         counter = self._negative_counters.get((qtype, rcode, decision))
@@ -330,7 +330,7 @@ class ResponseCache:
             self.removed_name_queries[name] += 1
 
     def _create_entry(
-        self, query: bytes, qname_end: int, client: IPAddress, transport: str, locality: int
+        self, query: bytes, qname_end: int, client: IPAddress, transport: str, locality_index: int
     ) -> CacheEntry | None:
         """Create a cache entry, or return None unless the response is repeatable and the name exists."""
         static_answer = (
@@ -339,7 +339,7 @@ class ResponseCache:
             else None
         )
         if static_answer is not None:
-            return self._create_static_entry(query, client, transport, locality, *static_answer)
+            return self._create_static_entry(query, client, transport, locality_index, *static_answer)
         response = self._respond(query, client, transport, 0)
         if response is None or response.lookup_result is None or not response.is_repeatable:
             return None
@@ -363,7 +363,7 @@ class ResponseCache:
             qtype=response.qtype,
             decision=decision_of(response),
             is_steered=result.selection is not None,
-            locality=locality,
+            locality=locality_index,
             ede_options=caveat_options(result.caveat),
         )
         if variant_cycle.draws[0] == 0:
@@ -371,12 +371,18 @@ class ResponseCache:
         return entry
 
     def _create_static_entry(
-        self, query: bytes, client: IPAddress, transport: str, locality: int, wire: bytes, qtype: int
+        self,
+        query: bytes,
+        client: IPAddress,
+        transport: str,
+        locality_index: int,
+        response_wire: bytes,
+        qtype: int,
     ) -> CacheEntry:
         """Create an entry with a single variant."""
         return CacheEntry(
             next_index=_ALWAYS_FIRST,
-            variants=[(wire[2:], self._counter(qtype, Rcode.NOERROR, AnswerDecision.STATIC, ""))],
+            variants=[(response_wire[2:], self._counter(qtype, Rcode.NOERROR, AnswerDecision.STATIC, ""))],
             cycle=_SINGLE_VARIANT_CYCLE,
             query=query,
             client=client,
@@ -385,7 +391,7 @@ class ResponseCache:
             qtype=qtype,
             decision=AnswerDecision.STATIC,
             is_steered=False,
-            locality=locality,
+            locality=locality_index,
         )
 
     def _rotation(
@@ -402,11 +408,11 @@ class ResponseCache:
         self._rotations[result.rotation_key] = rotation
         return rotation
 
-    def _start_rotation(self, order: tuple[int, ...]) -> Callable[[], int]:
-        start = self._random_start(len(order))
-        order = order[start:] + order[:start]
-        shared = self._front_cache.create_rotation(order) if self._front_cache is not None else None
-        return cycle(order).__next__ if shared is None else shared
+    def _start_rotation(self, variant_order: tuple[int, ...]) -> Callable[[], int]:
+        start = self._random_start(len(variant_order))
+        variant_order = variant_order[start:] + variant_order[:start]
+        shared = self._front_cache.create_rotation(variant_order) if self._front_cache is not None else None
+        return cycle(variant_order).__next__ if shared is None else shared
 
     def render_variant(self, entry: CacheEntry, index: int) -> Variant | None:
         """Render and cache the variant at `index`."""

@@ -41,15 +41,15 @@ def with_address_weights(
 
 
 def _by_rdata(
-    weights: Mapping[str, float], rtype: int, flattened: Mapping[bytes, Outside]
+    weight_by_address: Mapping[str, float], rtype: int, flattened_cnames: Mapping[bytes, Outside]
 ) -> dict[bytes, float]:
     """Return a cluster's weights by RDATA. The addresses of a flattened CNAME share its weight."""
     rdata_weights: dict[bytes, float] = {}
-    for value, weight in weights.items():
+    for value, weight in weight_by_address.items():
         rdata = ip_address(value).packed if is_address(value) else name_from_text(value + ".").lower()
         rdatas: tuple[bytes, ...] = (rdata,)
-        if rdata in flattened:
-            rdatas = flattened[rdata].v6 if rtype == Type.AAAA else flattened[rdata].v4
+        if rdata in flattened_cnames:
+            rdatas = flattened_cnames[rdata].v6 if rtype == Type.AAAA else flattened_cnames[rdata].v4
         for rdata in rdatas:
             rdata_weights[rdata] = rdata_weights.get(rdata, 0) + weight / len(rdatas)
     return rdata_weights

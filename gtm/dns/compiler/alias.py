@@ -51,7 +51,7 @@ class ChainEnd(NamedTuple):
     """
 
     name: bytes
-    ttl: int
+    min_ttl: int
     node_name: bytes = b""
     node: Node | None = None
 
@@ -60,7 +60,7 @@ class ChainEnd(NamedTuple):
 class AliasChains:
     """Follows CNAME and ALIAS records through the served zones, up to a name in `service_by_steered_name`."""
 
-    tables: Mapping[bytes, ZoneTable]
+    tables_by_origin: Mapping[bytes, ZoneTable]
     zones: Mapping[bytes, Zone]
     service_by_steered_name: Mapping[bytes, str]
 
@@ -68,11 +68,11 @@ class AliasChains:
         """Return the end of the chain that starts at `target`, or None if it loops or is too long."""
         ttl = MAX_TTL
         for _ in range(_MAX_CHAIN):
-            apex = apex_of(self.tables, target)
+            apex = apex_of(self.tables_by_origin, target)
             key = self._answering_key(apex, target) if apex is not None else None
             if apex is None or key is None:
                 return ChainEnd(target, ttl)
-            node = self.tables[apex].nodes[key]
+            node = self.tables_by_origin[apex].nodes[key]
             alias = node.sets.get(Type.CNAME) or self.zones[apex].records.get(key, {}).get(Type.ALIAS)
             if alias is None or key in self.service_by_steered_name:
                 return ChainEnd(target, ttl, key, node)
@@ -81,7 +81,7 @@ class AliasChains:
 
     def _answering_key(self, apex: bytes, target: bytes) -> bytes | None:
         """Return the key of the exact or wildcard node that answers for a name, or None."""
-        nodes = self.tables[apex].nodes
+        nodes = self.tables_by_origin[apex].nodes
         encloser = apex
         for ancestor in reversed(ancestors(target, apex)):
             node = nodes.get(ancestor)
@@ -106,7 +106,7 @@ class AliasFlattener:
     `service_by_alias` maps each alias of a steered name to that name's service.
     """
 
-    tables: Mapping[bytes, ZoneTable]
+    tables_by_origin: Mapping[bytes, ZoneTable]
     zones: Mapping[bytes, Zone]
     service_by_steered_name: Mapping[bytes, str]
     locality_count: int
@@ -122,7 +122,7 @@ class AliasFlattener:
                     owner, f"{self.service_by_steered_name[owner]} claims the name; the ALIAS is ignored"
                 )
                 continue
-            nodes = self.tables[apex].nodes
+            nodes = self.tables_by_origin[apex].nodes
             node = nodes.get(owner, Node())
             nodes[owner] = self._with_target_addresses(node, owner, target, ttl)
         return tuple(self.findings)
@@ -159,17 +159,17 @@ class AliasFlattener:
 
     def _resolve(self, target: bytes, ttl: int) -> tuple[bytes, Node, int] | Outside | str:
         """Follow the chain. Return its final node and lowest TTL, external addresses, or an error message."""
-        end = AliasChains(self.tables, self.zones, self.service_by_steered_name).follow(target)
+        end = AliasChains(self.tables_by_origin, self.zones, self.service_by_steered_name).follow(target)
         if end is None:
             return "the chain forms a loop or is too long"
         if end.node is not None:
-            return end.node_name, end.node, min(ttl, end.ttl)
-        if apex_of(self.tables, end.name) is not None:
+            return end.node_name, end.node, min(ttl, end.min_ttl)
+        if apex_of(self.tables_by_origin, end.name) is not None:
             return f"{name_to_text(end.name)} doesn't exist, or is delegated"
         addresses = self.external_addresses.get(end.name)
         if addresses is None:
             return f"{name_to_text(end.name)} is not in any served zone"
-        return addresses._replace(ttl=min(ttl, end.ttl, addresses.ttl))
+        return addresses._replace(ttl=min(ttl, end.min_ttl, addresses.ttl))
 
     def _unresolved_set(self) -> bytes:
         no_shares = (-1,) * self.locality_count

@@ -11,13 +11,13 @@ _TTL_S = 0
 """The TTL is irrelevant, because secondaries read the catalog by zone transfer (RFC 9432 section 4.1)."""
 
 
-def catalog_records(origin: bytes, members: Iterable[bytes]) -> Iterator[tuple[bytes, int, Records]]:
+def catalog_records(origin: bytes, member_origins: Iterable[bytes]) -> Iterator[tuple[bytes, int, Records]]:
     """Yield the owner, type and data of each catalog record. Names are in lowercase wire format.
 
     A member's label is a hash of its name, so it is stable while the zone is listed (RFC 9432 section 4.1).
     """
     yield b"\7version" + origin, int(Type.TXT), Records(_TTL_S, (b"\x012",))
-    for member in members:
+    for member in member_origins:
         label = sha256(member).hexdigest()[:32].encode()
         owner = bytes((len(label),)) + label + b"\5zones" + origin
         yield owner, int(Type.PTR), Records(_TTL_S, (member,))

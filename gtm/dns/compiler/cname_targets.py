@@ -59,19 +59,19 @@ class CnameTargets:
     unresolved_targets: dict[bytes, tuple[bytes, ...]] = field(default_factory=dict)
     findings: list[str] = field(default_factory=list)
 
-    def rewrite(self, owner_name: bytes, service: str, *, flatten: bool = False) -> None:
-        """Rewrite one steered name. With `flatten`, it gets addresses even if it has no other data."""
+    def rewrite(self, owner_name: bytes, service: str, *, always_flatten: bool = False) -> None:
+        """Rewrite one steered name. With `always_flatten`, it gets addresses even if it has no other data."""
         cnames = self.inputs.steered_sets[service].cnames
-        apex = apex_of(self.chains.tables, owner_name)
+        apex = apex_of(self.chains.tables_by_origin, owner_name)
         if not cnames or apex is None:
             return
         self.involved_services.add(service)
-        nodes = self.chains.tables[apex].nodes
-        flatten = flatten or bool(nodes[owner_name].sets)
+        nodes = self.chains.tables_by_origin[apex].nodes
+        always_flatten = always_flatten or bool(nodes[owner_name].sets)
         replaced: dict[bytes, Outside] = {}
         for cname in cnames:
             resolution = self._resolve(service, cname)
-            if flatten or resolution.has_loop:
+            if always_flatten or resolution.has_loop:
                 replaced[cname] = resolution.flattened()
                 self._report(owner_name, service, cname, resolution)
         sets, warnings = service_sets(service, self.inputs, replaced)
@@ -113,7 +113,7 @@ class CnameTargets:
             if end is None or claiming_service == service:
                 resolution.has_loop |= end is not None or target == cname
                 continue
-            resolution.ttls.append(end.ttl)
+            resolution.ttls.append(end.min_ttl)
             if claiming_service is None:
                 self._add_static(resolution, end.name, end.node)
             elif claiming_service not in seen:

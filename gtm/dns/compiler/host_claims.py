@@ -36,16 +36,16 @@ class HostClaims:
     """The names assigned so far.
 
     `service_by_steered_name` holds steered names, and `service_by_headless_name` the names of headless
-    services. `findings` explains each claim that failed.
+    services. `claim_errors` explains each claim that failed.
     """
 
-    tables: Mapping[bytes, ZoneTable]
+    tables_by_origin: Mapping[bytes, ZoneTable]
     zones: Mapping[bytes, Zone]
     inputs: TableInputs
     services: Mapping[str, ServiceDns]
     service_by_steered_name: dict[bytes, str] = field(default_factory=dict)
     service_by_headless_name: dict[bytes, str] = field(default_factory=dict)
-    findings: list[str] = field(default_factory=list)
+    claim_errors: list[str] = field(default_factory=list)
 
     def assign(self, plan: RoutingPlan) -> tuple[str, ...]:
         """Assign names to services, oldest first and then by name, and return the findings. Hosts that only
@@ -64,7 +64,7 @@ class HostClaims:
                     self._claim(service, service_plan, host, key)
         for claim in reported_claims:
             self._claim(*claim, is_cluster_reported=True)
-        return tuple(self.findings)
+        return tuple(self.claim_errors)
 
     def _service_dns(self, service: str) -> ServiceDns:
         return self.services.get(service, DEFAULT_SERVICE_DNS)
@@ -80,7 +80,7 @@ class HostClaims:
                 try:
                     key = name_from_text(host, zone.key)
                 except InvalidNameError as error:
-                    self.findings.append(f"{service}: host {host}.{zone}: {error}")
+                    self.claim_errors.append(f"{service}: host {host}.{zone}: {error}")
                     continue
                 if self._service_dns(service).headless:
                     self._claim_headless(zone, service, host, key)
@@ -96,21 +96,21 @@ class HostClaims:
         *,
         is_cluster_reported: bool = False,
     ) -> None:
-        apex = apex_of(self.tables, owner_name)
+        apex = apex_of(self.tables_by_origin, owner_name)
         if apex is None:
             return
-        zone = self.tables[apex]
+        zone = self.tables_by_origin[apex]
         error = self._claim_error(zone, self.zones[apex].namespaces, owner_name, service)
         if error is None and is_cluster_reported:
             error = _reported_host_error(self.zones[apex], zone, owner_name)
         if error:
-            self.findings.append(f"{service}: host {host}: {error}")
+            self.claim_errors.append(f"{service}: host {host}: {error}")
             return
         self.service_by_steered_name[owner_name] = service
-        zone_sets = _sets(zone, owner_name)
+        zone_sets = _static_rrsets(zone, owner_name)
         sets = {rtype: records for rtype, records in zone_sets.items() if rtype not in (Type.A, Type.AAAA)}
         if len(sets) < len(zone_sets):
-            self.findings.append(f"{service}: host {host}: the zone's own A and AAAA records are ignored")
+            self.claim_errors.append(f"{service}: host {host}: the zone's own A and AAAA records are ignored")
         families = self.inputs.steered_sets[service].encoded_sets
         zone.nodes[owner_name] = Node(sets=sets, steered=families, steered_ttl=service_plan.ttl_s)
         if Type.DNAME not in sets and not owner_name.startswith(WILDCARD):
@@ -123,10 +123,10 @@ class HostClaims:
 
     def _claim_headless(self, zone: Zone, service: str, host: str, owner_name: bytes) -> None:
         """Claim a headless service's name, and add the records of its endpoints."""
-        table = self.tables[zone.key]
+        table = self.tables_by_origin[zone.key]
         error = self._claim_error(table, zone.namespaces, owner_name, service)
         if error:
-            self.findings.append(f"{service}: host {host}.{zone}: {error}")
+            self.claim_errors.append(f"{service}: host {host}.{zone}: {error}")
             return
         self.service_by_headless_name[owner_name] = service
         table.nodes.setdefault(owner_name, Node())
@@ -170,19 +170,21 @@ class HostClaims:
         for key, zone in self.zones.items():
             if zone.multicluster:
                 owner = b"\x0bdns-version" + key
-                _add_if_free(self.tables[key], owner, Type.TXT, Records(_SCHEMA_TTL, (_SCHEMA_VERSION,)))
+                _add_if_free(
+                    self.tables_by_origin[key], owner, Type.TXT, Records(_SCHEMA_TTL, (_SCHEMA_VERSION,))
+                )
 
 
 def _reported_host_error(zone: Zone, zone_table: ZoneTable, owner_name: bytes) -> str | None:
     """Return why a host that only clusters report cannot be claimed, or None if it can."""
     if not zone.cluster_hosts:
         return f"only clusters report it; list it in the GlobalService's hosts, or set clusterHosts of {zone}"
-    if not _ADDRESS_TYPES.isdisjoint(_sets(zone_table, owner_name)):
+    if not _ADDRESS_TYPES.isdisjoint(_static_rrsets(zone_table, owner_name)):
         return "the zone has its own addresses there, which a cluster-reported host cannot replace"
     return None
 
 
-def _sets(zone: ZoneTable, owner_name: bytes) -> Mapping[int, Records]:
+def _static_rrsets(zone: ZoneTable, owner_name: bytes) -> Mapping[int, Records]:
     return zone.nodes.get(owner_name, Node()).sets
 
 
@@ -195,9 +197,9 @@ def _add_if_free(zone: ZoneTable, owner: bytes, rtype: int, records: Records) ->
         zone.nodes[owner] = Node(sets, node.steered, node.steered_ttl)
 
 
-def apex_of(tables: Mapping[bytes, ZoneTable], owner_name: bytes) -> bytes | None:
+def apex_of(tables_by_origin: Mapping[bytes, ZoneTable], owner_name: bytes) -> bytes | None:
     """Return the origin of the most specific zone that contains a lowercase name, or None."""
-    while owner_name not in tables:
+    while owner_name not in tables_by_origin:
         if not owner_name[0]:
             return None
         owner_name = parent_of(owner_name)

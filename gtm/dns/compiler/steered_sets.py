@@ -49,15 +49,15 @@ _steering_settings = attrgetter("affinity_prefixlens", "answers_partial_family",
 class _RouteReasons(NamedTuple):
     """The reason for steering to each cluster, per route.
 
-    `distinct` lists the distinct reasons, usually one.
+    `distinct_reasons` lists the distinct reasons, usually one.
     """
 
     by_route: tuple[Mapping[str, str], ...]
-    distinct: tuple[str, ...]
+    distinct_reasons: tuple[str, ...]
 
     @property
     def has_several(self) -> bool:
-        return len(self.distinct) > 1
+        return len(self.distinct_reasons) > 1
 
 
 def _route_reasons(routes: Sequence[Route | None]) -> _RouteReasons:
@@ -276,11 +276,11 @@ def _family_sets(
 
 
 def _cname_set(
-    base_set: SteeredSet, routes: _Routes, weights: Sequence[Weights], records: ClusterRecords
+    base_set: SteeredSet, routes: _Routes, weights_by_locality: Sequence[Weights], records: ClusterRecords
 ) -> dict[int, SteeredSet]:
     """Return the CNAME set, with shares only for the localities where a CNAME target has one."""
     cname_weights: list[Weights] = []
-    for route_weights in weights:
+    for route_weights in weights_by_locality:
         if any(Type.CNAME in records[name] for name in route_weights):
             cname_weights.append({name: weight for name, weight in route_weights.items() if records[name]})
         else:
@@ -294,20 +294,20 @@ def _cname_set(
 
 
 def _replace_cnames(
-    records: dict[str, Mapping[int, tuple[bytes, ...]]], replaced: Mapping[bytes, Outside]
+    records_by_cluster: dict[str, Mapping[int, tuple[bytes, ...]]], replaced_cnames: Mapping[bytes, Outside]
 ) -> dict[str, int]:
-    """Replace CNAME targets in `records`. Return the lowest TTL of each changed cluster."""
+    """Replace CNAME targets in `records_by_cluster`. Return the lowest TTL of each changed cluster."""
     ttls = {}
-    for name, rdatas in records.items():
+    for name, rdatas in records_by_cluster.items():
         cnames = rdatas.get(Type.CNAME, ())
-        if replacements := [replaced[cname] for cname in cnames if cname in replaced]:
+        if replacements := [replaced_cnames[cname] for cname in cnames if cname in replaced_cnames]:
             ttls[name] = min(
                 (addresses.ttl for addresses in replacements if addresses.v4 or addresses.v6), default=MAX_TTL
             )
-            records[name] = _by_type(
+            records_by_cluster[name] = _by_type(
                 [address for addresses in replacements for address in addresses.v4],
                 [address for addresses in replacements for address in addresses.v6],
-                [cname for cname in cnames if cname not in replaced],
+                [cname for cname in cnames if cname not in replaced_cnames],
             )
     return ttls
 
@@ -339,12 +339,12 @@ def _cluster_records(
     cnames: Iterable[str] = ()
     packed: list[Mapping[int, tuple[bytes, ...]]]
     if cluster == FALLBACK:
-        packed = [_packed(service_plan.fallback_addresses)] if service_plan.fallback_addresses else []
+        packed = [_pack_addresses(service_plan.fallback_addresses)] if service_plan.fallback_addresses else []
         cnames = (service_plan.fallback_cname,) if service_plan.fallback_cname else ()
     elif cluster_plan is None:
         return {}
     elif cluster_plan.addresses is not msgspec.UNSET or cluster_plan.cnames is not msgspec.UNSET:
-        packed = [_packed((*(cluster_plan.addresses or ()), *(cluster_plan.failed_addresses or ())))]
+        packed = [_pack_addresses((*(cluster_plan.addresses or ()), *(cluster_plan.failed_addresses or ())))]
         cnames = cluster_plan.cnames or ()
     else:
         gateways = gateway_addresses.get(cluster, {})
@@ -366,7 +366,7 @@ def _wire_name(text: str) -> bytes:
     return name_from_text(text.removesuffix(".") + ".").lower()
 
 
-def _packed(addresses: Iterable[str]) -> dict[int, tuple[bytes, ...]]:
+def _pack_addresses(addresses: Iterable[str]) -> dict[int, tuple[bytes, ...]]:
     by_type: dict[int, dict[bytes, None]] = {Type.A: {}, Type.AAAA: {}}
     for text in addresses:
         try:
@@ -377,7 +377,7 @@ def _packed(addresses: Iterable[str]) -> dict[int, tuple[bytes, ...]]:
     return {rtype: tuple(packed) for rtype, packed in by_type.items()}
 
 
-_packed_gateway = lru_cache(maxsize=1 << 14)(_packed)
+_packed_gateway = lru_cache(maxsize=1 << 14)(_pack_addresses)
 """Every compilation needs the addresses of all gateways, which rarely change."""
 
 
@@ -389,7 +389,7 @@ def _client_routes(service_plan: ServicePlan, localities: Sequence[str]) -> list
 
 
 def _with_shares(
-    steered: SteeredSet, clusters: tuple[str, ...], routes: _Routes, weights: Sequence[Weights]
+    steered: SteeredSet, clusters: tuple[str, ...], routes: _Routes, weights_by_locality: Sequence[Weights]
 ) -> SteeredSet:
     """Add each locality's shares, in cluster name order."""
     route_reasons = _route_reasons(routes)
@@ -397,7 +397,7 @@ def _with_shares(
     reason_indices: dict[str, int] = {"": 0} if route_reasons.has_several else {}
     shares: dict[tuple[Shares, bytes], int] = {}
     by_locality = []
-    for locality, route_weights in enumerate(weights):
+    for locality, route_weights in enumerate(weights_by_locality):
         route_shares = reduce_weights(
             sorted([(index[name], weight) for name, weight in route_weights.items()])
         )
@@ -422,7 +422,7 @@ def _with_shares(
         shares=tuple([route_shares for route_shares, _ in shares]),
         by_locality=tuple(by_locality),
         reasons=tuple([reasons for _, reasons in shares]) if route_reasons.has_several else (),
-        words=tuple(reason_indices) if route_reasons.has_several else route_reasons.distinct,
+        words=tuple(reason_indices) if route_reasons.has_several else route_reasons.distinct_reasons,
     )
 
 

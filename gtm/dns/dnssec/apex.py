@@ -56,7 +56,11 @@ def with_keys(zone: Zone, key_sets: KeySets, validity_s: int = VALIDITY_S, seria
     }
     records[zone.key][Type.SOA] = _increase_serial(records[zone.key][Type.SOA], serial_increase)
     ttl = key_ttl_s(zone)
-    for rtype, rdatas in ((DNSKEY, key_sets.dnskey), (CDS, key_sets.cds), (CDNSKEY, key_sets.cdnskey)):
+    for rtype, rdatas in (
+        (DNSKEY, key_sets.dnskey_rdatas),
+        (CDS, key_sets.cds_rdatas),
+        (CDNSKEY, key_sets.cdnskey_rdatas),
+    ):
         if rdatas:
             records[zone.key][rtype] = RecordSet(ttl, rdatas)
     warning = f"{zone} contains DNSSEC records; they are ignored because gtm signs the zone"
@@ -91,8 +95,8 @@ class SignedZones:
         cache = self._cache = {zone.key: self._signed(zone, by_zone, now) for zone in to_sign}
         return [cache[zone.key].signed_zone if zone.key in cache else zone for zone in zones]
 
-    def _signed(self, zone: Zone, keys: Mapping[bytes, Sequence[ZoneKey]], now: float) -> _CachedZone:
-        sets, days = key_sets(keys[zone.key], now), serial_days(zone, now)
+    def _signed(self, zone: Zone, keys_by_zone: Mapping[bytes, Sequence[ZoneKey]], now: float) -> _CachedZone:
+        sets, days = key_sets(keys_by_zone[zone.key], now), serial_days(zone, now)
         cached = self._cache.get(zone.key)
         if (
             cached is not None

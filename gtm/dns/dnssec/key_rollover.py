@@ -41,7 +41,7 @@ class RolloverStage(StrEnum):
 class RolloverTransition:
     """A stage's exit condition, its effect and the next stage."""
 
-    waits_for: str
+    exit_condition: str
     effect: str
     next_stage: RolloverStage
 
@@ -126,7 +126,7 @@ def start_rollover(
     """
     state = rollover_state(keys, now, is_ksk=is_ksk)
     if state.transition is not None:
-        raise ConfigError([f"a rollover is under way and waits for {state.transition.waits_for}"])
+        raise ConfigError([f"a rollover is under way and waits for {state.transition.exit_condition}"])
     ksks = [key for key in keys if key.is_ksk]
     if not ksks:
         raise ConfigError(["there is no key to replace; make one: gtm dns keys generate ZONE --keys DIR"])

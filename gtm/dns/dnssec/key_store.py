@@ -9,7 +9,14 @@ import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
 from gtm.dns.dnssec.apex import SignedZones, next_day, serial_days
-from gtm.dns.dnssec.key_timing import KeyPhase, ZoneKey, ends_at, key_expiry_warning, next_change, phase_of
+from gtm.dns.dnssec.key_timing import (
+    KeyPhase,
+    ZoneKey,
+    key_expiry_warning,
+    next_change,
+    phase_of,
+    signing_ends_at,
+)
 from gtm.dns.dnssec.loaded_keys import LoadedKeys
 from gtm.dns.protocol.key_set import VALIDITY_S
 from gtm.dns.protocol.name import name_to_text
@@ -90,7 +97,7 @@ class ZoneKeyStore:
             zone_keys = [key for key in keys if key.zone == zone.key]
             name = name_to_text(zone.key).rstrip(".")
             warnings.append(key_expiry_warning(name, zone_keys, now))
-            expires_at = ends_at(zone_keys, now)
+            expires_at = signing_ends_at(zone_keys, now)
             if expires_at is not None:
                 self._expiry_gauge.labels(name).set(expires_at)
             for key in zone_keys:

@@ -87,9 +87,9 @@ class KeySets:
     """A zone's signing keys and the RDATA of its DNSKEY, CDS and CDNSKEY RRsets."""
 
     signing_keys: tuple[SigningKey, ...]
-    dnskey: tuple[bytes, ...]
-    cds: tuple[bytes, ...]
-    cdnskey: tuple[bytes, ...]
+    dnskey_rdatas: tuple[bytes, ...]
+    cds_rdatas: tuple[bytes, ...]
+    cdnskey_rdatas: tuple[bytes, ...]
 
 
 def key_sets(keys: Iterable[ZoneKey], now: float) -> KeySets:
@@ -134,8 +134,8 @@ def _published_keys(keys: Sequence[ZoneKey], now: float) -> list[ZoneKey]:
     return published
 
 
-def _signer_of(published: Sequence[ZoneKey], algorithm: int, now: float) -> ZoneKey:
-    same_algorithm = [key for key in published if key.algorithm == algorithm]
+def _signer_of(published_keys: Sequence[ZoneKey], algorithm: int, now: float) -> ZoneKey:
+    same_algorithm = [key for key in published_keys if key.algorithm == algorithm]
     active = [key for key in same_algorithm if phase_of(key, now) is KeyPhase.ACTIVE]
     candidates = [key for key in active if not key.is_ksk] or active
     if candidates:
@@ -154,7 +154,7 @@ EXPIRY_WARNING_S = 14 * 86400
 """How long before a key expires without a successor the warning starts."""
 
 
-def ends_at(keys: Iterable[ZoneKey], now: float) -> int | None:
+def signing_ends_at(keys: Iterable[ZoneKey], now: float) -> int | None:
     """Return when the zone data or the DNSKEY RRset loses its last active key, or None."""
     keys = tuple(keys)
     moments = sorted(
@@ -178,7 +178,7 @@ def key_expiry_warning(zone: str, keys: Sequence[ZoneKey], now: float) -> str:
             f"{zone}: DNSSEC is enabled but this node has no key, so the zone is served unsigned; add "
             "its keys"
         )
-    end = ends_at(keys, now)
+    end = signing_ends_at(keys, now)
     if end is None or end > now + EXPIRY_WARNING_S:
         return ""
     hint = f"start a rollover: gtm dns keys roll {zone} --keys DIR"

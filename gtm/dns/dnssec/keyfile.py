@@ -83,11 +83,11 @@ def read_pair(file_stem: str, private_key_text: str) -> KeyPair:
     raise ConfigError([f"{file_stem}.private: the key tag does not match the file name"])
 
 
-def _parse_stem(stem: str) -> tuple[bytes, int, int]:
+def _parse_stem(file_stem: str) -> tuple[bytes, int, int]:
     """Parse zone, algorithm and key tag. `_` may replace `+`, which Secret keys cannot contain."""
-    match = _STEM.fullmatch(stem)
+    match = _STEM.fullmatch(file_stem)
     if match is None:
-        raise ConfigError([f"{stem}.private: isn't named K<zone>.+<algorithm>+<tag>.private"])
+        raise ConfigError([f"{file_stem}.private: isn't named K<zone>.+<algorithm>+<tag>.private"])
     return name_from_text(match[1]).lower(), int(match[2]), int(match[3])
 
 

@@ -49,13 +49,13 @@ def sign_whole_zone(zone: ZoneTable, rrsets: Iterable[Rrset], signer: Signer) ->
 
 
 def _authoritative_names(
-    sorted_owners: Iterable[bytes], by_owner: Mapping[bytes, Mapping[int, Rrset]], apex: bytes
+    sorted_owners: Iterable[bytes], rrsets_by_owner: Mapping[bytes, Mapping[int, Rrset]], apex: bytes
 ) -> Iterator[tuple[bytes, bool]]:
     """Yield each authoritative name and whether it is a zone cut. Skip names below a cut."""
     cut: bytes | None = None
     for owner in sorted_owners:
         if cut is None or not is_within(owner, cut):
-            cut = owner if owner != apex and Type.NS in by_owner[owner] else None
+            cut = owner if owner != apex and Type.NS in rrsets_by_owner[owner] else None
             yield owner, cut is not None
 
 

@@ -132,12 +132,12 @@ class Signer:
         keys: Mapping[bytes, Sign],
         now: float,
         cache: SignatureCache | None = None,
-        budgets: tuple[SigningBudget, SigningBudget] | None = None,
+        udp_tcp_budgets: tuple[SigningBudget, SigningBudget] | None = None,
     ) -> None:
         self.keys = keys
         self.step_start = int(now) // STEP_S * STEP_S
         self.cache = cache or SignatureCache()
-        self.budgets = budgets or (SigningBudget(0), SigningBudget(0))
+        self.budgets = udp_tcp_budgets or (SigningBudget(0), SigningBudget(0))
 
     def renewed(self, now: float, keys: Mapping[bytes, Sign] | None = None) -> "Signer":
         """Return a signer for a new time step or new keys, or self if neither changed."""

@@ -31,7 +31,7 @@ class Geography:
 
 
 @dataclass(frozen=True, slots=True)
-class Places:
+class PlaceLocalityIndex:
     """Maps places to indices into the sorted locality names. The most specific match wins."""
 
     locality_by_continent: Mapping[str, int]
@@ -47,10 +47,10 @@ class Places:
         return self.locality_by_continent.get(continent, NO_LOCALITY) if locality is None else locality
 
 
-def places_of(spec: ClientMapSpec) -> Places:
+def places_of(spec: ClientMapSpec) -> PlaceLocalityIndex:
     """Return the continents, countries and subdivisions that the localities list."""
-    index = {name: position for position, name in enumerate(_names(spec))}
-    return Places(
+    index = {name: position for position, name in enumerate(_locality_names(spec))}
+    return PlaceLocalityIndex(
         {place: index[locality.name] for locality in spec.localities for place in locality.continents},
         {place: index[locality.name] for locality in spec.localities for place in locality.countries},
         {place: index[locality.name] for locality in spec.localities for place in locality.subdivisions},
@@ -98,7 +98,7 @@ def describe_client_rule(spec: ClientMapSpec | None, client: IPAddress, place: P
     return located if is_listed else f"{located}, which no locality lists; {otherwise}"
 
 
-def _names(spec: ClientMapSpec) -> tuple[str, ...]:
+def _locality_names(spec: ClientMapSpec) -> tuple[str, ...]:
     return tuple(sorted(locality.name for locality in spec.localities))
 
 
@@ -114,7 +114,7 @@ def compile_client_map(spec: ClientMapSpec | None, geography: Geography | None =
 @lru_cache(maxsize=2)
 def _compile(spec: ClientMapSpec, geography: Geography | None) -> ClientLocalities:
     """Cached, because every new plan needs the map, and a large one takes seconds to compile."""
-    names = _names(spec)
+    names = _locality_names(spec)
     index = {name: position for position, name in enumerate(names)}
     networks: dict[int, list[tuple[int, int, int]]] = {32: [], 128: []}
     for locality in spec.localities:
@@ -152,15 +152,18 @@ def _flatten_prefixes(address_bits: int, networks: Sequence[tuple[int, int, int]
 
 
 def _overlay_intervals(
-    base: Intervals, points: Sequence[tuple[int, int]], default_locality: int
+    base: Intervals, interval_starts: Sequence[tuple[int, int]], default_locality_index: int
 ) -> Intervals:
-    """Overlay the prefix intervals on `base`, and assign unmatched addresses to `default_locality`."""
+    """Overlay the prefix intervals on `base`, and assign unmatched addresses to `default_locality_index`."""
     return merge_intervals(
-        base.address_bits, _overlay_points(base, merge_intervals(base.address_bits, points), default_locality)
+        base.address_bits,
+        _overlay_points(base, merge_intervals(base.address_bits, interval_starts), default_locality_index),
     )
 
 
-def _overlay_points(base: Intervals, overlay: Intervals, default_locality: int) -> Iterator[tuple[int, int]]:
+def _overlay_points(
+    base: Intervals, overlay: Intervals, default_locality_index: int
+) -> Iterator[tuple[int, int]]:
     position = 0
     for index, (start, owner) in enumerate(zip(overlay.starts, overlay.locality_indices, strict=True)):
         end = overlay.starts[index + 1] if index + 1 < len(overlay.starts) else 1 << base.address_bits
@@ -174,7 +177,7 @@ def _overlay_points(base: Intervals, overlay: Intervals, default_locality: int) 
             base_owner = base.locality_indices[base_index]
             yield (
                 max(start, base.starts[base_index]),
-                default_locality if base_owner == NO_LOCALITY else base_owner,
+                default_locality_index if base_owner == NO_LOCALITY else base_owner,
             )
             base_index += 1
 

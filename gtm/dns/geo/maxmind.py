@@ -13,7 +13,7 @@ from threading import Lock
 
 import maxminddb
 
-from gtm.dns.geo.client_map import NO_LOCALITY, Geography, Places, merge_intervals, places_of
+from gtm.dns.geo.client_map import NO_LOCALITY, Geography, PlaceLocalityIndex, merge_intervals, places_of
 from gtm.dns.geo.ranges import IPAddress, unmapped
 from gtm.dns.geo.record_layouts import Place, place_of
 from gtm.files.changes import file_change_stamp
@@ -60,7 +60,7 @@ def read_place(path: Path, client: IPAddress) -> Place:
         return place_of(reader.get(client) if client.version <= reader.metadata().ip_version else None)
 
 
-def read_geography(path: Path, places: Places) -> Geography:
+def read_geography(path: Path, places: PlaceLocalityIndex) -> Geography:
     """Map every network in the file to the locality of its place."""
     v4: list[tuple[int, int]] = [(0, NO_LOCALITY)]
     v6: list[tuple[int, int]] = [(0, NO_LOCALITY)]
@@ -78,7 +78,7 @@ def read_geography(path: Path, places: Places) -> Geography:
     )
 
 
-def _missing_fields(path: Path, seen_places: Collection[Place], places: Places) -> Iterator[str]:
+def _missing_fields(path: Path, seen_places: Collection[Place], places: PlaceLocalityIndex) -> Iterator[str]:
     """Yield a warning for each kind of place that the client map needs and that no record has."""
     if not any(place.continent or place.country for place in seen_places):
         yield (

@@ -104,7 +104,7 @@ def renew_cookie_secret(state_dir: Path) -> bool:
     text = "".join(secret.hex() + "\n" for secret in (os.urandom(SECRET_SIZE), *previous_secrets))
     with replacing(path, "cookie.next") as temporary:
         temporary.unlink(missing_ok=True)  # left by a crash
-        write_file(temporary, text.encode(), 0o600, sync=False)
+        write_file(temporary, text.encode(), 0o600, fsync=False)
     return True
 
 
@@ -121,7 +121,7 @@ def load_cookie_secrets(paths: Sequence[Path]) -> CookieSecrets:
     return CookieSecrets(tuple(dict.fromkeys(secrets)))
 
 
-def load_keys(paths: Sequence[Path]) -> dict[bytes, TsigKey]:
+def load_tsig_keys(paths: Sequence[Path]) -> dict[bytes, TsigKey]:
     """Load TSIG keys, indexed by name. Raises ConfigError, which never quotes a secret."""
     keys: list[TsigKey] = []
     for path in paths:

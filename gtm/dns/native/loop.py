@@ -48,12 +48,12 @@ class SharedRotation:
 
     __slots__ = ("_order", "_position", "buffer")
 
-    def __init__(self, order: Sequence[int]) -> None:
+    def __init__(self, variant_order: Sequence[int]) -> None:
         self.buffer = ctypes.create_string_buffer(
-            _ROTATION_HEADER.pack(0, len(order)) + bytes(order), 8 + len(order)
+            _ROTATION_HEADER.pack(0, len(variant_order)) + bytes(variant_order), 8 + len(variant_order)
         )
         self._position = memoryview(self.buffer).cast("B")[:4].cast("I")
-        self._order = bytes(order)
+        self._order = bytes(variant_order)
 
     def __call__(self) -> int:
         position = self._position[0]
@@ -170,9 +170,9 @@ class CompiledLoop:
         """Responses that could not be sent."""
         return int(self._dropped[0])
 
-    def create_rotation(self, order: Sequence[int]) -> Callable[[], int] | None:
+    def create_rotation(self, variant_order: Sequence[int]) -> Callable[[], int] | None:
         """Return a shared rotation counter, or None if there are too many variants."""
-        return SharedRotation(order) if max(order) < _MAX_VARIANTS else None
+        return SharedRotation(variant_order) if max(variant_order) < _MAX_VARIANTS else None
 
     def set_table(self, table: AnswerTable, secrets: Secrets) -> bool:
         """Switch to `table`. Return False if C cannot use it, so that Python must answer all queries."""
@@ -299,9 +299,9 @@ class CompiledLoop:
         )  # fmt: skip
         return [self._read_unhandled(self._unhandled[index]) for index in range(count)], self._source_fd.value
 
-    def _read_unhandled(self, unhandled: _UnhandledQuery) -> tuple[bytes, Peer]:
-        query = ctypes.string_at(unhandled.query, unhandled.size)
-        packed = bytes(unhandled.address[: unhandled.address_size])
+    def _read_unhandled(self, unhandled_query: _UnhandledQuery) -> tuple[bytes, Peer]:
+        query = ctypes.string_at(unhandled_query.query, unhandled_query.size)
+        packed = bytes(unhandled_query.address[: unhandled_query.address_size])
         host = self._hosts.get(packed)
         if host is None:
             if len(self._hosts) >= _MAX_HOSTS:
@@ -309,14 +309,14 @@ class CompiledLoop:
             family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
             host = self._hosts[packed] = socket.inet_ntop(family, packed)
         peer: Peer = (
-            (host, unhandled.port)
+            (host, unhandled_query.port)
             if len(packed) == 4
-            else (host, unhandled.port, unhandled.flow, unhandled.scope_id)
+            else (host, unhandled_query.port, unhandled_query.flow, unhandled_query.scope_id)
         )
         return query, (
             *peer,
-            bytes(unhandled.asked[: unhandled.asked_size]),
-        ) if unhandled.asked_size else peer
+            bytes(unhandled_query.asked[: unhandled_query.asked_size]),
+        ) if unhandled_query.asked_size else peer
 
 
 class CompiledRateLimiter:
@@ -337,13 +337,15 @@ class CompiledRateLimiter:
         if not self._counts:
             raise NotBuilt("the compiled loop supports rate limit settings only up to 2,147,483,647")
 
-    def charge(self, client_network: bytes, kind: ResponseKind, name: bytes, now: float) -> RateLimitAction:
-        """Decide whether to send, slip or drop a response about `name` to `client_network`.
+    def charge(
+        self, client_network: bytes, kind: ResponseKind, account_name: bytes, now: float
+    ) -> RateLimitAction:
+        """Decide whether to send, slip or drop a response about `account_name` to `client_network`.
 
         `now` is monotonic.
         """
         action: int = self._charge(
-            client_network, len(client_network), _KINDS.index(kind), name, len(name), int(now)
+            client_network, len(client_network), _KINDS.index(kind), account_name, len(account_name), int(now)
         )
         return _ACTIONS[action]
 
@@ -372,10 +374,10 @@ def _soa_offsets(soa_wire: bytes) -> tuple[list[int], int]:
     return pointers, ttl_offset
 
 
-def _skip_name(soa_wire: bytes, offset: int, pointers: list[int]) -> int:
+def _skip_name(soa_wire: bytes, offset: int, pointer_offsets: list[int]) -> int:
     while length := soa_wire[offset]:
         if length >= 0xC0:
-            pointers.append(offset)
+            pointer_offsets.append(offset)
             return offset + 2
         offset += 1 + length
     return offset + 1

@@ -36,9 +36,11 @@ class CompiledTcp:
             raise MemoryError
         self._report = _Report.from_address(address)
 
-    def add(self, fd: int, host: str) -> None:
-        """Serve this connection from `host`."""
-        packed = socket.inet_pton(socket.AF_INET6 if ":" in host else socket.AF_INET, host.partition("%")[0])
+    def add(self, fd: int, client_ip: str) -> None:
+        """Serve this connection from `client_ip`."""
+        packed = socket.inet_pton(
+            socket.AF_INET6 if ":" in client_ip else socket.AF_INET, client_ip.partition("%")[0]
+        )
         self._offload(fd, packed, len(packed))
 
     def remove(self, fd: int) -> None:

@@ -98,7 +98,7 @@ class ClientSubnet:
 
     def to_wire(self, scope_prefixlen: int) -> bytes:
         """Encode the response option: the query's fields plus the scope (RFC 7871 section 7.2.1)."""
-        return option(
+        return option_to_wire(
             ECS, struct.pack("!HBB", self.family, self.source_prefixlen, scope_prefixlen) + self.address
         )
 
@@ -252,13 +252,13 @@ def opt_to_wire(
     """
     options = b"" if query_edns.subnet is None else query_edns.subnet.to_wire(scope_prefixlen)
     if query_edns.cookie and server_cookie:
-        options += option(COOKIE, query_edns.cookie[:CLIENT_SIZE] + server_cookie)
+        options += option_to_wire(COOKIE, query_edns.cookie[:CLIENT_SIZE] + server_cookie)
     if query_edns.wants_nsid and nsid:
-        options += option(NSID, nsid)
+        options += option_to_wire(NSID, nsid)
     if query_edns.wants_keepalive and keepalive_s is not None:
-        options += option(KEEPALIVE, min(65535, int(keepalive_s * 10)).to_bytes(2, "big"))
+        options += option_to_wire(KEEPALIVE, min(65535, int(keepalive_s * 10)).to_bytes(2, "big"))
     if ede is not None:
-        options += option(EDE, ede.to_bytes(2, "big") + ede_text.encode())
+        options += option_to_wire(EDE, ede.to_bytes(2, "big") + ede_text.encode())
     flags = (_DO if query_edns.dnssec_ok else 0) | (_CO if is_signed and query_edns.compact_ok else 0)
     ttl = (extended_rcode << 24) | flags
     return b"\0" + struct.pack("!HHIH", Type.OPT, UDP_SIZE, ttl, len(options)) + options
@@ -269,8 +269,10 @@ def caveat_options(caveat: Caveat) -> tuple[bytes, ...]:
     if caveat == Caveat.NONE:
         return ()
     code, text = CAVEATS[caveat]
-    return tuple(option(EDE, code.to_bytes(2, "big") + extra_text) for extra_text in (text.encode(), b""))
+    return tuple(
+        option_to_wire(EDE, code.to_bytes(2, "big") + extra_text) for extra_text in (text.encode(), b"")
+    )
 
 
-def option(code: int, data: bytes) -> bytes:
+def option_to_wire(code: int, data: bytes) -> bytes:
     return _OPTION.pack(code, len(data)) + data

@@ -56,29 +56,29 @@ class Batch:
         return len(self.deletes) + len(self.patches) + len(self.posts)
 
     def replace_txt(
-        self, name: bytes, existing: Sequence[Record], rdata: bytes | None, comment: str = ""
+        self, name: bytes, existing_records: Sequence[Record], rdata: bytes | None, comment: str = ""
     ) -> None:
         """Add a compare-and-swap: the batch fails if another writer has already deleted a record's ID."""
-        self.deletes += [{"id": record.id} for record in existing]
+        self.deletes += [{"id": record.id} for record in existing_records]
         if rdata is not None:
             body = _body(name, Type.TXT, REGISTRY_TTL_S, rdata)
             self.posts.append(body | {"comment": comment} if comment else body)
 
     def add(self, change: NameChange, zone: Zone) -> None:
         proxied = _is_proxied(change.name, change.registry_name, zone)
-        for rtype in sorted(change.before.keys() | change.after.keys()):
-            records = change.after.get(rtype, Records(0, ()))
+        for rtype in sorted(change.old_rrsets.keys() | change.new_rrsets.keys()):
+            records = change.new_rrsets.get(rtype, Records(0, ()))
             existing = zone.get((change.name, rtype), ())
             self._replace_set(change.name, rtype, existing, records, proxied=proxied and rtype in _PROXIABLE)
-        claim = render_claim(change.claim) if change.claim else None
+        claim = render_claim(change.new_claim) if change.new_claim else None
         owner_records = zone.get((change.registry_name, Type.TXT), ())
         self.replace_txt(change.registry_name, owner_records, claim, _PROXIED_COMMENT if proxied else "")
 
     def _replace_set(
-        self, name: bytes, rtype: int, existing: Sequence[Record], records: Records, *, proxied: bool
+        self, name: bytes, rtype: int, existing_records: Sequence[Record], records: Records, *, proxied: bool
     ) -> None:
         missing, surplus = list(records.rdatas), []
-        for record in existing:
+        for record in existing_records:
             rdata = _rdata(rtype, record)
             if rdata is None or rdata not in missing:
                 surplus.append(record)
@@ -103,11 +103,14 @@ def parse_records(rtype: int, records: Sequence[Record]) -> Records:
 
 
 def with_valid_ttls(
-    name: bytes, desired: DesiredName, zone: Zone, registry_label: str, ttl: float | None
+    name: bytes, desired: DesiredName, zone: Zone, registry_label: str, explicit_ttl: float | None
 ) -> DesiredName:
-    """Limit TTLs to Cloudflare's range. An explicit `ttl` may be lower, as Enterprise zones allow."""
+    """Limit TTLs to Cloudflare's range.
+
+    An explicit `explicit_ttl` may be lower, as Enterprise zones allow.
+    """
     proxied = _is_proxied(name, registry_name(name, registry_label) or b"", zone)
-    minimum = min(CLOUDFLARE_MIN_TTL_S, int(ttl or CLOUDFLARE_MIN_TTL_S))
+    minimum = min(CLOUDFLARE_MIN_TTL_S, int(explicit_ttl or CLOUDFLARE_MIN_TTL_S))
     rrsets = {}
     for rtype, records in desired.rrsets.items():
         valid_ttl = min(max(records.ttl, minimum), _MAX_TTL_S)

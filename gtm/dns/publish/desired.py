@@ -60,12 +60,12 @@ class WeightedRecords(Records, frozen=True):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DesiredName:
-    """The desired RRsets of one name. `types` lists the owned types, including empty ones. `is_unresolved`
+    """The desired RRsets of one name. `owned_types` includes empty ones. `is_unresolved`
     means that the name's addresses could not be determined, so the published ones stay.
     """
 
     rrsets: Mapping[int, Records]
-    types: tuple[int, ...]
+    owned_types: tuple[int, ...]
     service: str = ""
     is_unresolved: bool = False
 
@@ -88,9 +88,9 @@ class DesiredRecords:
 
 
 def desired_records(
-    spec: DnsPublicationSpec, inputs: PublicationInputs, *, weighted: bool = False
+    spec: DnsPublicationSpec, inputs: PublicationInputs, *, use_weighted_records: bool = False
 ) -> DesiredRecords:
-    """Return the records to publish. With `weighted`, steered names get WeightedRecords."""
+    """Return the records to publish. With `use_weighted_records`, steered names get WeightedRecords."""
     table, findings = view_table(spec, inputs)
     origin = name_from_text(spec.zone + ".").lower()
     names = {}
@@ -104,7 +104,7 @@ def desired_records(
             types.add(rtype)
             limit = steered.max_answers if spec.max_answers is None else spec.max_answers
             limit = 1 if rtype == Type.CNAME else limit
-            if weighted:
+            if use_weighted_records:
                 records: Records = _weighted_records(ttl, shares, limit)
             else:
                 records = Records(ttl, choose_addresses(shares, float(spec.least_share), limit))
@@ -120,7 +120,7 @@ def desired_records(
             continue
         names[name] = DesiredName(
             rrsets=rrsets,
-            types=tuple(sorted(types)),
+            owned_types=tuple(sorted(types)),
             service=service,
             is_unresolved=is_unresolved(table, node),
         )
@@ -131,7 +131,7 @@ def view_table(spec: DnsPublicationSpec, inputs: PublicationInputs) -> tuple[Ans
     """Return an answer table for only this zone and one client locality, and any findings."""
     origin = name_from_text(spec.zone + ".").lower()
     own_zone = inputs.zones.get(origin)
-    zone = own_zone if spec.static_records and own_zone is not None else _stub(origin, own_zone)
+    zone = own_zone if spec.static_records and own_zone is not None else _empty_zone(origin, own_zone)
     service_plans = {name: _only_clusters(plan, spec.clusters) for name, plan in inputs.plan.services.items()
              if any(_is_below(host, spec.zone) for host in plan.hosts)}  # fmt: skip
     client_map, findings = _one_locality(spec, inputs.client_map)
@@ -151,13 +151,13 @@ def view_table(spec: DnsPublicationSpec, inputs: PublicationInputs) -> tuple[Ans
     return table, findings + table.findings
 
 
-def _only_clusters(plan: ServicePlan, clusters: Collection[str]) -> ServicePlan:
+def _only_clusters(plan: ServicePlan, published_clusters: Collection[str]) -> ServicePlan:
     """Drop the shares of unpublished clusters, so that they do not decide the record types."""
-    if not clusters:
+    if not published_clusters:
         return plan
     routes = [
         msgspec.structs.replace(
-            route, targets=tuple(target for target in route.targets if target.cluster in clusters)
+            route, targets=tuple(target for target in route.targets if target.cluster in published_clusters)
         )
         for route in plan.routes
     ]
@@ -171,9 +171,9 @@ def is_unresolved(table: AnswerTable, node: Node) -> bool:
 
 
 def steered_shares(
-    table: AnswerTable, node: Node, clusters: Collection[str]
+    table: AnswerTable, node: Node, published_clusters: Collection[str]
 ) -> list[tuple[int, list[PublishedShare], SteeredSet]]:
-    """Return a steered name's shares for each address family, limited to `clusters` if it is set. If CNAME
+    """Return a steered name's shares for each address family, within `published_clusters` if set. If CNAME
     targets hold most of the weight, return only their shares.
     """
     shares_by_type = []
@@ -188,7 +188,7 @@ def steered_shares(
         allowed = [
             share
             for share in shares
-            if not clusters or share.cluster in clusters or share.cluster == FALLBACK
+            if not published_clusters or share.cluster in published_clusters or share.cluster == FALLBACK
         ]
         if rtype != Type.CNAME:
             shares_by_type.append((rtype, allowed, steered))
@@ -228,7 +228,7 @@ def _is_below(host: str, zone: str) -> bool:
     return host == zone or host.endswith("." + zone)
 
 
-def _stub(origin: bytes, own_zone: Zone | None) -> Zone:
+def _empty_zone(origin: bytes, own_zone: Zone | None) -> Zone:
     """Return a zone without static records, which the external server already has."""
     records = {origin: {int(Type.SOA): RecordSet(0, (_STUB_SOA,)), int(Type.NS): RecordSet(0, (b"\0",))}}
     if own_zone is None:

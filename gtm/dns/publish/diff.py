@@ -42,17 +42,17 @@ class NameChange:
     """An atomic change to one name.
 
     The prerequisites are that the registry records equal `registry_rdatas` and that the `absent_types` types
-    do not exist. `claim` is the new registry record, or None to delete it. `before` and `after` hold only
-    owned types.
+    do not exist. `new_claim` is the new registry record, or None to delete it. `old_rrsets` and `new_rrsets`
+    hold only owned types.
     """
 
     kind: NameChangeKind
     name: bytes
     registry_name: bytes
     registry_rdatas: tuple[bytes, ...]
-    claim: OwnerClaim | None
-    before: Mapping[int, Records]
-    after: Mapping[int, Records]
+    new_claim: OwnerClaim | None
+    old_rrsets: Mapping[int, Records]
+    new_rrsets: Mapping[int, Records]
     absent_types: tuple[int, ...] = ()
 
     @property
@@ -62,16 +62,19 @@ class NameChange:
     @property
     def removes_all_records(self) -> bool:
         """Whether the change removes all owned records of the name."""
-        return bool(self.before) and not self.after
+        return bool(self.old_rrsets) and not self.new_rrsets
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ForeignName:
-    """A desired name that gtm must not write, and the reason. `is_stale` means that its old records stay."""
+    """A desired name that gtm must not write, and the reason.
+
+    `has_stale_records` means that its old records stay.
+    """
 
     name: bytes
     reason: str
-    is_stale: bool = False
+    has_stale_records: bool = False
 
     def __str__(self) -> str:
         return f"{name_to_text(self.name)}: {self.reason}"
@@ -93,28 +96,37 @@ def compare(
     *,
     owner_id: str,
     registry_label: str,
-    adopt: bool = False,
-    force: bool = False,
+    adopt_existing: bool = False,
+    allow_mass_deletion: bool = False,
 ) -> PublicationDiff:
-    """Return the changes from `contents` to `desired`, sorted by name. `force` allows mass deletion."""
+    """Return the changes from `contents` to `desired`, sorted by name.
+
+    `allow_mass_deletion` allows mass deletion.
+    """
     registered = registrations(contents, registry_label)
     owned_names = {
         name
         for name, registration in registered.items()
-        if registration.claim and registration.claim.owner == owner_id
+        if registration.claim and registration.claim.owner_id == owner_id
     }
     changes: list[NameChange] = []
     foreign: list[ForeignName] = []
     for name in sorted(desired.keys() | owned_names):
         difference = _diff_name(
-            name, desired.get(name), contents, registered.get(name), owner_id, registry_label, adopt=adopt
+            name,
+            desired.get(name),
+            contents,
+            registered.get(name),
+            owner_id,
+            registry_label,
+            adopt_existing=adopt_existing,
         )
         if isinstance(difference, NameChange):
             changes.append(difference)
         elif difference is not None:
             foreign.append(difference)
     pending_deletions = [change for change in changes if change.removes_all_records]
-    if force or not is_mass_deletion(len(pending_deletions), len(owned_names)):
+    if allow_mass_deletion or not is_mass_deletion(len(pending_deletions), len(owned_names)):
         pending_deletions = []
     return PublicationDiff(
         changes=tuple(change for change in changes if change not in pending_deletions),
@@ -134,12 +146,12 @@ def apply(contents: Contents, changes: tuple[NameChange, ...]) -> Contents:
     result = {name: dict(sets) for name, sets in contents.items()}
     for change in changes:
         sets = result.setdefault(change.name, {})
-        for rtype in change.before.keys() | change.after.keys():
+        for rtype in change.old_rrsets.keys() | change.new_rrsets.keys():
             sets.pop(rtype, None)
-        sets.update(change.after)
+        sets.update(change.new_rrsets)
         result.pop(change.registry_name, None)
-        if change.claim is not None:
-            result[change.registry_name] = {int(Type.TXT): Records(0, (render_claim(change.claim),))}
+        if change.new_claim is not None:
+            result[change.registry_name] = {int(Type.TXT): Records(0, (render_claim(change.new_claim),))}
         if not sets:
             del result[change.name]
     return result
@@ -153,77 +165,88 @@ def _diff_name(
     owner_id: str,
     registry_label: str,
     *,
-    adopt: bool,
+    adopt_existing: bool,
 ) -> NameChange | ForeignName | None:
     registry = registry_name(name, registry_label)
     if registry is None:
         return ForeignName(name=name, reason="is too long for an owner record beside it; shorten the host")
     claim = registration.claim if registration else None
-    if registration is not None and (claim is None or claim.owner != owner_id):
-        ownership = f"belongs to owner {claim.owner}" if claim else "has an owner record that can't be read"
+    if registration is not None and (claim is None or claim.owner_id != owner_id):
+        ownership = (
+            f"belongs to owner {claim.owner_id}" if claim else "has an owner record that can't be read"
+        )
         return ForeignName(name=name, reason=f"{ownership}; it is left alone")
     present = contents.get(name, {})
     registered = registration.rdatas if registration else ()
-    owned_types = claim.types if claim else ()
+    owned_types = claim.owned_types if claim else ()
     before = {rtype: present[rtype] for rtype in owned_types if rtype in present}
     if desired is None:
         return NameChange(kind=NameChangeKind.WITHDRAW, name=name, registry_name=registry,
-                          registry_rdatas=registered, claim=None,
-                      before=before, after={})  # fmt: skip
+                          registry_rdatas=registered, new_claim=None,
+                      old_rrsets=before, new_rrsets={})  # fmt: skip
     if desired.is_unresolved:
         reason = "needs the addresses of a CNAME target, which gtm cannot publish, so it is left as it is"
-        return ForeignName(name=name, reason=reason, is_stale=True) if before else None
-    conflict = _conflict_reason(desired, present, owned_types, adopt=adopt)
+        return ForeignName(name=name, reason=reason, has_stale_records=True) if before else None
+    conflict = _conflict_reason(desired, present, owned_types, adopt_existing=adopt_existing)
     if conflict:
-        return ForeignName(name=name, reason=conflict, is_stale=bool(before))
+        return ForeignName(name=name, reason=conflict, has_stale_records=bool(before))
     existing = {rtype: present[rtype] for rtype in _exclusive_types(desired) if rtype in present}
-    if claim and claim.types == desired.types and _same_rrsets(existing, desired.rrsets):
+    if claim and claim.owned_types == desired.owned_types and _same_rrsets(existing, desired.rrsets):
         return None
     return NameChange(
         kind=NameChangeKind.CHANGE if claim else NameChangeKind.CLAIM,
         name=name,
         registry_name=registry,
         registry_rdatas=registered,
-        claim=OwnerClaim(
-            owner=owner_id,
-            types=desired.types,
-            version=claim.version + 1 if claim else 1,
+        new_claim=OwnerClaim(
+            owner_id=owner_id,
+            owned_types=desired.owned_types,
+            write_counter=claim.write_counter + 1 if claim else 1,
             service=desired.service,
         ),
-        before={**before, **existing},
-        after=desired.rrsets,
+        old_rrsets={**before, **existing},
+        new_rrsets=desired.rrsets,
         absent_types=()
-        if adopt
+        if adopt_existing
         else tuple(rtype for rtype in _exclusive_types(desired) if rtype not in owned_types),
     )
 
 
 def _exclusive_types(desired: DesiredName) -> Iterator[int]:
     """Yield the types that would conflict at the name: the desired types, and CNAME or else addresses."""
-    yield from desired.types
-    yield from (int(Type.A), int(Type.AAAA)) if Type.CNAME in desired.types else (int(Type.CNAME),)
+    yield from desired.owned_types
+    yield from (int(Type.A), int(Type.AAAA)) if Type.CNAME in desired.owned_types else (int(Type.CNAME),)
 
 
 def _conflict_reason(
-    desired: DesiredName, existing_rrsets: Mapping[int, Records], owned_types: tuple[int, ...], *, adopt: bool
+    desired: DesiredName,
+    existing_rrsets: Mapping[int, Records],
+    owned_types: tuple[int, ...],
+    *,
+    adopt_existing: bool,
 ) -> str | None:
     """Return the reason why existing records prevent writing the name, or None."""
     if (
         Type.CNAME in existing_rrsets
         and Type.CNAME not in owned_types
-        and not (adopt and Type.CNAME in desired.types)
+        and not (adopt_existing and Type.CNAME in desired.owned_types)
     ):
         return "is an alias (CNAME) that gtm does not own; remove it on the server"
     other_types = sorted(
-        existing_rrsets.keys() - _BESIDE_CNAME - {*owned_types} - ({Type.A, Type.AAAA} if adopt else set())
+        existing_rrsets.keys()
+        - _BESIDE_CNAME
+        - {*owned_types}
+        - ({Type.A, Type.AAAA} if adopt_existing else set())
     )
     if (
-        Type.CNAME in desired.types and other_types
+        Type.CNAME in desired.owned_types and other_types
     ):  # the server would ignore the CNAME (RFC 2136 section 3.4.2.2)
         types = ", ".join(type_name(rtype) for rtype in other_types)
         return f"needs a CNAME, but has {types} records that gtm does not own, so it is left as it is"
-    unowned = [rtype for rtype in desired.types if rtype in existing_rrsets and rtype not in owned_types]
-    if unowned and not adopt:
+    unowned = [
+        rtype for rtype in desired.owned_types if rtype in existing_rrsets and rtype not in owned_types
+    ]
+    if unowned and not adopt_existing:
         types = ", ".join(type_name(rtype) for rtype in unowned)
         return f"has {types} records without an owner; remove them there, or set adopt"
     return None

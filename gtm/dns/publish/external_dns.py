@@ -36,7 +36,7 @@ from gtm.dns.publish.desired import (
     steered_shares,
     view_table,
 )
-from gtm.dns.publish.weights import Targets, percentages, set_identifier, with_departed
+from gtm.dns.publish.weights import Targets, percentages, set_identifier, with_departed_clusters
 from gtm.dns.rdata.parser import type_name
 from gtm.model.document import DnsEndpointPart, DnsPublicationSpec
 from gtm.model.plan import RoutingPlan
@@ -114,11 +114,12 @@ def endpoint_objects(
     spec: DnsPublicationSpec,
     settings: DnsEndpointPart,
     inputs: PublicationInputs,
-    published: Mapping[str, Body] | None = None,
+    published_objects: Mapping[str, Body] | None = None,
 ) -> tuple[dict[str, EndpointObject], tuple[str, ...]]:
     """Return the objects of publication `publication_name` by object name, and findings.
 
-    `published` holds the existing objects. Their clusters stay listed, at weight 0 if they have no traffic.
+    `published_objects` holds the existing objects. Their clusters stay listed, at weight 0 if they have no
+    traffic.
     """
     table, findings = view_table(spec, inputs)
     partial_table = _with_partial_families(spec, inputs, table)
@@ -127,7 +128,7 @@ def endpoint_objects(
     for key, node in table.zones[origin].nodes.items():
         if node.steered:
             host = name_to_text(key).rstrip(".")
-            previous = (published or {}).get(object_name(publication_name, host), {})
+            previous = (published_objects or {}).get(object_name(publication_name, host), {})
             history = [*endpoints_of(previous), *_withdrawn_endpoints(previous)]
             history = [
                 endpoint for endpoint in history if (endpoint.weight is None) == (settings.weights == "none")
@@ -150,7 +151,7 @@ def endpoint_objects(
                 retained = [endpoint for endpoint in all_endpoints if endpoint.rtype in withheld]
                 endpoints += retained
                 findings += tuple(
-                    _kept_family(host, rtype) for rtype in {endpoint.rtype for endpoint in retained}
+                    _kept_family_finding(host, rtype) for rtype in {endpoint.rtype for endpoint in retained}
                 )
             endpoint_object = _endpoint_object(
                 publication_name, host, spec, settings, service, endpoints, history
@@ -172,7 +173,7 @@ def _with_partial_families(
     return view_table(spec, replace(inputs, services={**inputs.services, **changed}))[0] if changed else table
 
 
-def _kept_family(host: str, rtype: str) -> str:
+def _kept_family_finding(host: str, rtype: str) -> str:
     return (
         f"{host}: the {rtype} records distort the weights, but stay published because external-dns may not "
         "delete them; to withdraw them, remove their endpoints from the object"
@@ -199,13 +200,13 @@ def _endpoints(
             continue
         if settings.weights == "aws":
             known_addresses = _known_addresses(spec, plan, service, rtype)
-            endpoints += _weighted(rtype, ttl, shares, limit, known_addresses, previous_endpoints)
+            endpoints += _weighted_endpoints(rtype, ttl, shares, limit, known_addresses, previous_endpoints)
         elif chosen := choose_addresses(shares, float(spec.least_share), limit):
             endpoints.append(Endpoint(rtype=rtype, ttl=ttl, targets=_texts(chosen, rtype)))
     return service, endpoints
 
 
-def _weighted(
+def _weighted_endpoints(
     rtype: str,
     ttl: int,
     shares: Sequence[PublishedShare],
@@ -225,7 +226,7 @@ def _weighted(
         Endpoint(
             rtype=rtype, ttl=ttl, targets=targets[:max_answers], cluster=name, weight=weights.get(name, 0)
         )
-        for name, targets in with_departed(current, published)
+        for name, targets in with_departed_clusters(current, published)
     ]
 
 
@@ -263,7 +264,7 @@ def _of_type(addresses: Iterable[str], rtype: str) -> Targets:
 
 
 def _endpoint_object(
-    publication: str,
+    publication_name: str,
     host: str,
     spec: DnsPublicationSpec,
     settings: DnsEndpointPart,
@@ -271,7 +272,7 @@ def _endpoint_object(
     endpoints: Sequence[Endpoint],
     previous_endpoints: Sequence[Endpoint],
 ) -> EndpointObject:
-    name = object_name(publication, host)
+    name = object_name(publication_name, host)
     annotations = {OWNER: spec.owner, "gtm.internal/service": service}
     served = {endpoint.rtype for endpoint in endpoints}
     withdrawn = [endpoint for endpoint in previous_endpoints if endpoint.rtype not in served]
@@ -294,7 +295,7 @@ def _endpoint_object(
         host=host,
         name=name,
         service=service,
-        manifest_text=f"{header(spec.owner, publication)}\n"
+        manifest_text=f"{ownership_header(spec.owner, publication_name)}\n"
         f"{yaml.dump(body, Dumper=_DUMPER, sort_keys=False)}",
         record_lines=tuple(map(str, endpoints)),
         body=body,
@@ -302,9 +303,9 @@ def _endpoint_object(
     )
 
 
-def object_name(publication: str, host: str) -> str:
+def object_name(publication_name: str, host: str) -> str:
     """Return a stable, unique and valid Kubernetes object name (RFC 1123) for a host."""
-    full_name = f"{publication}.{host}"
+    full_name = f"{publication_name}.{host}"
     sanitized = _NOT_IN_NAMES.sub("x", full_name)
     is_valid = sanitized == full_name and all(label.strip("-") == label for label in full_name.split("."))
     if is_valid and len(full_name) <= _MAX_NAME_LENGTH:
@@ -314,9 +315,9 @@ def object_name(publication: str, host: str) -> str:
     return f"{'.'.join(labels)}-{digest}"
 
 
-def header(owner_id: str, publication: str) -> str:
+def ownership_header(owner_id: str, publication_name: str) -> str:
     """Return the first line of a file, which identifies its owner."""
-    return f"# heritage=gtm,owner={owner_id},publication={publication}"
+    return f"# heritage=gtm,owner={owner_id},publication={publication_name}"
 
 
 def parse_object(text: str) -> Body:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from gtm.dns.publish.desired import PublicationInputs
-from gtm.dns.publish.external_dns import EndpointObject, endpoint_objects, header, parse_object
+from gtm.dns.publish.external_dns import EndpointObject, endpoint_objects, ownership_header, parse_object
 from gtm.dns.publish.object_changes import LOST_LEADERSHIP, propose_changes
 from gtm.dns.publish.report import Proposal, PublishFault
 from gtm.files.atomic import replacing, write_file
@@ -53,7 +53,7 @@ class DirectoryPublication:
             proposal = propose_changes(
                 desired,
                 owned,
-                unchanged={
+                unchanged_names={
                     name
                     for name, endpoint_object in desired.items()
                     if endpoint_object.manifest_text == texts.get(name)
@@ -64,7 +64,7 @@ class DirectoryPublication:
                 },
                 findings=findings,
                 force=force,
-                written=not dry_run,
+                was_written=not dry_run,
             )
             if not dry_run:
                 for line in proposal.changes:
@@ -76,7 +76,7 @@ class DirectoryPublication:
 
     def _read(self) -> tuple[dict[str, str], set[str]]:
         """Return the text of each file of this publication, and the names of all other files."""
-        owner_header = header(self._spec.owner, self._name)
+        owner_header = ownership_header(self._spec.owner, self._name)
         owned_texts, foreign = {}, set()
         for path in sorted(self._directory.iterdir()):
             if path.suffix != ".yaml" or path.name.startswith("."):
@@ -97,5 +97,5 @@ class DirectoryPublication:
             return
         with replacing(path, f".gtm-{os.urandom(4).hex()}") as temporary:
             write_file(
-                temporary, desired.manifest_text.encode(), 0o644, sync=False
+                temporary, desired.manifest_text.encode(), 0o644, fsync=False
             )  # other programs must read it

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from gtm.dns.publish.desired import DesiredRecords, PublicationInputs, desired_records
 from gtm.dns.publish.diff import NameChange, NameChangeKind, PublicationDiff, apply, compare
-from gtm.dns.publish.lease import LeaseState, Observation, active_peer, next_lease, observe, render_lease
+from gtm.dns.publish.lease import LeaseObservation, LeaseState, active_peer, next_lease, observe, render_lease
 from gtm.dns.publish.provider import ChangeRejected, Provider
 from gtm.dns.publish.report import Proposal, PublishFault, proposal_of
 from gtm.dns.publish.txt_registry import Contents
@@ -54,10 +54,10 @@ class HostedPublication:
     ) -> Proposal:
         """Sync the zone with `inputs`, or with `dry_run` only return the changes. Raises PublishFault."""
         weighted = self._provider.has_weights
-        desired = await asyncio.to_thread(desired_records, self._spec, inputs, weighted=weighted)
+        desired = await asyncio.to_thread(desired_records, self._spec, inputs, use_weighted_records=weighted)
         if dry_run:
             diff = self._compare(desired, await self._provider.read_zone(), force=force)
-            return proposal_of(diff, desired.findings, written=False)
+            return proposal_of(diff, desired.findings, was_written=False)
         if recheck or _now() >= self._recheck_at:
             self.clear_cache()
         try:
@@ -76,7 +76,7 @@ class HostedPublication:
         contents = self._contents
         diff = None if contents is None else self._compare(desired, contents, force=force)
         if diff is not None and not diff.changes and not lease_is_due:
-            return proposal_of(diff, desired.findings, written=True)
+            return proposal_of(diff, desired.findings, was_written=True)
 
         self._contents = None  # until the outcome is known
         observation = await self._read_lease()
@@ -97,9 +97,9 @@ class HostedPublication:
             for batch in self._batches(diff.changes):
                 await self._write(batch, may_write)
         self._contents = apply(contents, diff.changes)
-        return proposal_of(diff, desired.findings, written=True)
+        return proposal_of(diff, desired.findings, was_written=True)
 
-    async def _read_lease(self) -> Observation:
+    async def _read_lease(self) -> LeaseObservation:
         """Time in which the provider fails does not age the lease, because its holder cannot renew it."""
         has_failed = True
         try:
@@ -116,7 +116,7 @@ class HostedPublication:
             self._read_at, self._read_has_failed = _now(), has_failed
         return self._observe(rdatas)
 
-    def _observe(self, rdatas: Sequence[bytes]) -> Observation:
+    def _observe(self, rdatas: Sequence[bytes]) -> LeaseObservation:
         observation = observe(self._observations.get(self._lease_key), rdatas, _now())
         self._observations[self._lease_key] = observation
         return observation
@@ -128,8 +128,8 @@ class HostedPublication:
             contents,
             owner_id=spec.owner,
             registry_label=spec.registry_label,
-            adopt=spec.adopt,
-            force=force,
+            adopt_existing=spec.adopt,
+            allow_mass_deletion=force,
         )
 
     def _batches(self, changes: Sequence[NameChange]) -> Iterator[list[NameChange]]:

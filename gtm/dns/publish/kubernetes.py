@@ -16,7 +16,14 @@ from gtm.dns.publish.desired import PublicationInputs
 from gtm.dns.publish.external_dns import API_VERSION, OWNER, WITHDRAWN, Body, endpoint_objects, metadata_of
 from gtm.dns.publish.object_changes import LOST_LEADERSHIP, propose_changes
 from gtm.dns.publish.report import Line, Proposal, PublishFault
-from gtm.kubernetes.client import CONFLICT, NOT_FOUND, UNAUTHORIZED, UNREACHABLE, ApiRefused, KubernetesApi
+from gtm.kubernetes.client import (
+    CONFLICT,
+    NOT_FOUND,
+    UNAUTHORIZED,
+    UNREACHABLE,
+    KubernetesApi,
+    KubernetesApiError,
+)
 from gtm.model.document import DnsEndpointPart, DnsPublicationSpec
 from gtm.model.errors import ConfigError
 
@@ -62,7 +69,7 @@ class KubernetesPublication:
         except ConfigError as error:
             fix = "set dnsEndpoint.kubernetes.kubeconfig, or mount a service account token"
             raise PublishFault(f"no usable Kubernetes credentials ({error}); {fix}") from error
-        except ApiRefused as error:
+        except KubernetesApiError as error:
             raise self._publish_error(error) from error
         except UNREACHABLE as error:
             reason = str(error) or type(error).__name__
@@ -74,7 +81,7 @@ class KubernetesPublication:
         """List, compare and write. Conflicts are routine: external-dns updates each object's status."""
         first_proposal = None
         applied: list[Line] = []
-        rejected: dict[str, ApiRefused] = {}
+        rejected: dict[str, KubernetesApiError] = {}
         for _ in range(_PASSES):
             present = await self._list()
             proposal, bodies = await asyncio.to_thread(self._compare, inputs, present, dry_run, force)
@@ -98,7 +105,7 @@ class KubernetesPublication:
     async def _list(self) -> dict[str, Body]:
         try:
             items, _ = await self._api.list(self._collection, dict)
-        except ApiRefused as error:
+        except KubernetesApiError as error:
             if error.code != NOT_FOUND:
                 raise
             fix = "install it with external-dns"
@@ -125,11 +132,11 @@ class KubernetesPublication:
         proposal = propose_changes(
             desired,
             owned,
-            unchanged=unchanged,
+            unchanged_names=unchanged,
             foreign_reasons=foreign,
             findings=findings,
             force=force,
-            written=not dry_run,
+            was_written=not dry_run,
         )
         return proposal, bodies
 
@@ -146,16 +153,16 @@ class KubernetesPublication:
 
     async def _write(
         self,
-        queue: Iterator[Line],
-        bodies: Mapping[str, Body],
-        rejected: dict[str, ApiRefused],
+        pending_changes: Iterator[Line],
+        body_by_object_name: Mapping[str, Body],
+        error_by_object_name: dict[str, KubernetesApiError],
         may_write: Callable[[], bool],
     ) -> None:
         """Work through a shared queue. A rejected object does not stop the others; a failing server does."""
-        for line in queue:
+        for line in pending_changes:
             if not may_write():
                 raise PublishFault(LOST_LEADERSHIP)
-            path, body = f"{self._collection}/{line.name}", bodies[line.name]
+            path, body = f"{self._collection}/{line.name}", body_by_object_name[line.name]
             try:
                 if line.action == "claim":
                     await self._api.create(self._collection, dict, body)
@@ -163,12 +170,12 @@ class KubernetesPublication:
                     await self._api.patch(path, dict, body)
                 else:
                     await self._api.delete(path, resource_version=metadata_of(body)["resourceVersion"])
-            except ApiRefused as error:
+            except KubernetesApiError as error:
                 if error.code in (UNAUTHORIZED, _TOO_MANY_REQUESTS) or error.code >= 500:
                     raise
-                rejected[line.name] = error
+                error_by_object_name[line.name] = error
 
-    def _publish_error(self, error: ApiRefused, message_prefix: str = "") -> PublishFault:
+    def _publish_error(self, error: KubernetesApiError, message_prefix: str = "") -> PublishFault:
         fixes = {
             UNAUTHORIZED: "; renew the manager's Kubernetes credentials",
             _FORBIDDEN: "; the manager needs list, create, patch and delete on "
@@ -179,15 +186,15 @@ class KubernetesPublication:
         return publish_error
 
 
-def _merge_patch(present: Body, desired: Body) -> Body:
+def _merge_patch(existing_object: Body, desired_object: Body) -> Body:
     """Return a conditional JSON merge patch, or {} if the object is up to date."""
-    present_metadata, desired_metadata = metadata_of(present), metadata_of(desired)
+    present_metadata, desired_metadata = metadata_of(existing_object), metadata_of(desired_object)
     removable = {
         "labels": present_metadata["annotations"].get(LABEL_KEYS, "").split(","),
         "annotations": [WITHDRAWN],
     }
     metadata = {field: dict.fromkeys(keys) | desired_metadata[field] for field, keys in removable.items()}
-    if present.get("spec") == desired["spec"] and all(
+    if existing_object.get("spec") == desired_object["spec"] and all(
         (present_metadata.get(field) or {}).get(key) == value
         for field in metadata
         for key, value in metadata[field].items()
@@ -195,5 +202,5 @@ def _merge_patch(present: Body, desired: Body) -> Body:
         return {}
     return {
         "metadata": {**metadata, "resourceVersion": present_metadata["resourceVersion"]},
-        "spec": desired["spec"],
+        "spec": desired_object["spec"],
     }

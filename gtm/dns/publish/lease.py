@@ -35,7 +35,7 @@ class Lease:
 
 
 @dataclass(frozen=True, slots=True)
-class Observation:
+class LeaseObservation:
     """The lease as one node last read it."""
 
     lease: Lease | None
@@ -49,7 +49,7 @@ class LeaseState:
     """One process's observations by provider, zone and owner. They outlive a reload of the publication."""
 
     node: NodeIdentity = FLEET
-    observations: dict[tuple[str, str, str], Observation] = field(default_factory=dict)
+    observations: dict[tuple[str, str, str], LeaseObservation] = field(default_factory=dict)
 
 
 def lease_name(zone: str, owner_id: str) -> bytes:
@@ -63,7 +63,7 @@ def render_lease(lease: Lease) -> bytes:
     return bytes((len(text),)) + text
 
 
-def observe(previous: Observation | None, rdatas: Collection[bytes], now: float) -> Observation:
+def observe(previous: LeaseObservation | None, rdatas: Collection[bytes], now: float) -> LeaseObservation:
     """Record a read of the lease's TXT records.
 
     Nodes that start together can each create a record at Cloudflare. All nodes then choose the same one.
@@ -75,10 +75,10 @@ def observe(previous: Observation | None, rdatas: Collection[bytes], now: float)
     lease = min(leases, default=None)
     if previous is not None and previous.lease == lease:
         return previous
-    return Observation(lease, now, is_initial=previous is None)
+    return LeaseObservation(lease, now, is_initial=previous is None)
 
 
-def active_peer(observation: Observation, node: NodeIdentity, now: float) -> str | None:
+def active_peer(observation: LeaseObservation, node: NodeIdentity, now: float) -> str | None:
     """Return the name of the other node that publishes, or None if `node` may publish.
 
     A restarted node resumes its lease at once. That applies only to the first lease that it reads, so two
@@ -92,5 +92,5 @@ def active_peer(observation: Observation, node: NodeIdentity, now: float) -> str
     return None if now - observation.unchanged_since >= lease.duration_s else lease.holder.name
 
 
-def next_lease(current: Lease | None, node: NodeIdentity, duration_s: int) -> Lease:
-    return Lease(node, duration_s, current.renewal_count + 1 if current else 1)
+def next_lease(current_lease: Lease | None, node: NodeIdentity, duration_s: int) -> Lease:
+    return Lease(node, duration_s, current_lease.renewal_count + 1 if current_lease else 1)

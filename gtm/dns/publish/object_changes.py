@@ -11,14 +11,14 @@ LOST_LEADERSHIP = "another manager has taken over publishing"
 
 
 def propose_changes(
-    desired: Mapping[str, EndpointObject],
-    owned: Mapping[str, Body],
+    desired_objects: Mapping[str, EndpointObject],
+    owned_objects: Mapping[str, Body],
     *,
-    unchanged: Collection[str],
+    unchanged_names: Collection[str],
     foreign_reasons: Mapping[str, str],
     findings: Sequence[str],
     force: bool,
-    written: bool,
+    was_written: bool,
 ) -> Proposal:
     """Return the changes by object name. `foreign_reasons` explains each name that another owner uses.
 
@@ -27,15 +27,15 @@ def propose_changes(
     changes = [
         Line(
             name=name,
-            action=_action(is_owned=name in owned, is_desired=name in desired),
-            before=tuple(map(str, endpoints_of(owned.get(name, {})))),
-            after=desired[name].record_lines if name in desired else (),
+            action=_action(is_owned=name in owned_objects, is_desired=name in desired_objects),
+            before=tuple(map(str, endpoints_of(owned_objects.get(name, {})))),
+            after=desired_objects[name].record_lines if name in desired_objects else (),
         )
-        for name in sorted(desired.keys() | owned.keys())
-        if name not in foreign_reasons and name not in unchanged
+        for name in sorted(desired_objects.keys() | owned_objects.keys())
+        if name not in foreign_reasons and name not in unchanged_names
     ]
     pending_deletions = {line.name: line for line in changes if line.before and not line.after}
-    if force or not is_mass_deletion(len(pending_deletions), len(owned)):
+    if force or not is_mass_deletion(len(pending_deletions), len(owned_objects)):
         pending_deletions = {}
     return Proposal(
         changes=tuple(line for line in changes if line.name not in pending_deletions),
@@ -46,13 +46,13 @@ def propose_changes(
             *_withdrawn_finding(
                 [
                     endpoint_object
-                    for endpoint_object in desired.values()
+                    for endpoint_object in desired_objects.values()
                     if endpoint_object.name not in pending_deletions
                 ]
             ),
         ),
-        written=written,
-        owned=len(owned),
+        written=was_written,
+        owned=len(owned_objects),
     )
 
 

@@ -59,7 +59,7 @@ class Provider(ABC):
         """Return the fraction of the provider's batch size limit that a change takes."""
 
     @abstractmethod
-    async def write(self, changes: Sequence[NameChange], lease: bytes) -> None:
+    async def write(self, changes: Sequence[NameChange], lease_rdata: bytes) -> None:
         """Apply the changes and replace the lease, in one transaction.
 
         Raises ChangeRejected if another writer has replaced the lease or an owner record.

@@ -60,14 +60,16 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     """Names in `foreign` whose earlier records stay published and no longer follow the plan."""
 
 
-def proposal_of(diff: PublicationDiff, findings: tuple[str, ...], *, written: bool) -> Proposal:
+def proposal_of(diff: PublicationDiff, findings: tuple[str, ...], *, was_written: bool) -> Proposal:
     return Proposal(
         changes=tuple(map(_line, diff.changes)),
         held=tuple(map(_line, diff.pending_deletions)),
         foreign=tuple(map(str, diff.foreign_names)),
-        stale=tuple(name_to_text(foreign.name) for foreign in diff.foreign_names if foreign.is_stale),
+        stale=tuple(
+            name_to_text(foreign.name) for foreign in diff.foreign_names if foreign.has_stale_records
+        ),
         findings=findings,
-        written=written,
+        written=was_written,
         owned=diff.owned_count,
     )
 
@@ -76,8 +78,8 @@ def _line(change: NameChange) -> Line:
     return Line(
         name=change.name_text,
         action=change.kind.value,
-        before=_texts(change.before),
-        after=_texts(change.after),
+        before=_texts(change.old_rrsets),
+        after=_texts(change.new_rrsets),
     )
 
 

@@ -48,16 +48,16 @@ class ServerPublication:
                 contents,
                 owner_id=self._spec.owner,
                 registry_label=self._spec.registry_label,
-                adopt=self._spec.adopt,
-                force=force,
+                adopt_existing=self._spec.adopt,
+                allow_mass_deletion=force,
             )
             if dry_run:
-                return proposal_of(diff, desired.findings, written=False)
+                return proposal_of(diff, desired.findings, was_written=False)
             self._cached_contents = None  # until the outcome is known
             applied, conflicting = await self._server.write(diff.changes, may_write=may_write)
             if not conflicting:
                 self._cached_contents = apply(contents, tuple(applied))
-                return proposal_of(diff, desired.findings, written=True)
+                return proposal_of(diff, desired.findings, was_written=True)
         names = f"{len(conflicting)} of {len(diff.changes)}"
         raise PublishFault(f"{names} changes conflicted with another writer {_ATTEMPTS} times in a row")
 

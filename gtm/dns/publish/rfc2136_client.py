@@ -127,10 +127,13 @@ class ZoneServer:
             self._require(response, None)
         return response
 
-    def _require(self, response: dns.message.Message, expected: dns.rcode.Rcode | None) -> None:
-        """Raise unless the response has the rcode `expected`. Pass None to reject an unsigned response."""
+    def _require(self, response: dns.message.Message, expected_rcode: dns.rcode.Rcode | None) -> None:
+        """Raise unless the response has the rcode `expected_rcode`.
+
+        Pass None to reject an unsigned response.
+        """
         code = response.rcode()
-        if code == expected:
+        if code == expected_rcode:
             return
         if code == dns.rcode.NOERROR:
             raise PublishFault(f"{self._server_label}: the response isn't signed; add the key to the server")

@@ -48,18 +48,18 @@ def _add_prerequisites(message: dns.update.UpdateMessage, change: NameChange) ->
 
 def _add_records(message: dns.update.UpdateMessage, change: NameChange) -> None:
     name, registry = _name(change.name), _name(change.registry_name)
-    types = sorted(change.before.keys() | change.after.keys())
-    changed = [rtype for rtype in types if change.before.get(rtype) != change.after.get(rtype)]
+    types = sorted(change.old_rrsets.keys() | change.new_rrsets.keys())
+    changed = [rtype for rtype in types if change.old_rrsets.get(rtype) != change.new_rrsets.get(rtype)]
     for rtype in changed:  # first, because a server ignores data beside a CNAME (section 3.4.2.2)
         message.delete(name, dns.rdatatype.RdataType.make(rtype))
     for rtype in changed:
-        records = change.after.get(rtype)
+        records = change.new_rrsets.get(rtype)
         if records:
             for rdata in records.rdatas:
                 message.add(name, records.ttl, _rdata(rtype, rdata))
     message.delete(registry, dns.rdatatype.TXT)
-    if change.claim is not None:
-        message.add(registry, REGISTRY_TTL_S, _rdata(Type.TXT, render_claim(change.claim)))
+    if change.new_claim is not None:
+        message.add(registry, REGISTRY_TTL_S, _rdata(Type.TXT, render_claim(change.new_claim)))
 
 
 def _name(wire: bytes) -> dns.name.Name:

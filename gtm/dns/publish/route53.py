@@ -99,8 +99,8 @@ class Route53(Provider):
     def batch_share(self, change: NameChange) -> float:
         return route53_records.batch_share(route53_records.render_change(change, self._record_sets))
 
-    async def write(self, changes: Sequence[NameChange], lease: bytes) -> None:
-        renewal = route53_records.replace_txt(self._lease_name, self._lease, lease)
+    async def write(self, changes: Sequence[NameChange], lease_rdata: bytes) -> None:
+        renewal = route53_records.replace_txt(self._lease_name, self._lease, lease_rdata)
         steps = [
             step for change in changes for step in route53_records.render_change(change, self._record_sets)
         ]
@@ -109,8 +109,8 @@ class Route53(Provider):
         await self._request(partial(self._send, "change_resource_record_sets", parameters), _ChangeResult)
         self._lease = [renewal[-1][1]]
 
-    def _contents(self, listed: Sequence[RecordSet]) -> Contents:
-        self._record_sets = self._group(listed)
+    def _contents(self, listed_record_sets: Sequence[RecordSet]) -> Contents:
+        self._record_sets = self._group(listed_record_sets)
         if (parse_name(self._zone), Type.SOA) not in self._record_sets:
             raise self._error(f"hosted zone {self._zone_id} is not {self._zone}; check zone and hostedZoneId")
         contents: dict[bytes, dict[int, Records]] = {}
@@ -118,9 +118,9 @@ class Route53(Provider):
             contents.setdefault(name, {})[rtype] = parse_records(rtype, record_sets)
         return contents
 
-    def _group(self, listed: Sequence[RecordSet]) -> _RecordSets:
+    def _group(self, listed_record_sets: Sequence[RecordSet]) -> _RecordSets:
         groups: _RecordSets = {}
-        for record_set in listed:
+        for record_set in listed_record_sets:
             try:
                 fields = fields_of(record_set)
                 group = groups.setdefault((parse_name(fields.name), type_number(fields.type)), [])

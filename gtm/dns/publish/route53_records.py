@@ -89,24 +89,26 @@ def render_record_sets(name: bytes, rtype: int, records: Records) -> list[Record
     ]
 
 
-def replace_txt(name: bytes, existing: Sequence[RecordSet], rdata: bytes | None) -> list[Change]:
+def replace_txt(name: bytes, existing_sets: Sequence[RecordSet], rdata: bytes | None) -> list[Change]:
     """Return a compare-and-swap: DELETE fails unless the values match, and CREATE fails if a set exists."""
     created = render_record_sets(name, Type.TXT, Records(REGISTRY_TTL_S, (rdata,))) if rdata else []
-    return [("DELETE", old) for old in existing] + [("CREATE", new) for new in created]
+    return [("DELETE", old) for old in existing_sets] + [("CREATE", new) for new in created]
 
 
-def render_change(change: NameChange, zone: Mapping[tuple[bytes, int], Sequence[RecordSet]]) -> list[Change]:
+def render_change(
+    change: NameChange, zone_record_sets: Mapping[tuple[bytes, int], Sequence[RecordSet]]
+) -> list[Change]:
     """Return the changes for one name.
 
     Deletions come first, because neither simple and weighted sets nor a CNAME and addresses can coexist.
     """
     deletions: list[Change] = []
     writes: list[Change] = []
-    for rtype in sorted(change.before.keys() | change.after.keys()):
-        records = change.after.get(rtype)
-        if records == change.before.get(rtype):
+    for rtype in sorted(change.old_rrsets.keys() | change.new_rrsets.keys()):
+        records = change.new_rrsets.get(rtype)
+        if records == change.old_rrsets.get(rtype):
             continue
-        existing = zone.get((change.name, rtype), ())
+        existing = zone_record_sets.get((change.name, rtype), ())
         desired = render_record_sets(change.name, rtype, records) if records else []
         # UPSERT must not overwrite a set that someone else has just created.
         is_ours = bool(existing) or isinstance(records, WeightedRecords)
@@ -114,11 +116,11 @@ def render_change(change: NameChange, zone: Mapping[tuple[bytes, int], Sequence[
         kept_identifiers = {new.get("SetIdentifier") for new in desired} if upsert else set()
         deletions += [("DELETE", old) for old in existing if old.get("SetIdentifier") not in kept_identifiers]
         writes += [("UPSERT" if upsert else "CREATE", new) for new in desired]
-    claim = render_claim(change.claim) if change.claim else None
+    claim = render_claim(change.new_claim) if change.new_claim else None
     return (
         deletions
         + writes
-        + replace_txt(change.registry_name, zone.get((change.registry_name, Type.TXT), ()), claim)
+        + replace_txt(change.registry_name, zone_record_sets.get((change.registry_name, Type.TXT), ()), claim)
     )
 
 

@@ -26,12 +26,12 @@ _MAX_STRING_BYTES = 255
 class OwnerClaim:
     """The content of a registry record: the owner of a name and the record types that it owns.
 
-    `version` increases with every write, so a prerequisite on this record covers the owned records too.
+    `write_counter` increases with every write, so a prerequisite on this record covers the owned records too.
     """
 
-    owner: str
-    types: tuple[int, ...]
-    version: int
+    owner_id: str
+    owned_types: tuple[int, ...]
+    write_counter: int
     service: str = ""
 
 
@@ -52,8 +52,8 @@ def registry_name(name: bytes, registry_label: str) -> bytes | None:
 
 def render_claim(claim: OwnerClaim) -> bytes:
     """Encode a claim as TXT RDATA, in strings of at most 255 bytes."""
-    types = "+".join(type_name(number) for number in claim.types)
-    fields = [_HERITAGE, f"owner={claim.owner}", f"types={types}", f"version={claim.version}"]
+    types = "+".join(type_name(number) for number in claim.owned_types)
+    fields = [_HERITAGE, f"owner={claim.owner_id}", f"types={types}", f"version={claim.write_counter}"]
     if claim.service:
         fields.append(f"service={claim.service}")
     text = ",".join(fields).encode()
@@ -83,7 +83,9 @@ def parse_claim(rdata: bytes) -> OwnerClaim | None:
     if None in numbers:
         return None
     types = tuple(sorted({number for number in numbers if number is not None}))
-    return OwnerClaim(owner=owner, types=types, version=int(version), service=fields.get("service", ""))
+    return OwnerClaim(
+        owner_id=owner, owned_types=types, write_counter=int(version), service=fields.get("service", "")
+    )
 
 
 def registrations(contents: Contents, registry_label: str) -> dict[bytes, Registration]:

@@ -20,26 +20,28 @@ def set_identifier(cluster: str) -> str:
     return "fallback" if cluster == FALLBACK else cluster
 
 
-def percentages(weights: Mapping[str, int]) -> dict[str, int]:
+def percentages(weight_by_cluster: Mapping[str, int]) -> dict[str, int]:
     """Scale weights to a sum of 100 by largest remainder.
 
     A plan's weights sum to at most 100, so none is rounded to 0.
     """
-    total = sum(weights.values())
-    scaled = {name: weight * 100 // total for name, weight in weights.items()}
-    by_remainder = sorted(weights, key=lambda name: (-(weights[name] * 100 % total), name))
+    total = sum(weight_by_cluster.values())
+    scaled = {name: weight * 100 // total for name, weight in weight_by_cluster.items()}
+    by_remainder = sorted(
+        weight_by_cluster, key=lambda name: (-(weight_by_cluster[name] * 100 % total), name)
+    )
     for name in by_remainder[: 100 - sum(scaled.values())]:
         scaled[name] += 1
     return scaled
 
 
-def with_departed(
-    current: Mapping[str, Targets], published: Iterable[tuple[str, Targets]]
+def with_departed_clusters(
+    current_targets: Mapping[str, Targets], published_targets: Iterable[tuple[str, Targets]]
 ) -> list[tuple[str, Targets]]:
     """Return the current clusters by name, then the published ones that have no current address.
 
     The order puts the latest departures first, so the limit drops clusters that have long been at weight 0.
     """
-    departed = {name: targets for name, targets in published if name not in current}
-    free_slots = max(0, MAX_WEIGHTED_RECORDS - len(current))
-    return sorted(current.items()) + list(departed.items())[:free_slots]
+    departed = {name: targets for name, targets in published_targets if name not in current_targets}
+    free_slots = max(0, MAX_WEIGHTED_RECORDS - len(current_targets))
+    return sorted(current_targets.items()) + list(departed.items())[:free_slots]

@@ -50,36 +50,36 @@ def rdata_encoder(
     return encode
 
 
-def integer(text: str, bits: int) -> int:
+def parse_uint(text: str, bits: int) -> int:
     """Parse an unsigned integer that fits in `bits` bits. Raises RdataError."""
     if not (text.isascii() and text.isdigit() and len(text) <= 20) or int(text) >= 1 << bits:
         raise RdataError(f"{text}: is not an integer from 0 to {(1 << bits) - 1}")
     return int(text)
 
 
-def number(bits: int) -> FieldEncoder:
+def uint_encoder(bits: int) -> FieldEncoder:
     """Return an encoder for an unsigned integer of `bits` bits."""
 
-    return mnemonic(bits, {})
+    return mnemonic_encoder(bits, {})
 
 
-def mnemonic(bits: int, mnemonics: Mapping[str, int]) -> FieldEncoder:
+def mnemonic_encoder(bits: int, mnemonics: Mapping[str, int]) -> FieldEncoder:
     """Return an encoder for a number or its mnemonic."""
 
     def encode(field: Token, _: bytes) -> bytes:
         value = mnemonics.get(field.text.upper())
-        return (integer(field.text, bits) if value is None else value).to_bytes(bits // 8, "big")
+        return (parse_uint(field.text, bits) if value is None else value).to_bytes(bits // 8, "big")
 
     return encode
 
 
-u8, u16, u32 = number(8), number(16), number(32)
+u8, u16, u32 = uint_encoder(8), uint_encoder(16), uint_encoder(32)
 ALGORITHMS: Mapping[str, int] = {
     "RSAMD5": 1, "DH": 2, "DSA": 3, "RSASHA1": 5, "DSA-NSEC3-SHA1": 6, "RSASHA1-NSEC3-SHA1": 7,
     "RSASHA256": 8, "RSASHA512": 10, "ECC-GOST": 12, "ECDSAP256SHA256": 13, "ECDSAP384SHA384": 14,
     "ED25519": 15, "ED448": 16, "INDIRECT": 252, "PRIVATEDNS": 253, "PRIVATEOID": 254,
 }  # fmt: skip
-algorithm = mnemonic(8, ALGORITHMS)
+algorithm = mnemonic_encoder(8, ALGORITHMS)
 
 
 def domain(field: Token, origin: bytes) -> bytes:
@@ -87,7 +87,7 @@ def domain(field: Token, origin: bytes) -> bytes:
     return name_from_text(field.text, origin)
 
 
-def seconds(field: Token, _: bytes) -> bytes:
+def encode_duration(field: Token, _: bytes) -> bytes:
     """Encode a duration. SOA timers may use all 32 bits (RFC 1035 section 3.3.13)."""
     return parse_ttl(field.text, 0xFFFFFFFF).to_bytes(4, "big")
 
@@ -96,8 +96,8 @@ def encode_timestamp(field: Token, _: bytes) -> bytes:
     """Encode a timestamp, given as YYYYMMDDHHmmSS or in seconds (RFC 4034 section 3.2), modulo 2^32."""
     text = field.text
     if len(text) != 14:
-        return integer(text, 32).to_bytes(4, "big")
-    digits = integer(text, 64)
+        return parse_uint(text, 32).to_bytes(4, "big")
+    digits = parse_uint(text, 64)
     date, clock = divmod(digits, 1_000_000)
     year, month, day = date // 10_000, date // 100 % 100, date % 100
     hour, minute, second = clock // 10_000, clock // 100 % 100, clock % 100
@@ -132,7 +132,7 @@ def string(field: Token, _: bytes = b"") -> bytes:
     return bytes((len(data),)) + data
 
 
-def remainder(field: Token, _: bytes) -> bytes:
+def encode_final_field(field: Token, _: bytes) -> bytes:
     """Encode a final field, which has no length prefix."""
     return unescape_to_bytes(field.text)
 

@@ -18,9 +18,9 @@ from gtm.dns.rdata.fields import (
     base64_to_bytes,
     bitmap,
     hexadecimal,
-    integer,
     ipv4,
     ipv6,
+    parse_uint,
 )
 
 
@@ -71,7 +71,7 @@ def nsap(field: Token, _: bytes) -> bytes:
     return hexadecimal(field.text[2:].replace(".", ""))
 
 
-def prefixes(fields: Sequence[Token], _: bytes) -> bytes:
+def encode_apl(fields: Sequence[Token], _: bytes) -> bytes:
     """Encode APL items, `[!]FAMILY:ADDRESS/LENGTH`, without trailing zero bytes (RFC 3123 section 5)."""
     data = b""
     for field in fields:
@@ -105,7 +105,7 @@ def ipseckey(fields: Sequence[Token], origin: bytes) -> bytes:
     """Encode IPSECKEY: precedence, gateway type, algorithm, gateway and key (RFC 4025 section 3)."""
     if len(fields) < 4:
         raise RdataError(f"has {len(fields)} fields; expected at least 4")
-    precedence, gateway_type, algorithm = (integer(field.text, 8) for field in fields[:3])
+    precedence, gateway_type, algorithm = (parse_uint(field.text, 8) for field in fields[:3])
     header = bytes((precedence, gateway_type, algorithm))
     return header + _gateway(gateway_type, fields[3], origin) + base64_rest(fields[4:], origin)
 
@@ -114,8 +114,8 @@ def amtrelay(fields: Sequence[Token], origin: bytes) -> bytes:
     """Encode AMTRELAY: precedence, discovery bit, type and relay (RFC 8777 section 4.3)."""
     if len(fields) != 4:
         raise RdataError(f"has {len(fields)} fields; expected 4")
-    precedence, gateway_type = integer(fields[0].text, 8), integer(fields[2].text, 7)
-    discovery = integer(fields[1].text, 1)
+    precedence, gateway_type = parse_uint(fields[0].text, 8), parse_uint(fields[2].text, 7)
+    discovery = parse_uint(fields[1].text, 1)
     return bytes((precedence, discovery << 7 | gateway_type)) + _gateway(gateway_type, fields[3], origin)
 
 
@@ -127,11 +127,11 @@ def hip(fields: Sequence[Token], origin: bytes) -> bytes:
     if not 0 < len(hit) < 256 or not key:
         raise RdataError("the host identity tag must be 1 to 255 bytes long, and the key must not be empty")
     servers = b"".join(name_from_text(field.text, origin) for field in fields[3:])
-    header = bytes((len(hit), integer(fields[0].text, 8))) + len(key).to_bytes(2, "big")
+    header = bytes((len(hit), parse_uint(fields[0].text, 8))) + len(key).to_bytes(2, "big")
     return header + hit + key + servers
 
 
-def location(fields: Sequence[Token], _: bytes) -> bytes:
+def encode_loc(fields: Sequence[Token], _: bytes) -> bytes:
     """Encode LOC: `d [m [s]] N|S d [m [s]] E|W altitude[m] [size [horizontal [vertical]]]` (RFC 1876)."""
     import dns.exception  # few zones need dnspython
     import dns.rdata

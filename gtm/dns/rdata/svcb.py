@@ -12,7 +12,7 @@ from ipaddress import AddressValueError, IPv4Address, IPv6Address
 from gtm.dns.protocol.message import name_end
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.protocol.rdatatype import RdataError
-from gtm.dns.rdata.fields import Token, base64_to_bytes, integer, unescape_to_bytes
+from gtm.dns.rdata.fields import Token, base64_to_bytes, parse_uint, unescape_to_bytes
 
 MANDATORY, ALPN, NO_DEFAULT_ALPN, PORT, IPV4HINT, ECH, IPV6HINT, DOHPATH, OHTTP = range(9)
 KEYS: Mapping[str, int] = {
@@ -29,7 +29,7 @@ def encode_svcb(fields: Sequence[Token], origin: bytes) -> bytes:
     """Encode `PRIORITY TARGET KEY=VALUE ...`. Raises RdataError."""
     if len(fields) < 2:
         raise RdataError(f"has {len(fields)} fields; expected at least 2: a priority and a target")
-    priority = integer(fields[0].text, 16)
+    priority = parse_uint(fields[0].text, 16)
     target = name_from_text(fields[1].text, origin)
     params: dict[int, bytes] = {}
     for field in fields[2:]:
@@ -135,7 +135,7 @@ def _dohpath(text: str) -> bytes:
 _READERS: Mapping[int, Callable[[str], bytes]] = {
     MANDATORY: _mandatory,
     ALPN: _alpn,
-    PORT: lambda text: integer(text, 16).to_bytes(2, "big"),
+    PORT: lambda text: parse_uint(text, 16).to_bytes(2, "big"),
     IPV4HINT: lambda text: b"".join(IPv4Address(item).packed for item in text.split(",")),
     IPV6HINT: lambda text: b"".join(IPv6Address(item).packed for item in text.split(",")),
     ECH: base64_to_bytes,
@@ -178,12 +178,12 @@ def split_svcb(rdata: bytes) -> tuple[int, bytes, dict[int, bytes]]:
     return int.from_bytes(rdata[:2], "big"), target, params
 
 
-def with_hints(rdata: bytes, ipv4: Sequence[bytes], ipv6: Sequence[bytes]) -> bytes:
+def with_hints(rdata: bytes, ipv4_hints: Sequence[bytes], ipv6_hints: Sequence[bytes]) -> bytes:
     """Replace the record's address hints. A family without addresses loses its hint and is removed from
     `mandatory`.
     """
     priority, target, params = split_svcb(rdata)
-    for key, addresses in ((IPV4HINT, ipv4), (IPV6HINT, ipv6)):
+    for key, addresses in ((IPV4HINT, ipv4_hints), (IPV6HINT, ipv6_hints)):
         params.pop(key, None)
         if addresses:
             params[key] = b"".join(addresses)

@@ -85,10 +85,10 @@ class LookupResult:
     """The result of a lookup.
 
     `glue` must fit in the response, but `additional` may be dropped. `rotation_key` is the name, type and
-    locality of the final answer, and identifies its rotation counter; `record_count` is the number of records
-    to rotate. `name_exists` means that the QNAME or a CNAME target has a node. `is_synthesized` means that a
-    wildcard or DNAME was used. `caveat` is sent as an extended error. `is_signed` means that the last name's
-    zone, and this result, are signed.
+    locality of the final answer, and identifies its rotation counter; `rotated_record_count` is the number of
+    records to rotate. `name_exists` means that the QNAME or a CNAME target has a node. `is_synthesized` means
+    that a wildcard or DNAME was used. `caveat` is sent as an extended error. `is_signed` means that the last
+    name's zone, and this result, are signed.
     """
 
     rcode: Rcode = Rcode.NOERROR
@@ -100,7 +100,7 @@ class LookupResult:
     additional: list[Rrset] = field(default_factory=list)
     selection: SteeredSelection | None = None
     rotation_key: tuple[bytes, int, int] = (b"", 0, 0)
-    record_count: int = 1
+    rotated_record_count: int = 1
     name_exists: bool = False
     is_synthesized: bool = False
     caveat: Caveat = Caveat.NONE
@@ -117,7 +117,7 @@ class LookupResult:
             return steered_cycle(
                 self.selection.steered, table.variants(self.selection.shares), self.selection.reasons
             )
-        return static_cycle(self.record_count)
+        return static_cycle(self.rotated_record_count)
 
 
 class _LookupRequest(NamedTuple):
@@ -302,7 +302,7 @@ def _cnames_in_use(request: _LookupRequest, node: Node) -> SteeredSet | None:
 
 def _answer_with_cnames(
     request: _LookupRequest,
-    cnames: SteeredSet,
+    cname_set: SteeredSet,
     family_set: SteeredSet | None,
     name: bytes,
     result: LookupResult,
@@ -311,12 +311,12 @@ def _answer_with_cnames(
 
     The CNAME is not followed, because its target may need another ECS scope (RFC 7871 section 7.2.1).
     """
-    steered, shares = with_cnames(cnames, family_set, request.locality_index)
+    steered, shares = with_cnames(cname_set, family_set, request.locality_index)
     rdatas = _select_addresses(request, steered, shares, name, result)
     assert result.selection is not None
     result.selection = replace(
         result.selection,
-        cname_cluster_indices=frozenset(index for index, _ in shares if cnames.addresses[index]),
+        cname_cluster_indices=frozenset(index for index, _ in shares if cname_set.addresses[index]),
     )
     if steered.clusters.index(result.selection.cluster) in result.selection.cname_cluster_indices:
         result.answer.append(Rrset(name, Type.CNAME, steered.ttl, rdatas[:1]))
@@ -328,43 +328,45 @@ def _answer_with_cnames(
         _no_data(request, name, result, steered.ttl)
 
 
-def _answer_steered(request: _LookupRequest, steered: SteeredSet, name: bytes, result: LookupResult) -> None:
-    shares = steered.shares_of(request.locality_index)
+def _answer_steered(
+    request: _LookupRequest, steered_set: SteeredSet, name: bytes, result: LookupResult
+) -> None:
+    shares = steered_set.shares_of(request.locality_index)
     if shares is None:
-        result.caveat = _caveat(request, steered)
+        result.caveat = _caveat(request, steered_set)
         if result.caveat is Caveat.UNRESOLVED and not result.answer:
             result.steps.append(LookupStep(LookupStepKind.UNRESOLVED, name))
             result.rcode, result.authoritative = Rcode.SERVFAIL, False
             return
-        _no_data(request, name, result, steered.ttl)
+        _no_data(request, name, result, steered_set.ttl)
         return
-    rdatas = _select_addresses(request, steered, shares, name, result)
-    result.answer.append(Rrset(name, request.qtype, steered.ttl, rdatas))
+    rdatas = _select_addresses(request, steered_set, shares, name, result)
+    result.answer.append(Rrset(name, request.qtype, steered_set.ttl, rdatas))
 
 
-def _caveat(request: _LookupRequest, steered: SteeredSet) -> Caveat:
+def _caveat(request: _LookupRequest, steered_set: SteeredSet) -> Caveat:
     """Return the caveat for the client's locality. A stale table applies to every client."""
-    caveat = steered.caveat_of(request.locality_index)
+    caveat = steered_set.caveat_of(request.locality_index)
     return Caveat.STALE if request.table.stale and caveat is not Caveat.UNRESOLVED else caveat
 
 
 def _select_addresses(
-    request: _LookupRequest, steered: SteeredSet, shares: Shares, name: bytes, result: LookupResult
+    request: _LookupRequest, steered_set: SteeredSet, shares: Shares, name: bytes, result: LookupResult
 ) -> tuple[bytes, ...]:
     """Select the addresses for this query, or for this client if the service has affinity."""
     prefix = None
-    if steered.affinity is None or request.client is None:
-        cluster, rdatas = draw_addresses(steered, request.table.variants(shares), request.draw)
+    if steered_set.affinity is None or request.client is None:
+        cluster, rdatas = draw_addresses(steered_set, request.table.variants(shares), request.draw)
     else:
-        prefix = steered.affinity[request.client.version == 6]
+        prefix = steered_set.affinity[request.client.version == 6]
         host_bits = request.client.max_prefixlen - prefix
         client_network = (int(request.client) >> host_bits << host_bits).to_bytes(
             request.client.max_prefixlen // 8, "big"
         )
-        cluster, rdatas = draw_with_affinity(steered, shares, client_network)
-    reasons = steered.reasons_of(request.locality_index)
-    result.selection = SteeredSelection(steered, shares, steered.clusters[cluster], prefix, reasons)
-    result.caveat = _caveat(request, steered)
+        cluster, rdatas = draw_with_affinity(steered_set, shares, client_network)
+    reasons = steered_set.reasons_of(request.locality_index)
+    result.selection = SteeredSelection(steered_set, shares, steered_set.clusters[cluster], prefix, reasons)
+    result.caveat = _caveat(request, steered_set)
     result.steps.append(LookupStep(LookupStepKind.STEERED, name, result.selection.cluster.encode()))
     return rdatas
 
@@ -383,7 +385,7 @@ def _answer_static(
         request, zone, records, name, node_name, result
     ):
         return
-    result.record_count = len(records.rdatas)
+    result.rotated_record_count = len(records.rdatas)
     result.answer.append(Rrset(name, request.qtype, records.ttl, rotate(records.rdatas, request.draw)))
     if request.qtype in TARGET_OFFSET:
         result.additional += _additional_for_targets(zone, name, request.qtype, records.rdatas)

@@ -53,7 +53,9 @@ class RateLimits(msgspec.Struct, frozen=True, kw_only=True):
     slip: int = 2
     window_s: int = 15
     v4_prefix: int = 24
+    """The prefix length that groups IPv4 clients."""
     v6_prefix: int = 56
+    """The prefix length that groups IPv6 clients."""
 
     def active(self) -> bool:
         """Return whether any limit is set."""
@@ -173,13 +175,13 @@ def classify_response(reply: bytes) -> ResponseClass:
     return ResponseClass(ResponseKind.ANSWER, name + question.qtype.to_bytes(2, "big"))
 
 
-def _first_owner(reply: bytes, question_end: int, name: bytes) -> bytes:
-    """Return the first record's owner (a zone or delegation) if it is a suffix of `name`, else `name`."""
+def _first_owner(reply: bytes, question_end: int, qname: bytes) -> bytes:
+    """Return the first record's owner (a zone or delegation) if it is a suffix of `qname`, else `qname`."""
     if len(reply) > question_end + 1 and reply[question_end] >= 0xC0:
         offset = (((reply[question_end] & 0x3F) << 8) | reply[question_end + 1]) - 12
-        if 0 <= offset < len(name):
-            return name[offset:]
-    return name
+        if 0 <= offset < len(qname):
+            return qname[offset:]
+    return qname
 
 
 def slip_response(reply: bytes, query: bytes) -> bytes:

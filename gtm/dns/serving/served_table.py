@@ -17,8 +17,8 @@ from gtm.dns.config import DnssecOptions, WorkerOptions
 from gtm.dns.dnssec.signer import SignerProvider
 from gtm.dns.ipc.state_dir import (
     load_cookie_secrets,
-    load_keys,
     load_table,
+    load_tsig_keys,
     read_table,
 )
 from gtm.dns.native.loop import CompiledLoop
@@ -56,7 +56,7 @@ class ServedTable:
         try:
             table = load_table(self._options.state_dir)
             if table is not None:
-                return table.with_servfail() if self._options.is_stale else table
+                return table.with_servfail() if self._options.is_saved_table_stale else table
         except AnswerTableError as error:
             self.table_error = str(error)
         return empty_table()
@@ -90,7 +90,7 @@ class ServedTable:
         if not (cookie_paths or key_paths) or not self._secret_files.needs_reload():
             return
         try:
-            secrets = replace(self.cache.secrets, tsig_keys=load_keys(key_paths))
+            secrets = replace(self.cache.secrets, tsig_keys=load_tsig_keys(key_paths))
             self.cache.set_secrets(
                 replace(secrets, cookies=load_cookie_secrets(cookie_paths)) if cookie_paths else secrets
             )

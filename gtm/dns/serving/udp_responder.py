@@ -97,10 +97,10 @@ class UdpResponder:
                     except OSError:
                         self._cache.dropped += 1
 
-    def answer_misses(self, sock: Datagrams, misses: list[tuple[bytes, Peer]]) -> None:
+    def answer_misses(self, sock: Datagrams, unanswered_queries: list[tuple[bytes, Peer]]) -> None:
         """Answer the queries that the compiled loop could not answer."""
         response_cache, rate_limited, now = self._cache, self._rate_limited_responder, time.monotonic()
-        for query, peer in misses:
+        for query, peer in unanswered_queries:
             if not peer[1]:
                 continue
             if rate_limited is None:

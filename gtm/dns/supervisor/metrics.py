@@ -58,11 +58,13 @@ class WorkerCounters:
             sum(bool(worker.signing_fault) for worker in self._last_status.values())
         )
         self._connections.set(sum(worker.connections for worker in self._last_status.values()))
-        for (qtype, rcode, decision, label), increase in _increases(_queries(previous), _queries(status)):
+        for (qtype, rcode, decision, label), increase in _increases(
+            _query_counts(previous), _query_counts(status)
+        ):
             qtype_name = type_name(qtype) if qtype else "other"
             cluster, _, reason = label.partition(" ")
             self._queries.labels(qtype_name, Rcode(rcode).name, decision, cluster, reason).inc(increase)
-        for labels, increase in _increases(_limits(previous), _limits(status)):
+        for labels, increase in _increases(_rate_limited_counts(previous), _rate_limited_counts(status)):
             self._limited.labels(*labels).inc(increase)
         for reason, increase in _increases(dict(previous.ended), dict(status.ended)):
             self._ended.labels(reason).inc(increase)
@@ -100,19 +102,21 @@ class SigningCounters:
 Key = TypeVar("Key", bound=Hashable)
 
 
-def _increases(previous: Mapping[Key, int], after: Mapping[Key, int]) -> Iterator[tuple[Key, int]]:
+def _increases(
+    previous_counts: Mapping[Key, int], current_counts: Mapping[Key, int]
+) -> Iterator[tuple[Key, int]]:
     """Yield each counter that increased, with its increase."""
-    for key, count in after.items():
-        increase = count - previous.get(key, 0)
+    for key, count in current_counts.items():
+        increase = count - previous_counts.get(key, 0)
         if increase > 0:
             yield key, increase
 
 
-def _queries(status: WorkerStatus) -> dict[tuple[int, int, str, str], int]:
+def _query_counts(status: WorkerStatus) -> dict[tuple[int, int, str, str], int]:
     return {
         (qtype, rcode, decision, cluster): count for qtype, rcode, decision, cluster, count in status.counts
     }
 
 
-def _limits(status: WorkerStatus) -> dict[tuple[str, str], int]:
+def _rate_limited_counts(status: WorkerStatus) -> dict[tuple[str, str], int]:
     return {(kind, action): count for kind, action, count in status.limited}

@@ -24,8 +24,8 @@ from gtm.dns.config import ServerOptions
 from gtm.dns.ipc.messages import COMPILED, WorkerCommand, WorkerStatus
 from gtm.dns.ipc.state_dir import (
     load_cookie_secrets,
-    load_keys,
     load_table,
+    load_tsig_keys,
     renew_cookie_secret,
     socket_path,
     table_age_s,
@@ -171,7 +171,7 @@ class WorkerPool:
                 self._confirmed_at = current_at
                 self._saver.confirm(current_at)
             await self._saver.written()
-            await self.notifier.published(table, self._keys())
+            await self.notifier.on_table_published(table, self._keys())
 
     async def sync_removed_names(self) -> None:
         """Make the workers count the queries for `removed_names` now, instead of after their next check."""
@@ -189,7 +189,7 @@ class WorkerPool:
     def _keys(self) -> TsigKeys:
         """Load the current TSIG keys. Return none if a key file is unreadable."""
         try:
-            return load_keys([Path(file) for file in self._options.key_files])
+            return load_tsig_keys([Path(file) for file in self._options.key_files])
         except ConfigError as error:
             _log.error("dns_keys_refused", reason=str(error))
             return {}
@@ -248,7 +248,7 @@ class WorkerPool:
     def _check_secrets(self) -> None:
         """Fail at startup on unreadable secrets or keys, before every worker does. Raises ConfigError."""
         cookies = self._options.cookies
-        load_keys([Path(file) for file in self._options.key_files])
+        load_tsig_keys([Path(file) for file in self._options.key_files])
         tls = self._options.tls
         if (tls.quic or tls.https) and not (find_spec("aioquic") and find_spec("h2")):
             raise ConfigError(["dns.tls: aioquic or h2 is missing; install gtm with its dependencies"])
@@ -271,15 +271,15 @@ class WorkerPool:
             except OSError as error:
                 _log.warning("dns_cookie_secret_kept", reason=str(error))
 
-    async def _load_saved_table(self, revise: Callable[[AnswerTable], AnswerTable] | None) -> None:
+    async def _load_saved_table(self, revise_saved: Callable[[AnswerTable], AnswerTable] | None) -> None:
         age_s = table_age_s(self._state_dir)
         try:
             self._published = load_table(self._state_dir)
         except AnswerTableError as error:
             _log.warning("dns_state_unreadable", reason=str(error))
-        if self._published is not None and revise is not None:
+        if self._published is not None and revise_saved is not None:
             saved = self._published
-            self._published = revise(saved)
+            self._published = revise_saved(saved)
             if self._published != saved:  # a new worker reads its first table from disk
                 self._saver.save(self._published, time.monotonic() - (age_s or 0.0))
                 await self._saver.finish()

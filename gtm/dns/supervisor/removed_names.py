@@ -36,7 +36,7 @@ def names_with_addresses(table: AnswerTable) -> dict[bytes, bool]:
 class _Removal:
     removed_at: float
     query_count: int = 0
-    queried_at: float = 0.0
+    last_queried_at: float = 0.0
 
 
 class SavedRemoval(NamedTuple):
@@ -67,19 +67,27 @@ class RemovedNames:
                 name,
                 removal.removed_at + unix_offset_s,
                 removal.query_count,
-                removal.queried_at + unix_offset_s,
+                removal.last_queried_at + unix_offset_s,
             )
             for name, removal in self._removals.items()
         ]
 
-    def restore(self, saved: Sequence[SavedRemoval], hosts: Iterable[bytes], unix_offset_s: float) -> None:
-        """Continue after a restart. `hosts` are the services' names that the last process answered."""
-        self._answered = dict.fromkeys(hosts, True)
+    def restore(
+        self,
+        saved_removals: Sequence[SavedRemoval],
+        last_answered_names: Iterable[bytes],
+        unix_offset_s: float,
+    ) -> None:
+        """Continue after a restart.
+
+        `last_answered_names` are the services' names that the last process answered.
+        """
+        self._answered = dict.fromkeys(last_answered_names, True)
         self._removals = {
             removal.name: _Removal(
                 removal.removed_at - unix_offset_s, removal.query_count, removal.queried_at - unix_offset_s
             )
-            for removal in saved[:MAX_NAMES]
+            for removal in saved_removals[:MAX_NAMES]
         }
 
     def compare(self, is_steered_by_name: dict[bytes, bool], now: float) -> None:
@@ -95,12 +103,12 @@ class RemovedNames:
         removals = in_use | {name: _Removal(now) for name in newly_removed[:MAX_NAMES]} | still_removed
         self._answered, self._removals = is_steered_by_name, dict(list(removals.items())[:MAX_NAMES])
 
-    def add_queries(self, counts: Iterable[tuple[bytes, int]], now: float) -> None:
+    def add_queries(self, query_counts: Iterable[tuple[bytes, int]], now: float) -> None:
         """Add the queries that a worker has counted since its last report."""
-        for name, count in counts:
+        for name, count in query_counts:
             if count and (removal := self._removals.get(name)):
                 removal.query_count += count
-                removal.queried_at = now
+                removal.last_queried_at = now
 
     def in_use(self, now: float) -> dict[str, int]:
         """Forget old removals, and return the number of queries for each name that is still queried."""
@@ -110,5 +118,5 @@ class RemovedNames:
         return {
             name_to_text(name).rstrip("."): removal.query_count
             for name, removal in self._removals.items()
-            if removal.query_count >= MIN_QUERIES and now - removal.queried_at < QUIET_S
+            if removal.query_count >= MIN_QUERIES and now - removal.last_queried_at < QUIET_S
         }

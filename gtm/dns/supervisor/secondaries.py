@@ -19,8 +19,8 @@ from gtm.dns.protocol.name import name_to_text
 from gtm.dns.supervisor.pool import WorkerPool
 from gtm.dns.supervisor.secondary_poll import poll_secondary
 from gtm.dns.tools.client import QueryFailed
-from gtm.dns.transfer.secondary_state import Poll, SecondaryState
-from gtm.dns.transfer.serials import ZoneSerials, ZoneVersion, hour_of, later_serial
+from gtm.dns.transfer.secondary_state import SecondaryPollResult, SecondaryState
+from gtm.dns.transfer.serials import ZoneSerials, ZoneVersion, later_serial, signature_hour_start
 from gtm.dns.zone import Zone
 
 _TICK_S = 0.5
@@ -106,14 +106,14 @@ class Secondaries:
     async def run(self, publish_again: Callable[[], None]) -> None:
         """Poll until cancelled. Calls `publish_again` when a serial must rise."""
         polls: dict[Server, asyncio.Task[None]] = {}
-        hour = hour_of(time.time())
+        hour = signature_hour_start(time.time())
         async with asyncio.TaskGroup() as group:
             while True:
                 if not (self._versions or self._watches or self.alerts):
                     self._has_new_table.clear()
                     await self._has_new_table.wait()
                 await asyncio.sleep(_TICK_S)
-                previous_hour, hour = hour, hour_of(time.time())
+                previous_hour, hour = hour, signature_hour_start(time.time())
                 if self._versions and (self._min_serials or hour != previous_hour):
                     publish_again()
                 polls = {server: task for server, task in polls.items() if not task.done()}
@@ -126,7 +126,7 @@ class Secondaries:
 
     async def _poll_due_zones(self, server: Server) -> None:
         """Poll one zone at a time. After a timeout, the remaining zones fail without a query."""
-        failure: Poll | None = None
+        failure: SecondaryPollResult | None = None
         for key, watch in self._watches.get(server, {}).items():
             table, version = self._table, self._versions.get(key)
             if table is None or version is None or watch.due_at > time.monotonic():
@@ -136,7 +136,7 @@ class Secondaries:
                     source = self._pool.notifier.source_for(server)
                     poll = failure or await poll_secondary(server, source, table, key, watch.sample_index)
                 except QueryFailed as error:
-                    poll = failure = Poll(error=f"does not respond ({error})")
+                    poll = failure = SecondaryPollResult(error=f"does not respond ({error})")
                 self._evaluate(server, key, watch, poll, version)
             is_synced = watch.state.is_synced or not watch.is_polled
             if not is_synced or self._pool.notifier.rejection(key, server):
@@ -146,7 +146,12 @@ class Secondaries:
                 watch.due_at = time.monotonic() + min(retry_s, _SYNCED_S if is_synced else _UNSYNCED_S)
 
     def _evaluate(
-        self, server: Server, zone_origin: bytes, watch: _Watch, poll: Poll, version: ZoneVersion
+        self,
+        server: Server,
+        zone_origin: bytes,
+        watch: _Watch,
+        poll: SecondaryPollResult,
+        version: ZoneVersion,
     ) -> None:
         min_serial = watch.state.observe(
             poll, version, time.monotonic(), is_local_state_outdated=self._is_outdated()
@@ -182,7 +187,7 @@ class Secondaries:
 
 
 def _polled_problem(watch: _Watch) -> str:
-    return watch.state.problem if watch.is_polled else ""
+    return watch.state.alert_text if watch.is_polled else ""
 
 
 def _address(server: Server) -> str:

@@ -10,7 +10,7 @@ from gtm.dns.protocol.name import name_to_text
 from gtm.dns.tools.client import query
 from gtm.dns.transfer.flatten import records_of
 from gtm.dns.transfer.journal import serial_of
-from gtm.dns.transfer.secondary_state import Poll
+from gtm.dns.transfer.secondary_state import SecondaryPollResult
 from gtm.dns.transfer.serials import is_after
 
 _TIMEOUT_S = 3.0
@@ -27,7 +27,7 @@ async def poll_secondary(
     table: AnswerTable,
     zone_origin: bytes,
     sample_index: int,
-) -> Poll:
+) -> SecondaryPollResult:
     """Poll the zone `zone_origin`.
 
     Each `sample_index` compares other names. Raises QueryFailed if there is no response.
@@ -38,16 +38,16 @@ async def poll_secondary(
             raise _BadResponse("no SOA record")
         serial = int(soas.pop().split()[-5])
         if is_after(serial_of(table.soas[zone_origin]), serial):
-            return Poll(serial)
+            return SecondaryPollResult(serial)
         for name in _sample_names(table, zone_origin, sample_index):
             for rtype, expected in _expected_rrsets(table, zone_origin, name):
                 if await _query_values(server, source_address, name, rtype) != expected:
-                    return Poll(serial, differing_name=name_to_text(name))
+                    return SecondaryPollResult(serial, differing_name=name_to_text(name))
     except _BadResponse as error:
-        return Poll(error=f"does not serve the zone ({error})")
+        return SecondaryPollResult(error=f"does not serve the zone ({error})")
     except (ValueError, IndexError):
-        return Poll(error="does not serve the zone (malformed record)")
-    return Poll(serial)
+        return SecondaryPollResult(error="does not serve the zone (malformed record)")
+    return SecondaryPollResult(serial)
 
 
 def _sample_names(table: AnswerTable, zone_origin: bytes, sample_index: int) -> Sequence[bytes]:

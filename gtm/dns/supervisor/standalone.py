@@ -24,7 +24,7 @@ from gtm.dns.supervisor.alias_resolver import AliasResolver
 from gtm.dns.supervisor.pool import WorkerPool
 from gtm.dns.table import compile_table
 from gtm.dns.zone import Zone, ZoneError, parse_zone
-from gtm.dns.zone_files import includes_from, zone_file_text
+from gtm.dns.zone_files import make_include_reader, zone_file_text
 from gtm.model.document import TransferPart
 from gtm.model.errors import ConfigError
 from gtm.waiting import cancel_and_wait, wait_for_event
@@ -36,7 +36,7 @@ _log = structlog.get_logger()
 
 
 def read_zones(
-    files: Mapping[str, Path], signature_validity_s: int = 0, transfer: TransferPart | None = None
+    file_by_origin: Mapping[str, Path], signature_validity_s: int = 0, transfer: TransferPart | None = None
 ) -> list[Zone]:
     """Parse zone files, given by origin. A nonzero `signature_validity_s` enables signing.
 
@@ -44,9 +44,9 @@ def read_zones(
     """
     zones: list[Zone] = []
     errors: list[str] = []
-    for origin, path in files.items():
+    for origin, path in file_by_origin.items():
         try:
-            zone = parse_zone(zone_file_text(path), origin, include=includes_from(path.parent))
+            zone = parse_zone(zone_file_text(path), origin, include=make_include_reader(path.parent))
             zones.append(replace(zone, validity_s=signature_validity_s, transfer=transfer))
         except ZoneError as error:
             errors += [f"{path}: {message}" for message in error.faults]
@@ -57,23 +57,23 @@ def read_zones(
     return zones
 
 
-def load_zones(files: Mapping[str, Path]) -> AnswerTable:
+def load_zones(file_by_origin: Mapping[str, Path]) -> AnswerTable:
     """Compile zone files, given by origin, into a table. Raises ZoneError with all errors."""
-    return compile_table(read_zones(files))
+    return compile_table(read_zones(file_by_origin))
 
 
 async def serve_zones(
-    zone_files: Mapping[str, Path],
+    file_by_origin: Mapping[str, Path],
     listen: Sequence[tuple[str, int]],
     worker_count: int = 1,
     *,
     state_dir: Path | None = None,
     on_ready: Callable[[AnswerTable], None] | None = None,
     options: ServerOptions | None = None,
-    resolvers: Sequence[tuple[str, int]] = (),
+    alias_resolvers: Sequence[tuple[str, int]] = (),
     transfer: TransferPart | None = None,
 ) -> None:
-    """Serve until SIGTERM or SIGINT, and reload on SIGHUP. `resolvers` resolve ALIAS targets, and `transfer`
+    """Run until SIGTERM or SIGINT; reload on SIGHUP. `alias_resolvers` resolve ALIAS targets, and `transfer`
     controls zone transfers. Zones are signed if `options` has a key directory.
 
     Raises ZoneError if a zone is invalid at startup, and ConfigError if an address is in use.
@@ -83,7 +83,7 @@ async def serve_zones(
     key_store = ZoneKeyStore(Path(options.dnssec.keys) if options.dnssec.keys else None, registry)
 
     def read() -> list[Zone]:
-        return read_zones(zone_files, key_store.validity_s, transfer)
+        return read_zones(file_by_origin, key_store.validity_s, transfer)
 
     loaded_zones = read()
     host, port = listen[0]
@@ -94,7 +94,7 @@ async def serve_zones(
     pool = WorkerPool(
         listen, worker_count, _private_directory(directory), registry, options=options, initial_table=table
     )
-    node = _ZoneNode(read, loaded_zones, pool, AliasResolver(resolvers), key_store)
+    node = _ZoneNode(read, loaded_zones, pool, AliasResolver(alias_resolvers), key_store)
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGHUP, node.request_reload)
     for signal_number in (signal.SIGTERM, signal.SIGINT):

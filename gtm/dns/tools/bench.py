@@ -74,6 +74,7 @@ class BenchResult:
     elapsed_s: float
     queries_per_s: float
     rcodes: dict[str, int]
+    """The number of responses by response code."""
     truncated: int
     p50_s: float | None
     p90_s: float | None

@@ -17,7 +17,7 @@ import dns.rdatatype
 import dns.rrset
 
 from gtm.dns.tools.check_zone import Level
-from gtm.dns.tools.parent_ds import ParentView, Server, answer_rrset, query_with_dnssec
+from gtm.dns.tools.parent_ds import ParentDsRecords, Server, answer_rrset, query_with_dnssec
 
 with warnings.catch_warnings():
     # dnspython imports the DSA classes, which cryptography 51 deprecates. Users cannot act on that warning.
@@ -38,8 +38,8 @@ class _Chain:
 
     server: Server
     origin: dns.name.Name
-    keys: dns.rrset.RRset
-    report: ReportFinding
+    dnskeys: dns.rrset.RRset
+    report_finding: ReportFinding
     earliest_expiration: int
 
     def validate_message(self, message: dns.message.Message, subject: str) -> None:
@@ -53,17 +53,17 @@ class _Chain:
                 )
                 rrset_label = f"{subject}: {rrset.name} {dns.rdatatype.to_text(rrset.rdtype)}"
                 if signatures is None:
-                    self.report(Level.FAULT, f"{rrset_label} has no signature; validators reject it")
+                    self.report_finding(Level.FAULT, f"{rrset_label} has no signature; validators reject it")
                 else:
-                    self.validate(rrset, signatures, self.keys, rrset_label)
+                    self.validate(rrset, signatures, self.dnskeys, rrset_label)
 
     def validate(
-        self, rrset: dns.rrset.RRset, signatures: dns.rrset.RRset, keys: dns.rrset.RRset, rrset_label: str
+        self, rrset: dns.rrset.RRset, signatures: dns.rrset.RRset, dnskeys: dns.rrset.RRset, rrset_label: str
     ) -> None:
         try:
-            dns.dnssec.validate(rrset, signatures, {self.origin: keys})
+            dns.dnssec.validate(rrset, signatures, {self.origin: dnskeys})
         except dns.exception.DNSException as error:
-            self.report(Level.FAULT, f"{rrset_label}: validators reject it: {error}")
+            self.report_finding(Level.FAULT, f"{rrset_label}: validators reject it: {error}")
         self.earliest_expiration = min(
             self.earliest_expiration, *(int(signature.expiration) for signature in signatures)
         )
@@ -74,9 +74,11 @@ class _Chain:
         subject = f"denial of {name} {dns.rdatatype.to_text(rtype)}"
         proofs = [rrset for rrset in reply.authority if rrset.rdtype in _DENIALS]
         if not proofs:
-            self.report(Level.FAULT, f"{subject} has no NSEC or NSEC3 record; validators reject it")
+            self.report_finding(Level.FAULT, f"{subject} has no NSEC or NSEC3 record; validators reject it")
         if any(rrset.name == name and _bitmap_has_type(rrset, rtype) for rrset in proofs):
-            self.report(Level.FAULT, f"{subject}: its NSEC record lists the type; validators reject it")
+            self.report_finding(
+                Level.FAULT, f"{subject}: its NSEC record lists the type; validators reject it"
+            )
         self.validate_message(reply, subject)
 
 
@@ -85,7 +87,9 @@ def _bitmap_has_type(rrset: dns.rrset.RRset, rtype: dns.rdatatype.RdataType) -> 
     return dns.rdatatype.to_text(rtype) in rrset[0].to_text().split()[1:]
 
 
-async def check_signed(server: Server, zone: str, parent: ParentView | None, report: ReportFinding) -> None:
+async def check_signed(
+    server: Server, zone: str, parent: ParentDsRecords | None, report_finding: ReportFinding
+) -> None:
     """Validate one server's zone. If `parent` is None, trust the zone's own keys.
 
     Raises QueryFailed if the server does not respond.
@@ -98,24 +102,28 @@ async def check_signed(server: Server, zone: str, parent: ParentView | None, rep
     )
     if keys is None:
         if ds_records:
-            report(Level.FAULT, "the parent has a DS, but the zone has no keys; validators reject the zone")
+            report_finding(
+                Level.FAULT, "the parent has a DS, but the zone has no keys; validators reject the zone"
+            )
         return
     signatures = reply.get_rrset(
         reply.answer, origin, keys.rdclass, dns.rdatatype.RRSIG, dns.rdatatype.DNSKEY
     )
     if signatures is None:
-        report(Level.FAULT, "the DNSKEY RRset has no signature; validators reject the zone")
+        report_finding(Level.FAULT, "the DNSKEY RRset has no signature; validators reject the zone")
         return
-    chain = _Chain(server, origin, keys, report, 1 << 62)
+    chain = _Chain(server, origin, keys, report_finding, 1 << 62)
     trusted_keys = _keys_matching_ds(origin, keys, ds_records)
     if parent is not None and not ds_records:
-        report(
+        report_finding(
             Level.NOTE,
             "is signed, but its parent has no DS, so resolvers do not validate it: "
             f"gtm dns ds {zone} --keys DIR",
         )
     elif ds_records and not trusted_keys:
-        report(Level.FAULT, "no DS of the parent matches a key of the zone; validators reject the zone")
+        report_finding(
+            Level.FAULT, "no DS of the parent matches a key of the zone; validators reject the zone"
+        )
         return
     chain.validate(keys, signatures, trusted_keys or keys, "DNSKEY")
     for rtype in (dns.rdatatype.SOA, dns.rdatatype.NS):
@@ -124,19 +132,19 @@ async def check_signed(server: Server, zone: str, parent: ParentView | None, rep
     await chain.check_denial(origin, dns.rdatatype.RdataType(1000))
     remaining_s = chain.earliest_expiration - time.time()
     if 0 < remaining_s < EXPIRY_WARNING_S:
-        report(
+        report_finding(
             Level.WARNING,
             f"a signature expires within {remaining_s / 3600:.0f} h; check that it is being renewed",
         )
 
 
 def _keys_matching_ds(
-    origin: dns.name.Name, keys: dns.rrset.RRset, ds_rdatas: Iterable[bytes]
+    origin: dns.name.Name, dnskeys: dns.rrset.RRset, ds_rdatas: Iterable[bytes]
 ) -> dns.rrset.RRset | None:
     """Return the keys that match one of the parent's DS records."""
     parent_ds = set(ds_rdatas)
     matching_keys: list[dns.rdata.Rdata] = []
-    for key in keys:
+    for key in dnskeys:
         ds_records = [dns.dnssec.make_ds(origin, key, digest) for digest in ("SHA256", "SHA384")]
         matching_keys += [key for ds in ds_records if (ds.to_wire() or b"") in parent_ds]
-    return dns.rrset.from_rdata_list(origin, keys.ttl, matching_keys) if matching_keys else None
+    return dns.rrset.from_rdata_list(origin, dnskeys.ttl, matching_keys) if matching_keys else None

@@ -11,7 +11,7 @@ from ipaddress import ip_address
 from gtm.dns.tools.check_dnssec import check_signed
 from gtm.dns.tools.check_zone import Level, ZoneFinding
 from gtm.dns.tools.client import QueryFailed, Reply, query
-from gtm.dns.tools.parent_ds import ParentView
+from gtm.dns.tools.parent_ds import ParentDsRecords
 
 _SUBNET = ip_address("198.51.100.1")
 _NONEXISTENT_LABEL = "gtm-check-does-not-exist"
@@ -99,7 +99,7 @@ def _texts(reply: Reply | None, rtype: str) -> tuple[str, ...]:
 
 
 async def check_server(
-    server: tuple[str, int], origin: str, timeout_s: float = 2.0, parent: ParentView | None = None
+    server: tuple[str, int], origin: str, timeout_s: float = 2.0, parent: ParentDsRecords | None = None
 ) -> ServerView:
     """Check one zone on one server. No response or failed validation is a fault, and an unusual response is a
     warning. `parent` holds the parent's DS records, if known.

@@ -51,7 +51,7 @@ def check_table(table: AnswerTable) -> tuple[ZoneFinding, ...]:
     )
 
 
-def faults_as_findings(location: str, errors: Iterable[str]) -> tuple[ZoneFinding, ...]:
+def errors_as_findings(location: str, errors: Iterable[str]) -> tuple[ZoneFinding, ...]:
     return tuple(ZoneFinding(level=Level.FAULT, where=location, message=error) for error in errors)
 
 

@@ -49,30 +49,34 @@ def answer_rrset(
 
 
 @dataclass(frozen=True, slots=True)
-class ParentView:
+class ParentDsRecords:
     """Wire-format DS RDATA by server, and the longest DS TTL."""
 
     ds_by_server: dict[str, frozenset[bytes]]
     ttl_s: int
 
 
-async def fetch_parent_ds(zone: str, servers: Sequence[Server], resolver: Server | None) -> ParentView:
-    """Fetch the DS records from each parent server. Without `servers`, find them through `resolver`.
+async def fetch_parent_ds(
+    zone: str, parent_servers: Sequence[Server], resolver: Server | None
+) -> ParentDsRecords:
+    """Fetch the DS records from each parent server. Without `parent_servers`, find them through `resolver`.
 
     Raises QueryFailed if one does not respond, because a rollover must not advance on partial results.
     """
     name = dns.name.from_text(zone)
-    if not servers and resolver is not None:
-        servers = await _parent_servers(name, resolver)
-    if not servers:
+    if not parent_servers and resolver is not None:
+        parent_servers = await _parent_servers(name, resolver)
+    if not parent_servers:
         raise QueryFailed(f"{zone}: no server of its parent is known; give --parent or --resolver HOST:PORT")
-    replies = await asyncio.gather(*(query_with_dnssec(server, name, dns.rdatatype.DS) for server in servers))
+    replies = await asyncio.gather(
+        *(query_with_dnssec(server, name, dns.rdatatype.DS) for server in parent_servers)
+    )
     records, ttl = {}, 0
-    for (host, port), reply in zip(servers, replies, strict=True):
+    for (host, port), reply in zip(parent_servers, replies, strict=True):
         ds_rrset = answer_rrset(reply, name, dns.rdatatype.DS)
         records[f"{host}:{port}"] = frozenset(rdata.to_wire() or b"" for rdata in ds_rrset or ())
         ttl = max(ttl, ds_rrset.ttl if ds_rrset is not None else 0)
-    return ParentView(records, ttl)
+    return ParentDsRecords(records, ttl)
 
 
 async def _parent_servers(name: dns.name.Name, resolver: Server) -> list[Server]:

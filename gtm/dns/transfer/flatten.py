@@ -32,19 +32,21 @@ def steered_families(
             yield rtype, steered, shares
 
 
-def addresses_of(steered: SteeredSet, shares: Shares) -> tuple[bytes, ...]:
+def addresses_of(steered_set: SteeredSet, shares: Shares) -> tuple[bytes, ...]:
     """Return the distinct addresses of all clusters that have a share."""
-    return tuple(dict.fromkeys([address for cluster, _ in shares for address in steered.addresses[cluster]]))
+    return tuple(
+        dict.fromkeys([address for cluster, _ in shares for address in steered_set.addresses[cluster]])
+    )
 
 
-def steered_rrset(name: bytes, rtype: int, steered: SteeredSet, shares: Shares) -> Rrset:
+def steered_rrset(name: bytes, rtype: int, steered_set: SteeredSet, shares: Shares) -> Rrset:
     """Return the RRset for one result of `steered_families`."""
-    cname = _cname_of(steered, shares) if rtype == Type.CNAME else None
-    return Rrset(name, rtype, steered.ttl, (cname,) if cname else addresses_of(steered, shares))
+    cname = _cname_of(steered_set, shares) if rtype == Type.CNAME else None
+    return Rrset(name, rtype, steered_set.ttl, (cname,) if cname else addresses_of(steered_set, shares))
 
 
-def _cname_of(cnames: SteeredSet, shares: Shares) -> bytes | None:
-    return main_cname([(weight, cnames.addresses[cluster]) for cluster, weight in shares])
+def _cname_of(cname_set: SteeredSet, shares: Shares) -> bytes | None:
+    return main_cname([(weight, cname_set.addresses[cluster]) for cluster, weight in shares])
 
 
 def records_of(table: AnswerTable, name: bytes, node: Node, locality_index: int) -> Iterator[Rrset]:

@@ -96,21 +96,22 @@ class Journal:
                 states.popleft()
         return frozenset(changed_zones)
 
-    def record_transfer(self, zone_key: bytes, serial: int, client: IPAddress) -> None:
+    def record_transfer(self, zone_origin: bytes, serial: int, client: IPAddress) -> None:
         """Record that this process sent a version to `client`."""
-        for state in self._states.get(zone_key, ()):
+        for state in self._states.get(zone_origin, ()):
             if serial in state.soa_by_serial and len(state.transferred_client_serials) < _MAX_TRANSFERS:
                 state.transferred_client_serials.add((client, serial))
 
-    def has_transferred(self, zone_key: bytes, serial: int, client: IPAddress) -> bool:
+    def has_transferred(self, zone_origin: bytes, serial: int, client: IPAddress) -> bool:
         """Return whether `client` got the version with this serial from this process."""
         return any(
-            (client, serial) in state.transferred_client_serials for state in self._states.get(zone_key, ())
+            (client, serial) in state.transferred_client_serials
+            for state in self._states.get(zone_origin, ())
         )
 
-    def changes_since(self, zone_key: bytes, serial: int) -> tuple[Rrset, ...] | None:
+    def changes_since(self, zone_origin: bytes, serial: int) -> tuple[Rrset, ...] | None:
         """Return the difference sequences since `serial` (RFC 1995 section 4), or None if it is unknown."""
-        states = list(self._states.get(zone_key, ()))
+        states = list(self._states.get(zone_origin, ()))
         for index, state in enumerate(states):
             if serial in state.soa_by_serial:
                 return tuple(_difference_sequences(states[index:], state.soa_by_serial[serial]))
@@ -121,24 +122,24 @@ def serial_of(soa: Rrset) -> int:
     return int.from_bytes(soa.rdatas[0][-20:-16], "big")
 
 
-def _difference_sequences(states: Sequence[_JournalVersion], soa: Rrset) -> Iterator[Rrset]:
-    if len(states) == 1 and states[0].latest_soa != soa:
-        yield from (soa, states[0].latest_soa)  # the same records under a later serial
-    for state, following in pairwise(states):
+def _difference_sequences(versions: Sequence[_JournalVersion], soa: Rrset) -> Iterator[Rrset]:
+    if len(versions) == 1 and versions[0].latest_soa != soa:
+        yield from (soa, versions[0].latest_soa)  # the same records under a later serial
+    for state, following in pairwise(versions):
         assert state.delta_to_next is not None
         yield from (soa, *state.delta_to_next.removed, following.latest_soa, *state.delta_to_next.added)
         soa = following.latest_soa
 
 
-def _size(states: deque[_JournalVersion]) -> int:
-    return sum(state.delta_to_next.size for state in states if state.delta_to_next is not None)
+def _size(versions: deque[_JournalVersion]) -> int:
+    return sum(state.delta_to_next.size for state in versions if state.delta_to_next is not None)
 
 
-def zone_delta(zone_key: bytes, table: AnswerTable, previous: AnswerTable | None) -> ZoneDelta | None:
+def zone_delta(zone_origin: bytes, table: AnswerTable, previous: AnswerTable | None) -> ZoneDelta | None:
     """Return a zone's changes between two tables, or None if there is no comparable version."""
-    zone = table.zones[zone_key]
+    zone = table.zones[zone_origin]
     old_zone: ZoneTable | None = (
-        previous.zones.get(zone_key) if previous is not None and not previous.not_ready else None
+        previous.zones.get(zone_origin) if previous is not None and not previous.not_ready else None
     )
     if previous is None or old_zone is None or old_zone.transfer is None or zone.transfer is None:
         return None

@@ -58,7 +58,7 @@ class Notifier:
             registry=registry,
         )
 
-    async def published(self, table: AnswerTable, keys: TsigKeys) -> None:
+    async def on_table_published(self, table: AnswerTable, keys: TsigKeys) -> None:
         """Notify the secondaries of every zone whose records, or whose serial of this node, changed."""
         self._keys = keys
         changed = await self._changed_zones(table)
@@ -79,21 +79,21 @@ class Notifier:
                 for target in rule.notify:
                     self._start(zone_key, target)
 
-    def repeat(self, zone_key: bytes, server: tuple[str, int]) -> None:
+    def repeat(self, zone_key: bytes, secondary: tuple[str, int]) -> None:
         """Notify a secondary again, unless an earlier NOTIFY is still being retried."""
         for target in self._targets.get(zone_key, ()):
             task = self._tasks.get((zone_key, target))
-            if target[:2] == server and zone_key in self._soas and (task is None or task.done()):
+            if target[:2] == secondary and zone_key in self._soas and (task is None or task.done()):
                 self._start(zone_key, target)
 
-    def rejection(self, zone_key: bytes, server: tuple[str, int]) -> str:
+    def rejection(self, zone_key: bytes, secondary: tuple[str, int]) -> str:
         """Return why a secondary did not accept the zone's last NOTIFY, or ""."""
-        targets = (target for target in self._targets.get(zone_key, ()) if target[:2] == server)
+        targets = (target for target in self._targets.get(zone_key, ()) if target[:2] == secondary)
         return next((self._rejections.get((zone_key, target), "") for target in targets), "")
 
-    def source_for(self, server: tuple[str, int]) -> str | None:
-        """Return the local address for messages to `server`, or None to leave the choice to the kernel."""
-        remote = ip_address(server[0])
+    def source_for(self, secondary: tuple[str, int]) -> str | None:
+        """Return the local address for messages to `secondary`, or None to leave the choice to the kernel."""
+        remote = ip_address(secondary[0])
         usable = [
             source
             for source in self._sources
@@ -103,7 +103,7 @@ class Notifier:
             return None
         family = socket.AF_INET if remote.version == 4 else socket.AF_INET6
         with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.connect(server)  # looks up the route, and sends nothing
+            probe.connect(secondary)  # looks up the route, and sends nothing
             if (routed := ip_address(probe.getsockname()[0])) in usable:
                 return str(routed)
         return str(usable[0])
@@ -136,7 +136,7 @@ class Notifier:
         soa = self._soas[zone_key]
         source = self.source_for((host, port))
         loop = asyncio.get_running_loop()
-        timeouts = Backoff(_FIRST_TIMEOUT_S, _LAST_TIMEOUT_S, jitter=1 / 3)
+        timeouts = Backoff(_FIRST_TIMEOUT_S, _LAST_TIMEOUT_S, jitter_fraction=1 / 3)
         due = loop.time()
         for _attempt in range(_ATTEMPTS):
             # A closed port fails at once. Wait out the timeout, so that a restarting secondary is notified.

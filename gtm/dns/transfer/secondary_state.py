@@ -12,7 +12,7 @@ _CONFLICTS, _CONFLICT_WINDOW_S = 3, 300.0
 
 
 @dataclass(frozen=True, slots=True)
-class Poll:
+class SecondaryPollResult:
     """A secondary's serial, or the `error` that kept it from giving one.
 
     `differing_name` is a steered name for which the secondary has other records than this node.
@@ -25,9 +25,9 @@ class Poll:
 
 @dataclass(slots=True)
 class SecondaryState:
-    """What the polls have shown. `problem` is the alert's text, or empty."""
+    """What the polls have shown. `alert_text` is the alert's text, or empty."""
 
-    problem: str = ""
+    alert_text: str = ""
     is_synced: bool = False
     _unsynced_at: float | None = None
     _awaited_serial: int = 0
@@ -35,7 +35,12 @@ class SecondaryState:
     _conflict_times: deque[float] = field(default_factory=lambda: deque(maxlen=_CONFLICTS))
 
     def observe(
-        self, poll: Poll, local_version: ZoneVersion, now: float, *, is_local_state_outdated: bool = False
+        self,
+        poll: SecondaryPollResult,
+        local_version: ZoneVersion,
+        now: float,
+        *,
+        is_local_state_outdated: bool = False,
     ) -> int | None:
         """Record a poll at monotonic time `now`, and return the serial that this node must reach, if any.
 
@@ -60,13 +65,13 @@ class SecondaryState:
             self._unsynced_at = now
             self._awaited_serial = local_version.serial if min_serial is None else min_serial
         if len(self._conflict_times) == _CONFLICTS and now - self._conflict_times[0] < _CONFLICT_WINDOW_S:
-            self.problem = "keeps getting ahead with other records, so another primary disagrees"
+            self.alert_text = "keeps getting ahead with other records, so another primary disagrees"
         else:
             is_overdue = self._unsynced_at is not None and now - self._unsynced_at >= GRACE_S
-            self.problem = problem if is_overdue else ""
+            self.alert_text = problem if is_overdue else ""
         return min_serial
 
-    def _resolve(self, poll: Poll, local_version: ZoneVersion, now: float) -> int | None:
+    def _resolve(self, poll: SecondaryPollResult, local_version: ZoneVersion, now: float) -> int | None:
         """Choose a serial for a secondary that is level with this node or ahead of it."""
         is_ahead = poll.serial != local_version.serial
         has_local_changes = self._compared_change_count != local_version.change_count
@@ -80,6 +85,6 @@ class SecondaryState:
         return poll.serial if is_ahead else None
 
 
-def _ahead(poll: Poll) -> str:
+def _ahead(poll: SecondaryPollResult) -> str:
     records = f" and other records for {poll.differing_name}" if poll.differing_name else ""
     return f"is ahead: it has serial {poll.serial}{records}, which did not come from this node"

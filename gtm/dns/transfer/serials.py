@@ -17,9 +17,9 @@ from gtm.dns.transfer.journal import serial_of, zone_delta
 _MODULUS = 1 << 32
 
 
-def is_after(serial: int, other: int) -> bool:
-    """Return whether `serial` is greater than `other` in serial number arithmetic (RFC 1982)."""
-    return 0 < (serial - other) % _MODULUS < _MODULUS // 2
+def is_after(serial: int, other_serial: int) -> bool:
+    """Return whether `serial` is greater than `other_serial` in serial number arithmetic (RFC 1982)."""
+    return 0 < (serial - other_serial) % _MODULUS < _MODULUS // 2
 
 
 def next_serial(serial: int) -> int:
@@ -27,14 +27,14 @@ def next_serial(serial: int) -> int:
     return (serial + 1) % _MODULUS or 1
 
 
-def hour_of(now: float) -> int:
+def signature_hour_start(now: float) -> int:
     """Return the Unix time at which the current signatures took effect."""
     return int(now) // STEP_S * STEP_S
 
 
-def later_serial(serial: int, other: int) -> int:
+def later_serial(serial: int, other_serial: int) -> int:
     """Return the greater of two serials (RFC 1982)."""
-    return other % _MODULUS if is_after(other, serial) else serial
+    return other_serial % _MODULUS if is_after(other_serial, serial) else serial
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,13 +50,17 @@ class ZoneVersion:
 
 
 class ZoneSerials:
-    """The serials of one node. They continue from those in `saved`, the last table that the node served."""
+    """The serials of one node.
 
-    def __init__(self, saved: AnswerTable | None = None) -> None:
-        self._source = saved
+    They continue from those in `saved_table`, the last table that the node served.
+    """
+
+    def __init__(self, saved_table: AnswerTable | None = None) -> None:
+        self._source = saved_table
         self._served: AnswerTable | None = None
         self.versions: Mapping[bytes, ZoneVersion] = {
-            key: ZoneVersion(serial_of(soa), None, 0) for key, soa in (saved.soas if saved else {}).items()
+            key: ZoneVersion(serial_of(soa), None, 0)
+            for key, soa in (saved_table.soas if saved_table else {}).items()
         }
 
     def assign(
@@ -87,7 +91,7 @@ class ZoneSerials:
     def _advance(
         self, zone_key: bytes, table: AnswerTable, now: float, *, is_local_state_outdated: bool
     ) -> ZoneVersion:
-        zone, hour, previous = table.zones[zone_key], hour_of(now), self.versions.get(zone_key)
+        zone, hour, previous = table.zones[zone_key], signature_hour_start(now), self.versions.get(zone_key)
         compiled_serial = serial_of(table.soas[zone_key])
         if not zone.serial_derived:
             change_serial = hour_serial = compiled_serial  # the zone file's serial

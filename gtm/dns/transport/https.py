@@ -124,7 +124,7 @@ class HttpsConnection(asyncio.Protocol):
             self._http.send_headers(stream_id, [(":status", str(status))], end_stream=True)
             return
         headers = [(":status", "200"), ("content-type", _MEDIA_TYPE), ("content-length", str(len(response)))]
-        headers.append(("cache-control", f"max-age={_freshness(response)}"))
+        headers.append(("cache-control", f"max-age={_freshness_lifetime_s(response)}"))
         self._http.send_headers(stream_id, headers)
         self._unsent[stream_id] = response
         self._send(stream_id)
@@ -168,7 +168,7 @@ def _query_of(headers: Mapping[str, str], body: bytes) -> bytes | int:
         return 400
 
 
-def _freshness(response: bytes) -> int:
+def _freshness_lifetime_s(response: bytes) -> int:
     """Return the HTTP freshness lifetime, which is the lowest record TTL (section 5.1)."""
     counts = HEADER.unpack_from(response)
     try:

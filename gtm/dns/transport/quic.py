@@ -92,9 +92,9 @@ class _Connection(QuicConnectionProtocol):
             del self._stream_buffers[event.stream_id]
             self._answer(event.stream_id, bytes(received))
 
-    def _answer(self, stream_id: int, received: bytes) -> None:
-        size, query = int.from_bytes(received[:2], "big"), received[2:]
-        is_complete = len(received) >= 14 and len(query) == size and query[:2] == b"\0\0"
+    def _answer(self, stream_id: int, framed_query: bytes) -> None:
+        size, query = int.from_bytes(framed_query[:2], "big"), framed_query[2:]
+        is_complete = len(framed_query) >= 14 and len(query) == size and query[:2] == b"\0\0"
         # edns-tcp-keepalive is a protocol error (section 5.5.2).
         is_invalid = (
             stream_id & 3 or not is_complete or (query[4:6] == b"\0\1" and has_option(query, KEEPALIVE))
@@ -108,6 +108,6 @@ class _Connection(QuicConnectionProtocol):
         )
         self.transmit()
 
-    def _close_with_error(self, code: int) -> None:
+    def _close_with_error(self, error_code: int) -> None:
         self._stream_buffers.clear()
-        self.close(error_code=code)
+        self.close(error_code=error_code)

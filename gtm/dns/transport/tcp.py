@@ -100,10 +100,10 @@ class _Connection:
     )  # fmt: skip
 
     def __init__(
-        self, sock: socket.socket | SecureSocket, host: str, client_limit_key: str, now: float
+        self, sock: socket.socket | SecureSocket, client_ip: str, client_limit_key: str, now: float
     ) -> None:
         self.sock = sock
-        self.host = host
+        self.host = client_ip
         self.client = client_limit_key
         self.used_at = now
         self.query_started_at: float | None = None
@@ -209,11 +209,11 @@ class TcpConnections:
         self._poller.register(fd, _READ_EVENTS)
         self._set_offloaded(fd, connection, connection.can_offload())
 
-    def _set_offloaded(self, fd: int, connection: _Connection, offloaded: bool) -> None:
-        if self._offload is None or offloaded == connection.is_offloaded:
+    def _set_offloaded(self, fd: int, connection: _Connection, is_offloaded: bool) -> None:
+        if self._offload is None or is_offloaded == connection.is_offloaded:
             return
-        connection.is_offloaded = offloaded
-        if offloaded:
+        connection.is_offloaded = is_offloaded
+        if is_offloaded:
             self._offload.add(fd, connection.host)
         else:
             self._offload.remove(fd)

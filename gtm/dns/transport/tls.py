@@ -9,7 +9,7 @@ import ssl
 from collections.abc import Sequence
 from pathlib import Path
 
-from gtm.dns.protocol.edns import PADDING, has_option, option
+from gtm.dns.protocol.edns import PADDING, has_option, option_to_wire
 from gtm.dns.protocol.message import HEADER, Type, question_from_wire, records_from_wire
 from gtm.files.changes import WatchedFiles
 from gtm.model.errors import ConfigError
@@ -114,7 +114,7 @@ def pad_response(query: bytes, response: bytes) -> bytes:
     if last[0].rtype != Type.OPT or end != len(response):
         return response  # a TSIG-signed response must not change
     padding_size = -(len(response) + 4) % _PADDING_BLOCK_BYTES
-    rdata = last[0].rdata + option(PADDING, bytes(padding_size))
+    rdata = last[0].rdata + option_to_wire(PADDING, bytes(padding_size))
     if len(response) + 4 + padding_size > 65535:
         return response
     return response[: end - len(last[0].rdata) - 2] + len(rdata).to_bytes(2, "big") + rdata

@@ -23,17 +23,17 @@ def export_warnings(
     out_of_zone_text = f"is outside the zone {name_to_text(apex)} and is ignored"
     for warnings in (
         (record_message(record, out_of_zone_text) for record in out_of_zone_records),
-        _inherited_ttl(records, rrsets, apex),
-        _repeated_origins(records, apex),
+        _inherited_ttl_warnings(records, rrsets, apex),
+        _repeated_origin_warnings(records, apex),
         _lost_routing_policies(records),
-        _lost_proxying(records),
+        _lost_proxying_warnings(records),
     ):
         yield from islice(warnings, _MAX_WARNINGS_PER_KIND)
         if remaining := sum(1 for _ in warnings):
             yield f"has {remaining} more records with the same warning"
 
 
-def _inherited_ttl(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> Iterator[str]:
+def _inherited_ttl_warnings(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> Iterator[str]:
     """Report the first record that takes an unusual TTL from another RRset. BIND and Windows DNS would give
     it the SOA minimum if the SOA states no TTL."""
     soa_ttl = rrsets[apex][Type.SOA].ttl
@@ -48,7 +48,7 @@ def _inherited_ttl(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> 
             return
 
 
-def _repeated_origins(records: Sequence[ZoneRecord], apex: bytes) -> Iterator[str]:
+def _repeated_origin_warnings(records: Sequence[ZoneRecord], apex: bytes) -> Iterator[str]:
     """Report relative names that end with `@`, or with the origin because the final dot is missing."""
     endings = (b"\1@" + apex, apex[:-1] + apex) if apex != b"\0" else ()
     for record in records:
@@ -78,7 +78,7 @@ def _lost_routing_policies(records: Sequence[ZoneRecord]) -> Iterator[str]:
             )
 
 
-def _lost_proxying(records: Sequence[ZoneRecord]) -> Iterator[str]:
+def _lost_proxying_warnings(records: Sequence[ZoneRecord]) -> Iterator[str]:
     for record in records:
         if _CLOUDFLARE_PROXIED in record.comment:
             yield record_message(

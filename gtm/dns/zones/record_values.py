@@ -26,8 +26,8 @@ def encode_value(rtype: int, value: str, origin: bytes) -> bytes:
     return encode_rdata(rtype, fields, origin)
 
 
-def value_warnings(rtype: int, value: str, origin: bytes, owners: Container[bytes]) -> Iterator[str]:
-    """Yield the warnings for a valid value. `owners` holds the zone's names in lower case."""
+def value_warnings(rtype: int, value: str, origin: bytes, owner_names: Container[bytes]) -> Iterator[str]:
+    """Yield the warnings for a valid value. `owner_names` holds the zone's names in lower case."""
     if _is_plain_text(rtype, value):
         if "\\" in value:
             yield "the backslash is served as text; to use zone file escapes, put the value in double quotes"
@@ -48,7 +48,7 @@ def value_warnings(rtype: int, value: str, origin: bytes, owners: Container[byte
     served, absolute = name_from_text(text, origin), name_from_text(text + ".")
     # gtm.dns.zones.export_warnings reports a target that repeats the origin.
     is_reported = is_within(absolute.lower(), origin.lower())
-    if len(labels_of(absolute)) > 1 and served.lower() not in owners and not is_reported:
+    if len(labels_of(absolute)) > 1 and served.lower() not in owner_names and not is_reported:
         yield (
             f"{text} has no final dot, so it is served as {name_to_text(served).rstrip('.')}; "
             f'for the absolute name, write "{text}."'

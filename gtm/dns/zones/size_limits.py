@@ -6,7 +6,7 @@ Only the higher limits of gtm.dns.zones.zonefile apply to stored zones, so that 
 
 from collections.abc import Iterable
 
-from gtm.dns.zones.zonefile import measure
+from gtm.dns.zones.zonefile import measure_zone_file
 from gtm.model.document import DnsZone, Document
 from gtm.model.errors import ConfigError
 
@@ -20,10 +20,10 @@ def check_zone_sizes(resources: Iterable[Document]) -> None:
     errors = []
     records = characters = 0
     for zone in (resource for resource in resources if isinstance(resource, DnsZone)):
-        size = measure(zone.spec.zone_file)
-        count = size.records + sum(len(record.values) for record in zone.spec.records)
+        size = measure_zone_file(zone.spec.zone_file)
+        count = size.record_count + sum(len(record.values) for record in zone.spec.records)
         records += count
-        characters += size.characters
+        characters += size.character_count
         if count > MAX_ZONE_RECORDS:
             errors.append(
                 f"{zone.key}: the zone has {count} records, counting $GENERATE; the limit is "

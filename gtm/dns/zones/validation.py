@@ -31,7 +31,7 @@ Sets = Mapping[bytes, Mapping[int, RecordSet]]
 
 def record_message(record: ZoneRecord, reason: str) -> str:
     """Format a message about one record, prefixed with its line number if known."""
-    location = f"{record.location}: " if record.location else ""
+    location = f"{record.source_location}: " if record.source_location else ""
     return f"{location}{name_to_text(record.owner)} {type_name(record.rtype)}: {reason}"
 
 
@@ -53,7 +53,7 @@ def zone_errors(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> lis
 def zone_warnings(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> list[str]:
     """Return warnings about records that are served but are probably mistakes."""
     return [
-        *_repairs(records, rrsets),
+        *_repair_warnings(records, rrsets),
         *_server_warnings(records, rrsets, apex),
         *_target_warnings(records, rrsets),
         *_loop_warnings(rrsets),
@@ -120,7 +120,7 @@ def _dname_errors(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> I
             yield f"{name_to_text(owner)} DNAME: conflicts with NS below the apex (RFC 6672 section 2.3)"
 
 
-def _repairs(records: Sequence[ZoneRecord], rrsets: Sets) -> Iterator[str]:
+def _repair_warnings(records: Sequence[ZoneRecord], rrsets: Sets) -> Iterator[str]:
     first_records: dict[tuple[bytes, int], ZoneRecord] = {}
     seen: set[tuple[bytes, int, bytes]] = set()
     for record in records:
@@ -153,11 +153,11 @@ def _server_warnings(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -
             yield record_message(record, f"{name_to_text(target)} is a CNAME (RFC 2181 section 10.3)")
         elif Type.A in types or Type.AAAA in types or not is_within(target, record.owner):
             continue
-        elif record.owner != apex or not _is_cut(rrsets, target, apex):
+        elif record.owner != apex or not _is_delegated(rrsets, target, apex):
             yield record_message(record, f"{name_to_text(target)} has no address record in the zone")
 
 
-def _is_cut(rrsets: Sets, name: bytes, apex: bytes) -> bool:
+def _is_delegated(rrsets: Sets, name: bytes, apex: bytes) -> bool:
     return any(ancestor != apex and Type.NS in rrsets.get(ancestor, {}) for ancestor in ancestors(name, apex))
 
 
@@ -199,16 +199,18 @@ def _loop_warnings(rrsets: Sets) -> Iterator[str]:
             yield f"{name_to_text(start)} DNAME: forms a loop, so names below it never resolve"
 
 
-def _dname_loops(start: bytes, dnames: Mapping[bytes, bytes]) -> bool:
-    """Return whether DNAME substitution from `start` returns to `start` for every name below it."""
-    name = dnames[start]
+def _dname_loops(start_owner: bytes, dname_target_by_owner: Mapping[bytes, bytes]) -> bool:
+    """Return whether DNAME substitution from `start_owner` returns to it for every name below it."""
+    name = dname_target_by_owner[start_owner]
     for _ in range(_MAX_CHAIN_LENGTH):
-        owner = next((ancestor for ancestor in ancestors(name, b"\0") if ancestor in dnames), None)
+        owner = next(
+            (ancestor for ancestor in ancestors(name, b"\0") if ancestor in dname_target_by_owner), None
+        )
         if owner is None:
             return False
-        if owner == start:
+        if owner == start_owner:
             return True
-        name = name[: len(name) - len(owner)] + dnames[owner]
+        name = name[: len(name) - len(owner)] + dname_target_by_owner[owner]
     return False
 
 

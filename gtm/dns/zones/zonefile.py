@@ -25,7 +25,7 @@ _MAX_INCLUDES = 1000
 _MAX_RECORDS = 5_000_000
 _MAX_CHARACTERS = 1024 * 1024 * 1024
 _MAX_DIRECTIVE_LINES = 64
-"""`measure` follows a directive in parentheses for this many lines."""
+"""`measure_zone_file` follows a directive in parentheses for this many lines."""
 _SPECIAL = re.compile(r"[^ \t\r!#-\'*-:<-\[\]-~]")
 """Matches quotes, parentheses, semicolons, backslashes, and anything else that `str.split` cannot handle."""
 _COMMENT = re.compile(r'(?:[^";\\]|\\.|"(?:[^"\\]|\\.)*+")*+;(.*)')
@@ -48,12 +48,12 @@ class ZoneTooLarge(Exception):
 class ZoneRecord:
     """One parsed record.
 
-    `location` is "line 3", "FILE line 3" or empty, and `owner` is lowercase. `ttl` is the 32-bit value as
-    written, or None if neither the record nor an earlier line sets one. `inherits_ttl` means that it comes
+    `source_location` is "line 3", "FILE line 3" or empty, and `owner` is lowercase. `ttl` is the 32-bit value
+    as written, or None if neither the record nor an earlier line sets one. `inherits_ttl` means that it comes
     from an earlier record. `comment` is the comment on its last line.
     """
 
-    location: str
+    source_location: str
     owner: bytes
     rtype: int
     ttl: int | None
@@ -66,7 +66,7 @@ class ZoneRecord:
 class _Entry:
     """A logical line. If it cannot be parsed, `error` says why and `tokens` is empty."""
 
-    line: int
+    line_number: int
     has_blank_owner: bool = False
     tokens: tuple[Token, ...] = ()
     error: str = ""
@@ -81,15 +81,15 @@ class _ZoneSyntaxError(ValueError):
 class ZoneFileSize:
     """The size of a zone file after its directives are expanded."""
 
-    records: int = 0
-    characters: int = 0
+    record_count: int = 0
+    character_count: int = 0
 
 
 @dataclass(slots=True)
-class _Context:
+class _ParserState:
     origin: bytes
     include: Include | None
-    file: str = ""
+    file_name: str = ""
     include_depth: int = 0
     default_ttl: int | None = None
     last_explicit_ttl: int | None = None
@@ -98,13 +98,13 @@ class _Context:
     errors: list[str] = field(default_factory=list)
     included_files: list[str] = field(default_factory=list)
 
-    def location(self, line: int) -> str:
-        return f"{self.file} line {line}" if self.file else f"line {line}"
+    def location(self, line_number: int) -> str:
+        return f"{self.file_name} line {line_number}" if self.file_name else f"line {line_number}"
 
-    def fail(self, line: int, error: Exception) -> None:
+    def fail(self, line_number: int, error: Exception) -> None:
         """Record an error. Bytes that are not valid UTF-8 are shown as hexadecimal escapes."""
         text = str(error).encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
-        self.errors.append(f"{self.location(line)}: {text}")
+        self.errors.append(f"{self.location(line_number)}: {text}")
 
 
 def read_records(
@@ -116,22 +116,22 @@ def read_records(
     Raises ZoneTooLarge if the text expands beyond the limits.
     """
     files = _ReadAhead(include) if include else None
-    size = measure(text, files.read if files else None)
-    if size.records > _MAX_RECORDS:
+    size = measure_zone_file(text, files.read if files else None)
+    if size.record_count > _MAX_RECORDS:
         raise ZoneTooLarge(
-            f"the zone expands to at least {size.records} records; the limit is {_MAX_RECORDS}"
+            f"the zone expands to at least {size.record_count} records; the limit is {_MAX_RECORDS}"
         )
-    if size.characters > _MAX_CHARACTERS:
+    if size.character_count > _MAX_CHARACTERS:
         raise ZoneTooLarge(
-            f"the zone expands to at least {size.characters} characters; the limit is {_MAX_CHARACTERS}"
+            f"the zone expands to at least {size.character_count} characters; the limit is {_MAX_CHARACTERS}"
         )
-    context = _Context(origin, files.take if files else None)
+    context = _ParserState(origin, files.take if files else None)
     _read(text, context)
     return context.records, context.errors
 
 
 class _ReadAhead:
-    """Keeps the included files that `measure` read, so that the parser gets the same text."""
+    """Keeps the included files that `measure_zone_file` read, so that the parser gets the same text."""
 
     def __init__(self, include: Include) -> None:
         self._include = include
@@ -147,7 +147,7 @@ class _ReadAhead:
         return texts.pop() if texts else self._include(file_name)
 
 
-def measure(text: str, include: Include | None = None) -> ZoneFileSize:
+def measure_zone_file(text: str, include: Include | None = None) -> ZoneFileSize:
     """Count records without parsing or expanding them. Stops reading included files beyond a limit."""
     scan = cache(_scan)
     first, files = scan(text)
@@ -157,15 +157,15 @@ def measure(text: str, include: Include | None = None) -> ZoneFileSize:
         if (
             not include
             or not pending_files
-            or total.records > _MAX_RECORDS
-            or total.characters > _MAX_CHARACTERS
+            or total.record_count > _MAX_RECORDS
+            or total.character_count > _MAX_CHARACTERS
         ):
             break
         file, depth = pending_files.pop()
         with suppress(IncludeError):
             size, files = scan(include(file))
-            total.records += size.records
-            total.characters += size.characters
+            total.record_count += size.record_count
+            total.character_count += size.character_count
             if depth < _MAX_INCLUDE_DEPTH:
                 pending_files += [(file, depth + 1) for file in reversed(files)]
     return total
@@ -173,7 +173,7 @@ def measure(text: str, include: Include | None = None) -> ZoneFileSize:
 
 def _scan(text: str) -> tuple[ZoneFileSize, list[str]]:
     """Return the size of one file and the names of the files that it includes."""
-    size = ZoneFileSize(characters=len(text))
+    size = ZoneFileSize(character_count=len(text))
     files: list[str] = []
     depth = 0
     lines = text.split("\n")
@@ -189,10 +189,10 @@ def _scan(text: str) -> tuple[ZoneFileSize, list[str]]:
             elif name == "$GENERATE":
                 with suppress(GenerateError):
                     records, characters = expanded_size(entry.tokens[1:])
-                    size.records += records
-                    size.characters += characters
+                    size.record_count += records
+                    size.character_count += characters
         elif not depth and line.lstrip()[:1] not in ("", ";"):
-            size.records += 1
+            size.record_count += 1
         if "(" in line or ")" in line:
             with suppress(_ZoneSyntaxError):
                 unquoted = [token.text for token in _tokens(line) if not token.quoted]
@@ -200,14 +200,14 @@ def _scan(text: str) -> tuple[ZoneFileSize, list[str]]:
     return size, files
 
 
-def _read(text: str, context: _Context) -> None:
+def _read(text: str, context: _ParserState) -> None:
     for entry in _entries(text):
         try:
             if entry.error:
                 raise _ZoneSyntaxError(entry.error)
             _parse_entry(entry, context)
         except (_ZoneSyntaxError, InvalidNameError, RdataError, GenerateError, IncludeError) as error:
-            context.fail(entry.line, error)
+            context.fail(entry.line_number, error)
 
 
 def split_fields(text: str) -> tuple[Token, ...]:
@@ -236,16 +236,16 @@ def _entries(text: str) -> Iterator[_Entry]:
 
 
 def _logical_lines(
-    lines: Sequence[str], start: int, *, stop_at_owner: bool
+    lines: Sequence[str], start_index: int, *, stop_at_owner: bool
 ) -> Generator[_Entry, None, int | None]:
-    """Yield logical lines from index `start`. Return the index of the line left unclosed, if any.
+    """Yield logical lines from index `start_index`. Return the index of the line left unclosed, if any.
 
     With `stop_at_owner`, a line that has an owner name ends an open parenthesis with an error.
     """
     tokens: list[Token] = []
-    depth, first_index = 0, start
+    depth, first_index = 0, start_index
     invalid_entry: _Entry | None = None
-    for index in range(start, len(lines)):
+    for index in range(start_index, len(lines)):
         if depth and stop_at_owner and _starts_with_owner(lines[index]):
             yield _Entry(first_index + 1, error=_UNCLOSED)
             depth = 0
@@ -313,7 +313,7 @@ def _find_end(line: str, position: int, stop_chars: str) -> int:
     return min(position, len(line))
 
 
-def _parse_entry(entry: _Entry, context: _Context, *, is_generated: bool = False) -> None:
+def _parse_entry(entry: _Entry, context: _ParserState, *, is_generated: bool = False) -> None:
     first_token = entry.tokens[0].text
     if first_token.startswith("$") and not entry.tokens[0].quoted and not entry.has_blank_owner:
         _directive(first_token.upper(), entry, context)
@@ -340,7 +340,7 @@ def _parse_entry(entry: _Entry, context: _Context, *, is_generated: bool = False
         raise ZoneTooLarge(f"the zone has more than {_MAX_RECORDS} records")
     context.records.append(
         ZoneRecord(
-            context.location(entry.line),
+            context.location(entry.line_number),
             context.previous_owner,
             rtype,
             ttl,
@@ -351,21 +351,25 @@ def _parse_entry(entry: _Entry, context: _Context, *, is_generated: bool = False
     )
 
 
-def _unquote(rtype: int, data: Sequence[Token]) -> Sequence[Token]:
+def _unquote(rtype: int, rdata_tokens: Sequence[Token]) -> Sequence[Token]:
     """Split the quoted data of a $GENERATE into fields, as BIND does. Text without inner quotes stays one
     string, because splitting it would drop its spaces."""
-    if len(data) != 1 or not data[0].quoted or (rtype in _TEXT_TYPES and not data[0].text.startswith('\\"')):
-        return data
-    return split_fields(data[0].text.replace('\\"', '"'))
+    if (
+        len(rdata_tokens) != 1
+        or not rdata_tokens[0].quoted
+        or (rtype in _TEXT_TYPES and not rdata_tokens[0].text.startswith('\\"'))
+    ):
+        return rdata_tokens
+    return split_fields(rdata_tokens[0].text.replace('\\"', '"'))
 
 
-def _directive(name: str, entry: _Entry, context: _Context) -> None:
+def _directive(name: str, entry: _Entry, context: _ParserState) -> None:
     arguments = entry.tokens[1:]
     if name == "$INCLUDE":
         _include(arguments, context)
     elif name == "$GENERATE":
         for tokens in expand(arguments):
-            _parse_entry(_Entry(entry.line, False, tokens), context, is_generated=True)
+            _parse_entry(_Entry(entry.line_number, False, tokens), context, is_generated=True)
     elif name not in ("$ORIGIN", "$TTL"):
         raise _ZoneSyntaxError(f"{name} is not a directive; use $ORIGIN, $TTL, $INCLUDE or $GENERATE")
     elif len(arguments) != 1:
@@ -376,7 +380,7 @@ def _directive(name: str, entry: _Entry, context: _Context) -> None:
         context.default_ttl = parse_ttl(arguments[0].text, _MAX_SECONDS)
 
 
-def _include(arguments: tuple[Token, ...], context: _Context) -> None:
+def _include(arguments: tuple[Token, ...], context: _ParserState) -> None:
     """Parse an included file. The including file keeps its origin and owner (RFC 1035 section 5.1)."""
     if not 1 <= len(arguments) <= 2:
         raise _ZoneSyntaxError("$INCLUDE takes a file name and an optional origin")
@@ -391,7 +395,7 @@ def _include(arguments: tuple[Token, ...], context: _Context) -> None:
     context.included_files.append(file)
     _read(
         context.include(file),
-        replace(context, origin=origin, file=file, include_depth=context.include_depth + 1),
+        replace(context, origin=origin, file_name=file, include_depth=context.include_depth + 1),
     )
 
 

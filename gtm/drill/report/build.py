@@ -16,44 +16,44 @@ from gtm.model.document.drill_plan import DrainFault, LoadFault, WithdrawFault
 from gtm.model.impact import Impact
 
 
-class DrillObservations(msgspec.Struct, frozen=True, kw_only=True):
+class DrillRunObservations(msgspec.Struct, frozen=True, kw_only=True):
     """A drill's observations. Times use one monotonic clock. `fault_at` is 0 if no fault was injected."""
 
     state: State
     spec: DrillPlanSpec
-    began: float
+    started_at: float
     """When the drill started."""
     fault_at: float
-    held_until: float
+    fault_ended_at: float
     """When the fault ended."""
-    ended: float
+    ended_at: float
     """When the drill ended."""
-    before: Targets
+    shares_before: Targets
     """The shares before the fault."""
-    noticed: Times
+    observed_times: Times
     """The detection and restore times, without those derived from requests."""
-    amiss: str
+    restore_error: str
     """A description of the state that was not restored."""
     samples: Sequence[Sample]
     events: Sequence[Event]
-    envoy: Mapping[str, GatewayCounts]
+    counts_by_gateway: Mapping[str, GatewayCounts]
     """Each gateway's request counts over all phases."""
 
 
-def build_drill_report(observations: DrillObservations, outcome: Outcome, reason: str) -> Report:
+def build_drill_report(observations: DrillRunObservations, outcome: Outcome, outcome_reason: str) -> Report:
     """Build the report. A passing drill fails here if it missed an expectation or was not restored."""
     state = observations.state
     spec = observations.spec
     mark_times_s = [mark.at_s for mark in phase_marks(observations.events)]
-    first_fault = min([observations.fault_at, *(observations.began + at_s for at_s in mark_times_s)])
+    first_fault = min([observations.fault_at, *(observations.started_at + at_s for at_s in mark_times_s)])
     samples_since_fault = [
         sample for sample in observations.samples if first_fault and sample.at >= first_fault
     ]
     times = _measure_times(observations)
     forecast = msgspec.convert(state.forecast.get("shares", {}), type=dict[str, dict[str, int]])
-    settled_at = observations.fault_at + _settled_after(times, observations.before, forecast)
+    settled_at = observations.fault_at + _settled_after(times, observations.shares_before, forecast)
     settled_samples = [
-        sample for sample in samples_since_fault if settled_at <= sample.at < observations.held_until
+        sample for sample in samples_since_fault if settled_at <= sample.at < observations.fault_ended_at
     ]
     error = measurements.forecast_error(settled_samples, forecast)
     requests = measurements.count(samples_since_fault)
@@ -65,32 +65,32 @@ def build_drill_report(observations: DrillObservations, outcome: Outcome, reason
     if not all(expectation.holds for expectation in expectations):
         outcome = Outcome.FAILED
     elif outcome is Outcome.PASSED and times.restored is None:
-        outcome, reason = Outcome.FAILED, observations.amiss
+        outcome, outcome_reason = Outcome.FAILED, observations.restore_error
     return Report(
         id=state.id,
         title=state.title,
         owner=state.owner,
         reason=state.reason,
         wall_time_s=state.wall_time_s,
-        lasted_s=round(observations.ended - observations.began, 1),
+        lasted_s=round(observations.ended_at - observations.started_at, 1),
         outcome=outcome,
-        why=reason,
+        why=outcome_reason,
         approved_by=state.approved_by,
         overruled=state.overruled,
         clusters=spec.clusters,
         forecast=msgspec.convert(state.forecast, type=Impact) if "moved" in state.forecast else None,
         times=times,
         requests=requests,
-        envoy=dict(observations.envoy),
-        shares=measurements.shares(settled_samples),
-        calls=measurements.calls(settled_samples),
+        envoy=dict(observations.counts_by_gateway),
+        shares=measurements.measured_shares(settled_samples),
+        calls=measurements.answered_call_counts(settled_samples),
         forecast_shares=forecast,
         forecast_error=error,
         expectations=expectations,
         events=tuple(observations.events),
         seconds=measurements.by_second(
             observations.samples,
-            observations.began,
+            observations.started_at,
             spec.clusters,
             mark_times_s,
             _affected_services(observations),
@@ -100,7 +100,7 @@ def build_drill_report(observations: DrillObservations, outcome: Outcome, reason
     )
 
 
-def _measure_times(observations: DrillObservations) -> Times:
+def _measure_times(observations: DrillRunObservations) -> Times:
     """Return the detection times plus the times at which DNS changed and traffic moved."""
     clusters = observations.spec.clusters
     fault_at = observations.fault_at
@@ -108,13 +108,13 @@ def _measure_times(observations: DrillObservations) -> Times:
     moves_by_plan = all(
         isinstance(action.provider, DrainFault | WithdrawFault) for action in observations.spec.method
     )
-    earliest_s = observations.noticed.decided if moves_by_plan else None
+    earliest_s = observations.observed_times.decided if moves_by_plan else None
     # A trickle can pause by chance, which would look like a late but complete move.
     keeps_trickle = observations.spec.expect.shifted is not None and observations.spec.expect.moved is None
     moved_99 = None if keeps_trickle else measurements.moved_after(samples, fault_at, clusters, 0.99)
     dns = None if keeps_trickle else measurements.dns_changed_after(samples, fault_at, clusters)
     return replace(
-        observations.noticed,
+        observations.observed_times,
         dns=_not_before(earliest_s, dns),
         moved_90=_not_before(earliest_s, measurements.moved_after(samples, fault_at, clusters, 0.9)),
         moved_99=_not_before(earliest_s, moved_99),
@@ -122,23 +122,23 @@ def _measure_times(observations: DrillObservations) -> Times:
     )
 
 
-def _affected_services(observations: DrillObservations) -> tuple[str, ...]:
+def _affected_services(observations: DrillRunObservations) -> tuple[str, ...]:
     """Return the services that the faults are limited to. The samples of `http` probes name no service."""
     faults = [
         action.provider for action in observations.spec.method if not isinstance(action.provider, LoadFault)
     ]
     services = {getattr(fault, "service", "") for fault in faults}
-    is_limited = "" not in services and measurements.of_services(observations.samples, services)
+    is_limited = "" not in services and measurements.samples_of_services(observations.samples, services)
     return tuple(sorted(services)) if is_limited else ()
 
 
-def _affected_samples(observations: DrillObservations) -> list[Sample]:
+def _affected_samples(observations: DrillRunObservations) -> list[Sample]:
     """Return the samples of the affected services until the end of the fault."""
-    samples = (sample for sample in observations.samples if sample.at < observations.held_until)
-    return measurements.of_services(samples, _affected_services(observations))
+    samples = (sample for sample in observations.samples if sample.at < observations.fault_ended_at)
+    return measurements.samples_of_services(samples, _affected_services(observations))
 
 
-def _counts_after_shift(observations: DrillObservations, times: Times) -> measurements.Counts | None:
+def _counts_after_shift(observations: DrillRunObservations, times: Times) -> measurements.Counts | None:
     if times.shifted is None:
         return None
     return measurements.count(

@@ -10,7 +10,7 @@ _TOLERANCE, _SLACK_S = 0.25, 1.0
 """A duration is a regression if it grows by over 25 % plus 1 s. Smaller changes are noise."""
 
 
-class Compared(msgspec.Struct, frozen=True):
+class ComparisonRow(msgspec.Struct, frozen=True):
     """One row of the comparison, formatted for display."""
 
     what: str
@@ -21,7 +21,7 @@ class Compared(msgspec.Struct, frozen=True):
     """Whether the change is a regression."""
 
 
-def compare(before: Report, after: Report) -> list[Compared]:
+def compare(before: Report, after: Report) -> list[ComparisonRow]:
     """Return a row for each measurement in either report.
 
     Regressions are longer times, more failed requests, a drill that stopped passing, and a missing
@@ -29,9 +29,9 @@ def compare(before: Report, after: Report) -> list[Compared]:
     """
     stopped_passing = before.outcome is Outcome.PASSED and after.outcome is not Outcome.PASSED
     rows = [
-        Compared("drill", before.id, after.id),
-        Compared("title", before.title, after.title),
-        Compared("outcome", before.outcome.value, after.outcome.value, stopped_passing),
+        ComparisonRow("drill", before.id, after.id),
+        ComparisonRow("title", before.title, after.title),
+        ComparisonRow("outcome", before.outcome.value, after.outcome.value, stopped_passing),
     ]
     for name, label in TIME_LABELS.items():
         before_s = getattr(before.times, name)
@@ -40,11 +40,11 @@ def compare(before: Report, after: Report) -> list[Compared]:
             is_slower = before_s is not None and (
                 after_s is None or after_s > before_s * (1 + _TOLERANCE) + _SLACK_S
             )
-            rows.append(Compared(label, _format_seconds(before_s), _format_seconds(after_s), is_slower))
+            rows.append(ComparisonRow(label, _format_seconds(before_s), _format_seconds(after_s), is_slower))
     share_before = before.requests.failed_share
     share_after = after.requests.failed_share
     rows.append(
-        Compared(
+        ComparisonRow(
             "failed requests",
             _format_failed_share(before),
             _format_failed_share(after),

@@ -121,7 +121,7 @@ def _charts(report: Report) -> str:
 
 
 def step_chart(
-    title: str, points: Sequence[tuple[float, float]], marks: Sequence[Event], end_s: float, colour: str
+    title: str, points: Sequence[tuple[float, float]], phase_marks: Sequence[Event], end_s: float, colour: str
 ) -> str:
     """Render a step chart, scaled to its maximum. Each value lasts from its time until the next one."""
     top = max(1.0, *(value for _, value in points))
@@ -130,19 +130,19 @@ def step_chart(
     def x_of(at_s: float) -> float:
         return _MARGIN_LEFT + (_WIDTH - _MARGIN_LEFT) * at_s / end_s
 
-    def polyline(vertices: Iterable[tuple[float, float]], style: str) -> str:
+    def polyline(vertices: Iterable[tuple[float, float]], svg_attributes: str) -> str:
         coordinates = (
             f"{x_of(at_s):.1f},{bottom - (bottom - _MARGIN_TOP) * value / top:.1f}"
             for at_s, value in vertices
         )
-        return f'<polyline points="{" ".join(coordinates)}" fill="none" {style}/>'
+        return f'<polyline points="{" ".join(coordinates)}" fill="none" {svg_attributes}/>'
 
     axis = polyline([(0, 0), (end_s, 0)], 'stroke="var(--line)"')
     dashed = "".join(
         polyline([(mark.at_s, 0), (mark.at_s, top)], 'stroke="currentColor" stroke-dasharray="4"')
         + f'<text x="{x_of(mark.at_s):.1f}" y="{_MARGIN_TOP - 6}" text-anchor="middle">'
         + f"{escape(_mark_label(mark))}</text>"
-        for mark in marks
+        for mark in phase_marks
     )
     steps = [
         (at, value) for (begin, value), (until, _) in pairwise([*points, (end_s, 0)]) for at in (begin, until)

@@ -150,8 +150,8 @@ def _xml_safe(text: str) -> str:
     return "".join(character if character >= " " or character in "\t\n" else "?" for character in text)
 
 
-def _format_shares(shares: dict[str, int] | dict[str, float]) -> str:
-    return ", ".join(f"{name} {percent:g} %" for name, percent in shares.items()) or "-"
+def _format_shares(percent_by_cluster: dict[str, int] | dict[str, float]) -> str:
+    return ", ".join(f"{name} {percent:g} %" for name, percent in percent_by_cluster.items()) or "-"
 
 
 def _table(headers: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> str:

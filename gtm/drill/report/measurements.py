@@ -30,6 +30,7 @@ class Sample(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     at: float
+    """The monotonic time of the request, in seconds."""
     kind: str
     label: str
     ok: bool
@@ -92,10 +93,10 @@ def moved_after(
     samples: Sequence[Sample],
     fault_at: float,
     affected_clusters: Collection[str],
-    fraction: float,
+    moved_fraction: float,
     sample_kinds: Collection[str] = SERVED_KINDS,
 ) -> float | None:
-    """Return the seconds from the fault until `fraction` of the clusters' traffic was served elsewhere.
+    """Return the seconds from the fault until `moved_fraction` of the clusters' traffic was served elsewhere.
 
     Return None if that never happened, the clusters had no traffic, or there are too few samples.
     """
@@ -108,14 +109,14 @@ def moved_after(
     usual_share = _share(before, affected_clusters)
     if len(before) < MIN_SAMPLES or len(after) < MIN_SAMPLES or not usual_share:
         return None
-    still_on_clusters = sum(_is_on(sample, affected_clusters) for sample in after)
+    still_on_clusters = sum(_is_served_by(sample, affected_clusters) for sample in after)
     for index, sample in enumerate(after):
         remaining = len(after) - index
         if remaining < MIN_SAMPLES:
             return None
-        if still_on_clusters <= (1 - fraction) * usual_share * remaining:
+        if still_on_clusters <= (1 - moved_fraction) * usual_share * remaining:
             return round(sample.at - fault_at, 3)
-        still_on_clusters -= _is_on(sample, affected_clusters)
+        still_on_clusters -= _is_served_by(sample, affected_clusters)
     return None
 
 
@@ -143,7 +144,7 @@ def dns_changed_after(
     answers = sorted(
         (sample for sample in samples if sample.kind == "dns" and sample.ok), key=lambda sample: sample.at
     )
-    old_answer_times = [answer.at for answer in answers if _is_on(answer, affected_clusters)]
+    old_answer_times = [answer.at for answer in answers if _is_served_by(answer, affected_clusters)]
     new_answer_times = [
         answer.at
         for answer in answers
@@ -152,7 +153,7 @@ def dns_changed_after(
     return round(new_answer_times[0] - fault_at, 3) if new_answer_times else None
 
 
-def shares(samples: Iterable[Sample]) -> dict[str, dict[str, float]]:
+def measured_shares(samples: Iterable[Sample]) -> dict[str, dict[str, float]]:
     """Percent of answered calls by label and cluster."""
     counts: dict[str, Counter[str]] = {}
     for sample in samples:
@@ -166,7 +167,7 @@ def shares(samples: Iterable[Sample]) -> dict[str, dict[str, float]]:
     }
 
 
-def calls(samples: Iterable[Sample]) -> dict[str, int]:
+def answered_call_counts(samples: Iterable[Sample]) -> dict[str, int]:
     """Count the answered calls for each label."""
     counts = Counter(sample.label for sample in samples if sample.kind == "call" and sample.clusters)
     return dict(sorted(counts.items()))
@@ -238,7 +239,11 @@ def by_second(
             on_target=round(
                 100
                 * _share(
-                    [sample for sample in of_services(interval_requests, services) if sample.clusters],
+                    [
+                        sample
+                        for sample in samples_of_services(interval_requests, services)
+                        if sample.clusters
+                    ],
                     affected_clusters,
                 ),
                 1,
@@ -249,14 +254,14 @@ def by_second(
     )
 
 
-def of_services(samples: Iterable[Sample], services: Collection[str]) -> list[Sample]:
+def samples_of_services(samples: Iterable[Sample], services: Collection[str]) -> list[Sample]:
     """Return the samples of these services, or all samples if no service is given."""
     return [sample for sample in samples if not services or sample.label.partition(" from ")[0] in services]
 
 
 def _share(samples: Sequence[Sample], clusters: Collection[str]) -> float:
-    return sum(_is_on(sample, clusters) for sample in samples) / len(samples) if samples else 0.0
+    return sum(_is_served_by(sample, clusters) for sample in samples) / len(samples) if samples else 0.0
 
 
-def _is_on(sample: Sample, clusters: Collection[str]) -> bool:
+def _is_served_by(sample: Sample, clusters: Collection[str]) -> bool:
     return any(name in clusters for name in sample.clusters)

@@ -122,7 +122,7 @@ def evaluate_expectations(
     times: Times,
     requests: Counts,
     forecast_error: float | None,
-    after_shift: Counts | None = None,
+    counts_after_shift: Counts | None = None,
 ) -> tuple[Expectation, ...]:
     """Evaluate the scenario's expectations. A missing measurement fails its expectation."""
     expectations = [
@@ -131,7 +131,9 @@ def evaluate_expectations(
         _expect_within("90 % of requests and DNS answers moved", expect.shifted, times.shifted),
         _expect_within("restored", expect.restored, times.restored),
         _expect_few_failures("failed requests", expect.failed_share, requests),
-        _expect_few_failures("failed requests after the shift", expect.failed_share_after_shift, after_shift),
+        _expect_few_failures(
+            "failed requests after the shift", expect.failed_share_after_shift, counts_after_shift
+        ),
     ]
     if forecast_error is not None:
         expectations.append(

@@ -105,12 +105,14 @@ def _export_probe(probe: ProbePart) -> dict[str, object]:
     return {"type": "probe", "name": probe.name, "tolerance": tolerance, "provider": provider}
 
 
-def _convert_activities(activities: list[dict[str, Raw]], skipped: list[str], convert: Reader) -> list[Raw]:
+def _convert_activities(
+    activities: list[dict[str, Raw]], skip_messages: list[str], convert: Reader
+) -> list[Raw]:
     converted: list[Raw] = []
     for activity in activities:
         result = _USES_VARIABLES if "${" in str(activity.get("provider")) else convert(activity)
         if isinstance(result, str):
-            skipped.append(f"{activity.get('name', 'an activity')}: {result}")
+            skip_messages.append(f"{activity.get('name', 'an activity')}: {result}")
         else:
             converted.append(result)
     return converted
@@ -173,10 +175,10 @@ def _convert_action(activity: dict[str, Raw]) -> dict[str, Raw] | str:
     return action
 
 
-def _convert_drain(words: Sequence[str]) -> dict[str, Raw] | str:
+def _convert_drain(arguments: Sequence[str]) -> dict[str, Raw] | str:
     """Convert `gtm drain` arguments to a fault. The drill sets its own rate, duration and reason."""
     fault: dict[str, Raw] = {"type": "gtm", "fault": "drain"}
-    remaining_words = iter(words)
+    remaining_words = iter(arguments)
     for word in remaining_words:
         option, _, value = word.partition("=")
         if not word.startswith("-"):
@@ -205,10 +207,10 @@ def _is_number(value: object) -> TypeGuard[float]:
     return isinstance(value, int | float) and not isinstance(value, bool)
 
 
-def _is_action(activity: dict[str, Raw], skipped: list[str]) -> bool:
+def _is_action(activity: dict[str, Raw], skip_messages: list[str]) -> bool:
     if activity.get("type") != "probe":
         return True
-    skipped.append(f"{activity.get('name', 'a probe')}: probes belong in steady-state-hypothesis")
+    skip_messages.append(f"{activity.get('name', 'a probe')}: probes belong in steady-state-hypothesis")
     return False
 
 

@@ -32,7 +32,7 @@ def read_scenario(text: str, source_name: str = "scenario") -> ParsedScenario:
     if syntax_errors:
         raise ConfigError(
             [
-                f"{source_name}: {syntax_error.reason} ({syntax_error.remedy})"
+                f"{source_name}: {syntax_error.reason} ({syntax_error.fix_hint})"
                 for syntax_error in syntax_errors
             ]
         )

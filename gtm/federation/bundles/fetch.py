@@ -111,11 +111,11 @@ async def _read_limited_body(response: aiohttp.ClientResponse) -> bytes:
     return bytes(body)
 
 
-def _redirect_target(endpoint: BundleEndpointConfig, url: str, location: str) -> str:
+def _redirect_target(endpoint: BundleEndpointConfig, url: str, location_header: str) -> str:
     if not endpoint.follow_redirects:
         raise FetchFailed(f"{url}: redirects, but the Federation does not allow redirects")
-    target = urljoin(url, location)
-    if not location or not _HTTPS_URL.fullmatch(target):
+    target = urljoin(url, location_header)
+    if not location_header or not _HTTPS_URL.fullmatch(target):
         raise FetchFailed(f"{url}: redirects to {target[:200]!r}, which is not a plain https URL")
     return target
 

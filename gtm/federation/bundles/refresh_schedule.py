@@ -41,16 +41,16 @@ def interval_s(bundle: Bundle, now: datetime) -> float:
 
 
 def wait_s(
-    refresh_interval_s: float, failures: int, random_fraction: float, retry_after_s: float | None = None
+    refresh_interval_s: float, failure_count: int, random_fraction: float, retry_after_s: float | None = None
 ) -> float:
-    """Return the delay before the next fetch, after `failures` failures in a row.
+    """Return the delay before the next fetch, after `failure_count` failures in a row.
 
     `random_fraction` in [0, 1) varies the delay by a tenth either way. `retry_after_s` is the endpoint's
     `Retry-After`.
     """
     wait = (
-        Backoff(FIRST_RETRY_S, refresh_interval_s, jitter=0).delay_s(failures - 1)
-        if failures
+        Backoff(FIRST_RETRY_S, refresh_interval_s, jitter_fraction=0).delay_s(failure_count - 1)
+        if failure_count
         else refresh_interval_s
     )
     requested = min(retry_after_s or 0.0, max(refresh_interval_s, MAX_RETRY_AFTER_S))

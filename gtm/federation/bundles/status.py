@@ -48,8 +48,10 @@ class TrustBundleStatus:
     source: str = ""
     age_s: float | None = None
     authorities: int = 0
+    """The number of CA certificates in the bundle."""
     sequence: int | None = None
     refresh_s: int = 0
+    """The bundle's refresh interval, in seconds."""
     first_end: datetime | None = None
     last_end: datetime | None = None
 

@@ -59,7 +59,7 @@ def new_leaf(
         x509.CertificateBuilder()
         .subject_name(subject)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .add_extension(_usage(is_ca=False), critical=True)
+        .add_extension(_key_usage(is_ca=False), critical=True)
         .add_extension(purposes, critical=False)
         .add_extension(names, critical=not list(subject))
     )
@@ -87,12 +87,12 @@ def _authority_builder(subject: x509.Name, domain_id: SpiffeId, path_length: int
         x509.CertificateBuilder()
         .subject_name(subject)
         .add_extension(x509.BasicConstraints(ca=True, path_length=path_length), critical=True)
-        .add_extension(_usage(is_ca=True), critical=True)
+        .add_extension(_key_usage(is_ca=True), critical=True)
         .add_extension(names, critical=False)
     )
 
 
-def _usage(*, is_ca: bool) -> x509.KeyUsage:
+def _key_usage(*, is_ca: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=not is_ca,
         key_cert_sign=is_ca,

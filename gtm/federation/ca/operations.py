@@ -35,7 +35,7 @@ class IdentityRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class _Kind:
+class _IdentityKind:
     """The kind in the SPIFFE ID, the etcd user (a template with {name}) and the DNS names."""
 
     spiffe_id_kind: str
@@ -44,19 +44,19 @@ class _Kind:
 
 
 # etcd uses the common name as the user name, so it must trust only the control plane's CA.
-KINDS: dict[str, _Kind] = {
-    MANAGER: _Kind(MANAGER, "manager", ("manager.gtm.internal",)),
-    DNS: _Kind(DNS, "dns", ("dns.gtm.internal",)),
-    AGENT: _Kind(AGENT, "agent-{name}", ("agent.gtm.internal",)),
-    OPERATOR: _Kind(OPERATOR, "operator"),
+KINDS: dict[str, _IdentityKind] = {
+    MANAGER: _IdentityKind(MANAGER, "manager", ("manager.gtm.internal",)),
+    DNS: _IdentityKind(DNS, "dns", ("dns.gtm.internal",)),
+    AGENT: _IdentityKind(AGENT, "agent-{name}", ("agent.gtm.internal",)),
+    OPERATOR: _IdentityKind(OPERATOR, "operator"),
     # People have no etcd user. The API authorizes their requests.
-    PERSON: _Kind(PERSON),
-    ROOT: _Kind(OPERATOR, "root"),
-    ETCD: _Kind(ETCD, "", ("etcd.gtm.internal", "localhost")),
-    CLUSTER_AGENT: _Kind(AGENT, "", ("agent.gtm.internal",)),
-    GATEWAY: _Kind(GATEWAY),
-    BUNDLE: _Kind(BUNDLE),
-    WORKLOAD: _Kind(WORKLOAD),
+    PERSON: _IdentityKind(PERSON),
+    ROOT: _IdentityKind(OPERATOR, "root"),
+    ETCD: _IdentityKind(ETCD, "", ("etcd.gtm.internal", "localhost")),
+    CLUSTER_AGENT: _IdentityKind(AGENT, "", ("agent.gtm.internal",)),
+    GATEWAY: _IdentityKind(GATEWAY),
+    BUNDLE: _IdentityKind(BUNDLE),
+    WORKLOAD: _IdentityKind(WORKLOAD),
 }
 
 
@@ -67,8 +67,8 @@ def init_trust_domain(directory: Path, trust_domain: str) -> Authority:
 
 def identity_request(
     trust_domain: str,
-    kind: str,
-    name: str,
+    identity_kind: str,
+    identity_name: str,
     directory: Path,
     *,
     dns_names: Sequence[str] = (),
@@ -82,23 +82,25 @@ def identity_request(
     `namespace/service-account`. Both can have bundle, for a bundle endpoint. `dns_names` and `ip_addresses`
     extend the kind's defaults. Raises ConfigError for an unknown kind or an invalid name.
     """
-    defaults = KINDS.get(kind)
+    defaults = KINDS.get(identity_kind)
     if defaults is None:
-        raise ConfigError([f"{kind}: unknown kind of identity; one of {', '.join(KINDS)}"])
-    if kind == WORKLOAD:
-        if not _WORKLOAD_NAME.fullmatch(name):
-            raise ConfigError([f"{name!r}: a workload's name is NAMESPACE/SERVICE-ACCOUNT, such as shop/web"])
-        spiffe_id = SpiffeId(trust_domain, f"/ns/{name.replace('/', '/sa/')}")
-    elif _NAME.fullmatch(name):
-        spiffe_id = SpiffeId.of(trust_domain, defaults.spiffe_id_kind, name)
+        raise ConfigError([f"{identity_kind}: unknown kind of identity; one of {', '.join(KINDS)}"])
+    if identity_kind == WORKLOAD:
+        if not _WORKLOAD_NAME.fullmatch(identity_name):
+            raise ConfigError(
+                [f"{identity_name!r}: a workload's name is NAMESPACE/SERVICE-ACCOUNT, such as shop/web"]
+            )
+        spiffe_id = SpiffeId(trust_domain, f"/ns/{identity_name.replace('/', '/sa/')}")
+    elif _NAME.fullmatch(identity_name):
+        spiffe_id = SpiffeId.of(trust_domain, defaults.spiffe_id_kind, identity_name)
     else:
         raise ConfigError(
-            [f"{name!r}: a name has up to 63 characters of a-z, 0-9 and '-', no '-' at the ends"]
+            [f"{identity_name!r}: a name has up to 63 characters of a-z, 0-9 and '-', no '-' at the ends"]
         )
     return IdentityRequest(
         directory=directory,
         spiffe_id=spiffe_id,
-        common_name=defaults.etcd_user_template.format(name=name),
+        common_name=defaults.etcd_user_template.format(name=identity_name),
         dns_names=tuple(dict.fromkeys((*defaults.dns_names, *dns_names))),
         ip_addresses=tuple(ip_addresses),
         ttl_s=ttl_s,
@@ -120,8 +122,8 @@ def issue_request(authority: Authority, request: IdentityRequest) -> IssuedSvid:
 
 def issue_identity(
     ca_directory: Path,
-    kind: str,
-    name: str,
+    identity_kind: str,
+    identity_name: str,
     output_directory: Path,
     *,
     dns_names: Sequence[str] = (),
@@ -134,8 +136,8 @@ def issue_identity(
     authority = Authority.open(ca_directory)
     request = identity_request(
         authority.trust_domain,
-        kind,
-        name,
+        identity_kind,
+        identity_name,
         output_directory,
         dns_names=dns_names,
         ip_addresses=ip_addresses,

@@ -32,7 +32,7 @@ class RenewalResult:
 
     issued: tuple[IdentityRequest, ...]
     errors: tuple[str, ...]
-    next_due_s: float
+    next_due_in_s: float
 
 
 def renew_due(ca_directory: Path, requests: Sequence[IdentityRequest]) -> RenewalResult:
@@ -73,7 +73,7 @@ async def renew_identities(
         for request in renewed.issued:
             log.info("identity_renewed", spiffe_id=str(request.spiffe_id), folder=str(request.directory))
             on_renewed(request)
-        wait_s = renewed.next_due_s
+        wait_s = renewed.next_due_in_s
         if renewed.errors:
             wait_s = min(wait_s, backoff.next_s())
             log.error("identity_renewal_failed", faults=renewed.errors, retry_s=round(wait_s, 1))

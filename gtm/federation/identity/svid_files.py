@@ -154,15 +154,15 @@ class IdentityFiles:
             raise ConfigError(errors)
         return self._validate(data_directory, chain_pem, key_pem, bundle_pem)
 
-    def _read_file(self, data_directory: Path, name: str, errors: list[str]) -> bytes:
+    def _read_file(self, data_directory: Path, file_name: str, errors: list[str]) -> bytes:
         try:
-            return (data_directory / name).read_bytes()
+            return (data_directory / file_name).read_bytes()
         except FileNotFoundError:
             errors.append(
-                f"{self.directory / name}: missing; issue the identity with `gtm ca issue` or mount it"
+                f"{self.directory / file_name}: missing; issue the identity with `gtm ca issue` or mount it"
             )
         except OSError as error:
-            errors.append(f"{self.directory / name}: can't be read: {error.strerror}")
+            errors.append(f"{self.directory / file_name}: can't be read: {error.strerror}")
         return b""
 
     def _validate(

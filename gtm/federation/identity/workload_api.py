@@ -112,7 +112,7 @@ class WorkloadSource:
 
     async def run(self) -> None:
         """Write each renewed SVID until cancelled. The files are kept while the socket is unavailable."""
-        backoff = Backoff(first_s=RETRY_S, cap_s=MAX_RETRY_S)
+        backoff = Backoff(first_delay_s=RETRY_S, max_delay_s=MAX_RETRY_S)
         while True:
             try:
                 async for svids in fetch_svids(self._socket):
@@ -189,12 +189,12 @@ def _read(svid: _Svid) -> WorkloadSvid:
     )
 
 
-def _to_pem(chain: bytes) -> bytes:
+def _to_pem(chain_der: bytes) -> bytes:
     pem = b""
-    while chain:
-        size = _der_size(chain)
-        pem += load_certificate(chain[:size]).public_bytes(Encoding.PEM)
-        chain = chain[size:]
+    while chain_der:
+        size = _der_size(chain_der)
+        pem += load_certificate(chain_der[:size]).public_bytes(Encoding.PEM)
+        chain_der = chain_der[size:]
     return pem
 
 

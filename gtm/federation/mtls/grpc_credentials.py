@@ -16,12 +16,15 @@ from gtm.federation.svid import check_leaf
 from gtm.model.errors import WireError
 
 
-def grpc_server_credentials(files: IdentityFiles, *, mutual: bool = True) -> grpc.ServerCredentials:
+def grpc_server_credentials(
+    files: IdentityFiles, *, require_client_certificate: bool = True
+) -> grpc.ServerCredentials:
     """Return server credentials that require a client certificate from the local trust domain.
 
     The files are checked on every handshake, so SVID and bundle updates need no restart. gRPC verifies only
     the chain, so every method must check `peer_spiffe_ids_from_grpc`. Raises ConfigError for invalid files.
-    Without `mutual`, clients need no certificate and the server must authenticate them in another way.
+    Without `require_client_certificate`, clients need no certificate and the server must authenticate them in
+    another way.
     """
     presented = files.current()
 
@@ -34,7 +37,7 @@ def grpc_server_credentials(files: IdentityFiles, *, mutual: bool = True) -> grp
         return _grpc_configuration(current)
 
     return grpc.dynamic_ssl_server_credentials(
-        _grpc_configuration(presented), fetch, require_client_authentication=mutual
+        _grpc_configuration(presented), fetch, require_client_authentication=require_client_certificate
     )
 
 

@@ -168,12 +168,12 @@ class _RotatingContext(_CheckedContext):
     _identity: Identity
     _latest: ssl.SSLContext
 
-    def __new__(cls, files: IdentityFiles, build: Callable[[Identity], ssl.SSLContext]) -> Self:
+    def __new__(cls, files: IdentityFiles, build_context: Callable[[Identity], ssl.SSLContext]) -> Self:
         self = super().__new__(cls, ssl.PROTOCOL_TLS_CLIENT)
-        self._files, self._build = files, build
+        self._files, self._build = files, build_context
         self._identity = files.current()
         try:
-            self._latest = build(self._identity)
+            self._latest = build_context(self._identity)
         except (ssl.SSLError, OSError) as error:
             raise ConfigError([f"{files.directory}: TLS can't use the identity: {error}"]) from error
         return self

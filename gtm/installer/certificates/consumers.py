@@ -28,7 +28,7 @@ _BUNDLE_ANNOTATION = "gtm.internal/trust-bundle"
 
 @dataclass(frozen=True, slots=True)
 class KubernetesConsumers:
-    """Implements `gtm.installer.certificates.rotation.Consumers`."""
+    """Implements `gtm.installer.certificates.rotation.CertificateConsumers`."""
 
     fleet: FleetFile
     clusters: Sequence[ClusterClient]
@@ -37,20 +37,23 @@ class KubernetesConsumers:
     progress: Progress
     timeout_s: float
 
-    async def find_outdated(self, issuers: Mapping[SecretRef, CaSecret]) -> str:
-        pods = await in_parallel(self.clusters, partial(_find_outdated_pod, issuers))
+    async def find_outdated(self, ca_by_secret: Mapping[SecretRef, CaSecret]) -> str:
+        pods = await in_parallel(self.clusters, partial(_find_outdated_pod, ca_by_secret))
         if any(pods.values()):
             return "; ".join(filter(None, pods.values()))
         try:
             async with self.open_api() as api:
-                return await find_outdated_gateway(api, issuers.values())
+                return await find_outdated_gateway(api, ca_by_secret.values())
         except GtmError as error:
             return str(error)
 
     async def restart_etcd(self, ca: CaSecret) -> None:
         members = [cluster for cluster in self.clusters if cluster.spec in self.fleet.etcd_clusters]
         wait = partial(
-            wait_for_workloads, selector=_ETCD_SELECTOR, timeout_s=self.timeout_s, progress=self.progress
+            wait_for_workloads,
+            label_selector=_ETCD_SELECTOR,
+            timeout_s=self.timeout_s,
+            progress=self.progress,
         )
         annotations = {_BUNDLE_ANNOTATION: _bundle_digest(ca)}
         patch = json.dumps({"spec": {"template": {"metadata": {"annotations": annotations}}}})
@@ -95,13 +98,13 @@ def is_mount_current(chain_and_bundle: bytes, ca: CaSecret) -> bool:
     return roots == ca.roots and chains_to_anchor(chain, ca.roots[:1])
 
 
-async def _find_outdated_pod(issuers: Mapping[SecretRef, CaSecret], cluster: ClusterClient) -> str:
+async def _find_outdated_pod(ca_by_secret: Mapping[SecretRef, CaSecret], cluster: ClusterClient) -> str:
     """A kubelet updates a mounted Secret some time after the write, so this reads the pods' files."""
     flags = (f"--selector={_POD_SELECTOR}", "--field-selector=status.phase=Running")
     for pod in await cluster.list_objects("pods", *flags):
         name = pod["metadata"]["name"]
         for container, secret, path in _secret_mounts(pod):
-            ca = issuers.get(SecretRef(cluster.name, secret))
+            ca = ca_by_secret.get(SecretRef(cluster.name, secret))
             if ca is None:
                 continue
             files = (f"{path}/{CHAIN}", f"{path}/{BUNDLE}")

@@ -36,7 +36,7 @@ class Stage(IntEnum):
 class CaVersion(NamedTuple):
     """Orders the copies of a CA, which differ after an interrupted rotation."""
 
-    rotation: int
+    rotation_number: int
     """The number of the fleet's rotation that last changed the CA, or 0."""
     stage: Stage
 
@@ -65,13 +65,13 @@ class VersionedCa:
         return self.ca.to_data() | {_ROTATION: b"%d.%d" % self.version}
 
 
-def stored_ca(domain: TrustDomain, stored: FleetSecrets) -> VersionedCa | None:
+def stored_ca(domain: TrustDomain, stored_secrets: FleetSecrets) -> VersionedCa | None:
     """Return the newest copy of the CA. Raises ConfigError if a copy is invalid or from another fleet."""
     copies = {}
     for secret in domain.ca_secrets:
-        if secret in stored:
+        if secret in stored_secrets:
             with _invalid_secret(secret):
-                copies[secret] = VersionedCa.from_data(stored[secret])
+                copies[secret] = VersionedCa.from_data(stored_secrets[secret])
                 check_ca(domain, copies[secret].ca)
     if not copies:
         return None
@@ -98,7 +98,7 @@ def check_ca(domain: TrustDomain, ca: CaSecret) -> None:
 
 
 def desired_secrets(
-    domain: TrustDomain, authority: VersionedCa, stored: FleetSecrets, now: datetime
+    domain: TrustDomain, authority: VersionedCa, stored_secrets: FleetSecrets, now: datetime
 ) -> dict[SecretRef, SecretData]:
     """Return all Secrets of the trust domain. An identity that needs no change keeps its key.
 
@@ -109,7 +109,7 @@ def desired_secrets(
     desired |= dict.fromkeys(domain.bundle_secrets, ca.without_keys().to_data())
     for secret in (*domain.identities, *domain.extra_identities):
         with _invalid_secret(secret):
-            identity = _renew(domain, ca, stored[secret], now) if secret in stored else None
+            identity = _renew(domain, ca, stored_secrets[secret], now) if secret in stored_secrets else None
             spec = domain.identities.get(secret)
             if spec and not (identity and _has_hosts(identity, spec)):
                 identity = IdentitySecret.issue(
@@ -117,7 +117,7 @@ def desired_secrets(
                     spec.kind,
                     "root" if spec.kind == "root" else secret.cluster,
                     now,
-                    lifetime=domain.lifetime,
+                    lifetime=domain.identity_lifetime,
                     dns_names=[host for host in spec.hosts if not is_address(host)],
                     ip_addresses=[host for host in spec.hosts if is_address(host)],
                 )
@@ -133,7 +133,7 @@ def _renew(domain: TrustDomain, ca: CaSecret, data: SecretData, now: datetime) -
             f"another CA of {identity.spiffe_id.trust_domain} issued this identity; check the directory of "
             "--import-keys, or delete the Secret if it is left from an earlier installation"
         )
-    return identity.renew_if_due(ca, now, domain.lifetime)
+    return identity.renew_if_due(ca, now, domain.identity_lifetime)
 
 
 def _has_hosts(identity: IdentitySecret, spec: IdentitySpec) -> bool:

@@ -42,9 +42,9 @@ class TrustDomain:
     """The Secrets of a trust domain whose CA the installer manages."""
 
     name: str
-    owner: str
+    cluster_or_control: str
     """`control`, or the name of a cluster."""
-    lifetime: timedelta
+    identity_lifetime: timedelta
     ca_secrets: list[SecretRef]
     """The copies of the CA that have its key."""
     bundle_secrets: list[SecretRef] = field(default_factory=list)
@@ -105,14 +105,28 @@ def _chart_values(
     return managers, agents
 
 
-def _is_control_ca_managed(managers: dict[str, HelmValues], agents: dict[str, HelmValues]) -> bool:
+def _is_control_ca_managed(
+    manager_values_by_cluster: dict[str, HelmValues], agent_values_by_cluster: dict[str, HelmValues]
+) -> bool:
     """Raises ConfigError if the control plane's certificates would come from two CAs, or would expire."""
-    is_managed = any(values["identity"]["provider"] == "secret" for values in managers.values())
+    is_managed = any(
+        values["identity"]["provider"] == "secret" for values in manager_values_by_cluster.values()
+    )
     if is_managed:
-        conflicts = {name for name, values in managers.items() if values["identity"]["provider"] != "secret"}
-        conflicts |= {name for name, values in agents.items() if not _needs_control_secret(values)}
+        conflicts = {
+            name
+            for name, values in manager_values_by_cluster.items()
+            if values["identity"]["provider"] != "secret"
+        }
+        conflicts |= {
+            name for name, values in agent_values_by_cluster.items() if not _needs_control_secret(values)
+        }
     else:
-        conflicts = {name for name, values in agents.items() if values["identity"]["renewal"]["enabled"]}
+        conflicts = {
+            name
+            for name, values in agent_values_by_cluster.items()
+            if values["identity"]["renewal"]["enabled"]
+        }
     if conflicts:
         error = (
             f"identity.provider: the control plane identities in {', '.join(sorted(conflicts))} would come "
@@ -122,19 +136,23 @@ def _is_control_ca_managed(managers: dict[str, HelmValues], agents: dict[str, He
     return is_managed
 
 
-def _needs_control_secret(agent: HelmValues) -> bool:
-    identity = agent["identity"]
+def _needs_control_secret(agent_helm_values: HelmValues) -> bool:
+    identity = agent_helm_values["identity"]
     if identity["provider"] == "spire":
         return not identity["spire"]["controlCsiDriver"]
     return bool(identity["provider"] == "secret")
 
 
 def _control_domain(
-    fleet: FleetFile, managers: dict[str, HelmValues], agents: dict[str, HelmValues]
+    fleet: FleetFile,
+    manager_values_by_cluster: dict[str, HelmValues],
+    agent_values_by_cluster: dict[str, HelmValues],
 ) -> TrustDomain:
-    lifetime = min(_lifetime(values) for values in managers.values())
-    domain = TrustDomain(name=fleet.control_trust_domain, owner=CONTROL, lifetime=lifetime, ca_secrets=[])
-    for cluster, values in managers.items():
+    lifetime = min(_lifetime(values) for values in manager_values_by_cluster.values())
+    domain = TrustDomain(
+        name=fleet.control_trust_domain, cluster_or_control=CONTROL, identity_lifetime=lifetime, ca_secrets=[]
+    )
+    for cluster, values in manager_values_by_cluster.items():
         renewal = values["identity"]["renewal"]
         identities = _site_identities(fleet, values)
         domain.ca_secrets.append(SecretRef(cluster, renewal["caSecret"] or f"{MANAGER.name}-ca"))
@@ -142,24 +160,26 @@ def _control_domain(
         domain.extra_identities += [
             SecretRef(cluster, name) for name in renewal["extraSecrets"] if name not in identities
         ]
-    for cluster, values in agents.items():
+    for cluster, values in agent_values_by_cluster.items():
         bundle_name = values["identity"]["renewal"]["controlCaSecret"] or f"{AGENT.name}-control-ca"
         domain.bundle_secrets.append(SecretRef(cluster, bundle_name))
         domain.identities[_agent_secret(cluster, values, "control")] = IdentitySpec("agent")
     return domain
 
 
-def _site_identities(fleet: FleetFile, manager: HelmValues) -> dict[str, IdentitySpec]:
+def _site_identities(fleet: FleetFile, manager_helm_values: HelmValues) -> dict[str, IdentitySpec]:
     """Return the identities of a manager's release, by Secret name."""
     identities = {
         OPERATOR_IDENTITY: IdentitySpec("operator"),
-        manager["etcd"]["bootstrap"]["identitySecret"]: IdentitySpec("root"),
+        manager_helm_values["etcd"]["bootstrap"]["identitySecret"]: IdentitySpec("root"),
     }
-    kinds = ["manager", "operator", "dns"] if manager["dns"]["enabled"] else ["manager", "operator"]
+    kinds = (
+        ["manager", "operator", "dns"] if manager_helm_values["dns"]["enabled"] else ["manager", "operator"]
+    )
     for kind in kinds:
-        name = manager["identity"]["secrets"][kind] or f"{MANAGER.name}-{kind}-identity"
+        name = manager_helm_values["identity"]["secrets"][kind] or f"{MANAGER.name}-{kind}-identity"
         identities[name] = IdentitySpec(kind)
-    member = manager["etcd"]["member"]
+    member = manager_helm_values["etcd"]["member"]
     if member["enabled"]:
         hosts = (member["address"], f"{MANAGER.name}-etcd.{fleet.namespace}.svc", "127.0.0.1")
         name = member["identitySecret"] or f"{MANAGER.name}-etcd-identity"
@@ -167,21 +187,23 @@ def _site_identities(fleet: FleetFile, manager: HelmValues) -> dict[str, Identit
     return identities
 
 
-def _cluster_domain(cluster: str, agent: HelmValues) -> TrustDomain:
+def _cluster_domain(cluster: str, agent_helm_values: HelmValues) -> TrustDomain:
     return TrustDomain(
-        name=agent["trustDomain"],
-        owner=cluster,
-        lifetime=_lifetime(agent),
-        ca_secrets=[SecretRef(cluster, agent["identity"]["renewal"]["caSecret"] or f"{AGENT.name}-ca")],
+        name=agent_helm_values["trustDomain"],
+        cluster_or_control=cluster,
+        identity_lifetime=_lifetime(agent_helm_values),
+        ca_secrets=[
+            SecretRef(cluster, agent_helm_values["identity"]["renewal"]["caSecret"] or f"{AGENT.name}-ca")
+        ],
         identities={
-            _agent_secret(cluster, agent, "cluster"): IdentitySpec("cluster-agent"),
-            _agent_secret(cluster, agent, "gateway"): IdentitySpec("gateway"),
+            _agent_secret(cluster, agent_helm_values, "cluster"): IdentitySpec("cluster-agent"),
+            _agent_secret(cluster, agent_helm_values, "gateway"): IdentitySpec("gateway"),
         },
     )
 
 
-def _agent_secret(cluster: str, agent: HelmValues, role: str) -> SecretRef:
-    return SecretRef(cluster, agent["identity"]["secrets"][role] or f"{AGENT.name}-{role}")
+def _agent_secret(cluster: str, agent_helm_values: HelmValues, role: str) -> SecretRef:
+    return SecretRef(cluster, agent_helm_values["identity"]["secrets"][role] or f"{AGENT.name}-{role}")
 
 
 def _lifetime(values: HelmValues) -> timedelta:

@@ -35,25 +35,25 @@ class Secrets(Protocol):
     async def read(self) -> FleetSecrets:
         """Return the Secrets that exist."""
 
-    async def update(self, compute: Callable[[FleetSecrets], FleetSecrets]) -> None:
-        """Write the Secrets that `compute` derives from the stored Secrets."""
+    async def update(self, compute_secrets: Callable[[FleetSecrets], FleetSecrets]) -> None:
+        """Write the Secrets that `compute_secrets` derives from the stored Secrets."""
 
 
-class Consumers(Protocol):
+class CertificateConsumers(Protocol):
     """The processes that use the certificates."""
 
-    async def find_outdated(self, issuers: Mapping[SecretRef, CaSecret]) -> str:
+    async def find_outdated(self, ca_by_secret: Mapping[SecretRef, CaSecret]) -> str:
         """Describe a process without its CA's bundle or a certificate from its first root, or return ''."""
 
     async def restart_etcd(self, ca: CaSecret) -> None:
         """Restart the etcd members that started with another bundle, one at a time."""
 
 
-def describe_roots(domains: Sequence[TrustDomain], stored: FleetSecrets) -> list[str]:
+def describe_roots(domains: Sequence[TrustDomain], stored_secrets: FleetSecrets) -> list[str]:
     """Return one line for each trust domain. Raises ConfigError if a CA cannot be rotated."""
     lines = []
     for domain in domains:
-        authority = _require_ca(domain, stored)
+        authority = _require_ca(domain, stored_secrets)
         stage = _STAGE_TITLES.get(authority.version.stage, "no rotation in progress")
         lines.append(f"{domain.name}: the signing root expires on {authority.ca.not_after:%Y-%m-%d}; {stage}")
     return lines
@@ -62,7 +62,7 @@ def describe_roots(domains: Sequence[TrustDomain], stored: FleetSecrets) -> list
 async def rotate_roots(
     domains: Sequence[TrustDomain],
     secrets: Secrets,
-    consumers: Consumers,
+    consumers: CertificateConsumers,
     progress: Progress,
     timeout_s: float,
     last_stage: Stage = Stage.REMOVE_OLD_ROOT,
@@ -70,7 +70,7 @@ async def rotate_roots(
     """Continue the rotation in progress, or start a rotation. Raises ConfigError or InstallError."""
     stored = await secrets.read()
     versions = [_require_ca(domain, stored).version for domain in domains]
-    rotation = max(versions).rotation
+    rotation = max(versions).rotation_number
     if all(version.stage is Stage.COMPLETE for version in versions):
         rotation += 1
     for stage, title in _STAGE_TITLES.items():
@@ -81,24 +81,24 @@ async def rotate_roots(
         if version >= min(versions):
             progress(title.capitalize())
             await _run_stage(domains, version, secrets, consumers, progress, timeout_s)
-    await secrets.update(partial(_secrets_at, domains, CaVersion(rotation, Stage.COMPLETE)))
+    await secrets.update(partial(_secrets_at_version, domains, CaVersion(rotation, Stage.COMPLETE)))
     progress("The rotation is complete.")
 
 
 async def _run_stage(
     domains: Sequence[TrustDomain],
-    version: CaVersion,
+    target_version: CaVersion,
     secrets: Secrets,
-    consumers: Consumers,
+    consumers: CertificateConsumers,
     progress: Progress,
     timeout_s: float,
 ) -> None:
-    write_secrets = partial(secrets.update, partial(_secrets_at, domains, version))
+    write_secrets = partial(secrets.update, partial(_secrets_at_version, domains, target_version))
     await write_secrets()
     stored = await secrets.read()
-    cas = {domain.owner: _require_ca(domain, stored).ca for domain in domains}
+    cas = {domain.cluster_or_control: _require_ca(domain, stored).ca for domain in domains}
     issuers = {
-        secret: cas[domain.owner]
+        secret: cas[domain.cluster_or_control]
         for domain in domains
         for secret in (*domain.identities, *domain.extra_identities)
     }
@@ -114,21 +114,23 @@ async def _run_stage(
         await wait_until_clear(find_obstacle, timeout_s, progress, _FIX)
 
 
-def _secrets_at(domains: Sequence[TrustDomain], version: CaVersion, stored: FleetSecrets) -> FleetSecrets:
-    """Return all Secrets, after advancing the CAs that are one stage before `version`."""
+def _secrets_at_version(
+    domains: Sequence[TrustDomain], target_version: CaVersion, stored_secrets: FleetSecrets
+) -> FleetSecrets:
+    """Return all Secrets, after advancing the CAs that are one stage before `target_version`."""
     now = datetime.now(UTC)
     desired: dict[SecretRef, SecretData] = {}
     for domain in domains:
-        authority = _require_ca(domain, stored)
-        if authority.version < version:
-            ca = authority.ca if version.stage is Stage.COMPLETE else authority.ca.next_stage(now)
-            authority = VersionedCa(ca, version)
-        desired |= desired_secrets(domain, authority, stored, now)
+        authority = _require_ca(domain, stored_secrets)
+        if authority.version < target_version:
+            ca = authority.ca if target_version.stage is Stage.COMPLETE else authority.ca.next_stage(now)
+            authority = VersionedCa(ca, target_version)
+        desired |= desired_secrets(domain, authority, stored_secrets, now)
     return desired
 
 
-def _require_ca(domain: TrustDomain, stored: FleetSecrets) -> VersionedCa:
-    authority = stored_ca(domain, stored)
+def _require_ca(domain: TrustDomain, stored_secrets: FleetSecrets) -> VersionedCa:
+    authority = stored_ca(domain, stored_secrets)
     if authority is None:
         raise ConfigError([f"{domain.ca_secrets[0]} is missing; run `gtm fleet apply` first"])
     if authority.version.stage is Stage.COMPLETE and authority.ca.stage is not RotationStage.STABLE:

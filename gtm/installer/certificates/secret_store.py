@@ -25,21 +25,21 @@ class SecretStore:
         """Return the Secrets that exist."""
         return _decode(await self._read_manifests())
 
-    async def update(self, compute: Callable[[FleetSecrets], FleetSecrets]) -> None:
-        """Write the result of `compute`, and start again if a renewal job changes a Secret meanwhile."""
+    async def update(self, compute_secrets: Callable[[FleetSecrets], FleetSecrets]) -> None:
+        """Write the computed Secrets, and start again if a renewal job changes a Secret meanwhile."""
         for attempts_left in reversed(range(_WRITE_ATTEMPTS)):
             try:
-                await self._update_once(compute)
+                await self._update_once(compute_secrets)
             except CommandFailed as error:
                 if "(Conflict)" not in error.stderr or not attempts_left:
                     raise
             else:
                 return
 
-    async def _update_once(self, compute: Callable[[FleetSecrets], FleetSecrets]) -> None:
+    async def _update_once(self, compute_secrets: Callable[[FleetSecrets], FleetSecrets]) -> None:
         stored = await self._read_manifests()
         changed = {}
-        for secret, data in compute(_decode(stored)).items():
+        for secret, data in compute_secrets(_decode(stored)).items():
             manifest = _build_manifest(secret.name, data, stored.get(secret, {}))
             if manifest != stored.get(secret):
                 changed[secret] = manifest

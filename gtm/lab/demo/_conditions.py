@@ -6,8 +6,8 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from gtm.lab.demo.observer import Seen
-from gtm.lab.demo.runner import Stage
+from gtm.lab.demo.observer import ObservedEvent
+from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.load import Request
 from gtm.model.ledger import ClusterLedger
 
@@ -19,21 +19,21 @@ def none_served_by_us(records: Sequence[Request]) -> bool:
     return len(recent) == RECENT_REQUESTS and "us" not in recent
 
 
-def gateway_addresses(stage: Stage, cluster: str) -> set[str]:
+def gateway_addresses(stage: DemoRunner, cluster: str) -> set[str]:
     return {gateway.address for gateway in stage.lab.topology.cluster(cluster).gateways}
 
 
-def withdraws_public_listener(change: Seen) -> bool:
+def withdraws_public_listener(change: ObservedEvent) -> bool:
     ledger = msgspec.json.decode(change.value, type=ClusterLedger) if change.value else ClusterLedger()
     return ledger.lost is not None or "public" in ledger.sides
 
 
-async def eu_share_matches(stage: Stage, accepts: Callable[[int], bool]) -> bool:
-    return accepts((await stage.weights("shop/web", "cluster:eu")).get("eu", 0))
+async def eu_share_matches(stage: DemoRunner, accepts_share: Callable[[int], bool]) -> bool:
+    return accepts_share((await stage.weights("shop/web", "cluster:eu")).get("eu", 0))
 
 
 async def watch_share(
-    stage: Stage, service: str, source: str, cluster: str, is_final: Callable[[int], bool]
+    stage: DemoRunner, service: str, source: str, cluster: str, is_final: Callable[[int], bool]
 ) -> list[int]:
     """Poll until `is_final` accepts the share, and return the sequence of distinct shares."""
     shares: list[int] = []
@@ -48,20 +48,25 @@ async def watch_share(
     return shares
 
 
-async def has_liveness(stage: Stage, cluster: str, liveness: str) -> bool:
+async def has_liveness(stage: DemoRunner, cluster: str, expected_liveness: str) -> bool:
     rows = await stage.api_get("clusters")
-    return any(row["name"] == cluster and row["liveness"] == liveness for row in rows)
+    return any(row["name"] == cluster and row["liveness"] == expected_liveness for row in rows)
 
 
-async def etcd_connected(stage: Stage, *, connected: bool) -> bool:
-    return all(status["etcd_connected"] is connected for status in await stage.statuses())
+async def etcd_connected(stage: DemoRunner, *, expect_connected: bool) -> bool:
+    return all(status["etcd_connected"] is expect_connected for status in await stage.statuses())
 
 
-def is_successful_web_call(request: Request, source: str) -> bool:
-    return request.kind == "egress" and request.source == source and "web" in request.target and request.ok
+def is_successful_web_call(request: Request, source_cluster: str) -> bool:
+    return (
+        request.kind == "egress"
+        and request.source == source_cluster
+        and "web" in request.target
+        and request.ok
+    )
 
 
-async def served_by(stage: Stage, endpoint_addresses: set[str]) -> bool:
+async def served_by(stage: DemoRunner, endpoint_addresses: set[str]) -> bool:
     now = time.monotonic()
     served = {
         request.endpoint
@@ -71,7 +76,7 @@ async def served_by(stage: Stage, endpoint_addresses: set[str]) -> bool:
     return bool(served) and served <= endpoint_addresses
 
 
-async def answered_by(stage: Stage, gateway_address: str, since: float) -> bool:
+async def answered_by(stage: DemoRunner, gateway_address: str, since: float) -> bool:
     """Whether the gateway itself has answered a caller since then."""
     return any(
         request.ok and request.hops and f"//{gateway_address}:" in request.hops[-1]

@@ -11,7 +11,7 @@ from typing import Any, Literal
 import yaml
 
 from gtm.lab.demo.results import StepResult
-from gtm.lab.demo.runner import Stage
+from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.faults.injector import LabFaults
 from gtm.lab.load import Request
 from gtm.lab.setup.manifests import WEB
@@ -36,12 +36,12 @@ _FAULTS: dict[Symptom, dict[str, object]] = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CallerView:
+class CallerTrafficSummary:
     """The web requests and DNS queries of one cluster's callers and clients. Shares are fractions."""
 
-    requests: int
-    failed_share: float
-    median_ms: float
+    request_count: int
+    failed_fraction: float
+    median_latency_ms: float
     gateway_share: float
     dns_share: float
 
@@ -50,17 +50,19 @@ class CallerView:
 class GrayFailureResult:
     """Seconds until the plan shows each stage, and the traffic at the end of the fault.
 
-    `shifted_s` is None if the service only alerts. `returned_s` counts from the end of the fault, and is None
-    if the return was not measured.
+    `shifted_after_s` is None if the service only alerts. `failback_after_s` counts from the end of the fault,
+    and is None if the return was not measured.
     """
 
-    detected_s: float
-    shifted_s: float | None
-    returned_s: float | None
-    during_fault: CallerView
+    detected_after_s: float
+    shifted_after_s: float | None
+    failback_after_s: float | None
+    during_fault: CallerTrafficSummary
 
 
-def caller_view(records: Sequence[Request], cluster: str, gateway_addresses: Collection[str]) -> CallerView:
+def caller_view(
+    records: Sequence[Request], cluster: str, gateway_addresses: Collection[str]
+) -> CallerTrafficSummary:
     """Summarize the traffic from `cluster`, whose gateways have the addresses `gateway_addresses`."""
     cluster_records = [
         record for record in records if record.source == cluster and record.target.startswith("web.")
@@ -70,10 +72,10 @@ def caller_view(records: Sequence[Request], cluster: str, gateway_addresses: Col
     def share(flags: Sequence[bool]) -> float:
         return statistics.fmean(flags) if flags else 1.0  # No traffic must not pass as a good result.
 
-    return CallerView(
-        requests=len(requests),
-        failed_share=share([not request.ok for request in requests]),
-        median_ms=statistics.median([request.took_ms for request in requests] or [0.0]),
+    return CallerTrafficSummary(
+        request_count=len(requests),
+        failed_fraction=share([not request.ok for request in requests]),
+        median_latency_ms=statistics.median([request.took_ms for request in requests] or [0.0]),
         gateway_share=share(
             [record.cluster == cluster for record in cluster_records if record.kind == "egress"]
         ),
@@ -88,12 +90,12 @@ def caller_view(records: Sequence[Request], cluster: str, gateway_addresses: Col
 
 
 async def measure_gray_failure(
-    stage: Stage,
+    stage: DemoRunner,
     cluster: str,
     symptom: Symptom,
     action: Literal["shift", "alert"] = "shift",
     *,
-    await_return: bool = True,
+    await_failback: bool = True,
 ) -> GrayFailureResult:
     """Impair the web service in one cluster, measure its traffic, end the fault and wait for the return."""
     gateways = [gateway.address for gateway in stage.lab.topology.cluster(cluster).gateways]
@@ -117,64 +119,68 @@ async def measure_gray_failure(
     async with _gray_failure_action(stage, action), _backend_fault(stage, "", _NORMAL_BEHAVIOR):
         await stage.hold(_WARM_UP_S)
         async with _backend_fault(stage, cluster, _FAULTS[symptom]):
-            detected_s = await stage.until(f"{cluster} is impaired", is_impaired, within_s=_WAIT_S)
+            detected_s = await stage.until(f"{cluster} is impaired", is_impaired, timeout_s=_WAIT_S)
             shifted_s = None
             if action == "shift":
                 description = f"{cluster} is down to a trickle"
-                shifted_s = detected_s + await stage.until(description, is_trickle, within_s=_WAIT_S)
+                shifted_s = detected_s + await stage.until(description, is_trickle, timeout_s=_WAIT_S)
             else:
                 await stage.hold(max(0.0, SHIFT_WITHIN_S - detected_s))
             start = time.monotonic() + _TTL_S
             await stage.hold(_TTL_S + _SAMPLE_S + 1)  # The last requests need time to complete.
             during = caller_view(stage.observations.between(start, start + _SAMPLE_S), cluster, gateways)
         returned_s = None
-        if await_return:
-            returned_s = await stage.until(f"{cluster} has its whole share again", is_back, within_s=_WAIT_S)
+        if await_failback:
+            returned_s = await stage.until(f"{cluster} has its whole share again", is_back, timeout_s=_WAIT_S)
     return GrayFailureResult(
-        detected_s=detected_s, shifted_s=shifted_s, returned_s=returned_s, during_fault=during
+        detected_after_s=detected_s,
+        shifted_after_s=shifted_s,
+        failback_after_s=returned_s,
+        during_fault=during,
     )
 
 
-def evaluate_shift(result: StepResult, measured: GrayFailureResult) -> None:
+def evaluate_shift(result: StepResult, measurement: GrayFailureResult) -> None:
     """Check that both DNS and the gateways shifted in time, and that few requests failed afterwards."""
-    during = measured.during_fault
-    shifted_s = measured.shifted_s or 0.0
-    result.detect_ms = round(measured.detected_s * 1000, 1)
+    during = measurement.during_fault
+    shifted_s = measurement.shifted_after_s or 0.0
+    result.detect_ms = round(measurement.detected_after_s * 1000, 1)
     result.notes += [
         f"down to a trickle after {shifted_s:.1f} s",
         (
             f"then in {during.gateway_share:.1%} of gateway requests and {during.dns_share:.1%} of DNS "
-            f"answers; {during.failed_share:.1%} of {during.requests} requests failed, "
-            f"median {during.median_ms:.0f} ms"
+            f"answers; {during.failed_fraction:.1%} of {during.request_count} requests failed, "
+            f"median {during.median_latency_ms:.0f} ms"
         ),
     ]
-    if measured.returned_s is not None:
-        result.notes.append(f"the return took {measured.returned_s:.1f} s from the end of the fault")
+    if measurement.failback_after_s is not None:
+        result.notes.append(f"the return took {measurement.failback_after_s:.1f} s from the end of the fault")
     result.expect(shifted_s <= SHIFT_WITHIN_S, f"the shift took more than {SHIFT_WITHIN_S:.0f} s")
     result.expect(during.gateway_share <= MAX_SHARE, "gateways still sent more than a trickle")
     result.expect(during.dns_share <= MAX_SHARE, "DNS still sent more than a trickle")
     result.expect(
-        during.failed_share < MAX_FAILED_SHARE, f"{MAX_FAILED_SHARE:.0%} or more of the requests still failed"
+        during.failed_fraction < MAX_FAILED_SHARE,
+        f"{MAX_FAILED_SHARE:.0%} or more of the requests still failed",
     )
 
 
-async def gray_errors(stage: Stage, *, await_return: bool = True) -> StepResult:
+async def gray_errors(stage: DemoRunner, *, await_failback: bool = True) -> StepResult:
     """ap fails 35 % of its requests. Only the requests that it serves may fail."""
     step = await stage.begin(
         "ap passes its health checks but fails 35 % of its requests, so gtm shifts its traffic away."
     )
-    measured = await measure_gray_failure(stage, "ap", "errors", await_return=await_return)
+    measured = await measure_gray_failure(stage, "ap", "errors", await_failback=await_failback)
     result = stage.finish(step, may_fail=lambda request: request.cluster == "ap" and request.status == 500)
     result.notes.append("only the errors that ap's backends return may fail a request")
     evaluate_shift(result, measured)
-    if measured.returned_s is not None:
+    if measured.failback_after_s is not None:
         result.expect(
-            measured.returned_s <= RETURN_WITHIN_S, f"the return took more than {RETURN_WITHIN_S:.0f} s"
+            measured.failback_after_s <= RETURN_WITHIN_S, f"the return took more than {RETURN_WITHIN_S:.0f} s"
         )
     return result
 
 
-async def gray_latency(stage: Stage) -> StepResult:
+async def gray_latency(stage: DemoRunner) -> StepResult:
     """us becomes ten times slower. No request may fail."""
     step = await stage.begin(
         "us passes its health checks but becomes ten times slower, so gtm shifts its traffic away."
@@ -186,7 +192,7 @@ async def gray_latency(stage: Stage) -> StepResult:
 
 
 @asynccontextmanager
-async def _gray_failure_action(stage: Stage, action: str) -> AsyncIterator[None]:
+async def _gray_failure_action(stage: DemoRunner, action: str) -> AsyncIterator[None]:
     """Set the web service's `grayFailure.action` for the duration of the block."""
     documents = yaml.safe_load_all(stage.lab.paths.documents.read_text())
     web: dict[str, Any] = next(document for document in documents if document["metadata"]["name"] == "web")
@@ -202,7 +208,7 @@ async def _gray_failure_action(stage: Stage, action: str) -> AsyncIterator[None]
 
 @asynccontextmanager
 async def _backend_fault(
-    stage: Stage, cluster: str, fault_fields: Mapping[str, object]
+    stage: DemoRunner, cluster: str, fault_fields: Mapping[str, object]
 ) -> AsyncIterator[None]:
     """Apply a fault to the web service in one cluster, or in all, for the duration of the block."""
     faults = LabFaults(stage.lab.paths.faults)

@@ -19,7 +19,7 @@ from prometheus_client import CollectorRegistry
 from gtm.api.client import ApiClient
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.lab.load import Request
-from gtm.lab.setup.config_files import LabFolder
+from gtm.lab.setup.config_files import LabPaths
 from gtm.lab.topology import Topology
 from gtm.model.errors import GtmError
 from gtm.store.etcd.channel import EtcdOptions, TlsFiles
@@ -33,10 +33,13 @@ _LAG_EVERY_S = 0.05
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
-    """An etcd change or a manager's event, observed at `at`. The key is the etcd key or manager name."""
+class ObservedEvent:
+    """An etcd change or a manager's event, observed at `observed_at`.
 
-    at: float
+    The key is the etcd key or manager name.
+    """
+
+    observed_at: float
     etcd_key_or_manager: str
     value: Any = None
 
@@ -46,8 +49,8 @@ class Observations:
     """Everything seen so far, in order of arrival."""
 
     requests: list[Request] = field(default_factory=list)
-    etcd_changes: list[Seen] = field(default_factory=list)
-    manager_events: list[Seen] = field(default_factory=list)
+    etcd_changes: list[ObservedEvent] = field(default_factory=list)
+    manager_events: list[ObservedEvent] = field(default_factory=list)
     worst_event_loop_lag_s: float = 0.0
     worst_etcd_commit_s: float = 0.0
 
@@ -60,15 +63,19 @@ class Observations:
         self.worst_event_loop_lag_s = self.worst_etcd_commit_s = 0.0
 
 
-def first_after(events: Iterable[Seen], since: float, matches: Callable[[Seen], bool]) -> float | None:
+def first_after(
+    events: Iterable[ObservedEvent], since: float, matches: Callable[[ObservedEvent], bool]
+) -> float | None:
     """When the first match after `since` was seen."""
-    return next((event.at for event in events if event.at >= since and matches(event)), None)
+    return next(
+        (event.observed_at for event in events if event.observed_at >= since and matches(event)), None
+    )
 
 
 class Observer:
     """Feeds `Observations` until cancelled."""
 
-    def __init__(self, paths: LabFolder, topology: Topology) -> None:
+    def __init__(self, paths: LabPaths, topology: Topology) -> None:
         self.observations = Observations()
         self._paths = paths
         self._topology = topology
@@ -107,7 +114,7 @@ class Observer:
             if isinstance(event, Batch):
                 now = time.monotonic()
                 self.observations.etcd_changes += [
-                    Seen(now, change.key, change.value) for change in event.changes
+                    ObservedEvent(now, change.key, change.value) for change in event.changes
                 ]
 
     async def _follow_plans(self, manager_name: str, address: str) -> None:
@@ -115,7 +122,9 @@ class Observer:
             try:
                 async with ApiClient([address], self._paths.operator) as api:
                     async for event in api.events():
-                        self.observations.manager_events.append(Seen(time.monotonic(), manager_name, event))
+                        self.observations.manager_events.append(
+                            ObservedEvent(time.monotonic(), manager_name, event)
+                        )
             except GtmError:
                 pass  # the manager is down, which may be the point of the step
             await asyncio.sleep(_METER_EVERY_S)

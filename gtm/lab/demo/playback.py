@@ -4,40 +4,42 @@
 import asyncio
 
 from gtm.lab.demo.results import StepResult
-from gtm.lab.demo.runner import POLL_S, STALL_S, Stage, StepFailed
+from gtm.lab.demo.runner import POLL_S, STALL_S, DemoRunner, StepFailed
 from gtm.lab.demo.steps import DemoStep
 from gtm.model.errors import GtmError
 from gtm.waiting import cancel_and_wait
 
 
-async def play(stage: Stage, chapter: DemoStep) -> StepResult:
+async def run_step(stage: DemoRunner, step: DemoStep) -> StepResult:
     """Run a step. If it fails while the machine stalls and it is repeatable, undo it and repeat it once.
 
     A stall is a delay of over a second in the event loop, or in a commit to a healthy etcd.
     """
-    result = await chapter.run(stage)
-    result.name = chapter.name
-    stall = _describe_stall(stage, chapter)
-    if result.ok or not stall or not chapter.is_repeatable:
+    result = await step.run(stage)
+    result.name = step.name
+    stall = _describe_stall(stage, step)
+    if result.ok or not stall or not step.is_repeatable:
         return result
     stage.on_progress(f"The step failed while {stall}, so it is repeated.")
-    await chapter.undo(stage)
-    second_result = await chapter.run(stage)
-    second_result.name = chapter.name
+    await step.undo(stage)
+    second_result = await step.run(stage)
+    second_result.name = step.name
     second_result.notes.append(
         f"repeated because {stall}; the first attempt failed: {'; '.join(result.faults)}"
     )
     return second_result
 
 
-async def play_to_result(stage: Stage, chapter: DemoStep, observer_task: asyncio.Task[None]) -> StepResult:
-    """Like `play`, but a step that cannot go on returns a failed result with its real request counts.
+async def run_step_to_result(
+    stage: DemoRunner, step: DemoStep, observer_task: asyncio.Task[None]
+) -> StepResult:
+    """Like `run_step`, but a step that cannot go on returns a failed result with its real request counts.
 
     After a failure, `stage.lab.explanation` describes the moment of the failure, if a manager responded.
     """
     lab = stage.lab
     stage.current_step = None
-    step_task = asyncio.create_task(play(stage, chapter))
+    step_task = asyncio.create_task(run_step(stage, step))
     try:
         while not (step_task.done() or observer_task.done() or lab.processes.unexpected_exits):
             await asyncio.wait({step_task}, timeout=POLL_S)
@@ -56,16 +58,16 @@ async def play_to_result(stage: Stage, chapter: DemoStep, observer_task: asyncio
     finally:
         # After Ctrl-C, the step must clean up while the lab still runs.
         await cancel_and_wait(step_task)
-    result.name = chapter.name
-    if not result.ok and (stall := _describe_stall(stage, chapter)):
+    result.name = step.name
+    if not result.ok and (stall := _describe_stall(stage, step)):
         result.notes.append(stall)
     return result
 
 
-def _describe_stall(stage: Stage, chapter: DemoStep) -> str:
+def _describe_stall(stage: DemoRunner, step: DemoStep) -> str:
     """Describe the machine's stall during the step, or return an empty string."""
     lag_s = stage.observations.worst_event_loop_lag_s
     commit_s = stage.observations.worst_etcd_commit_s
-    if lag_s > STALL_S or (chapter.is_etcd_healthy and commit_s > STALL_S):
+    if lag_s > STALL_S or (step.is_etcd_healthy and commit_s > STALL_S):
         return f"this machine stalled (event loop {lag_s:.1f} s, etcd commit {commit_s:.1f} s)"
     return ""

@@ -29,12 +29,12 @@ class Timeline:
 
     clusters: Sequence[str]
     requests: Sequence[Request]
-    step_starts: Sequence[float]
+    step_start_times: Sequence[float]
     ended_at: float
 
     @property
     def duration_s(self) -> float:
-        return self.ended_at - self.step_starts[0]
+        return self.ended_at - self.step_start_times[0]
 
     def rates(self, max_intervals: int) -> dict[str, list[float]]:
         """Return the requests/s that each cluster served, and that failed, in intervals of 1 s or more."""
@@ -42,7 +42,7 @@ class Timeline:
         interval_s = self.duration_s / count
         rates = {name: [0.0] * count for name in (*self.clusters, FAILED)}
         for request in self.requests:
-            index = math.floor((request.at - self.step_starts[0]) / interval_s)
+            index = math.floor((request.at - self.step_start_times[0]) / interval_s)
             if request.kind != "dns" and 0 <= index < count:
                 rates[request.cluster if request.ok else FAILED][index] += 1 / interval_s
         return rates
@@ -74,30 +74,30 @@ def text_chart(timeline: Timeline, width: int, bar_characters: str = BLOCKS) -> 
         f"{FAILED}{math.ceil(max_failed):>4} |{_bars(failures, max_failed or 1.0, 1, bar_characters)[0]}"
     )
     axis = ""
-    for number, start in enumerate(timeline.step_starts, start=1):
-        column = int(len(failures) * (start - timeline.step_starts[0]) / timeline.duration_s)
+    for number, start in enumerate(timeline.step_start_times, start=1):
+        column = int(len(failures) * (start - timeline.step_start_times[0]) / timeline.duration_s)
         if not axis or column > len(axis):  # A number that would touch the previous one is omitted.
             axis = axis.ljust(column) + str(number)
     lines.append("step".ljust(_LABEL_WIDTH) + axis)
     return [line.rstrip() for line in lines]
 
 
-def _bars(values: Sequence[float], max_value: float, rows: int, bar_characters: str) -> list[str]:
+def _bars(values: Sequence[float], max_value: float, row_count: int, bar_characters: str) -> list[str]:
     """Draw vertical bars, top row first. Every value above zero is visible."""
     levels = len(bar_characters) - 1
-    heights = [math.ceil(value / max_value * rows * levels) for value in values]
+    heights = [math.ceil(value / max_value * row_count * levels) for value in values]
     return [
         "".join(bar_characters[max(0, min(levels, height - row * levels))] for height in heights)
-        for row in reversed(range(rows))
+        for row in reversed(range(row_count))
     ]
 
 
 def html_report(result: DemoResult, timeline: Timeline) -> str:
     """Render the table, the charts and each step's notes in the style of a drill report."""
     title = f"gtm lab demo: {'passed' if result.ok else 'failed'}"
-    start = timeline.step_starts[0]
+    start = timeline.step_start_times[0]
     duration_s = timeline.duration_s
-    marks = [Event(at - start, str(number)) for number, at in enumerate(timeline.step_starts, start=1)]
+    marks = [Event(at - start, str(number)) for number, at in enumerate(timeline.step_start_times, start=1)]
     charts = []
     for name, rates in timeline.rates(_HTML_INTERVALS).items():
         points = [(duration_s * index / len(rates), round(rate, 1)) for index, rate in enumerate(rates)]

@@ -32,18 +32,20 @@ class StepResult(msgspec.Struct, kw_only=True):
     dns_queries: int = 0
     dns_failed: int = 0
     predicted: Shares = {}
+    """The planned percentages, by `service from source` and cluster."""
     measured: Shares = {}
+    """The measured percentages, by `service from source` and cluster."""
     ok: bool = True
     stuck: bool = False
     faults: list[str] = []
     """A message for each failed check."""
     notes: list[str] = []
 
-    def expect(self, condition: bool, message: str) -> None:
-        """Record `message` as a failure unless `condition` is true."""
+    def expect(self, condition: bool, failure_message: str) -> None:
+        """Record `failure_message` as a failure unless `condition` is true."""
         if not condition:
             self.ok = False
-            self.faults = [*self.faults, message]
+            self.faults = [*self.faults, failure_message]
 
 
 class DemoResult(msgspec.Struct, kw_only=True):
@@ -70,7 +72,7 @@ def count_requests(
         and (len(request.hops) > 1 or not request.ok)
     )
     result.dns_queries = len(dns)
-    result.dns_failed = sum(not _resolved(query) for query in dns)
+    result.dns_failed = sum(not _is_resolved(query) for query in dns)
 
 
 def check_requests(
@@ -85,12 +87,12 @@ def check_requests(
     result.expect(
         not failed_calls, f"{len(failed_calls)} requests failed: {'; '.join(failures_sample(failed_calls))}"
     )
-    failed_queries = [query for query in queries if not _resolved(query)]
+    failed_queries = [query for query in queries if not _is_resolved(query)]
     examples = "; ".join(map(_describe_failure, failed_queries[:3]))
     result.expect(not failed_queries, f"{len(failed_queries)} DNS queries failed: {examples}")
 
 
-def _resolved(query: Request) -> bool:
+def _is_resolved(query: Request) -> bool:
     """The lab's hosts always have an address, so an empty answer is a failure too."""
     return query.ok and bool(query.answers)
 
@@ -120,15 +122,15 @@ def measured_shares(requests: Iterable[Request]) -> Shares:
     }
 
 
-def share_error(requests: Sequence[Request], predicted: Shares) -> tuple[int, float]:
+def share_error(requests: Sequence[Request], predicted_shares: Shares) -> tuple[int, float]:
     """Return the number of gateway requests and the largest error, in points, of a cluster's total share."""
-    counted = [request for request in requests if _is_predicted(request, predicted)]
+    counted = [request for request in requests if _is_predicted(request, predicted_shares)]
     if not counted:
         return 0, 100.0
     measured: Counter[str] = Counter(request.cluster for request in counted)
     expected: dict[str, float] = {}
     for request in counted:
-        for cluster, percent in predicted[_label(request.target, request.source)].items():
+        for cluster, percent in predicted_shares[_label(request.target, request.source)].items():
             expected[cluster] = expected.get(cluster, 0.0) + percent
     worst = max(
         abs(100 * measured[cluster] - expected.get(cluster, 0.0)) / len(counted)
@@ -137,17 +139,17 @@ def share_error(requests: Sequence[Request], predicted: Shares) -> tuple[int, fl
     return len(counted), round(worst, 2)
 
 
-def wrong_sources(requests: Sequence[Request], predicted: Shares) -> list[str]:
+def share_mismatches(requests: Sequence[Request], predicted_shares: Shares) -> list[str]:
     """Describe each service and source whose shares differ from the prediction.
 
     Two requests are allowed on top of the tolerance, because samples start and end mid-cycle.
     """
     mismatches = []
-    for label, weights in predicted.items():
+    for label, weights in predicted_shares.items():
         served = [
             request.cluster
             for request in requests
-            if _is_predicted(request, predicted) and _label(request.target, request.source) == label
+            if _is_predicted(request, predicted_shares) and _label(request.target, request.source) == label
         ]
         if not served:
             mismatches.append(f"{label}: no request was counted")
@@ -160,13 +162,15 @@ def wrong_sources(requests: Sequence[Request], predicted: Shares) -> list[str]:
     return mismatches
 
 
-def _is_predicted(request: Request, predicted: Shares) -> bool:
-    return request.kind == "egress" and request.ok and _label(request.target, request.source) in predicted
+def _is_predicted(request: Request, predicted_shares: Shares) -> bool:
+    return (
+        request.kind == "egress" and request.ok and _label(request.target, request.source) in predicted_shares
+    )
 
 
-def _label(authority: str, source: str) -> str:
+def _label(authority: str, source_cluster: str) -> str:
     name, namespace, _ = authority.split(".", 2)
-    return f"{namespace}/{name} from {source}"
+    return f"{namespace}/{name} from {source_cluster}"
 
 
 def plan_shares(plan: dict[str, object]) -> Shares:

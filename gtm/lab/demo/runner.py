@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gtm.api.client import ApiClient
-from gtm.lab.demo.observer import Observations, Seen, first_after
+from gtm.lab.demo.observer import Observations, ObservedEvent, first_after
 from gtm.lab.demo.results import (
     MIN_GATEWAY_REQUESTS,
     SHARE_TOLERANCE,
@@ -20,7 +20,7 @@ from gtm.lab.demo.results import (
     measured_shares,
     plan_shares,
     share_error,
-    wrong_sources,
+    share_mismatches,
 )
 from gtm.lab.lab import Lab
 from gtm.lab.load import Request
@@ -46,7 +46,7 @@ class StepFailed(GtmError):
 
 
 @dataclass(kw_only=True)
-class Moves:
+class ExpectedFaultEffects:
     """Describes how to recognize a fault's effects.
 
     `etcd_key_prefixes` are the etcd key prefixes that report it.
@@ -62,7 +62,7 @@ class Moves:
     removed_addresses: Collection[str]
     source_cluster: str = "eu"
     vacated_clusters: Collection[str] | None = ("eu",)
-    reports_fault: Callable[[Seen], bool] = lambda _change: True
+    reports_fault: Callable[[ObservedEvent], bool] = lambda _change: True
     had_partly_moved: bool = False
     may_lose_quorum: bool = False
     moves_gradually: bool = False
@@ -70,7 +70,7 @@ class Moves:
 
 @dataclass(kw_only=True)
 class MeasuredStep:
-    """One step under measurement: begun by `Stage.begin`, filled in by `Stage.finish`."""
+    """One step under measurement: begun by `DemoRunner.begin`, filled in by `DemoRunner.finish`."""
 
     result: StepResult
     started_at: float
@@ -81,7 +81,7 @@ class MeasuredStep:
     """The index of the step's first record in `Observations.requests`."""
 
 
-class Stage:
+class DemoRunner:
     """Helpers that all steps share for measuring, waiting and querying the managers.
 
     `slack` multiplies the limits on how soon DNS and the gateways must follow a report.
@@ -128,7 +128,7 @@ class Stage:
     def finish(
         self,
         step: MeasuredStep,
-        moves: Moves | None = None,
+        moves: ExpectedFaultEffects | None = None,
         *,
         may_fail: Callable[[Request], bool] | None = None,
     ) -> StepResult:
@@ -159,7 +159,7 @@ class Stage:
         result.expect(False, reason)
         return result
 
-    def _measure_times(self, step: MeasuredStep, moves: Moves) -> None:
+    def _measure_times(self, step: MeasuredStep, moves: ExpectedFaultEffects) -> None:
         """Time the first etcd report, new plan, new DNS answer and rerouted request."""
         observations = self.observations
         result = step.result
@@ -171,9 +171,9 @@ class Stage:
             ),
         )
         new_plans = [
-            plan.at
+            plan.observed_at
             for plan in observations.manager_events
-            if plan.at >= step.fault_at and _digest(plan) != step.plan_digest_before
+            if plan.observed_at >= step.fault_at and _digest(plan) != step.plan_digest_before
         ]
         # A manager's plan can reach the observer before the report that caused it.
         decided = next((at for at in new_plans if at >= (detected or 0.0)), max(new_plans, default=None))
@@ -237,15 +237,15 @@ class Stage:
         return self.lab.client()
 
     async def until(
-        self, description: str, condition: Callable[[], Awaitable[bool]], *, within_s: float = WAIT_S
+        self, description: str, condition: Callable[[], Awaitable[bool]], *, timeout_s: float = WAIT_S
     ) -> float:
         """Poll until `condition` is true and return the elapsed seconds.
 
-        Raise StepFailed after `within_s`.
+        Raise StepFailed after `timeout_s`.
         """
         start = time.monotonic()
         reason = ""
-        while time.monotonic() - start < within_s:
+        while time.monotonic() - start < timeout_s:
             try:
                 if await condition():
                     return time.monotonic() - start
@@ -253,7 +253,7 @@ class Stage:
                 reason = f" ({error})"
             await asyncio.sleep(POLL_S)
         await self.lab.explain()  # before the step undoes its fault
-        raise StepFailed(f"timed out after {within_s:.0f} s waiting for: {description}{reason}")
+        raise StepFailed(f"timed out after {timeout_s:.0f} s waiting for: {description}{reason}")
 
     async def until_recorded(self, description: str, condition: Callable[[Sequence[Request]], bool]) -> None:
         """Wait until `condition` accepts the records of the requests and queries sent from now on."""
@@ -264,14 +264,14 @@ class Stage:
 
         await self.until(description, check)
 
-    async def until_dns_omits(self, source: str, addresses: Collection[str]) -> None:
-        """Wait until the latest web answers for the clients in `source` have none of the addresses."""
+    async def until_dns_omits(self, source_cluster: str, addresses: Collection[str]) -> None:
+        """Wait until the latest web answers for a cluster's clients have none of the addresses."""
 
         def omitted(records: Sequence[Request]) -> bool:
             queries = [
                 record
                 for record in records
-                if record.kind == "dns" and record.source == source and record.target == WEB_HOST
+                if record.kind == "dns" and record.source == source_cluster and record.target == WEB_HOST
             ]
             answers = [query.answers for query in queries if query.ok][-_RECENT_ANSWERS:]
             return len(answers) == _RECENT_ANSWERS and all(map(set(addresses).isdisjoint, answers))
@@ -327,11 +327,11 @@ class Stage:
             and await self.settled()
         )
 
-    def _all_gateways_served(self, clusters: Api) -> bool:
+    def _all_gateways_served(self, plan_clusters: Api) -> bool:
         return all(
             {gateway.name for gateway in cluster.gateways}
-            == set(clusters.get(cluster.name, {}).get("public_gateways", ()))
-            & set(clusters.get(cluster.name, {}).get("ingress_gateways", ()))
+            == set(plan_clusters.get(cluster.name, {}).get("public_gateways", ()))
+            & set(plan_clusters.get(cluster.name, {}).get("ingress_gateways", ()))
             for cluster in self.lab.topology.clusters
         )
 
@@ -346,7 +346,7 @@ class Stage:
         await self.until(f"{MIN_GATEWAY_REQUESTS} successful gateway requests", enough)
         requests = self.observations.between(since, time.monotonic())
         counted, worst = share_error(requests, predicted)
-        for mismatch in wrong_sources(requests, predicted):
+        for mismatch in share_mismatches(requests, predicted):
             step.result.expect(False, mismatch)
         step.result.predicted = predicted
         step.result.notes.append(f"shares within {worst} points over {counted} gateway requests")
@@ -376,9 +376,9 @@ class Stage:
         step.result.expect(not failed, f"{failed} of the {query_count} queries for DNS shares failed")
         step.result.expect(worst <= SHARE_TOLERANCE, f"DNS shares are {worst:.1f} points off the plan")
 
-    async def _consecutive_answers(self, server: str, cluster: ClusterSite) -> list[list[str]]:
+    async def _consecutive_answers(self, nameserver: str, cluster: ClusterSite) -> list[list[str]]:
         """Return consecutive answers of a DNS node. The load's queries take turns in the same rotation."""
-        resolver = StubResolver(cluster.client_address, [server])
+        resolver = StubResolver(cluster.client_address, [nameserver])
         start = time.monotonic()
         answers = [(await resolver.query(CHECKOUT_HOST)).addresses for _ in range(DNS_CYCLE_QUERIES)]
         end = time.monotonic()
@@ -386,7 +386,7 @@ class Stage:
         return answers + [
             query.answers
             for query in self.observations.between(start, end)
-            if (query.source, query.target, query.hops[-1:]) == (cluster.name, CHECKOUT_HOST, [server])
+            if (query.source, query.target, query.hops[-1:]) == (cluster.name, CHECKOUT_HOST, [nameserver])
         ]
 
     def freeze(self, process_name: str) -> None:
@@ -405,12 +405,12 @@ def weights_for(routes: list[Api], source: str) -> dict[str, int]:
     return {}
 
 
-def _digest(event: Seen) -> str:
+def _digest(event: ObservedEvent) -> str:
     return str(event.value["digests"]["plan"])
 
 
 def _first_new_sample(
-    moves: Moves, fault_at: float, time_is_new_pairs: Sequence[tuple[float, bool]]
+    moves: ExpectedFaultEffects, fault_at: float, time_is_new_pairs: Sequence[tuple[float, bool]]
 ) -> float | None:
     """Return the time of the first new sample; with `entirely`, the first after the last old one."""
     since = (

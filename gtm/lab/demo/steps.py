@@ -26,16 +26,16 @@ from gtm.lab.demo._conditions import (
 )
 from gtm.lab.demo.gray_failure import gray_errors, gray_latency
 from gtm.lab.demo.results import StepResult
-from gtm.lab.demo.runner import Moves, Stage, StepFailed
+from gtm.lab.demo.runner import DemoRunner, ExpectedFaultEffects, StepFailed
 from gtm.lab.faults.surge import surge
 from gtm.lab.topology import RAMP_STEP, ClusterSite
 
-Act = Callable[[Stage], Awaitable[StepResult]]
+Act = Callable[[DemoRunner], Awaitable[StepResult]]
 _DNS_CACHE_S = 4.0
 """How long a client can keep using an old DNS answer: the lab's longest TTL, and a second."""
 
 
-async def _no_undo(_stage: Stage) -> None:
+async def _no_undo(_stage: DemoRunner) -> None:
     return None
 
 
@@ -48,17 +48,17 @@ class DemoStep:
 
     name: str
     run: Act
-    undo: Callable[[Stage], Awaitable[None]] = _no_undo
+    undo: Callable[[DemoRunner], Awaitable[None]] = _no_undo
     is_etcd_healthy: bool = True
     is_repeatable: bool = True
     """False if the step has no undo action, or if flap damping would change a second run."""
 
 
-def _eu(stage: Stage) -> ClusterSite:
+def _eu(stage: DemoRunner) -> ClusterSite:
     return stage.lab.topology.cluster("eu")
 
 
-async def steady_state(stage: Stage) -> StepResult:
+async def steady_state(stage: DemoRunner) -> StepResult:
     """Local first: each caller is served by its own cluster; the weighted service splits 60/40."""
     step = await stage.begin(
         "The nearest cluster serves shop/web, and shop/checkout is split 60:40 between eu and us."
@@ -74,7 +74,7 @@ async def steady_state(stage: Stage) -> StepResult:
 _EU_REPORT_KEYS = ("clusters/eu/services/shop/web",)
 
 
-async def zone_killed(stage: Stage) -> StepResult:
+async def zone_killed(stage: DemoRunner) -> StepResult:
     """Kill half of eu's endpoints. Traffic beyond eu's capacity spills over to the next cluster."""
     step = await stage.begin("Half of eu's backends are killed, and part of its traffic spills over to us.")
     stage.mark_fault(step)
@@ -83,7 +83,7 @@ async def zone_killed(stage: Stage) -> StepResult:
     await stage.hold(4)
     return stage.finish(
         step,
-        Moves(
+        ExpectedFaultEffects(
             etcd_key_prefixes=_EU_REPORT_KEYS,
             removed_addresses=gateway_addresses(stage, "eu"),
             moves_gradually=True,
@@ -91,13 +91,13 @@ async def zone_killed(stage: Stage) -> StepResult:
     )
 
 
-async def zone_restored(stage: Stage) -> None:
+async def zone_restored(stage: DemoRunner) -> None:
     """Undo `zone_killed`."""
     await stage.lab.start_backend(_eu(stage), _eu(stage).backends[0])
     await stage.until("steady state", stage.steady)
 
 
-async def all_backends_killed(stage: Stage) -> StepResult:
+async def all_backends_killed(stage: DemoRunner) -> StepResult:
     """Kill eu's remaining backends. Its callers and clients fail over."""
     step = await stage.begin(
         "All of eu's backends are killed, and its traffic fails over without a failed request."
@@ -109,7 +109,7 @@ async def all_backends_killed(stage: Stage) -> StepResult:
     await stage.hold(_DNS_CACHE_S)
     return stage.finish(
         step,
-        Moves(
+        ExpectedFaultEffects(
             etcd_key_prefixes=_EU_REPORT_KEYS,
             removed_addresses=gateway_addresses(stage, "eu"),
             had_partly_moved=True,
@@ -117,7 +117,7 @@ async def all_backends_killed(stage: Stage) -> StepResult:
     )
 
 
-async def one_zone_back(stage: Stage) -> None:
+async def one_zone_back(stage: DemoRunner) -> None:
     """Undo `all_backends_killed`: back to one dead zone."""
     await stage.lab.start_backend(_eu(stage), _eu(stage).backends[1])
     await stage.until(
@@ -125,7 +125,7 @@ async def one_zone_back(stage: Stage) -> None:
     )
 
 
-async def backends_back(stage: Stage) -> StepResult:
+async def backends_back(stage: DemoRunner) -> StepResult:
     """Restart both zones. Traffic ramps up in steps, without a thundering herd."""
     step = await stage.begin("eu's backends restart, and its traffic returns in steps.")
     if stage.lab.names(site="eu", role="backend"):
@@ -143,25 +143,25 @@ async def backends_back(stage: Stage) -> StepResult:
     return result
 
 
-async def gateway_killed(stage: Stage) -> StepResult:
+async def gateway_killed(stage: DemoRunner) -> StepResult:
     """Kill eu-gw-1 but not its agent. Callers use the other gateway, and DNS and peers remove it."""
-    return await _gateway_gone(
-        stage, "One of eu's two gateways is killed, and the other takes over.", frozen=False
+    return await _run_gateway_loss_step(
+        stage, "One of eu's two gateways is killed, and the other takes over.", should_freeze=False
     )
 
 
-async def gateway_frozen(stage: Stage) -> StepResult:
+async def gateway_frozen(stage: DemoRunner) -> StepResult:
     """Freeze eu-gw-1. It must be removed even though no connection closes."""
-    return await _gateway_gone(
-        stage, "One of eu's two gateways freezes, and the other takes over.", frozen=True
+    return await _run_gateway_loss_step(
+        stage, "One of eu's two gateways freezes, and the other takes over.", should_freeze=True
     )
 
 
-async def _gateway_gone(stage: Stage, description: str, *, frozen: bool) -> StepResult:
+async def _run_gateway_loss_step(stage: DemoRunner, step_name: str, *, should_freeze: bool) -> StepResult:
     gateway = _eu(stage).gateways[0]
-    step = await stage.begin(description)
+    step = await stage.begin(step_name)
     stage.mark_fault(step, gateway.address)
-    if frozen:
+    if should_freeze:
         stage.freeze(gateway.name)
     else:
         await stage.lab.processes.kill(gateway.name)
@@ -179,11 +179,14 @@ async def _gateway_gone(stage: Stage, description: str, *, frozen: bool) -> Step
     await gateway_restored(stage)
     keys = ("clusters/eu/services/shop/web", "ledger/eu")
     return stage.finish(
-        step, Moves(etcd_key_prefixes=keys, removed_addresses={gateway.address}, vacated_clusters=None)
+        step,
+        ExpectedFaultEffects(
+            etcd_key_prefixes=keys, removed_addresses={gateway.address}, vacated_clusters=None
+        ),
     )
 
 
-async def gateway_restored(stage: Stage) -> None:
+async def gateway_restored(stage: DemoRunner) -> None:
     """Restart or resume eu-gw-1."""
     gateway = _eu(stage).gateways[0]
     if stage.lab.processes.pid(gateway.name) is None:
@@ -192,7 +195,7 @@ async def gateway_restored(stage: Stage) -> None:
     await stage.until("steady state", stage.steady)
 
 
-async def agent_stopped(stage: Stage) -> StepResult:
+async def agent_stopped(stage: DemoRunner) -> StepResult:
     """Kill eu's agent. Its last report stays in effect, traffic stays put, and the status explains why."""
     step = await stage.begin("eu's agent is killed, and a lost heartbeat alone moves no traffic.")
     before = await stage.weights("shop/web", "cluster:eu")
@@ -213,13 +216,13 @@ async def agent_stopped(stage: Stage) -> StepResult:
     return result
 
 
-async def agent_restarted(stage: Stage) -> None:
+async def agent_restarted(stage: DemoRunner) -> None:
     if stage.lab.processes.pid("agent-eu") is None:
         await stage.lab.start_agent(_eu(stage))
     await stage.until("steady state", stage.steady)
 
 
-async def etcd_leader_killed(stage: Stage) -> StepResult:
+async def etcd_leader_killed(stage: DemoRunner) -> StepResult:
     """etcd elects a new leader, and routing does not change."""
     step = await stage.begin("etcd's leader is killed, and routing does not change.")
     leader = await stage.lab.etcd_leader()
@@ -232,7 +235,7 @@ async def etcd_leader_killed(stage: Stage) -> StepResult:
     plan_digests = {
         event.value["digests"]["plan"]
         for event in stage.observations.manager_events
-        if event.at >= step.fault_at
+        if event.observed_at >= step.fault_at
     }
     result = stage.finish(step)
     result.notes.append(f"{leader} was the leader")
@@ -240,16 +243,16 @@ async def etcd_leader_killed(stage: Stage) -> StepResult:
     return result
 
 
-async def etcd_stopped(stage: Stage) -> StepResult:
+async def etcd_stopped(stage: DemoRunner) -> StepResult:
     """All of etcd is down. Meanwhile eu's backends move to new addresses and its gateways restart in turn."""
     step = await stage.begin(
         "All of etcd is killed, and eu keeps serving while its backends move and its gateways restart."
     )
     eu = _eu(stage)
     stage.mark_fault(step, *(gateway.address for gateway in eu.gateways))
-    await stage.lab.processes.kill(*(member.name for member in stage.lab.topology.etcd))
-    await stage.until("managers notice", lambda: etcd_connected(stage, connected=False))
-    await stage.lab.replace_backends(eu, use_replacements=True)
+    await stage.lab.processes.kill(*(member.name for member in stage.lab.topology.etcd_members))
+    await stage.until("managers notice", lambda: etcd_connected(stage, expect_connected=False))
+    await stage.lab.replace_backends(eu, use_replacement_backends=True)
     new_addresses = {address for backend in eu.replacement_backends for address in backend.addresses}
     await stage.until("eu serves from the new addresses", lambda: served_by(stage, new_addresses))
     await stage.lab.processes.kill(*(backend.name for backend in eu.backends))
@@ -272,14 +275,14 @@ async def etcd_stopped(stage: Stage) -> StepResult:
     return result
 
 
-async def etcd_back(stage: Stage) -> StepResult:
+async def etcd_back(stage: DemoRunner) -> StepResult:
     """Restart etcd. No data is lost, and agents report the changes made during the outage."""
     before: dict[str, Any] = await stage.api_get("documents")
     step = await stage.begin("etcd restarts, and no data is lost.")
     if stage.lab.names(role="etcd"):
         raise StepFailed("etcd is running; run etcd-stopped before this step")
     stage.mark_fault(step)
-    for member in stage.lab.topology.etcd:
+    for member in stage.lab.topology.etcd_members:
         await stage.lab.start_etcd(member.name)
     steady_s = await stage.until("steady state", stage.steady)
     await stage.hold(3)
@@ -292,7 +295,7 @@ async def etcd_back(stage: Stage) -> StepResult:
     return result
 
 
-async def managers_killed(stage: Stage) -> StepResult:
+async def managers_killed(stage: DemoRunner) -> StepResult:
     """Kill one manager, then both. Gateways and DNS keep serving, and both restart with the same plan."""
     step = await stage.begin(
         "Both managers are killed, and the gateways and DNS keep serving until they restart."
@@ -316,7 +319,7 @@ async def managers_killed(stage: Stage) -> StepResult:
     return result
 
 
-async def cluster_killed(stage: Stage) -> StepResult:
+async def cluster_killed(stage: DemoRunner) -> StepResult:
     """Kill every process in eu. A witness quorum removes it from DNS and the gateways."""
     step = await stage.begin("Every process in eu is killed, and the other sites vote it out of rotation.")
     stage.lab.pause_callers("eu", paused=True)  # They would die with their cluster.
@@ -331,7 +334,7 @@ async def cluster_killed(stage: Stage) -> StepResult:
     )
     result = stage.finish(
         step,
-        Moves(
+        ExpectedFaultEffects(
             etcd_key_prefixes=("ledger/eu",),
             removed_addresses=gateway_addresses(stage, "eu"),
             vacated_clusters=None,
@@ -347,7 +350,7 @@ async def cluster_killed(stage: Stage) -> StepResult:
     return result
 
 
-async def cluster_back(stage: Stage) -> StepResult:
+async def cluster_back(stage: DemoRunner) -> StepResult:
     """Restart every process in eu and wait for its traffic to ramp up."""
     step = await stage.begin("eu restarts, passes its health checks and gets its traffic back.")
     if not stage.lost_processes:
@@ -383,7 +386,7 @@ async def cluster_back(stage: Stage) -> StepResult:
     return result
 
 
-async def drained(stage: Stage) -> StepResult:
+async def drained(stage: DemoRunner) -> StepResult:
     """Drain us gradually. Requests from a client with a stale DNS answer are forwarded."""
     step = await stage.begin(
         "An operator drains us, and its traffic leaves in steps without a failed request."
@@ -405,7 +408,7 @@ async def drained(stage: Stage) -> StepResult:
     ]
     forwarded = [request for request in pinned if request.cluster not in ("us", "")]
     await undrained(stage)
-    moves = Moves(
+    moves = ExpectedFaultEffects(
         etcd_key_prefixes=("overrides/",),
         removed_addresses=gateway_addresses(stage, "us"),
         source_cluster="us",
@@ -423,7 +426,7 @@ async def drained(stage: Stage) -> StepResult:
     return result
 
 
-async def undrained(stage: Stage) -> None:
+async def undrained(stage: DemoRunner) -> None:
     """Remove the drain and wait until us is back."""
     async with stage.api() as api:
         if any(row["cluster"] == "us" for row in await api.get("overrides")):
@@ -457,7 +460,7 @@ TOUR: tuple[DemoStep, ...] = (
     DemoStep(name="cluster-killed", run=cluster_killed, is_etcd_healthy=False, is_repeatable=False),
     DemoStep(name="cluster-back", run=cluster_back, is_etcd_healthy=False, is_repeatable=False),
     DemoStep(name="drain", run=drained, is_repeatable=False),
-    DemoStep(name="gray-errors", run=partial(gray_errors, await_return=False), is_repeatable=False),
+    DemoStep(name="gray-errors", run=partial(gray_errors, await_failback=False), is_repeatable=False),
 )
 TOUR_SLACK = 5.0
 """The tour also runs on busy machines, so traffic may take five times as long to follow a report."""

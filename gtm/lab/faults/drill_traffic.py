@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from gtm.drill.report.measurements import Sample
 from gtm.lab.faults.overload import ExtraLoad
-from gtm.lab.load import Load, LoadConfig, Request
+from gtm.lab.load import LoadConfig, LoadGenerator, Request
 from gtm.model.document.drill_plan import LoadFault
 
 KINDS = {"egress": "call", "public": "visit", "dns": "dns"}
@@ -47,7 +47,7 @@ class LabTraffic:
     async def run(self) -> None:
         """Send until cancelled, then wait for the requests in flight."""
         try:
-            await Load(self._config, _RecordWriter(self)).run()
+            await LoadGenerator(self._config, _RecordWriter(self)).run()
         finally:
             self.stop_extra_load()
             await asyncio.gather(*(load.wait() for load in self._extra_loads))

@@ -28,11 +28,11 @@ from gtm.lab.faults.clock_skew import (
     remove_faketime_leftovers,
 )
 from gtm.lab.faults.drill_traffic import LabTraffic
-from gtm.lab.faults.network_partition import Links
+from gtm.lab.faults.network_partition import ClusterLinks
 from gtm.lab.faults.overload import BackendControl
 from gtm.lab.faults.trust_bundles import replace_trust_bundle, stale_trust_bundle
 from gtm.lab.process import LabError, ProcessSpec, ProcessTable
-from gtm.lab.setup.config_files import LabFolder
+from gtm.lab.setup.config_files import LabPaths
 from gtm.lab.topology import Topology
 from gtm.model.document.drill_plan import (
     BackendFault,
@@ -57,13 +57,13 @@ _READY_TIMEOUT_S = 20.0
 Undo = Callable[[], Awaitable[None]]
 
 
-class Host(Protocol):
+class FaultableLab(Protocol):
     """The parts of the lab that fault injection uses."""
 
-    paths: LabFolder
+    paths: LabPaths
     topology: Topology
     processes: ProcessTable
-    links: Links
+    links: ClusterLinks
 
     def names(self, *, site: str = "", role: str = "") -> list[str]:
         """Processes that run now, by site and role."""
@@ -86,12 +86,13 @@ class LabFaultResponse(msgspec.Struct):
     left: str = ""
     """The faults that could not be undone, sent when the connection closes."""
     counts: dict[str, GatewayCounts] = {}
+    """The request counts of each gateway, by its name."""
 
 
 class FaultServer:
     """Serves fault requests on a Unix socket in the lab's directory."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: FaultableLab) -> None:
         self._host = host
         self._backends = BackendControl(host.paths, host.processes, host.topology)
         self._server: asyncio.Server | None = None
@@ -128,32 +129,32 @@ class FaultServer:
                 writer.write(msgspec.json.encode(LabFaultResponse(left="; ".join(errors))) + b"\n")
             writer.close()
 
-    async def _handle_request(self, line: bytes, undo_steps: list[Undo]) -> LabFaultResponse:
+    async def _handle_request(self, request_line: bytes, undo_steps: list[Undo]) -> LabFaultResponse:
         try:
-            request = msgspec.json.decode(line, type=LabFaultRequest)
+            request = msgspec.json.decode(request_line, type=LabFaultRequest)
             if request.fault is None:
                 return LabFaultResponse(counts=await self._gateway_counts())
             spec = {"title": "t", "method": [{"name": "f", "provider": request.fault}]}
             fault = DrillPlanSpec.model_validate(spec).method[0].provider
             if isinstance(fault, ProcessFault):
                 return LabFaultResponse(
-                    done=await self._kill_or_freeze(fault, undo_steps, only_check=request.only_check)
+                    done=await self._kill_or_freeze(fault, undo_steps, dry_run=request.only_check)
                 )
             if isinstance(fault, CutFault):
                 return LabFaultResponse(
-                    done=await self._cut_links(fault, undo_steps, only_check=request.only_check)
+                    done=await self._cut_links(fault, undo_steps, dry_run=request.only_check)
                 )
             if isinstance(fault, ClockFault):
                 return LabFaultResponse(
-                    done=await self._skew_clocks(fault, undo_steps, only_check=request.only_check)
+                    done=await self._skew_clocks(fault, undo_steps, dry_run=request.only_check)
                 )
             if isinstance(fault, TrustFault):
                 return LabFaultResponse(
-                    done=await self._replace_trust_bundle(fault, undo_steps, only_check=request.only_check)
+                    done=await self._replace_trust_bundle(fault, undo_steps, dry_run=request.only_check)
                 )
             if isinstance(fault, BackendFault):
                 return LabFaultResponse(
-                    done=await self._degrade_backends(fault, undo_steps, only_check=request.only_check)
+                    done=await self._degrade_backends(fault, undo_steps, dry_run=request.only_check)
                 )
             if isinstance(fault, LoadFault):
                 return LabFaultResponse(done=self._describe_load(fault))
@@ -161,13 +162,13 @@ class FaultServer:
         except (GtmError, ValueError, OSError, aiohttp.ClientError, TimeoutError) as error:
             return LabFaultResponse(error=str(error) or type(error).__name__)
 
-    async def _kill_or_freeze(self, fault: ProcessFault, undo_steps: list[Undo], *, only_check: bool) -> str:
+    async def _kill_or_freeze(self, fault: ProcessFault, undo_steps: list[Undo], *, dry_run: bool) -> str:
         if fault.service:
             raise LabError("a lab's backends serve all services: leave `service` out")
         names = self._selected_processes(fault)
         if fault.count == "leader":
             names = [name for name in names if name == await self._host.etcd_leader()]
-        if only_check:
+        if dry_run:
             return ""
         processes = self._host.processes
 
@@ -189,13 +190,11 @@ class FaultServer:
             processes.signal(name, signal.SIGSTOP, with_descendants=True)
         return f"froze {', '.join(names)}"
 
-    async def _degrade_backends(
-        self, fault: BackendFault, undo_steps: list[Undo], *, only_check: bool
-    ) -> str:
+    async def _degrade_backends(self, fault: BackendFault, undo_steps: list[Undo], *, dry_run: bool) -> str:
         names = self._host.names(site=fault.cluster or "", role="backend")
         if not names:
             raise LabError(f"no backend runs{f' in {fault.cluster}' if fault.cluster else ''}")
-        if only_check:
+        if dry_run:
             return ""
         for name in names:
             undo_steps.append(partial(self._backends.remove, name, fault))
@@ -228,12 +227,12 @@ class FaultServer:
             raise LabError(f"no {fault.process} runs{f' in {fault.cluster}' if fault.cluster else ''}")
         return names[:1] if fault.count == "one" else names
 
-    async def _skew_clocks(self, fault: ClockFault, undo_steps: list[Undo], *, only_check: bool) -> str:
+    async def _skew_clocks(self, fault: ClockFault, undo_steps: list[Undo], *, dry_run: bool) -> str:
         if missing := clock_skew_unsupported_reason():
             raise LabError(missing)
         names = self._selected_processes(fault)
         processes = self._host.processes
-        if only_check:
+        if dry_run:
             return ""
         original_specs = [processes.specs[name] for name in names]
         skewed_specs = [replace(spec, environment=clock_environment(fault.ahead)) for spec in original_specs]
@@ -265,13 +264,11 @@ class FaultServer:
                             return
                 await asyncio.sleep(0.1)
 
-    async def _replace_trust_bundle(
-        self, fault: TrustFault, undo_steps: list[Undo], *, only_check: bool
-    ) -> str:
+    async def _replace_trust_bundle(self, fault: TrustFault, undo_steps: list[Undo], *, dry_run: bool) -> str:
         sites = {site.name: site for site in self._host.topology.clusters}
         if fault.cluster not in sites:
             raise LabError(f"this lab has no site named {fault.cluster}")
-        if only_check:
+        if dry_run:
             return ""
         paths = self._host.paths
         domain = sites[fault.cluster].trust_domain
@@ -285,7 +282,7 @@ class FaultServer:
         await write_bundle(stale_trust_bundle(paths.authority(domain), fault.anchors))
         return f"the agent of {fault.cluster} now has an {fault.anchors} trust bundle"
 
-    async def _cut_links(self, fault: CutFault, undo_steps: list[Undo], *, only_check: bool) -> str:
+    async def _cut_links(self, fault: CutFault, undo_steps: list[Undo], *, dry_run: bool) -> str:
         if self._host.links.unsupported_reason:
             raise LabError(self._host.links.unsupported_reason)
         sites = [site.name for site in self._host.topology.clusters]
@@ -293,7 +290,7 @@ class FaultServer:
         unknown = {fault.cluster, *peers} - set(sites)
         if unknown:
             raise LabError(f"this lab has no site named {', '.join(sorted(unknown))}")
-        if only_check:
+        if dry_run:
             return ""
         undo_steps.append(await self._host.links.cut(fault.cluster, peers))
         return f"cut {fault.cluster} off from {', '.join(peers)}"
@@ -310,10 +307,10 @@ class FaultServer:
         return {gateway.name: counts for gateway, counts in pairs if isinstance(counts, GatewayCounts)}
 
 
-async def _undo(steps: Sequence[Undo]) -> list[str]:
+async def _undo(undo_steps: Sequence[Undo]) -> list[str]:
     """Undo the steps in reverse order, continuing after failures. Return the errors."""
     errors = []
-    for step in reversed(steps):
+    for step in reversed(undo_steps):
         try:
             await step()
         except (GtmError, OSError, aiohttp.ClientError) as error:

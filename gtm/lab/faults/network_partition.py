@@ -41,7 +41,7 @@ def partition_unsupported_reason() -> str:
     return "the lab may not change packet filters: start it as root"
 
 
-class Links:
+class ClusterLinks:
     """Cuts the links of one lab. `lab_id` is the lab's hexadecimal ID."""
 
     def __init__(self, topology: Topology, lab_id: str) -> None:
@@ -56,8 +56,11 @@ class Links:
         """Return the group ID for a site's processes, or None if they keep the lab's group."""
         return None if self.unsupported_reason else self._groups.get(site)
 
-    async def cut(self, cluster: str, peers: Collection[str]) -> Callable[[], Awaitable[None]]:
-        """Cut a cluster's links to `peers` and return a function that restores them. Raise LabError."""
+    async def cut(self, cluster: str, peer_clusters: Collection[str]) -> Callable[[], Awaitable[None]]:
+        """Cut a cluster's links to `peer_clusters` and return a function that restores them.
+
+        Raise LabError.
+        """
         self._cut_count += 1
         table = f"gtm_lab_{self._token}_{self._cut_count}"
         process = await asyncio.create_subprocess_exec(
@@ -75,16 +78,16 @@ class Links:
 
         try:
             async with asyncio.timeout(_NFT_TIMEOUT_S):
-                await _load_rules(process, table, self._rules(table, self._sites[cluster], peers))
+                await _load_rules(process, table, self._rules(table, self._sites[cluster], peer_clusters))
         except BaseException:
             await heal()
             raise
         return heal
 
-    def _rules(self, nft_table: str, site: ClusterSite, peers: Collection[str]) -> str:
+    def _rules(self, nft_table: str, site: ClusterSite, peer_clusters: Collection[str]) -> str:
         """Return the rules on one line. A set tracks flows, as a reply's address names no site."""
-        nets = ", ".join(f"127.0.{self._sites[peer].subnet_octet}.0/24" for peer in peers)
-        groups = ", ".join(str(self._groups[peer]) for peer in peers)
+        nets = ", ".join(f"127.0.{self._sites[peer].subnet_octet}.0/24" for peer in peer_clusters)
+        groups = ", ".join(str(self._groups[peer]) for peer in peer_clusters)
         site_group = self._groups[site.name]
         drop_flow = "update @asked { ip saddr . th sport . ip daddr . th dport } drop"
         flow_type = "type ipv4_addr . inet_service . ipv4_addr . inet_service"

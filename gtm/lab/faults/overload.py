@@ -11,9 +11,9 @@ import msgspec
 from msgspec.structs import replace
 
 from gtm.lab.backend import Behavior, Counters
-from gtm.lab.load import Load, LoadConfig
+from gtm.lab.load import LoadConfig, LoadGenerator
 from gtm.lab.process import LabError, ProcessTable
-from gtm.lab.setup.config_files import LabFolder
+from gtm.lab.setup.config_files import LabPaths
 from gtm.lab.topology import Topology
 from gtm.model.document.drill_plan import BackendFault, LoadFault
 
@@ -23,7 +23,7 @@ _CONTROL_TIMEOUT_S = 10.0
 class BackendControl:
     """Applies faults to running backend processes through their control sockets."""
 
-    def __init__(self, paths: LabFolder, processes: ProcessTable, topology: Topology) -> None:
+    def __init__(self, paths: LabPaths, processes: ProcessTable, topology: Topology) -> None:
         self._paths = paths
         self._processes = processes
         self._topology = topology
@@ -77,12 +77,12 @@ class BackendControl:
 
 
 class ExtraLoad:
-    """Sends the requests of a load fault, starting at once, and writes one line to `records` for each.
+    """Sends the requests of a load fault, starting at once, and writes one line to `request_log` for each.
 
     `lab_load` is the configuration of the lab's own load, which names each cluster's gateways.
     """
 
-    def __init__(self, fault: LoadFault, lab_load: LoadConfig, records: TextIO) -> None:
+    def __init__(self, fault: LoadFault, lab_load: LoadConfig, request_log: TextIO) -> None:
         namespace, _, name = fault.service.partition("/")
         callers = tuple(
             replace(
@@ -99,7 +99,7 @@ class ExtraLoad:
         # The limit leaves room for every request to time out, so that a slow service never lowers the rate.
         in_flight = 2 * len(callers) * math.ceil(fault.requests_per_second * (fault.timeout + 1))
         config = replace(lab_load, callers=callers, clients=(), dns_per_second=0.0, max_pending=in_flight)
-        self._task = asyncio.create_task(Load(config, records).run())
+        self._task = asyncio.create_task(LoadGenerator(config, request_log).run())
         if fault.duration is not None:
             asyncio.get_running_loop().call_later(fault.duration, self.stop)
 

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import msgspec
 
 from gtm.lab.demo.results import StepResult
-from gtm.lab.demo.runner import Stage
+from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.faults.overload import BackendControl, ExtraLoad
 from gtm.lab.load import LoadConfig, Request
 from gtm.model.document.drill_plan import BackendFault, LoadFault
@@ -30,7 +30,7 @@ _LOADS = [
 ]
 
 
-async def surge(stage: Stage) -> StepResult:
+async def surge(stage: DemoRunner) -> StepResult:
     """Requests queue during the surge, none fails, and latency returns to normal afterwards."""
     step = await stage.begin("The load surges to 150 % of capacity, and the gateways add no retries to it.")
     lab = stage.lab
@@ -63,17 +63,17 @@ async def surge(stage: Stage) -> StepResult:
     return result
 
 
-def evaluate_surge(result: StepResult, sent: Sequence[Request], received_count: int) -> None:
+def evaluate_surge(result: StepResult, sent_requests: Sequence[Request], received_count: int) -> None:
     """Check the requests that callers sent against the number that backends received."""
-    result.expect(bool(sent), "no request was sent")
-    if not sent:
+    result.expect(bool(sent_requests), "no request was sent")
+    if not sent_requests:
         return
-    amplification = received_count / len(sent)
-    end = max(request.at for request in sent)
-    peak_s = max(request.took_ms for request in sent) / 1000
-    last_s = max(request.took_ms for request in sent if request.at >= end - _FINAL_WINDOW_S) / 1000
+    amplification = received_count / len(sent_requests)
+    end = max(request.at for request in sent_requests)
+    peak_s = max(request.took_ms for request in sent_requests) / 1000
+    last_s = max(request.took_ms for request in sent_requests if request.at >= end - _FINAL_WINDOW_S) / 1000
     result.notes.append(
-        f"callers sent {len(sent)} requests, backends saw {received_count} ({amplification:.2f}x)"
+        f"callers sent {len(sent_requests)} requests, backends saw {received_count} ({amplification:.2f}x)"
     )
     result.notes.append(f"the slowest response took {peak_s:.1f} s in the surge, {last_s:.1f} s at the end")
     result.expect(amplification <= MAX_AMPLIFICATION, f"gateways multiplied the load by {amplification:.2f}")

@@ -16,7 +16,7 @@ from gtm.api.auth.tokens import new_token
 from gtm.federation.ca.authority import Authority, write_identity
 from gtm.federation.spiffe_id import AGENT, DNS, ETCD, GATEWAY, MANAGER, OPERATOR, SpiffeId
 from gtm.files.atomic import replacing
-from gtm.lab.load import Client, EgressCaller, LoadConfig
+from gtm.lab.load import EgressCaller, ExternalClient, LoadConfig
 from gtm.lab.setup import manifests, sidecars
 from gtm.lab.topology import (
     CONTROL_DOMAIN,
@@ -40,11 +40,11 @@ _WITNESS = {
 
 
 @dataclass(frozen=True, slots=True)
-class LabFolder:
-    """Paths in the lab's directory. `data` is on tmpfs if available."""
+class LabPaths:
+    """Paths in the lab's directory. `data_dir` is on tmpfs if available."""
 
     root: Path
-    data: Path
+    data_dir: Path
 
     @property
     def documents(self) -> Path:
@@ -73,44 +73,44 @@ class LabFolder:
     @property
     def records(self) -> Path:
         """The load generator's request log."""
-        return self.data / "requests.jsonl"
+        return self.data_dir / "requests.jsonl"
 
     @property
     def faults(self) -> Path:
         """The socket where drills ask for faults; its path must stay short."""
-        return self.data / "faults.sock"
+        return self.data_dir / "faults.sock"
 
-    def backend_control(self, process: str) -> Path:
+    def backend_control(self, process_name: str) -> Path:
         """A backend's control socket; its path must stay short."""
-        return self.data / f"{process}.sock"
+        return self.data_dir / f"{process_name}.sock"
 
     @property
     def operator(self) -> Path:
         """The operator's identity, for the command line."""
         return self.identity("operator")
 
-    def identity(self, process: str) -> Path:
-        return self.root / "identities" / process
+    def identity(self, process_name: str) -> Path:
+        return self.root / "identities" / process_name
 
     def authority(self, trust_domain: str) -> Path:
         """A trust domain's CA."""
         return self.root / "authorities" / trust_domain
 
-    def config(self, process: str) -> Path:
-        return self.root / "config" / f"{process}.yaml"
+    def config(self, process_name: str) -> Path:
+        return self.root / "config" / f"{process_name}.yaml"
 
     def services(self, cluster: str) -> Path:
         return self.root / "config" / f"services-{cluster}.yaml"
 
-    def state(self, process: str) -> Path:
-        return self.data / "state" / process
+    def state(self, process_name: str) -> Path:
+        return self.data_dir / "state" / process_name
 
     def paused(self, site: str) -> Path:
         """A marker file that pauses the cluster's callers."""
-        return self.data / f"paused-{site}"
+        return self.data_dir / f"paused-{site}"
 
-    def log(self, process: str) -> Path:
-        return self.root / "logs" / f"{process}.log"
+    def log(self, process_name: str) -> Path:
+        return self.root / "logs" / f"{process_name}.log"
 
 
 class FreePorts:
@@ -134,7 +134,7 @@ class FreePorts:
         raise OSError(f"{address}: no free port found")
 
 
-def write_lab(paths: LabFolder, topology: Topology, *, with_capacity: bool = False) -> None:
+def write_lab(paths: LabPaths, topology: Topology, *, with_capacity: bool = False) -> None:
     """Write all of the lab's files. The directory is private to this user."""
     paths.root.mkdir(mode=0o700, parents=True, exist_ok=True)
     (paths.root / "config").mkdir()
@@ -154,16 +154,18 @@ def write_lab(paths: LabFolder, topology: Topology, *, with_capacity: bool = Fal
         _write_yaml(paths.config(f"agent-{cluster.name}"), settings)
     for node in (*topology.managers, *topology.dns_nodes):
         _write_yaml(paths.config(node.name), _manager_settings(paths, topology, node))
-    paths.load_config.write_bytes(msgspec.json.encode(_load_config(paths, topology)))
+    paths.load_config.write_bytes(msgspec.json.encode(_load_generator_config(paths, topology)))
 
 
-def replace_services(paths: LabFolder, cluster: ClusterSite, *, use_replacements: bool) -> None:
+def replace_services(paths: LabPaths, cluster: ClusterSite, *, use_replacement_backends: bool) -> None:
     """Swap a cluster's services.yaml atomically for its other set of backends."""
     with replacing(paths.services(cluster.name), "services.new") as temporary:
-        temporary.write_text(manifests.render_services(cluster, use_replacements=use_replacements))
+        temporary.write_text(
+            manifests.render_services(cluster, use_replacement_backends=use_replacement_backends)
+        )
 
 
-def etcd_command(paths: LabFolder, topology: Topology, member: EtcdSite) -> list[str]:
+def etcd_command(paths: LabPaths, topology: Topology, member: EtcdSite) -> list[str]:
     """Return an etcd member's command line, with mutual TLS and timings for one machine."""
     identity = paths.identity(member.name)
     tls = [
@@ -175,14 +177,14 @@ def etcd_command(paths: LabFolder, topology: Topology, member: EtcdSite) -> list
     ]
     peers = ",".join(
         f"{peer_member.name}=https://{peer_member.address}:{peer_member.peer_port}"
-        for peer_member in topology.etcd
+        for peer_member in topology.etcd_members
     )
     client = f"https://{member.address}:{member.client_port}"
     peer = f"https://{member.address}:{member.peer_port}"
     return [
         "etcd",
         f"--name={member.name}",
-        f"--data-dir={paths.data / member.name}",
+        f"--data-dir={paths.data_dir / member.name}",
         f"--listen-client-urls={client}",
         f"--advertise-client-urls={client}",
         f"--listen-peer-urls={peer}",
@@ -201,9 +203,9 @@ def etcd_command(paths: LabFolder, topology: Topology, member: EtcdSite) -> list
     ]
 
 
-def _write_identities(paths: LabFolder, topology: Topology) -> None:
+def _write_identities(paths: LabPaths, topology: Topology) -> None:
     control_ca = Authority.create(paths.authority(CONTROL_DOMAIN), CONTROL_DOMAIN)
-    for member in topology.etcd:
+    for member in topology.etcd_members:
         _issue(
             control_ca,
             paths.identity(member.name),
@@ -248,14 +250,14 @@ def _write_identities(paths: LabFolder, topology: Topology) -> None:
 def _issue(
     ca: Authority,
     directory: Path,
-    kind: str,
+    identity_kind: str,
     name: str,
     *,
     common_name: str = "",
     dns_names: Sequence[str] = (),
     ips: Sequence[str] = (),
 ) -> None:
-    spiffe_id = SpiffeId(ca.trust_domain, f"/gtm/{kind}/{name}")
+    spiffe_id = SpiffeId(ca.trust_domain, f"/gtm/{identity_kind}/{name}")
     issued = ca.issue(
         spiffe_id, common_name=common_name, dns_names=dns_names, ip_addresses=ips, ttl_s=IDENTITY_TTL_S
     )
@@ -266,16 +268,16 @@ def _write_yaml(path: Path, content: dict[str, object]) -> None:
     path.write_text(yaml.safe_dump(content, sort_keys=False))
 
 
-def _etcd_settings(topology: Topology, identity: Path) -> dict[str, object]:
+def _etcd_settings(topology: Topology, identity_dir: Path) -> dict[str, object]:
     files = {"ca": "bundle.pem", "certificate": "svid.pem", "key": "key.pem"}
     return {
         "endpoints": topology.etcd_endpoints,
-        "tls": {name: str(identity / file) for name, file in files.items()},
+        "tls": {name: str(identity_dir / file) for name, file in files.items()},
         "request_timeout": "2s",
     }
 
 
-def _manager_settings(paths: LabFolder, topology: Topology, node: ManagerSite) -> dict[str, object]:
+def _manager_settings(paths: LabPaths, topology: Topology, node: ManagerSite) -> dict[str, object]:
     identity = paths.identity(node.name)
     settings: dict[str, object] = {
         "name": node.name,
@@ -297,7 +299,7 @@ def _manager_settings(paths: LabFolder, topology: Topology, node: ManagerSite) -
     return settings
 
 
-def _agent_settings(paths: LabFolder, topology: Topology, cluster: ClusterSite) -> dict[str, object]:
+def _agent_settings(paths: LabPaths, topology: Topology, cluster: ClusterSite) -> dict[str, object]:
     name = f"agent-{cluster.name}"
     identity = paths.identity(name)
     return {
@@ -317,7 +319,7 @@ def _agent_settings(paths: LabFolder, topology: Topology, cluster: ClusterSite) 
     }
 
 
-def _write_sidecars(paths: LabFolder, cluster: ClusterSite) -> dict[str, object]:
+def _write_sidecars(paths: LabPaths, cluster: ClusterSite) -> dict[str, object]:
     """Write the files of the cluster's sidecars, and return the agent's settings for them."""
     bundle = paths.identity(f"agent-{cluster.name}") / "cluster" / "bundle.pem"
     workloads = [
@@ -332,15 +334,15 @@ def _write_sidecars(paths: LabFolder, cluster: ClusterSite) -> dict[str, object]
     )
 
 
-def _gateway_settings(public_identity: Path, gateway: GatewaySite) -> dict[str, object]:
+def _gateway_settings(public_identity_dir: Path, gateway: GatewaySite) -> dict[str, object]:
     return {
         "name": gateway.name,
         "address": gateway.address,
         "egress": gateway.egress_port,
         "ingress": gateway.ingress_port,
         "public": gateway.public_port,
-        "public_certificate": str(public_identity / "svid.pem"),
-        "public_key": str(public_identity / "key.pem"),
+        "public_certificate": str(public_identity_dir / "svid.pem"),
+        "public_key": str(public_identity_dir / "key.pem"),
         "zone": gateway.zone,
     }
 
@@ -352,14 +354,14 @@ _MAX_PENDING = 750
 """Five seconds of requests and queries, so that the load drops none before the oldest has timed out."""
 
 
-def _load_config(paths: LabFolder, topology: Topology) -> LoadConfig:
+def _load_generator_config(paths: LabPaths, topology: Topology) -> LoadConfig:
     """Return a load of 100 requests/s and 50 DNS queries/s. One client in us is pinned to a gateway."""
     ports = {
         gateway.address: gateway.public_port for cluster in topology.clusters for gateway in cluster.gateways
     }
     authorities = ("web.shop.global", "web.shop.global", "checkout.shop.global")
     clients = [
-        Client(
+        ExternalClient(
             source=cluster.name,
             address=cluster.client_address,
             host=manifests.WEB_HOST,

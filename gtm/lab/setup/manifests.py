@@ -51,9 +51,9 @@ def render_documents(topology: Topology, *, with_capacity: bool = False) -> str:
     return yaml.safe_dump_all(documents, sort_keys=False)
 
 
-def render_services(cluster: ClusterSite, *, use_replacements: bool = False) -> str:
+def render_services(cluster: ClusterSite, *, use_replacement_backends: bool = False) -> str:
     """The cluster's services.yaml: both services on the same endpoints."""
-    backends = cluster.replacement_backends if use_replacements else cluster.backends
+    backends = cluster.replacement_backends if use_replacement_backends else cluster.backends
     endpoints = [
         {"address": address, "port": backend.port, "zone": backend.zone, "labels": {"version": version}}
         for backend in backends
@@ -127,13 +127,13 @@ def _client_map(topology: Topology) -> _Raw:
     return _document("ClientMap", "clients", {"localities": localities, "default": topology.clusters[0].name})
 
 
-def _service(name: str, host: str, routing: _Raw, limits: _Raw) -> _Raw:
+def _service(name: str, host: str, routing: _Raw, limit_fields: _Raw) -> _Raw:
     ramp = {"step": f"{RAMP_STEP:.0%}", "every": render_duration(RAMP_EVERY_S)}
     spec = {
         "hosts": [host],
         "ports": [{"name": "http", "port": 80, "protocol": "HTTP"}],
         "routing": {**routing, "ramp": ramp},
         "dns": {"ttl": {"min": "1s", "max": "3s"}},
-        **limits,
+        **limit_fields,
     }
     return _document("GlobalService", name, spec, namespace="shop")

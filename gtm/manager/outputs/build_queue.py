@@ -90,13 +90,13 @@ class BuildQueue:
         """Return the time until the background builds are due, or None if there are none."""
         return self._background_at_s - now_s if self._background else None
 
-    def charge(self, kind: BuildKind, took_s: float, now_s: float, *, were_rebuilds: bool) -> None:
+    def charge(self, kind: BuildKind, duration_s: float, now_s: float, *, were_rebuilds: bool) -> None:
         """Account for finished builds, so that their kind stays within its share of the time."""
         if kind is BuildKind.FIRST:
-            self._first_builds_at_s = now_s + min(took_s, BACKGROUND_MAX_PAUSE_S)
+            self._first_builds_at_s = now_s + min(duration_s, BACKGROUND_MAX_PAUSE_S)
         elif kind is BuildKind.BACKGROUND:
             share = BACKGROUND_REBUILD_SHARE if were_rebuilds else BACKGROUND_FIRST_BUILD_SHARE
-            self._background_at_s = now_s + min(took_s * (1 / share - 1), BACKGROUND_MAX_PAUSE_S)
+            self._background_at_s = now_s + min(duration_s * (1 / share - 1), BACKGROUND_MAX_PAUSE_S)
 
     def _queue_of(self, kind: BuildKind) -> dict[str, None]:
         if kind is BuildKind.UPDATE:

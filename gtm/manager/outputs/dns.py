@@ -26,7 +26,7 @@ from gtm.dns.supervisor.secondaries import Secondaries
 from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.dns.table import AnswerTable, compile_table
 from gtm.dns.zone import Zone, ZoneError, zone_from_document
-from gtm.manager.outputs.local_answers import NO_FAILURES, LocalAnswers, OwnResults, narrow_plan
+from gtm.manager.outputs.local_answers import NO_FAILURES, LocalAnswers, LocalCheckResults, narrow_plan
 from gtm.manager.planning.cycle import Cycle, is_small_step
 from gtm.manager.runtime.offload import Offloader
 from gtm.model.document import ClientMapSpec, DnsZone
@@ -34,7 +34,7 @@ from gtm.model.errors import ConfigError
 from gtm.model.vote import LocalAnswer
 from gtm.model.world import World
 from gtm.retry import Backoff
-from gtm.supervision import Task, TaskSupervisor, contained
+from gtm.supervision import Task, TaskSupervisor, log_and_suppress
 from gtm.waiting import wait_for_event
 
 RETRY_FIRST_S, RETRY_LAST_S = 0.5, 30.0
@@ -62,7 +62,7 @@ class AnswerOutput:
         registry: CollectorRegistry,
         *,
         state_age_s: Callable[[], float],
-        resolvers: Sequence[tuple[str, int]] = (),
+        alias_resolvers: Sequence[tuple[str, int]] = (),
         geography_file: GeographyFile | None = None,
         key_directory: Path | None = None,
         local_answers: LocalAnswers | None = None,
@@ -84,7 +84,7 @@ class AnswerOutput:
         self._compiled_cycle: Cycle | None = None
         self._edited_tables = asyncio.Queue[AnswerTable](maxsize=2)
         self._is_idle = True
-        self._aliases = AliasResolver(resolvers)
+        self._aliases = AliasResolver(alias_resolvers)
         self._keys = ZoneKeyStore(key_directory, registry)
         self._geography_file = geography_file or GeographyFile()
         self._geography: Geography | None = None
@@ -123,7 +123,7 @@ class AnswerOutput:
             self._local_answers.observe(cycle.world)
         if (
             before is not None
-            and before.digest == cycle.digest
+            and before.plan_digest == cycle.plan_digest
             and before.world.documents is cycle.world.documents
             and before.world.created is cycle.world.created
             and before.world.endpoints is cycle.world.endpoints
@@ -133,7 +133,7 @@ class AnswerOutput:
 
     def tasks(self) -> Iterator[Task]:
         """Yield the tasks that publish each new table, and those that supply its inputs."""
-        yield Task("answers", self._publish_all, essential=True)
+        yield Task("answers", self._publish_all, is_essential=True)
         yield Task("alias lookups", partial(self._aliases.run, self._request_compile))
         yield Task("removed names", self._find_removed_names)
         if self._local_answers:
@@ -173,7 +173,7 @@ class AnswerOutput:
             self._wake.clear()
             if self._cycle is None:
                 continue
-            with contained("answer_table_not_published") as outcome:
+            with log_and_suppress("answer_table_not_published") as outcome:
                 await self._compile_and_publish(self._cycle)
             self.error = outcome.error
             if outcome.error:
@@ -214,7 +214,7 @@ class AnswerOutput:
         return self._state_age_s() > STALE_AFTER_S
 
     def _compile(
-        self, cycle: Cycle, alias_results: Mapping[bytes, Outside], own_results: OwnResults
+        self, cycle: Cycle, alias_results: Mapping[bytes, Outside], own_results: LocalCheckResults
     ) -> AnswerTable:
         world = cycle.world
         if self._zones[0] is not world.documents or self._created is not world.created:

@@ -32,7 +32,7 @@ from gtm.model.world import World
 from gtm.policy.analysis.dns import conflicting_publications
 from gtm.retry import Backoff
 from gtm.store.leader_election import Election
-from gtm.supervision import contained
+from gtm.supervision import log_and_suppress
 from gtm.waiting import wait_for_event
 
 ROLE = "dns-publication"
@@ -149,7 +149,7 @@ class PublicationOutput:
         self._has_new_cycle.set()
         if (
             before is None
-            or before.digest != cycle.digest
+            or before.plan_digest != cycle.plan_digest
             or before.world.documents is not cycle.world.documents
         ):
             self._wake.set()
@@ -214,21 +214,21 @@ class PublicationOutput:
             findings += [f"DnsPublication {runner.name}: {line}" for line in lines]
         return findings
 
-    def publish_function(self, name: str) -> Publish | None:
+    def publish_function(self, publication_name: str) -> Publish | None:
         """Return a function that runs the named publication once, or None if it does not exist."""
         cycle = self._cycle
         if cycle is None:
             return None
         for publication in cycle.world.dns_publications():
-            if publication.metadata.name == name:
+            if publication.metadata.name == publication_name:
                 return _OneShotPublication(
-                    publication, cycle, self._conflicts.get(name), self._is_synced(), self._leases
+                    publication, cycle, self._conflicts.get(publication_name), self._is_synced(), self._leases
                 )
         return None
 
-    def reconcile_now(self, name: str) -> None:
-        if name in self._runners:
-            self._runners[name].wake(recheck=True)
+    def reconcile_now(self, publication_name: str) -> None:
+        if publication_name in self._runners:
+            self._runners[publication_name].wake(recheck=True)
 
     def _own_alerts(self) -> list[str]:
         return [alert for _, runner in sorted(self._runners.items()) for alert in runner.faults()]
@@ -373,7 +373,7 @@ class _Runner:
         recheck = self._recheck
         self._recheck = False
         previous_error = self.error
-        with contained("publication_failed", publication=self.name) as outcome:
+        with log_and_suppress("publication_failed", publication=self.name) as outcome:
             outcome.error = await self._publish(self._cycle, recheck=recheck)
         self.error = outcome.error
         if self.error:
@@ -429,9 +429,9 @@ class _Runner:
             return [f"{prefix}{text}. {advice}"]
         return []
 
-    def view(self, leader: str) -> PublicationView:
+    def view(self, leader_name: str) -> PublicationView:
         if not self._election.leading:
-            state = "elsewhere" if leader else "waiting"
+            state = "elsewhere" if leader_name else "waiting"
         elif self.error:
             state = "failing"
         elif self.proposal.active_node:
@@ -442,7 +442,7 @@ class _Runner:
             state = "held" if self.proposal.held else "published"
         age_s = None if self._published_at_s is None else round(time.monotonic() - self._published_at_s, 3)
         return publication_view(
-            self.document, leader, state=state, error=self.error, age_s=age_s, proposal=self.proposal
+            self.document, leader_name, state=state, error=self.error, age_s=age_s, proposal=self.proposal
         )
 
 

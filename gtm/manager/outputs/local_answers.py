@@ -33,7 +33,7 @@ _log = structlog.get_logger()
 _POLL_S = 0.25
 
 
-class OwnResults(msgspec.Struct, frozen=True, kw_only=True):
+class LocalCheckResults(msgspec.Struct, frozen=True, kw_only=True):
     """The results that may narrow a node's answers. It is empty while no check fails.
 
     `votes` is keyed by `namespace/name`. `gateways` has only the clusters on which no quorum can decide.
@@ -42,12 +42,13 @@ class OwnResults(msgspec.Struct, frozen=True, kw_only=True):
     votes: dict[str, TargetVotes] = {}
     gateways: dict[str, dict[str, AddressVote]] = {}
     connected: bool = True
+    """Whether the node was connected to etcd."""
 
 
-NO_FAILURES = OwnResults()
+NO_FAILURES = LocalCheckResults()
 
 
-def narrow_plan(cycle: Cycle, own_results: OwnResults) -> tuple[RoutingPlan, tuple[LocalAnswer, ...]]:
+def narrow_plan(cycle: Cycle, own_results: LocalCheckResults) -> tuple[RoutingPlan, tuple[LocalAnswer, ...]]:
     """Return the plan by which a node answers, and how it differs from the shared plan. Pure."""
     plan = cycle.plan
     if own_results == NO_FAILURES or cycle.memory is None:
@@ -65,8 +66,8 @@ def narrow_plan(cycle: Cycle, own_results: OwnResults) -> tuple[RoutingPlan, tup
             continue
         local_results = LocalResults(
             votes=own_results.votes.get(name, TargetVotes()),
-            failed_gateways=failed_gateways,
-            passed_gateways=passed_gateways,
+            failed_gateways_by_cluster=failed_gateways,
+            passed_gateways_by_cluster=passed_gateways,
             is_store_reachable=own_results.connected,
         )
         narrowed = plan_with_local_results(cycle.memory.fleet, ServiceKey.parse(name), local_results)
@@ -79,9 +80,9 @@ def narrow_plan(cycle: Cycle, own_results: OwnResults) -> tuple[RoutingPlan, tup
 
 
 def _differences(
-    plan: RoutingPlan, service_name: str, narrowed: ServicePlan, own_results: OwnResults
+    plan: RoutingPlan, service_name: str, narrowed_plan: ServicePlan, own_results: LocalCheckResults
 ) -> Iterator[LocalAnswer]:
-    after = _answers(plan, narrowed)
+    after = _answers(plan, narrowed_plan)
     for cluster, values in sorted(_answers(plan, plan.services[service_name]).items()):
         dropped = tuple(value for value in values if value not in after.get(cluster, ()))
         if not dropped:
@@ -124,17 +125,17 @@ class QuorumOutage:
     """
 
     max_extension_s: float
-    since: float | None = None
-    until: float = float("-inf")
+    started_at: float | None = None
+    extended_until: float = float("-inf")
 
     def update(self, now: float, *, has_quorum: bool) -> bool:
         """Return whether the node's own results apply."""
         if has_quorum:
-            self.since = None
-            return now < self.until
-        if self.since is None:
-            self.since = now
-        self.until = max(self.until, now + min(now - self.since, self.max_extension_s))
+            self.started_at = None
+            return now < self.extended_until
+        if self.started_at is None:
+            self.started_at = now
+        self.extended_until = max(self.extended_until, now + min(now - self.started_at, self.max_extension_s))
         return True
 
 
@@ -237,7 +238,7 @@ class LocalAnswers:
         self.results = NO_FAILURES
         self._quorum_inputs = None
         if votes or has_failed_gateway:
-            self.results = OwnResults(votes=votes, gateways=gateways, connected=not offline)
+            self.results = LocalCheckResults(votes=votes, gateways=gateways, connected=not offline)
             self._quorum_inputs = voters, world.target_votes
         return (self.results, self._quorum_inputs) != before
 
@@ -281,9 +282,9 @@ def _has_failure(vote: TargetVotes) -> bool:
     return any(not health.healthy for addresses in vote.targets.values() for health in addresses.values())
 
 
-def _load(path: Path) -> OwnResults:
+def _load(path: Path) -> LocalCheckResults:
     try:
-        results = msgspec.json.decode(path.read_bytes(), type=OwnResults)
+        results = msgspec.json.decode(path.read_bytes(), type=LocalCheckResults)
         for service in results.votes:
             ServiceKey.parse(service)
     except FileNotFoundError:
@@ -294,7 +295,7 @@ def _load(path: Path) -> OwnResults:
     return results
 
 
-def _save(path: Path, results: OwnResults) -> None:
+def _save(path: Path, results: LocalCheckResults) -> None:
     """Replace the file. Losing it only delays detection after a restart, so errors are just logged."""
     try:
         with replacing(path, f"{path.stem}.new") as temporary:

@@ -9,7 +9,7 @@ from gtm.model.document.dns.publication import CLOUDFLARE_MIN_TTL_S
 
 def publication_view(
     publication: DnsPublication,
-    leader: str,
+    leader_name: str,
     *,
     state: str,
     error: str,
@@ -22,7 +22,7 @@ def publication_view(
         zone=spec.zone,
         target=_describe_target(spec),
         owner=spec.owner,
-        leader=leader,
+        leader=leader_name,
         state=state,
         fault=error,
         age_s=age_s,

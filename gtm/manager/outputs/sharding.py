@@ -14,14 +14,14 @@ from gtm.model.world import World
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shard:
-    """One manager's part of the fleet: the clusters that rank it first, and up to `standby_count` others."""
+    """One manager's part of the fleet: the clusters that rank it first, and some others as a standby."""
 
-    manager: str
-    standby_count: int
+    manager_name: str
+    max_standby_clusters: int
 
     def clusters(self, world: World, declared_clusters: Collection[str]) -> frozenset[str]:
         """Return the clusters whose assignments this manager keeps built, even without their agents."""
-        return _shard_clusters(self, live_managers(world) | {self.manager}, tuple(declared_clusters))
+        return _shard_clusters(self, live_managers(world) | {self.manager_name}, tuple(declared_clusters))
 
 
 def live_managers(world: World) -> frozenset[str]:
@@ -31,7 +31,7 @@ def live_managers(world: World) -> frozenset[str]:
     )
 
 
-def withheld_elsewhere(world: World, local_clusters: Collection[str]) -> list[str]:
+def withheld_assignment_messages(world: World, local_clusters: Collection[str]) -> list[str]:
     """Return a message for each assignment that another manager withholds and this one does not build."""
     messages = []
     for name, heartbeat in world.heartbeats.items():
@@ -48,6 +48,6 @@ def withheld_elsewhere(world: World, local_clusters: Collection[str]) -> list[st
 
 @lru_cache(maxsize=2)
 def _shard_clusters(shard: Shard, managers: frozenset[str], clusters: tuple[str, ...]) -> frozenset[str]:
-    ranked = sorted((rank_by_affinity(managers, name).index(shard.manager), name) for name in clusters)
+    ranked = sorted((rank_by_affinity(managers, name).index(shard.manager_name), name) for name in clusters)
     own_count = sum(rank == 0 for rank, _ in ranked)
-    return frozenset(name for _, name in ranked[: own_count + shard.standby_count])
+    return frozenset(name for _, name in ranked[: own_count + shard.max_standby_clusters])

@@ -23,7 +23,7 @@ from gtm.manager.runtime.offload import Offloader
 from gtm.model.document import ClientMapSpec
 from gtm.model.errors import ConfigError
 from gtm.model.ids import Position
-from gtm.supervision import contained
+from gtm.supervision import log_and_suppress
 from gtm.waiting import wait_for_event
 from gtm.xds.resource import ASSIGNMENT
 from gtm.xds.resources.names import MARKER
@@ -273,7 +273,7 @@ class AssignmentOutput:
         Clusters that must redirect traffic go first.
         """
         deadline_s = self._clock() + SLICE_S
-        with contained("assignment_not_built", cluster=clusters[0]) as outcome:
+        with log_and_suppress("assignment_not_built", cluster=clusters[0]) as outcome:
             translation_input = self._prepare_input(cycle, change_count)
         if outcome.error:
             return {clusters[0]: (None, (outcome.error,))}
@@ -302,25 +302,25 @@ class AssignmentOutput:
     def _build(self, translation_input: TranslationInput, cluster: str) -> _BuildResult:
         result: _BuildResult = (None, ())
         began_s = time.perf_counter()
-        with contained("assignment_not_built", cluster=cluster) as outcome:
+        with log_and_suppress("assignment_not_built", cluster=cluster) as outcome:
             result = self._build_assignment(translation_input, cluster, self._assemblies.get(cluster))
         self._seconds.observe(time.perf_counter() - began_s)
         return (None, (outcome.error,)) if outcome.error else result
 
     def _publish_result(
-        self, cluster: str, assembly: AssembledAssignment | None, errors: tuple[str, ...]
+        self, cluster: str, assembly: AssembledAssignment | None, validation_errors: tuple[str, ...]
     ) -> None:
         if cluster not in self._maintained:
             return  # withdrawn meanwhile
         self.faults[cluster] = tuple(
             f"assignment of {cluster} is withheld; the last good one stays in effect: {error}"
-            for error in errors
+            for error in validation_errors
         )
-        self.findings[cluster] = assembly.findings if assembly else ()
-        if errors or assembly is None:
+        self.findings[cluster] = assembly.problem_messages if assembly else ()
+        if validation_errors or assembly is None:
             # Never send an invalid assignment.
             self._withheld_counter.inc()
-            _log.error("assignment_held", cluster=cluster, faults=errors[:5])
+            _log.error("assignment_held", cluster=cluster, faults=validation_errors[:5])
             self._snapshots.wake_pending(assignment_view(cluster))
             return
         self._assemblies[cluster] = assembly
@@ -343,7 +343,7 @@ def build_assignment(
 def _same_for_agents(before: Cycle, after: Cycle) -> bool:
     old, new = before.world, after.world
     return (
-        before.digest == after.digest
+        before.plan_digest == after.plan_digest
         and fully_drained_clusters(old, before.plan.plan_time)
         == fully_drained_clusters(new, after.plan.plan_time)
         and all(

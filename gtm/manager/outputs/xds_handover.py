@@ -21,7 +21,7 @@ async def disconnect_agents_while_offline(
     is_connected: Callable[[], bool], disconnect_agents: Callable[[str], None]
 ) -> None:
     """Disconnect agents at growing intervals while etcd is unreachable, until cancelled."""
-    backoff = Backoff(FIRST_DISCONNECT_DELAY_S, MAX_DISCONNECT_INTERVAL_S, jitter=0)
+    backoff = Backoff(FIRST_DISCONNECT_DELAY_S, MAX_DISCONNECT_INTERVAL_S, jitter_fraction=0)
     waited_s = 0.0
     delay_s = backoff.next_s()
     while True:

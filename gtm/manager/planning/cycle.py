@@ -27,7 +27,7 @@ REBALANCE_BATCH = 16
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cycle:
-    """A state and the plan computed from it. `digest` is the plan's digest, empty before the first plan.
+    """A state and the plan computed from it. `plan_digest` is the plan's digest, empty before the first plan.
 
     `world` is `stored_world` plus the GlobalServices that its exports imply.
     """
@@ -37,7 +37,7 @@ class Cycle:
     implicit_services: ImplicitServices = field(default_factory=ImplicitServices)
     plan: RoutingPlan = field(default_factory=lambda: RoutingPlan(position=Position(0, 0), plan_time=0.0))
     writes: tuple[LedgerWrite, ...] = ()
-    digest: str = ""
+    plan_digest: str = ""
     memory: PlanMemory | None = None
     is_partial: bool = False
     """Whether some service's plan has only its removals. The next cycle for the same state completes it."""
@@ -73,7 +73,7 @@ def next_cycle(previous: Cycle, world: World, *, max_rebalanced: int | None = No
         implicit_services=implied,
         plan=result.plan,
         writes=result.writes,
-        digest=previous.digest if is_same_plan else result.memory.digest(),
+        plan_digest=previous.plan_digest if is_same_plan else result.memory.digest(),
         memory=result.memory,
         is_partial=bool(result.incomplete_services),
     )
@@ -128,9 +128,13 @@ def _same_config(before: Cycle, after: Cycle) -> bool:
     )
 
 
-def _lost_capacity(before: Map[str, ServiceReport], after: Map[str, ServiceReport]) -> bool:
+def _lost_capacity(reports_before: Map[str, ServiceReport], reports_after: Map[str, ServiceReport]) -> bool:
     """Return whether any cluster lost healthy endpoints or changed ports, even if it is still healthy."""
-    changed = [(report, after.get(name)) for name, report in before.items() if report is not after.get(name)]
+    changed = [
+        (report, reports_after.get(name))
+        for name, report in reports_before.items()
+        if report is not reports_after.get(name)
+    ]
     return any(
         new_report is None
         or new_report.ports != old_report.ports
@@ -170,9 +174,11 @@ def _routing_of(plan: ServicePlan) -> tuple[object, ...]:
     return plan.hosts, plan.fallback_addresses, plan.fallback_cname, routes, gateways, plan.subset_split
 
 
-def _with_implied_services(world: World, implied: ImplicitServices, previous: World) -> World:
-    if implied.documents is world.documents:
+def _with_implied_services(world: World, implicit_services: ImplicitServices, previous: World) -> World:
+    if implicit_services.documents is world.documents:
         return world
-    full_world = world.evolve(documents=implied.documents, created=implied.create_revisions)
+    full_world = world.evolve(
+        documents=implicit_services.documents, created=implicit_services.create_revisions
+    )
     previous.share_caches(full_world)
     return full_world

@@ -16,7 +16,7 @@ from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ledger import LedgerWrite
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Delete, Put, Store
-from gtm.supervision import contained
+from gtm.supervision import log_and_suppress
 from gtm.waiting import cancel_and_wait
 
 _log = structlog.get_logger()
@@ -68,7 +68,7 @@ class LedgerWriter:
     async def _record(self, write: LedgerWrite) -> None:
         result = "failed"
         try:
-            with contained("fact_not_recorded", key=write.key):
+            with log_and_suppress("fact_not_recorded", key=write.key):
                 result = await self._commit(write)
         finally:
             self._write_results.labels(result).inc()
@@ -99,7 +99,7 @@ class LedgerWriter:
     async def _advance(self, advance: ClockAdvance) -> None:
         compare = Compare(advance.store_key, advance.mod_revision)
         try:
-            with contained("clock_not_advanced"), suppress(StaleWrite, StoreUnavailable):
+            with log_and_suppress("clock_not_advanced"), suppress(StaleWrite, StoreUnavailable):
                 # Either another planner advanced it, or plan time stops while the store is down.
                 await self._store.commit([compare], [Put(advance.store_key, codec.encode(advance.plan_time))])
         finally:

@@ -14,7 +14,7 @@ from typing import Protocol
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
-from gtm.health.liveness import ClockWatch, SilenceWatch
+from gtm.health.liveness import ClockWatch, HeartbeatLossWatch
 from gtm.health.offline_expiry import OfflineExpiry
 from gtm.health.write_order import is_first_writer, live_planners
 from gtm.manager.planning.cycle import SMALL_CHANGE_LIMIT, Cycle, affects_data_planes, next_batched_cycle
@@ -26,7 +26,7 @@ from gtm.store import keys
 from gtm.store.codec import KeyKind, parse_store_key
 from gtm.store.follower import Follower
 from gtm.store.protocol import Store
-from gtm.supervision import contained
+from gtm.supervision import log_and_suppress
 from gtm.waiting import until_tick_s, wait_for_event
 
 _log = structlog.get_logger()
@@ -69,7 +69,7 @@ class Planner:
         outputs: Sequence[PlanOutput],
         *,
         node_name: str,
-        silence_after_s: float,
+        heartbeat_timeout_s: float,
         registry: CollectorRegistry,
         make_cycle: MakeCycle = next_batched_cycle,
     ) -> None:
@@ -78,7 +78,7 @@ class Planner:
         self._follower = follower
         self._outputs = tuple(outputs)
         self._ledger_writer = LedgerWriter(store, registry)
-        self._silence_watch = SilenceWatch(silence_after_s)
+        self._silence_watch = HeartbeatLossWatch(heartbeat_timeout_s)
         self._clock_watch = ClockWatch(CLOCK_INTERVAL_S - TICK_S / 2)  # a tick may come slightly early
         self._has_advanced_clock = False
         self._offline_expiry = OfflineExpiry()
@@ -104,7 +104,7 @@ class Planner:
     def settled(self) -> bool:
         """Whether the latest state is planned and all of the plan's ledger writes are done."""
         busy = is_busy(self._backlog, self._phase) or bool(self.error)
-        return bool(self.cycle.digest) and not busy and self.cycle.settled and self._ledger_writer.idle
+        return bool(self.cycle.plan_digest) and not busy and self.cycle.settled and self._ledger_writer.idle
 
     def subscribe(self, listener: Callable[[Cycle], None]) -> Callable[[], None]:
         """Call `listener` after each cycle. Returns a function that unsubscribes it."""
@@ -225,10 +225,10 @@ class Planner:
         started_s = time.perf_counter()
         before = self.cycle
         causes = sorted(changed_keys - {keys.CLOCK})[:5]
-        with contained("plan_failed", position=str(world.position), because=causes) as outcome:
+        with log_and_suppress("plan_failed", position=str(world.position), because=causes) as outcome:
             work = partial(self._make_cycle, before, world)
             self.cycle = await self._offloader.run(
-                work, may_run_inline=_is_small(before, world, changed_keys)
+                work, may_run_inline=_is_small_change(before, world, changed_keys)
             )
         self.error = outcome.error
         if outcome.error:
@@ -238,11 +238,11 @@ class Planner:
         cycle = self.cycle
         took_s = time.perf_counter() - started_s
         self._metrics.record(cycle, took_s)
-        if before.digest != cycle.digest:
+        if before.plan_digest != cycle.plan_digest:
             _log.info(
                 "plan_changed",
                 position=str(world.position),
-                digest=cycle.digest,
+                digest=cycle.plan_digest,
                 took_ms=round(took_s * 1000, 2),
                 because=causes,
             )
@@ -252,7 +252,7 @@ class Planner:
         """Send the cycle to every output and listener. A failure in one does not affect the others."""
         self._published_cycle = self.cycle
         for receiver in (*(output.publish for output in self._outputs), *self._listeners):
-            with contained("plan_not_handed_out", to=repr(receiver)) as outcome:
+            with log_and_suppress("plan_not_handed_out", to=repr(receiver)) as outcome:
                 receiver(self.cycle)
             if outcome.error:
                 self._metrics.failures.inc()
@@ -288,7 +288,7 @@ class Planner:
                 self._has_advanced_clock = True
 
 
-def _is_small(before: Cycle, world: World, changed_keys: frozenset[str]) -> bool:
+def _is_small_change(before: Cycle, world: World, changed_keys: frozenset[str]) -> bool:
     """Return whether a change affects few services. An agent joining or leaving affects its whole cluster."""
     has_timers = (
         before.memory is None or before.memory.pending_services or before.plan.next_change_at is not None
@@ -317,7 +317,7 @@ class _Metrics:
         )
         self.plan_time = Gauge("gtm_planner_plan_time_seconds", "Plan time", registry=registry)
 
-    def record(self, cycle: Cycle, took_s: float) -> None:
+    def record(self, cycle: Cycle, duration_s: float) -> None:
         self.cycles.inc()
         self.plan_time.set(cycle.world.clock)
-        self.seconds.observe(took_s)
+        self.seconds.observe(duration_s)

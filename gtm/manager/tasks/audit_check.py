@@ -37,7 +37,7 @@ _log = structlog.get_logger()
 @dataclass(frozen=True, slots=True)
 class _Record:
     mod_revision: int
-    size: int
+    size_bytes: int
     link: audit_log.Link
 
 
@@ -170,7 +170,7 @@ class AuditWatch:
         The limits apply to records that were read, never to their numbers, so a forged head prunes nothing.
         """
         newest_first = sorted((key for key in self._records if audit_log.sequence_of(key)), reverse=True)
-        sizes = [self._records[key].size for key in newest_first]
+        sizes = [self._records[key].size_bytes for key in newest_first]
         keep_count = count_kept(sizes, self._retention.audit_records, self._retention.audit_bytes)
         if keep_count == len(newest_first):
             return True

@@ -38,7 +38,7 @@ from gtm.store import keys
 from gtm.store.follower import Follower
 from gtm.store.leader_election import Election
 from gtm.store.protocol import Compare, Delete, Put, Store
-from gtm.supervision import contained
+from gtm.supervision import log_and_suppress
 
 ROLE = "bundle-refresh"
 POLL_INTERVAL_S = 1.0
@@ -54,7 +54,7 @@ class _PollState:
     document: Federation
     next_poll_at: float
     """The event loop time of the next poll."""
-    failures: int = 0
+    failure_count: int = 0
     error: str = ""
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     store_backoff: Backoff = field(default_factory=lambda: Backoff(POLL_INTERVAL_S, FIRST_RETRY_S))
@@ -111,11 +111,11 @@ class BundleRefresh:
                 elif not has_work and campaign is not None:
                     campaign.cancel()
                     campaign = None
-                with contained("federations_not_looked_at"):
+                with log_and_suppress("federations_not_looked_at"):
                     self._start_due_tasks(group)
                 await asyncio.sleep(POLL_INTERVAL_S)
 
-    async def refresh(self, name: str) -> TrustBundleStatus | None:
+    async def refresh(self, federation_name: str) -> TrustBundleStatus | None:
         """Fetch one bundle immediately, even if not elected. Returns None if the Federation does not exist.
 
         Raises StoreUnavailable, or FetchFailed, also if the fetched bundle is worse than the stored one.
@@ -124,19 +124,21 @@ class BundleRefresh:
             (
                 candidate
                 for candidate in self._follower.world.federations()
-                if candidate.metadata.name == name
+                if candidate.metadata.name == federation_name
             ),
             None,
         )
         if federation is None:
             return None
-        poll_state = self._poll_states.get(name) or _PollState(federation, 0.0)
+        poll_state = self._poll_states.get(federation_name) or _PollState(federation, 0.0)
         async with poll_state.lock:
             await self._fetch(federation)
         poll_state.error = ""
-        poll_state.failures = 0
+        poll_state.failure_count = 0
         return next(
-            bundle_status for bundle_status in self.bundle_statuses() if bundle_status.federation == name
+            bundle_status
+            for bundle_status in self.bundle_statuses()
+            if bundle_status.federation == federation_name
         )
 
     def _start_due_tasks(self, group: asyncio.TaskGroup) -> None:
@@ -170,22 +172,22 @@ class BundleRefresh:
         async with poll_state.lock, self._fetch_slots:
             previous_error = poll_state.error
             retry_after_s = None
-            with contained("bundle_not_refreshed", federation=name) as outcome:
+            with log_and_suppress("bundle_not_refreshed", federation=name) as outcome:
                 try:
                     await self._fetch(federation)
-                    poll_state.failures = 0
+                    poll_state.failure_count = 0
                     poll_state.error = ""
                     poll_state.store_backoff.reset()
                 except StoreUnavailable:
                     poll_state.next_poll_at = _now() + poll_state.store_backoff.next_s()
                     return  # the follower already reports the etcd outage
                 except FetchFailed as error:
-                    poll_state.failures += 1
+                    poll_state.failure_count += 1
                     poll_state.error = str(error)
                     retry_after_s = error.retry_after_s
                     self._metrics.failures.labels(federation.spec.trust_domain).inc()
             if outcome.error:
-                poll_state.failures += 1
+                poll_state.failure_count += 1
                 poll_state.error = outcome.error
             if poll_state.error != previous_error:
                 _log.warning(
@@ -194,7 +196,9 @@ class BundleRefresh:
             stored = self._stored_bundle(federation.spec.trust_domain)
             interval = interval_s(stored.bundle, datetime.now(UTC)) if stored else 60.0
             jitter = secrets.randbelow(1000) / 1000
-            poll_state.next_poll_at = _now() + wait_s(interval, poll_state.failures, jitter, retry_after_s)
+            poll_state.next_poll_at = _now() + wait_s(
+                interval, poll_state.failure_count, jitter, retry_after_s
+            )
             self._election.publish_notes(*self._own_alerts())
 
     async def _fetch(self, federation: Federation) -> None:
@@ -242,10 +246,10 @@ class BundleRefresh:
         federated = self._stored_bundle(domain)
         return federated.bundle if federated else self.served().get(domain)
 
-    def _stored_bundle(self, domain: str) -> StoredBundle | None:
-        text = self._follower.world.trust.get(domain)
+    def _stored_bundle(self, trust_domain: str) -> StoredBundle | None:
+        text = self._follower.world.trust.get(trust_domain)
         with suppress(WireError):
-            return parse_stored_bundle(text, domain) if text is not None else None
+            return parse_stored_bundle(text, trust_domain) if text is not None else None
         return None
 
     async def _put(self, stored: StoredBundle) -> None:
@@ -266,12 +270,12 @@ class BundleRefresh:
         undeclared = (domain for domain in self._follower.world.trust if domain not in declared)
         return [domain for domain in undeclared if self._stored_bundle(domain) is not None]
 
-    async def _remove(self, domain: str) -> None:
-        key = keys.trust(domain)
+    async def _remove(self, trust_domain: str) -> None:
+        key = keys.trust(trust_domain)
         with suppress(StaleWrite, StoreUnavailable):  # the next check retries if needed
             revision = self._follower.world.revisions.get(key, 0)
             await self._store.commit([Compare(key, revision)], [Delete(key)])
-            _log.info("bundle_removed", trust_domain=domain)
+            _log.info("bundle_removed", trust_domain=trust_domain)
 
     def _own_alerts(self) -> list[str]:
         return [

@@ -13,12 +13,12 @@ from contextlib import suppress
 
 import structlog
 
-from gtm.control.drills.kill_switch import read
+from gtm.control.drills.kill_switch import decode_entry
 from gtm.control.drills.local_runner import LocalControl
 from gtm.control.drills.repository import DrillRepository
 from gtm.control.manager_protocol import Manager, wait_for_state
 from gtm.control.writes.transactions import Actor
-from gtm.drill.probes import NoLab
+from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.records import State
 from gtm.drill.runner import Runner
 from gtm.drill.schedule import is_due
@@ -107,7 +107,7 @@ class DrillSchedule:
                 continue
             actor = Actor(name=self._manager.name, reason=f"scheduled by DrillPlan/{name}")
             control = LocalControl(self._manager, plan.spec, actor, name)
-            runner = Runner(control, NoLab(), None, lambda text: _log.info("drill", what=text))
+            runner = Runner(control, NoLabFaultInjector(), None, lambda text: _log.info("drill", what=text))
             try:
                 report = await runner.run(plan.spec)
                 _log.info("drill_over", plan=name, drill=report.id, outcome=report.outcome.value)
@@ -121,5 +121,5 @@ class DrillSchedule:
     async def _attempts(self, plan_name: str, day: dt.date) -> list[State]:
         """The plan's drills on one day, including rejected ones. A drill's id starts with its UTC date."""
         entries = (await self._manager.store.list(keys.drill(f"{DRILL_PREFIX}{day:%Y%m%d}"))).entries
-        states = (read(entry, State) for entry in entries if entry.key.endswith("/state"))
+        states = (decode_entry(entry, State) for entry in entries if entry.key.endswith("/state"))
         return [state for state in states if state is not None and state.plan == plan_name]

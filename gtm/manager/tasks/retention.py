@@ -10,8 +10,8 @@ import msgspec
 import structlog
 
 from gtm.api.settings import RetentionSettings
-from gtm.control.drills.history import DrillIndex, Summary
-from gtm.control.drills.kill_switch import entry_at, read
+from gtm.control.drills.history import DrillIndex, DrillRecordSummary
+from gtm.control.drills.kill_switch import decode_entry, entry_at
 from gtm.control.writes import transactions
 from gtm.drill.records import LOCK, DrillLock, ReportChainHead, ReportChainLink, report_key, state_key
 from gtm.model.override import DRILL_PREFIX
@@ -60,7 +60,7 @@ class DrillRetention:
         if not await self._index.refresh(_DRILL_BYTES_PER_CHECK):
             return False
         summaries = self._index.summaries
-        lock = read(await entry_at(store, LOCK), DrillLock)
+        lock = decode_entry(await entry_at(store, LOCK), DrillLock)
         drills = self._prunable(summaries, lock.drill if lock else "")[: DELETES_PER_TRANSACTION // 2]
         if not drills:
             self._newest_key = max(summaries, default=keys.drill(DRILL_PREFIX))
@@ -81,35 +81,38 @@ class DrillRetention:
         _log.info("drills_pruned", count=len(drills))
         return False
 
-    def _prunable(self, summaries: Mapping[str, Summary], locked_drill: str) -> list[str]:
+    def _prunable(
+        self, summary_by_store_key: Mapping[str, DrillRecordSummary], locked_drill_id: str
+    ) -> list[str]:
         """The drills beyond the limits, in the order of their reports."""
         sizes: dict[str, int] = {}
-        for key in sorted(summaries, reverse=True):
+        for key in sorted(summary_by_store_key, reverse=True):
             drill = key.removeprefix(keys.drill("")).rpartition("/")[0]
-            sizes[drill] = sizes.get(drill, 0) + summaries[key].size_bytes
+            sizes[drill] = sizes.get(drill, 0) + summary_by_store_key[key].size_bytes
         keep_count = count_kept(
             list(sizes.values()), self._retention.drill_records, self._retention.drill_bytes
         )
         old = {
             drill
             for drill in list(sizes)[keep_count:]
-            if drill != locked_drill and not self._marks_schedule(summaries.get(state_key(drill)))
+            if drill != locked_drill_id
+            and not self._marks_schedule(summary_by_store_key.get(state_key(drill)))
         }
         # Reports leave only from the start of their chain, and a drill can end after one that began later.
-        order = {drill: link.sequence for drill in sizes if (link := _link(summaries, drill))}
+        order = {drill: link.sequence for drill in sizes if (link := _link(summary_by_store_key, drill))}
         first_kept = min((order[drill] for drill in order.keys() - old), default=math.inf)
         prunable = (drill for drill in old if order.get(drill, 0) < first_kept)
         return sorted(prunable, key=lambda drill: (order.get(drill, 0), drill))
 
-    def _marks_schedule(self, state: Summary | None) -> bool:
+    def _marks_schedule(self, state_summary: DrillRecordSummary | None) -> bool:
         """Whether the scheduler needs this drill to know that its plan has already run today."""
-        columns = state.columns if state else {}
+        columns = state_summary.list_columns if state_summary else {}
         return bool(columns.get("plan")) and self._clock() - columns["wall_time_s"] < _DAY_S
 
 
-def _link(summaries: Mapping[str, Summary], drill: str) -> ReportChainLink | None:
-    report = summaries.get(report_key(drill))
-    return report.link if report and isinstance(report.link, ReportChainLink) else None
+def _link(summary_by_store_key: Mapping[str, DrillRecordSummary], drill_id: str) -> ReportChainLink | None:
+    report = summary_by_store_key.get(report_key(drill_id))
+    return report.chain_link if report and isinstance(report.chain_link, ReportChainLink) else None
 
 
 async def remove_expired_overrides(store: Store, world: World, retention: RetentionSettings) -> None:
@@ -131,7 +134,7 @@ async def remove_expired_overrides(store: Store, world: World, retention: Retent
     actor = transactions.Actor(
         name="retention", reason="expired longer ago than api.retention.expired_overrides"
     )
-    operations = [*transactions.removals(world, expired), bump]
+    operations = [*transactions.override_removal_operations(world, expired), bump]
     await transactions.commit(
         store, world, compares, operations, actor, "remove-override", {"overrides": expired}
     )

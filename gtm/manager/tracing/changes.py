@@ -29,7 +29,7 @@ _Gateways = Mapping[str, tuple[str, str]]
 """The applied and the desired config digest of each connected gateway."""
 
 
-class Planning(Protocol):
+class TraceablePlanner(Protocol):
     """The part of gtm.manager.planning.loop.Planner that tracing uses."""
 
     received_ns: int
@@ -64,11 +64,16 @@ class TracedChange:
 
 
 class ChangeTraces:
-    """Traces a planner's changes. `is_served` returns whether all local consumers have the latest plan."""
+    """Traces a planner's changes.
 
-    def __init__(self, planner: Planning, is_served: Callable[[], bool], exporter: Exporter) -> None:
+    `is_plan_served` returns whether all local consumers have the latest plan.
+    """
+
+    def __init__(
+        self, planner: TraceablePlanner, is_plan_served: Callable[[], bool], exporter: Exporter
+    ) -> None:
         self._planner = planner
-        self._is_served = is_served
+        self._is_served = is_plan_served
         self._exporter = exporter
         self._gateways: _Gateways = {}
         self._queued_cycles: deque[tuple[int, int, Cycle]] = deque(maxlen=MAX_OPEN_TRACES)
@@ -96,11 +101,11 @@ class ChangeTraces:
         while self._queued_cycles:
             planned_ns, received_ns, cycle = self._queued_cycles.popleft()
             self._gateways = _gateways(cycle.world)
-            if cycle.digest != self._previous_cycle.digest and self._previous_cycle.digest:
+            if cycle.plan_digest != self._previous_cycle.plan_digest and self._previous_cycle.plan_digest:
                 self._open_changes.append(
                     TracedChange(
                         store_position=str(cycle.world.position),
-                        plan_digest=cycle.digest,
+                        plan_digest=cycle.plan_digest,
                         received_ns=min(received_ns or planned_ns, planned_ns),
                         planned_ns=planned_ns,
                         previous_digest_by_gateway={
@@ -159,10 +164,12 @@ def spans_of(change: TracedChange) -> list[TraceSpan]:
     ]
 
 
-def make_traces(instance_name: str, planner: Planning, is_served: Callable[[], bool]) -> ChangeTraces | None:
+def make_traces(
+    instance_name: str, planner: TraceablePlanner, is_plan_served: Callable[[], bool]
+) -> ChangeTraces | None:
     """Return a tracer for the receiver in the OTEL_* environment variables, or None if there is none."""
     url = endpoint()
-    return ChangeTraces(planner, is_served, Exporter(url, instance_name)) if url else None
+    return ChangeTraces(planner, is_plan_served, Exporter(url, instance_name)) if url else None
 
 
 def _gateways(world: World) -> _Gateways:

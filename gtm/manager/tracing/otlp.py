@@ -44,9 +44,9 @@ def headers(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
     return {name.strip(): unquote(value.strip()) for name, _, value in pairs if name.strip()}
 
 
-def render(instance: str, spans: Sequence[TraceSpan]) -> dict[str, object]:
+def render(instance_name: str, spans: Sequence[TraceSpan]) -> dict[str, object]:
     """Return an ExportTraceServiceRequest."""
-    resource = {"service.name": "gtm", "service.instance.id": instance}
+    resource = {"service.name": "gtm", "service.instance.id": instance_name}
     rendered = [
         {
             "traceId": span.trace_id,
@@ -69,11 +69,11 @@ def _attributes(values: Mapping[str, str]) -> list[dict[str, object]]:
 
 
 class Exporter:
-    """Sends spans of the process `instance` to `url`."""
+    """Sends spans of the process `instance_name` to `url`."""
 
-    def __init__(self, url: str, instance: str) -> None:
+    def __init__(self, url: str, instance_name: str) -> None:
         self._url = url
-        self._instance = instance
+        self._instance = instance_name
         self._last_send_succeeded = True
 
     async def send(self, spans: Sequence[TraceSpan]) -> None:

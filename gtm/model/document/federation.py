@@ -228,7 +228,11 @@ def _bundle_url_errors(url: str) -> list[str]:
     return []
 
 
-def _spiffe_id_errors(path: str, spiffe_id: str | None) -> list[str]:
+def _spiffe_id_errors(field_path: str, spiffe_id: str | None) -> list[str]:
     segments = (spiffe_id or "").removeprefix("spiffe://").split("/")
     dotted = any(segment in {".", ".."} for segment in segments[1:])
-    return [f"{path}: {spiffe_id} has a `.` or `..` segment, which SPIFFE IDs do not allow"] if dotted else []
+    return (
+        [f"{field_path}: {spiffe_id} has a `.` or `..` segment, which SPIFFE IDs do not allow"]
+        if dotted
+        else []
+    )

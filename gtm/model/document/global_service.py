@@ -143,9 +143,9 @@ class PolicyPart(Part):
         )
         return is_forbidden_by_name or self.forbids_region(region)
 
-    def residency_allows(self, caller_region: str, region: str) -> bool:
-        """Return whether residency allows `region` to serve callers from `caller_region`."""
-        return region in self.residency.get(caller_region, (region,))
+    def residency_allows(self, caller_region: str, serving_region: str) -> bool:
+        """Return whether residency allows `serving_region` to serve callers from `caller_region`."""
+        return serving_region in self.residency.get(caller_region, (serving_region,))
 
 
 class ChangeBudgetPart(Part):

@@ -22,7 +22,7 @@ _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END
 _MANAGED_HEADERS = {"connection", "content-length", "keep-alive", "te", "transfer-encoding", "upgrade"}
 
 
-def _matching(pattern: str, pattern_description: str) -> AfterValidator:
+def _pattern_validator(pattern: str, pattern_description: str) -> AfterValidator:
     def check(text: str) -> str:
         if not re.fullmatch(pattern, text):
             raise ValueError(f"must be {pattern_description}")
@@ -50,9 +50,9 @@ def status_range(status: int | str) -> range:
 
 
 @lru_cache(maxsize=1024)
-def is_expected_status(status: int, expected: tuple[int | str, ...]) -> bool:
-    """Return whether `status` is in one of the `expected` statuses and ranges."""
-    return any(status in status_range(entry) for entry in expected)
+def is_expected_status(status: int, expected_statuses: tuple[int | str, ...]) -> bool:
+    """Return whether `status` is in one of the `expected_statuses` statuses and ranges."""
+    return any(status in status_range(entry) for entry in expected_statuses)
 
 
 def _check_status(status: int | str) -> int | str:
@@ -99,12 +99,14 @@ HeaderValue = Annotated[str, Field(max_length=8192), AfterValidator(require_head
 HeaderName = Annotated[
     str,
     Field(max_length=256),
-    _matching(r"[A-Za-z0-9!#$%&'*+.^_`|~-]+", "a header name, without spaces, colons or line breaks"),
+    _pattern_validator(
+        r"[A-Za-z0-9!#$%&'*+.^_`|~-]+", "a header name, without spaces, colons or line breaks"
+    ),
 ]
 SecretFile = Annotated[
     str,
     Field(max_length=255),
-    _matching(
+    _pattern_validator(
         r"([A-Za-z0-9_-][A-Za-z0-9._-]*/)*[A-Za-z0-9_-][A-Za-z0-9._-]*",
         "a relative path inside checks.secrets_dir, such as shop/token",
     ),
@@ -112,14 +114,18 @@ SecretFile = Annotated[
 RequestPath = Annotated[
     str,
     Field(max_length=2048),
-    _matching(r"/[^\s#\x00-\x1f\x7f-\x9f]*", "a path that starts with /, without spaces, line breaks or #"),
+    _pattern_validator(
+        r"/[^\s#\x00-\x1f\x7f-\x9f]*", "a path that starts with /, without spaces, line breaks or #"
+    ),
 ]
 Authority = Annotated[
     str,
     Field(max_length=260),
-    _matching(rf"({_NAME}|\[[0-9A-Fa-f:.]+\])(:[0-9]{{1,5}})?", "a host name, with an optional port"),
+    _pattern_validator(
+        rf"({_NAME}|\[[0-9A-Fa-f:.]+\])(:[0-9]{{1,5}})?", "a host name, with an optional port"
+    ),
 ]
-ServerName = Annotated[str, Field(max_length=253), _matching(_NAME, "a host name")]
+ServerName = Annotated[str, Field(max_length=253), _pattern_validator(_NAME, "a host name")]
 
 
 class HealthCheckHeader(Part):

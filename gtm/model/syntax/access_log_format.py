@@ -38,9 +38,9 @@ _ALL_HEADERS = re.compile(r"\bheaders\b(?!\s*[.\[])|\b(?:request|response)\b(?!\
 _PART = re.compile(r"%%|%(CEL\(.*?\))%|%(START_TIME\(.*?\))%|%([^%]*)%?")
 
 
-def log_format_error(text: str, *, check_size: bool = False) -> str | None:
+def log_format_error(log_format: str, *, check_size: bool = False) -> str | None:
     """Return why a gateway cannot use this format, or None. `check_size` applies to CEL expressions."""
-    for match in _PART.finditer(text):
+    for match in _PART.finditer(log_format):
         operator = match[1] or match[2] or match[3]
         if match[0] == "%%":
             continue

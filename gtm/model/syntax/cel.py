@@ -76,13 +76,15 @@ def strip_string_conversion(expression: str) -> str:
     return inner if is_wrapped else expression
 
 
-def _tokens(text: str) -> list[tuple[str, str]]:
+def _tokenize(expression: str) -> list[tuple[str, str]]:
     tokens = []
     position = 0
-    while position < len(text.rstrip(_SPACE)):
-        match = _TOKEN.match(text, position)
+    while position < len(expression.rstrip(_SPACE)):
+        match = _TOKEN.match(expression, position)
         if match is None:
-            raise ValueError(f"can't be read; the syntax error is at {text[position:].strip(_SPACE)[:20]!r}")
+            raise ValueError(
+                f"can't be read; the syntax error is at {expression[position:].strip(_SPACE)[:20]!r}"
+            )
         kind = str(match.lastgroup)
         tokens.append((kind, match[kind]))
         position = match.end()
@@ -92,8 +94,8 @@ def _tokens(text: str) -> list[tuple[str, str]]:
 class _CelParser:
     """A recursive descent parser. Each method parses one grammar rule and returns the height of its tree."""
 
-    def __init__(self, text: str, *, check_size: bool) -> None:
-        self._tokens = _tokens(text)
+    def __init__(self, expression: str, *, check_size: bool) -> None:
+        self._tokens = _tokenize(expression)
         self._position = 0
         self._depth = 0
         self._check_size = check_size
@@ -112,10 +114,12 @@ class _CelParser:
             return text
         return ""
 
-    def _expect(self, expected: str) -> None:
-        if not self._accept(expected):
+    def _expect(self, expected_token: str) -> None:
+        if not self._accept(expected_token):
             actual = self._tokens[self._position][1]
-            raise ValueError(f"lacks a {expected!r} before {actual!r}" if actual else f"lacks a {expected!r}")
+            raise ValueError(
+                f"lacks a {expected_token!r} before {actual!r}" if actual else f"lacks a {expected_token!r}"
+            )
 
     def _expression(self) -> int:
         self._depth += 1
@@ -167,7 +171,7 @@ class _CelParser:
         if kind == "name":
             return self._name(text) + 1
         if kind == "text":
-            _read_text(text)
+            _parse_string_literal(text)
         elif kind != "number":
             raise ValueError(f"lacks a value before {text!r}" if text else "lacks a value at its end")
         return 1
@@ -216,7 +220,7 @@ class _CelParser:
                 token for token in self._tokens[first : self._position] if token[1] not in "()"
             )
             if kind == "text" and (not before or before[-1][1] == ","):
-                self._pattern(_read_text(text))
+                self._pattern(_parse_string_literal(text))
         return max(heights, default=0)
 
     def _pattern(self, pattern: str) -> None:
@@ -238,10 +242,10 @@ class _CelParser:
         return heights
 
 
-def _read_text(text: str) -> str:
+def _parse_string_literal(string_literal: str) -> str:
     """Return the value of a string literal. Raw literals (`r'…'`) are not unescaped."""
-    if text[0] in "rR":
-        return text[2:-1]
-    if "\\" in _ESCAPE.sub("", text):
-        raise ValueError(f"has an unknown escape in {text}")
-    return _ESCAPE.sub(lambda match: match[0].encode().decode("unicode_escape"), text[1:-1])
+    if string_literal[0] in "rR":
+        return string_literal[2:-1]
+    if "\\" in _ESCAPE.sub("", string_literal):
+        raise ValueError(f"has an unknown escape in {string_literal}")
+    return _ESCAPE.sub(lambda match: match[0].encode().decode("unicode_escape"), string_literal[1:-1])

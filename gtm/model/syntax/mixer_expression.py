@@ -23,7 +23,7 @@ class Attribute:
     """An attribute with an optional map key, such as `request.headers["cookie"]`."""
 
     name: str
-    key: str = ""
+    map_key: str = ""
 
 
 Value = tuple[Attribute | str, ...]
@@ -32,17 +32,17 @@ Value = tuple[Attribute | str, ...]
 
 @dataclass(frozen=True, slots=True)
 class AttributeComparison:
-    """A test that a value matches `text`, or that it does not."""
+    """A test that a value matches `text_match`, or that it does not."""
 
     value: Value
-    text: TextMatch
+    text_match: TextMatch
     should_match: bool = True
 
 
 def parse_value(text: str) -> Value:
     """Parse `request.headers["x"] | destination.service.name | "unknown"`, or raise ValueError."""
     alternatives: list[Attribute | str] = []
-    for operand in _split(_strip_parentheses(text), "|"):
+    for operand in _split_top_level(_strip_parentheses(text), "|"):
         literal, attribute = _LITERAL.fullmatch(operand), _ATTRIBUTE.fullmatch(operand)
         if literal is not None:
             alternatives.append(literal[1] if literal[1] is not None else literal[2])
@@ -59,7 +59,7 @@ def parse_condition(text: str) -> tuple[AttributeComparison, ...]:
     """Parse a condition into tests that must all pass. Raises ValueError if gateways cannot evaluate it."""
     return tuple(
         test
-        for clause in _split(_strip_parentheses(text), "&&")
+        for clause in _split_top_level(_strip_parentheses(text), "&&")
         if (test := _parse_comparison(_strip_parentheses(clause), should_match=True)) is not None
     )
 
@@ -104,18 +104,18 @@ def read_glob(text: str) -> TextMatch:
 
 def _strip_parentheses(text: str) -> str:
     text = text.strip()
-    while text.startswith("(") and text.endswith(")") and len(_split(text[1:-1], None)) == 1:
+    while text.startswith("(") and text.endswith(")") and len(_split_top_level(text[1:-1], None)) == 1:
         text = text[1:-1].strip()
     return text
 
 
-def _split(text: str, separator: str | None) -> list[str]:
+def _split_top_level(expression: str, separator: str | None) -> list[str]:
     """Split outside quotes and brackets. Without a separator, two parts mean unbalanced brackets."""
     parts = []
     quote = ""
     depth = start = index = 0
-    while index < len(text):
-        character = text[index]
+    while index < len(expression):
+        character = expression[index]
         if quote:
             quote = "" if character == quote else quote
         elif character in '"`':
@@ -123,11 +123,11 @@ def _split(text: str, separator: str | None) -> list[str]:
         else:
             depth += (character in "([") - (character in ")]")
             if depth < 0:
-                return [text, ""]
-            if separator is not None and depth == 0 and text.startswith(separator, index):
-                parts.append(text[start:index].strip())
+                return [expression, ""]
+            if separator is not None and depth == 0 and expression.startswith(separator, index):
+                parts.append(expression[start:index].strip())
                 index += len(separator)
                 start = index
                 continue
         index += 1
-    return [*parts, text[start:].strip()]
+    return [*parts, expression[start:].strip()]

@@ -23,7 +23,7 @@ def check_path_bypasses(
     policies: Sequence[AuthorizationPolicy], filters: Sequence[EnvoyFilter]
 ) -> Iterator[SecurityFinding]:
     """Report path restrictions, unless every listener that enforces the policy normalizes slashes."""
-    settings = [setting for document in filters for setting in _settings(document)]
+    settings = [setting for document in filters for setting in _merged_filter_settings(document)]
     merging_listeners = {
         listener for listener, name, value in settings if name == "mergeslashes" and value is True
     }
@@ -47,7 +47,7 @@ def check_path_bypasses(
                     yield policy, f"spec.rules[{index}].to[{number}].operation.{field}", _MESSAGE, _HINT
 
 
-def _settings(document: EnvoyFilter) -> Iterator[tuple[str, str, object]]:
+def _merged_filter_settings(document: EnvoyFilter) -> Iterator[tuple[str, str, object]]:
     """Yield (listener, field, value) merged into network filters. Fields are lowercase, without `_`."""
     if document.metadata.namespace != ROOT_NAMESPACE:
         return
@@ -68,13 +68,15 @@ def _settings(document: EnvoyFilter) -> Iterator[tuple[str, str, object]]:
                 )
 
 
-def _patched_listeners(document: EnvoyFilter, context: str) -> set[str]:
+def _patched_listeners(document: EnvoyFilter, patch_context: str) -> set[str]:
     """Return the listeners that a patch changes, or none if it applies only to some services."""
     spec = document.spec
-    listeners = {listener for name, listener in _LISTENER_BY_CONTEXT.items() if context in {name, "ANY"}}
+    listeners = {
+        listener for name, listener in _LISTENER_BY_CONTEXT.items() if patch_context in {name, "ANY"}
+    }
     if spec.workload_selector is not None and spec.workload_selector.labels:
         selected = listener_for_labels(spec.workload_selector.labels)
-        if selected is not None and (context == "GATEWAY" or selected in listeners):
+        if selected is not None and (patch_context == "GATEWAY" or selected in listeners):
             return {selected}
         return set()
     if spec.target_refs:

@@ -66,7 +66,7 @@ def check_records_at_service_hosts(
     steered = {host: service for service in reversed(services) for host in service.spec.hosts}
     for zone in zones:
         for index, record in enumerate(zone.spec.records):
-            name = _absolute(record.name, zone.spec.origin)
+            name = _absolute_name(record.name, zone.spec.origin)
             service = steered.get(name)
             if service is None or zone_of(name, zones) is not zone:
                 continue
@@ -89,7 +89,7 @@ def check_hidden_wildcards(
         return
     for zone in zones:
         origin = zone.spec.origin
-        records = [(_absolute(record.name, origin), record.type.upper()) for record in zone.spec.records]
+        records = [(_absolute_name(record.name, origin), record.type.upper()) for record in zone.spec.records]
         covered = {name for name, rtype in records if rtype in {"A", "AAAA", "CNAME", "ALIAS", "NS"}}
         for index, (name, _) in enumerate(records):
             while name.endswith("." + origin):
@@ -148,10 +148,10 @@ def check_zone_records(zones: Sequence[DnsZone]) -> Iterator[ZoneFinding]:
 def _record_errors(spec: DnsZoneSpec) -> Iterator[tuple[str, str, str]]:
     kinds: dict[str, set[str]] = defaultdict(set)
     for record in spec.records:
-        kinds[_absolute(record.name, spec.origin)].add(record.type.upper())
+        kinds[_absolute_name(record.name, spec.origin)].add(record.type.upper())
     for index, record in enumerate(spec.records):
         path = f"spec.records[{index}]"
-        name = _absolute(record.name, spec.origin)
+        name = _absolute_name(record.name, spec.origin)
         if not is_within(name, spec.origin):
             yield f"{path}.name", f"{name} is outside {spec.origin}", "a name without a final dot is relative"
         if record.type.upper() == "CNAME" and (len(kinds[name]) > 1 or name == spec.origin):
@@ -179,17 +179,17 @@ def check_publication_names(
             yield Severity.ERROR, document, "spec.clientLocality", message, hint
 
 
-def is_within(host: str, origin: str) -> bool:
-    """Return whether `host` equals `origin` or is a subdomain of it."""
-    return host == origin or host.endswith("." + origin)
+def is_within(host: str, zone_origin: str) -> bool:
+    """Return whether `host` equals `zone_origin` or is a subdomain of it."""
+    return host == zone_origin or host.endswith("." + zone_origin)
 
 
-def _absolute(name: str, origin: str) -> str:
+def _absolute_name(record_name: str, zone_origin: str) -> str:
     """Return a record's full name. `@` is the origin, and a name without a trailing dot is relative to it."""
-    if name in {"@", ""}:
-        return origin
-    lowered = name.lower()
-    return lowered.removesuffix(".") if lowered.endswith(".") else f"{lowered}.{origin}"
+    if record_name in {"@", ""}:
+        return zone_origin
+    lowered = record_name.lower()
+    return lowered.removesuffix(".") if lowered.endswith(".") else f"{lowered}.{zone_origin}"
 
 
 def _address_errors(record: DnsRecordPart) -> Iterator[tuple[int, str]]:

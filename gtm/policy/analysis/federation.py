@@ -48,13 +48,17 @@ def check_federations(
         yield from _check_outbound(document, clusters, services)
 
 
-def _check_bundle_endpoint(document: Federation, known_domains: set[str]) -> Iterator[FederationFinding]:
+def _check_bundle_endpoint(
+    document: Federation, known_trust_domains: set[str]
+) -> Iterator[FederationFinding]:
     endpoint = document.spec.bundle_endpoint
     if endpoint is None:
         message = "without a bundle endpoint, calls will fail when the partner rotates its CA"
         hint = "ask the partner for its bundle endpoint"
         yield Severity.INFO, document, "spec.bundleEndpoint", message, hint
-    elif endpoint.spiffe_id is not None and spiffe_trust_domain(endpoint.spiffe_id) not in known_domains:
+    elif (
+        endpoint.spiffe_id is not None and spiffe_trust_domain(endpoint.spiffe_id) not in known_trust_domains
+    ):
         domain = spiffe_trust_domain(endpoint.spiffe_id)
         message = f"the endpoint authenticates with trust domain {domain}, whose bundle is unknown"
         hint = f"add a Federation for {domain}"

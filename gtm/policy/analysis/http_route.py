@@ -37,7 +37,13 @@ def check_http_routes(
         owners_by_host = {
             host: owner
             for _, host, scope in route_attachments(document, host_index)
-            if (owner := owners.owner(host, internal=scope.internal, route_host_breadth=scope.host_breadth))
+            if (
+                owner := owners.owner(
+                    host,
+                    for_internal_callers=scope.for_internal_callers,
+                    route_host_breadth=scope.host_breadth,
+                )
+            )
             is not None
         }
         if lost_hosts := sorted(owners_by_host):
@@ -91,7 +97,14 @@ def _check_shadowed_rules(
     hosts: dict[str, dict[int, RouteScope]] = {}
     for number, document in enumerate(documents):
         for _, host, scope in route_attachments(document, host_index):
-            if owners.owner(host, internal=scope.internal, route_host_breadth=scope.host_breadth) is None:
+            if (
+                owners.owner(
+                    host,
+                    for_internal_callers=scope.for_internal_callers,
+                    route_host_breadth=scope.host_breadth,
+                )
+                is None
+            ):
                 hosts.setdefault(host, {})[number] = scope
     reachable: set[_MatchIndex] = set()
     shadowed: dict[_MatchIndex, str] = {}
@@ -132,16 +145,16 @@ def _check_parents_and_hosts(document: RouteDocument, host_index: HostIndex) -> 
         key = ServiceKey(parent.namespace or namespace, parent.name)
         if parent.kind == "Gateway":
             if str(key) in host_index.gateway_listeners and not host_index.attached_listeners(
-                _attached_to(document, parent)
+                _with_only_parent(document, parent)
             ):
                 message = f"Gateway {key} has no matching listener that allows this route, so it is ignored"
                 yield Severity.WARNING, document, path, message, ""
-        elif key in host_index.hosts and key.namespace != namespace:
+        elif key in host_index.authorities_by_service and key.namespace != namespace:
             message = f"is ignored: it applies only to callers in {namespace}, which gateways can't identify"
             yield Severity.WARNING, document, path, message, f"move the route to namespace {key.namespace}"
-        elif key not in host_index.hosts:
+        elif key not in host_index.authorities_by_service:
             message = f"{key} names no GlobalService"
-            yield Severity.WARNING, document, path, message, _hint(parent.name, host_index)
+            yield Severity.WARNING, document, path, message, _unknown_service_hint(parent.name, host_index)
         elif parent.port and parent.port not in host_index.ports[key]:
             message = f"{parent.port} is not a port of {key}"
             yield Severity.WARNING, document, f"{path}.port", message, ""
@@ -152,18 +165,18 @@ def _check_parents_and_hosts(document: RouteDocument, host_index: HostIndex) -> 
         if not host_index.match_hosts(document, name):
             message = f"{name} is not a host of any GlobalService, so it is ignored"
             yield Severity.WARNING, document, path, message, ""
-        elif name in host_index.unowned_hosts:
+        elif name in host_index.backend_by_unowned_host:
             message = f"{name} belongs to no GlobalService: gateways serve it, but DNS doesn't answer for it"
             yield (
                 Severity.INFO,
                 document,
                 path,
                 message,
-                f"add it to the hosts of {host_index.unowned_hosts[name]}",
+                f"add it to the hosts of {host_index.backend_by_unowned_host[name]}",
             )
 
 
-def _attached_to(document: RouteDocument, parent: ParentRefPart) -> RouteDocument:
+def _with_only_parent(document: RouteDocument, parent: ParentRefPart) -> RouteDocument:
     """Return a copy of the route that has only this parent."""
     return document.model_copy(update={"spec": document.spec.model_copy(update={"parent_refs": (parent,)})})
 
@@ -171,7 +184,7 @@ def _attached_to(document: RouteDocument, parent: ParentRefPart) -> RouteDocumen
 def _check_backend(
     document: RouteDocument,
     backend: BackendRefPart,
-    path: str,
+    field_path: str,
     host_index: HostIndex,
     *,
     is_mirror: bool = False,
@@ -182,21 +195,25 @@ def _check_backend(
     if not backend.has_known_kind:
         message = f"gateways can't route to a {backend.kind}: {effect}"
         yield undefined_destination(
-            document, f"{path}.kind", message, "use kind: Service", is_mirror=is_mirror
+            document, f"{field_path}.kind", message, "use kind: Service", is_mirror=is_mirror
         )
-    elif key not in host_index.hosts:
+    elif key not in host_index.authorities_by_service:
         message = f"{key} names no GlobalService: {effect}"
         yield undefined_destination(
-            document, path, message, _hint(backend.name, host_index), is_mirror=is_mirror
+            document,
+            field_path,
+            message,
+            _unknown_service_hint(backend.name, host_index),
+            is_mirror=is_mirror,
         )
     elif not host_index.may_refer(document, key):
         message = f"no ReferenceGrant allows a reference to {key}: {effect}"
-        yield Severity.WARNING, document, path, message, f"add one in {key.namespace}"
+        yield Severity.WARNING, document, field_path, message, f"add one in {key.namespace}"
     elif backend.port is not None and backend.port not in host_index.ports[key]:
         message = f"{backend.port} is not a port of {key}, so its first port is used"
-        yield Severity.WARNING, document, f"{path}.port", message, ""
+        yield Severity.WARNING, document, f"{field_path}.port", message, ""
 
 
-def _hint(unknown_service: str, host_index: HostIndex) -> str:
-    service_names = sorted({key.name for key in host_index.hosts})
+def _unknown_service_hint(unknown_service: str, host_index: HostIndex) -> str:
+    service_names = sorted({key.name for key in host_index.authorities_by_service})
     return suggest_name(unknown_service, service_names) if service_names else "create the GlobalService"

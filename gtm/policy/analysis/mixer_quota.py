@@ -18,12 +18,12 @@ from gtm.model.document.istio.mixer_quota import (
     QuotaSpecBinding,
     RedisQuota,
 )
-from gtm.model.rate_limit import ADDRESS, Limit
+from gtm.model.rate_limit import ADDRESS, RateLimitRule
 from gtm.model.syntax.mixer_expression import Attribute, parse_condition, parse_value
 from gtm.model.syntax.quantity import render_duration
 from gtm.policy.translate.mixer_quota import (
     MixerResources,
-    binds,
+    binds_service,
     bound_limits,
     dimensions,
     handler_quotas,
@@ -95,7 +95,7 @@ def _check_binding(
         single_binding = binding.model_copy(
             update={"spec": binding.spec.model_copy(update={"services": (service_ref,)})}
         )
-        if not any(binds(single_binding, service) for service in bound_services):
+        if not any(binds_service(single_binding, service) for service in bound_services):
             name = service_ref.name or service_ref.service
             message = f"{name} names no GlobalService, so it limits nothing"
             yield binding, f"spec.services[{number}]", message, "create it, or set its namespace"
@@ -116,12 +116,16 @@ def _check_binding(
         yield binding, "", f"{message}; this binding limits nothing", "use spec.rateLimits there"
 
 
-def _format_limit(limit: Limit, index: int) -> str:
+def _format_limit(limit: RateLimitRule, index: int) -> str:
     """Format a limit as a `rateLimits` rule, without its conditions."""
     per_s = limit.window_s * limit.cost
     burst = max(limit.burst // limit.cost, 1)
-    parts = [f"name: quota-{index}", f"requests: {limit.requests}", f"per: {render_duration(per_s)}"]
-    if burst != limit.requests:
+    parts = [
+        f"name: quota-{index}",
+        f"requests: {limit.requests_per_window}",
+        f"per: {render_duration(per_s)}",
+    ]
+    if burst != limit.requests_per_window:
         parts.append(f"burst: {burst}")
     if limit.bucket_keys:
         parts.append(

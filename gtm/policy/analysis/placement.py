@@ -14,11 +14,14 @@ PlacementFinding = tuple[Document, str, str, str]
 
 
 def check_routing_policies(
-    services: Iterable[GlobalService], clusters: Mapping[str, Cluster], regions: Iterable[str]
+    services: Iterable[GlobalService], clusters: Mapping[str, Cluster], known_region_names: Iterable[str]
 ) -> Iterator[PlacementFinding]:
-    """Report policies with unknown names or no eligible cluster. `regions` are the known regions."""
+    """Report policies with unknown names or no eligible cluster.
+
+    `known_region_names` are the known regions.
+    """
     active = {name: cluster for name, cluster in clusters.items() if cluster.spec.state == "active"}
-    sorted_regions = sorted(set(regions))
+    sorted_regions = sorted(set(known_region_names))
     for service in services:
         policy = service.spec.routing.policy
         if policy is None:
@@ -71,10 +74,12 @@ def check_minimum_clusters(
             yield service, "spec.routing.minimumClusters", message, ""
 
 
-def check_region_tables(tables: Sequence[RegionTable], regions: Iterable[str]) -> Iterator[PlacementFinding]:
+def check_region_tables(
+    tables: Sequence[RegionTable], known_region_names: Iterable[str]
+) -> Iterator[PlacementFinding]:
     """Report RegionTables after the first, and pairs that name an unknown region."""
     ordered = sorted(tables, key=lambda document: document.metadata.name)
-    sorted_regions = sorted(set(regions))
+    sorted_regions = sorted(set(known_region_names))
     for extra in ordered[1:]:
         message = f"isn't used: RegionTable {ordered[0].metadata.name} comes first by name"
         yield extra, "", message, "merge them into one"

@@ -20,23 +20,23 @@ _WITHIN_BUDGET = "which adds load when the service is overloaded, up to its retr
 _warning = partial(finding_on, Severity.WARNING)
 
 
-def load_amplification(fleet: DocumentSet) -> Iterator[Finding]:
+def load_amplification(resources: DocumentSet) -> Iterator[Finding]:
     """Hedging, retries of requests that reached the application, and large retry budgets can amplify load."""
     retry_findings: list[Finding] = []
-    for service in fleet.services:
+    for service in resources.services:
         retry_findings += _check_hedging(service)
-    for document in fleet.virtual_services:
+    for document in resources.virtual_services:
         retry_findings += _check_virtual_service(document)
-    for route in fleet.gateway_routes:
+    for route in resources.gateway_routes:
         if isinstance(route, HTTPRoute):
             retry_findings += _check_http_route(route)
     yield from retry_findings
-    for service in fleet.services:
+    for service in resources.services:
         yield from _check_budget(service, "spec.retryBudget", service.spec.retry_budget)
-    yield from _check_load_shedding(fleet)
+    yield from _check_load_shedding(resources)
     if not retry_findings:
         return
-    for rule in fleet.destination_rules:
+    for rule in resources.destination_rules:
         for path, policy in traffic_policies(rule):
             yield from _check_budget(rule, f"{path}.retryBudget", policy.retry_budget)
             http = policy.connection_pool.http if policy.connection_pool is not None else None
@@ -45,9 +45,9 @@ def load_amplification(fleet: DocumentSet) -> Iterator[Finding]:
                 yield _warning(rule, f"{path}.connectionPool.http.maxRetries", message, "remove it")
 
 
-def _check_load_shedding(fleet: DocumentSet) -> Iterator[Finding]:
+def _check_load_shedding(resources: DocumentSet) -> Iterator[Finding]:
     """Warn where an adaptive concurrency limit would spread an overload, or reject calls without one."""
-    limited = [service for service in fleet.services if service.spec.adaptive_concurrency is not None]
+    limited = [service for service in resources.services if service.spec.adaptive_concurrency is not None]
     for service in limited:
         is_default = service.spec.adaptive_concurrency == AdaptiveConcurrency()
         if is_default and any(port.protocol == "GRPC" for port in service.spec.ports):
@@ -58,7 +58,7 @@ def _check_load_shedding(fleet: DocumentSet) -> Iterator[Finding]:
             yield _warning(service, "spec.adaptiveConcurrency", message, hint)
     if not limited:
         return
-    for rule, services in index_rules_by_host(fleet.destination_rules).among(limited):
+    for rule, services in index_rules_by_host(resources.destination_rules).among(limited):
         if not services:
             continue
         for path, policy in traffic_policies(rule):
@@ -110,7 +110,7 @@ def _check_http_route(document: HTTPRoute) -> Iterator[Finding]:
 
 
 def _check_budget(
-    document: Document, path: str, budget: ServiceRetryBudget | RetryBudgetPart | None
+    document: Document, field_path: str, budget: ServiceRetryBudget | RetryBudgetPart | None
 ) -> Iterator[Finding]:
     if budget is None:
         return
@@ -118,9 +118,9 @@ def _check_budget(
         message = (
             f"lets retries make up {budget.percent:g} % of the requests in flight, which can amplify load"
         )
-        yield _warning(document, f"{path}.percent", message, f"use {_DEFAULT_BUDGET.percent:g} or less")
+        yield _warning(document, f"{field_path}.percent", message, f"use {_DEFAULT_BUDGET.percent:g} or less")
     if (budget.min_retry_concurrency or 0) > _HIGH_MIN_CONCURRENCY:
         message = f"always allows {budget.min_retry_concurrency} concurrent retries, which can amplify load"
         yield _warning(
-            document, f"{path}.minRetryConcurrency", message, f"use {_HIGH_MIN_CONCURRENCY} or less"
+            document, f"{field_path}.minRetryConcurrency", message, f"use {_HIGH_MIN_CONCURRENCY} or less"
         )

@@ -11,13 +11,13 @@ from gtm.policy.translate.document_set import DocumentSet
 from gtm.settings.validation_errors import suggest_name
 
 
-def invalid_rollouts(fleet: DocumentSet) -> Iterator[Finding]:
+def invalid_rollouts(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a Rollout that names an unknown service, subset or cluster, and two Rollouts of one service."""
-    services = {service.service: service for service in fleet.services} if fleet.rollouts else {}
+    services = {service.service: service for service in resources.services} if resources.rollouts else {}
     oldest_by_service: dict[ServiceKey, Rollout] = {}
-    for rollout in fleet.rollouts:
+    for rollout in resources.rollouts:
         yield from check_rollout(
-            rollout, services.get(rollout.service), fleet.destination_rules, fleet.all_clusters
+            rollout, services.get(rollout.service), resources.destination_rules, resources.all_clusters
         )
         oldest = oldest_by_service.setdefault(rollout.service, rollout)
         if oldest is not rollout:
@@ -64,6 +64,6 @@ def check_rollout(
 
 
 def _finding(
-    rollout: Rollout, path: str, message: str, hint: str, severity: Severity = Severity.ERROR
+    rollout: Rollout, field_path: str, message: str, hint: str, severity: Severity = Severity.ERROR
 ) -> Finding:
-    return finding_on(severity, rollout, f"spec.{path}", message, hint)
+    return finding_on(severity, rollout, f"spec.{field_path}", message, hint)

@@ -81,10 +81,10 @@ def analyze(
     return sort_by_severity(replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(fleet))
 
 
-def hosts_claimed_twice(fleet: DocumentSet) -> Iterator[Finding]:
+def hosts_claimed_twice(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a host that several services claim. The oldest service gets it."""
     owners: dict[str, GlobalService] = {}
-    for service in fleet.services:
+    for service in resources.services:
         for index, host in enumerate(service.spec.hosts):
             owner = owners.setdefault(host, service)
             if owner is not service:
@@ -94,10 +94,10 @@ def hosts_claimed_twice(fleet: DocumentSet) -> Iterator[Finding]:
                 )
 
 
-def gateway_ports_claimed_twice(fleet: DocumentSet) -> Iterator[Finding]:
+def gateway_ports_claimed_twice(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a TCP gateway port that several services request. The oldest service gets it."""
-    owners = port_owners(fleet.services)
-    for service in fleet.services:
+    owners = port_owners(resources.services)
+    for service in resources.services:
         for index, port, owner in conflicting_ports(service, owners):
             message = f"gateway port {port} already belongs to {owner}, so this port is unreachable"
             yield finding_on(
@@ -105,9 +105,9 @@ def gateway_ports_claimed_twice(fleet: DocumentSet) -> Iterator[Finding]:
             )
 
 
-def server_names_shared(fleet: DocumentSet) -> Iterator[Finding]:
+def server_names_shared(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a TLS port that gets less traffic or none because SNI selects another port of the service."""
-    for service in fleet.services:
+    for service in resources.services:
         for index, port in enumerate(service.spec.ports):
             lost_listeners = listeners_without_sni(service, port) if port.protocol == "TLS" else frozenset()
             if "egress" in lost_listeners:
@@ -121,10 +121,10 @@ def server_names_shared(fleet: DocumentSet) -> Iterator[Finding]:
                 yield finding_on(Severity.INFO, service, f"spec.ports[{index}].protocol", message)
 
 
-def unknown_clusters(fleet: DocumentSet) -> Iterator[Finding]:
+def unknown_clusters(resources: DocumentSet) -> Iterator[Finding]:
     """Reports weights, orders and capacities that name an unknown or inactive cluster."""
-    clusters = fleet.all_clusters
-    for service in fleet.services:
+    clusters = resources.all_clusters
+    for service in resources.services:
         routing = service.spec.routing
         references = [(f"spec.routing.weights.{name}", name) for name in routing.weights]
         references += [(f"spec.routing.order[{index}]", name) for index, name in enumerate(routing.order)]
@@ -143,11 +143,11 @@ def unknown_clusters(fleet: DocumentSet) -> Iterator[Finding]:
                 yield finding_on(Severity.INFO, service, path, message)
 
 
-def weights_leave_out(fleet: DocumentSet) -> Iterator[Finding]:
+def weights_leave_out(resources: DocumentSet) -> Iterator[Finding]:
     """Reports clusters that have no weight under strategy weighted. They are used only as fallbacks."""
-    serving = {name for name, cluster in fleet.all_clusters.items() if cluster.spec.state == "active"}
-    with_agents = {name for name, cluster in fleet.clusters.items() if cluster.spec.state == "active"}
-    for service in fleet.services:
+    serving = {name for name, cluster in resources.all_clusters.items() if cluster.spec.state == "active"}
+    with_agents = {name for name, cluster in resources.clusters.items() if cluster.spec.state == "active"}
+    for service in resources.services:
         active = serving & {target.cluster for target in service.spec.targets or ()}
         active |= with_agents if service.spec.ports else set()
         routing = service.spec.routing
@@ -164,9 +164,9 @@ def weights_leave_out(fleet: DocumentSet) -> Iterator[Finding]:
             yield finding_on(Severity.INFO, service, "spec.routing.weights", message)
 
 
-def weights_unread(fleet: DocumentSet) -> Iterator[Finding]:
+def weights_unread(resources: DocumentSet) -> Iterator[Finding]:
     """Reports weights on a service whose strategy is not weighted."""
-    for service in fleet.services:
+    for service in resources.services:
         routing = service.spec.routing
         if routing.weights and routing.strategy != "weighted":
             message = f"strategy {routing.strategy} ignores weights"
@@ -174,10 +174,10 @@ def weights_unread(fleet: DocumentSet) -> Iterator[Finding]:
             yield finding_on(Severity.WARNING, service, "spec.routing.weights", message, hint)
 
 
-def groups_of_one(fleet: DocumentSet) -> Iterator[Finding]:
+def groups_of_one(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a group with only one service. It has no effect, because groups move services together."""
-    sizes = Counter((service.service.namespace, service.spec.group) for service in fleet.services)
-    for service in fleet.services:
+    sizes = Counter((service.service.namespace, service.spec.group) for service in resources.services)
+    for service in resources.services:
         if service.spec.group is not None and sizes[service.service.namespace, service.spec.group] == 1:
             message = (
                 f"no other service in namespace {service.service.namespace} is in group {service.spec.group}"
@@ -185,16 +185,16 @@ def groups_of_one(fleet: DocumentSet) -> Iterator[Finding]:
             yield finding_on(Severity.INFO, service, "spec.group", message)
 
 
-def trust_domains_shared(fleet: DocumentSet) -> Iterator[Finding]:
+def trust_domains_shared(resources: DocumentSet) -> Iterator[Finding]:
     """Reports clusters that share a trust domain. Only one cluster's agent may publish its bundle."""
-    for finding in find_shared_trust_domains(fleet.clusters.values()):
+    for finding in find_shared_trust_domains(resources.clusters.values()):
         yield finding_on(Severity.ERROR, *finding)
 
 
-def witness_names(fleet: DocumentSet) -> Iterator[Finding]:
+def witness_names(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a Witness that has no ready address or has a cluster's name, which the cluster's agent uses."""
-    for name, witness in fleet.witnesses.items():
-        if name in fleet.clusters:
+    for name, witness in resources.witnesses.items():
+        if name in resources.clusters:
             message = f"{name} is also a Cluster, whose agent uses this name as a witness"
             yield finding_on(Severity.ERROR, witness, "metadata.name", message, "rename the witness")
         if witness.spec.ready is None:
@@ -202,189 +202,203 @@ def witness_names(fleet: DocumentSet) -> Iterator[Finding]:
             yield finding_on(Severity.INFO, witness, "spec.ready", message)
 
 
-def client_maps_many(fleet: DocumentSet) -> Iterator[Finding]:
+def client_maps_many(resources: DocumentSet) -> Iterator[Finding]:
     """Reports extra ClientMaps. Only the first by name is used."""
-    ordered = sorted(fleet.client_maps, key=lambda document: document.metadata.name)
+    ordered = sorted(resources.client_maps, key=lambda document: document.metadata.name)
     for extra in ordered[1:]:
         message = f"isn't used: ClientMap {ordered[0].metadata.name} comes first by name"
         yield finding_on(Severity.ERROR, extra, "", message, "merge them into one")
 
 
-def destination_rules_unread(fleet: DocumentSet) -> Iterator[Finding]:
+def destination_rules_unread(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a DestinationRule that matches no service, or whose locality setting no service uses.
 
     Only services with strategy istioLocality and no settings of their own use that setting.
     """
     for rule, path, message, hint in find_unused_rules(
-        fleet.destination_rules, _with_external_services(fleet)
+        resources.destination_rules, _with_external_services(resources)
     ):
         yield finding_on(Severity.WARNING, rule, path, message, hint)
 
 
-def destination_rules_unfit(fleet: DocumentSet) -> Iterator[Finding]:
+def destination_rules_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports DestinationRule settings that gateways ignore or that weaken failover."""
     for rule, path, message, hint in check_traffic_policies(
-        fleet.destination_rules, fleet.proxied, has_workload_identity=bool(fleet.identities)
+        resources.destination_rules, resources.proxied, has_workload_identity=bool(resources.identities)
     ):
         yield finding_on(Severity.WARNING, rule, path, message, hint)
 
 
-def traffic_rules_unfit(fleet: DocumentSet) -> Iterator[Finding]:
+def traffic_rules_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports routes with unknown hosts or subsets, conflicting hosts, or matches that no request reaches."""
-    merged_routes = [merged.document for merged in merge_all_delegates(fleet.virtual_services)]
-    routes = [*merged_routes, *fleet.gateway_routes]
-    services = _with_external_services(fleet)
+    merged_routes = [merged.document for merged in merge_all_delegates(resources.virtual_services)]
+    routes = [*merged_routes, *resources.gateway_routes]
+    services = _with_external_services(resources)
     host_index = build_analysis_host_index(
-        services, fleet.destination_rules, fleet.gateways, routes, fleet.grants
+        services, resources.destination_rules, resources.gateways, routes, resources.grants
     )
     owners = assign_host_owners(merged_routes, host_index)
     services_by_key = {service.service: service for service in services}
-    routed_ports = connection_rules(fleet.virtual_services, host_index, services_by_key)
-    declared_routes = [*fleet.virtual_services, *fleet.gateway_routes]
+    routed_ports = connection_rules(resources.virtual_services, host_index, services_by_key)
+    declared_routes = [*resources.virtual_services, *resources.gateway_routes]
     for finding in (
-        *check_virtual_services(fleet.virtual_services, host_index, owners),
-        *check_connection_routes(fleet.virtual_services, host_index, services_by_key),
-        *check_tcp_and_tls_routes(fleet.connection_routes, host_index, services_by_key, routed_ports),
-        *check_jwt_claim_matches(merged_routes, host_index, services_by_key, fleet.request_authentications),
-        *check_route_matches(fleet.virtual_services, host_index),
-        *check_http_routes(fleet.gateway_routes, host_index, owners),
+        *check_virtual_services(resources.virtual_services, host_index, owners),
+        *check_connection_routes(resources.virtual_services, host_index, services_by_key),
+        *check_tcp_and_tls_routes(resources.connection_routes, host_index, services_by_key, routed_ports),
+        *check_jwt_claim_matches(
+            merged_routes, host_index, services_by_key, resources.request_authentications
+        ),
+        *check_route_matches(resources.virtual_services, host_index),
+        *check_http_routes(resources.gateway_routes, host_index, owners),
         *check_policy_bypasses(
             declared_routes,
             host_index,
             services_by_key,
-            fleet.policies,
-            fleet.request_authentications,
-            fleet.trust,
-            fleet.peer_authentications,
-            fleet.plugins,
+            resources.policies,
+            resources.request_authentications,
+            resources.trust,
+            resources.peer_authentications,
+            resources.plugins,
         ),
     ):
         yield finding if isinstance(finding, Finding) else finding_on(*finding)
 
 
-def service_entries_unfit(fleet: DocumentSet) -> Iterator[Finding]:
+def service_entries_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a ServiceEntry host or port that already belongs to a service or another entry."""
-    yield from starmap(finding_on, check_service_entries(fleet.service_entries, fleet.proxied))
+    yield from starmap(finding_on, check_service_entries(resources.service_entries, resources.proxied))
 
 
-def _with_external_services(fleet: DocumentSet) -> list[GlobalService]:
+def _with_external_services(resources: DocumentSet) -> list[GlobalService]:
     """Return all services, including those that ServiceEntries define."""
     return [
-        *fleet.proxied,
-        *translate_service_entries(fleet.service_entries, fleet.proxied, fleet.destination_rules).values(),
+        *resources.proxied,
+        *translate_service_entries(
+            resources.service_entries, resources.proxied, resources.destination_rules
+        ).values(),
     ]
 
 
-def security_unfit(fleet: DocumentSet) -> Iterator[Finding]:
+def security_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports security policies that match no service, can't work at a gateway, or deny all traffic."""
-    clusters = fleet.clusters.values()
-    aliases = dict(fleet.trust.aliases if fleet.trust else ())
+    clusters = resources.clusters.values()
+    aliases = dict(resources.trust.trust_domains_by_alias if resources.trust else ())
     for finding in (
         *check_security_policies(
-            fleet.proxied, fleet.policies, fleet.request_authentications, clusters, fleet.federations, aliases
+            resources.proxied,
+            resources.policies,
+            resources.request_authentications,
+            clusters,
+            resources.federations,
+            aliases,
         ),
-        *check_workload_identity(fleet),
-        *check_sidecar_ingress(fleet.proxied, fleet.sidecars, has_identity=bool(fleet.identities)),
-        *check_wildcard_denies(fleet.policies),
-        *check_peer_authentications(fleet.proxied, fleet.peer_authentications, fleet.policies),
+        *check_workload_identity(resources),
+        *check_sidecar_ingress(
+            resources.proxied, resources.sidecars, has_workload_identity=bool(resources.identities)
+        ),
+        *check_wildcard_denies(resources.policies),
+        *check_peer_authentications(resources.proxied, resources.peer_authentications, resources.policies),
         *check_strict_mtls_conflicts(
-            fleet.proxied,
-            fleet.peer_authentications,
-            fleet.destination_rules,
+            resources.proxied,
+            resources.peer_authentications,
+            resources.destination_rules,
             has_workload_identity=bool(aliases),
         ),
-        *check_connection_policies(fleet.proxied, fleet.policies, fleet.request_authentications),
+        *check_connection_policies(resources.proxied, resources.policies, resources.request_authentications),
     ):
         yield finding_on(Severity.WARNING, *finding)
 
 
-def slashes_unmerged(fleet: DocumentSet) -> Iterator[Finding]:
+def slashes_unmerged(resources: DocumentSet) -> Iterator[Finding]:
     """Reports path restrictions that doubled or escaped slashes bypass unless an EnvoyFilter handles them."""
-    for finding in check_path_bypasses(fleet.policies, fleet.envoy_filters):
+    for finding in check_path_bypasses(resources.policies, resources.envoy_filters):
         yield finding_on(Severity.INFO, *finding)
 
 
-def quotas_retired(fleet: DocumentSet) -> Iterator[Finding]:
+def quotas_retired(resources: DocumentSet) -> Iterator[Finding]:
     """Reports deprecated Mixer quota resources, their replacements, and the parts that have no effect."""
-    for finding in check_mixer_quotas(fleet.proxied, fleet.mixer):
+    for finding in check_mixer_quotas(resources.proxied, resources.mixer):
         yield finding_on(Severity.WARNING, *finding)
 
 
-def telemetry_unfit(fleet: DocumentSet) -> Iterator[Finding]:
+def telemetry_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports Telemetry that matches no service or names a provider that gateways can't send to."""
-    for finding in check_telemetry(fleet.proxied, fleet.telemetries, fleet.telemetry_providers):
+    for finding in check_telemetry(resources.proxied, resources.telemetries, resources.telemetry_providers):
         yield finding_on(Severity.WARNING, *finding)
 
 
-def routing_unfit(fleet: DocumentSet) -> Iterator[Finding]:
+def routing_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports routing policies with unknown names or no eligible cluster, unmet minima and idle limits."""
-    regions = known_regions(fleet.clusters.values(), fleet.client_maps)
+    regions = known_regions(resources.clusters.values(), resources.client_maps)
     for finding in (
-        *check_routing_policies(fleet.services, fleet.all_clusters, regions),
-        *check_minimum_clusters(fleet.services, fleet.all_clusters),
-        *check_unused_limits(fleet.services, fleet.clusters),
+        *check_routing_policies(resources.services, resources.all_clusters, regions),
+        *check_minimum_clusters(resources.services, resources.all_clusters),
+        *check_unused_limits(resources.services, resources.clusters),
     ):
         yield finding_on(Severity.WARNING, *finding)
 
 
-def region_tables(fleet: DocumentSet) -> Iterator[Finding]:
+def region_tables(resources: DocumentSet) -> Iterator[Finding]:
     """Reports extra RegionTables (only the first by name is used) and pairs that name an unknown region."""
     for finding in check_region_tables(
-        fleet.region_tables, known_regions(fleet.clusters.values(), fleet.client_maps)
+        resources.region_tables, known_regions(resources.clusters.values(), resources.client_maps)
     ):
         yield finding_on(Severity.WARNING, *finding)
 
 
-def federations(fleet: DocumentSet) -> Iterator[Finding]:
+def federations(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a Federation with a local or duplicate trust domain, or with an unknown service or cluster."""
-    for finding in check_federations(fleet.federations, fleet.clusters, fleet.proxied):
+    for finding in check_federations(resources.federations, resources.clusters, resources.proxied):
         yield finding_on(*finding)
 
 
-def publications_rival(fleet: DocumentSet) -> Iterator[Finding]:
+def publications_rival(resources: DocumentSet) -> Iterator[Finding]:
     """Reports DnsPublications with the same server, zone and owner. They would delete each other's names."""
-    by_name = {document.metadata.name: document for document in fleet.publications}
-    for name, older in conflicting_publications(fleet.publications).items():
+    by_name = {document.metadata.name: document for document in resources.publications}
+    for name, older in conflicting_publications(resources.publications).items():
         message = f"the older DnsPublication {older} already uses this server, zone and owner"
         yield finding_on(Severity.ERROR, by_name[name], "spec.owner", message, "use a different owner")
 
 
-def hosts_without_zone(fleet: DocumentSet) -> Iterator[Finding]:
+def hosts_without_zone(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a host that is in no DNS zone, or whose zone doesn't allow the service's namespace."""
-    yield from starmap(finding_on, check_host_zones(fleet.services, fleet.zones, fleet.publications))
-
-
-def zones_twice(fleet: DocumentSet) -> Iterator[Finding]:
-    """Reports DnsZones that have the same origin."""
-    yield from starmap(finding_on, check_duplicate_origins(fleet.zones))
-
-
-def records_under_steered_names(fleet: DocumentSet) -> Iterator[Finding]:
-    """Reports static records that conflict with a service's host, or that hide a name from its wildcard."""
-    yield from starmap(finding_on, check_records_at_service_hosts(fleet.services, fleet.zones))
-    yield from starmap(finding_on, check_hidden_wildcards(fleet.services, fleet.zones))
-
-
-def partial_address_family(fleet: DocumentSet) -> Iterator[Finding]:
-    """Reports targets of which only some clusters have IPv6, or only some have IPv4."""
-    yield from starmap(finding_on, check_address_families(fleet.services))
-
-
-def records_unfit(fleet: DocumentSet) -> Iterator[Finding]:
-    """Reports records that are invalid or outside their zone."""
-    yield from starmap(finding_on, check_zone_records(fleet.zones))
-
-
-def publications_unfit(fleet: DocumentSet) -> Iterator[Finding]:
-    """Reports a DnsPublication that names an unknown cluster or client locality."""
     yield from starmap(
-        finding_on, check_publication_names(fleet.publications, fleet.all_clusters, fleet.client_maps)
+        finding_on, check_host_zones(resources.services, resources.zones, resources.publications)
     )
 
 
-def fallback_addresses(fleet: DocumentSet) -> Iterator[Finding]:
+def zones_twice(resources: DocumentSet) -> Iterator[Finding]:
+    """Reports DnsZones that have the same origin."""
+    yield from starmap(finding_on, check_duplicate_origins(resources.zones))
+
+
+def records_under_steered_names(resources: DocumentSet) -> Iterator[Finding]:
+    """Reports static records that conflict with a service's host, or that hide a name from its wildcard."""
+    yield from starmap(finding_on, check_records_at_service_hosts(resources.services, resources.zones))
+    yield from starmap(finding_on, check_hidden_wildcards(resources.services, resources.zones))
+
+
+def partial_address_family(resources: DocumentSet) -> Iterator[Finding]:
+    """Reports targets of which only some clusters have IPv6, or only some have IPv4."""
+    yield from starmap(finding_on, check_address_families(resources.services))
+
+
+def records_unfit(resources: DocumentSet) -> Iterator[Finding]:
+    """Reports records that are invalid or outside their zone."""
+    yield from starmap(finding_on, check_zone_records(resources.zones))
+
+
+def publications_unfit(resources: DocumentSet) -> Iterator[Finding]:
+    """Reports a DnsPublication that names an unknown cluster or client locality."""
+    yield from starmap(
+        finding_on,
+        check_publication_names(resources.publications, resources.all_clusters, resources.client_maps),
+    )
+
+
+def fallback_addresses(resources: DocumentSet) -> Iterator[Finding]:
     """Reports an allDown fallback address that is not an IP address. DNS can only return IP addresses."""
-    for service in fleet.services:
+    for service in resources.services:
         fallback = service.spec.routing.all_down
         if not isinstance(fallback, AllDownFallback):
             continue
@@ -394,9 +408,9 @@ def fallback_addresses(fleet: DocumentSet) -> Iterator[Finding]:
                 yield finding_on(Severity.ERROR, service, path, f"{address!r} is not an IP address")
 
 
-def ttls(fleet: DocumentSet) -> Iterator[Finding]:
+def ttls(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a TTL of 0, which turns off caching, and a long TTL, which delays DNS failover."""
-    for service in fleet.services:
+    for service in resources.services:
         ttl = service.spec.dns.ttl
         if ttl.min < 1:
             message = (
@@ -408,15 +422,17 @@ def ttls(fleet: DocumentSet) -> Iterator[Finding]:
             yield finding_on(Severity.WARNING, service, "spec.dns.ttl.max", message, "60s is typical")
 
 
-def sites_too_few(fleet: DocumentSet) -> Iterator[Finding]:
+def sites_too_few(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a site without automatic failover. The quorum needs witnesses at two other sites."""
-    active = [cluster for cluster in fleet.clusters_with_agents if cluster.spec.state == "active"]
+    active = [cluster for cluster in resources.clusters_with_agents if cluster.spec.state == "active"]
     if not active:
-        if fleet.services and not fleet.target_clusters:
+        if resources.services and not resources.target_clusters:
             message = "no Cluster is active, so no service gets traffic"
             yield finding_on(Severity.WARNING, None, "", message, "set spec.state: active")
         return
-    sites = {cluster.site for cluster in active} | {witness.spec.site for witness in fleet.witnesses.values()}
+    sites = {cluster.site for cluster in active} | {
+        witness.spec.site for witness in resources.witnesses.values()
+    }
     for cluster in active:
         other_sites = sites - {cluster.site}
         if len(other_sites) < 2:
@@ -425,19 +441,21 @@ def sites_too_few(fleet: DocumentSet) -> Iterator[Finding]:
                 f"other sites and has {len(other_sites)}"
             )
             hint = "add a Witness at another site"
-            if fleet.zones and any(service.spec.without_quorum != "hold" for service in fleet.services):
+            if resources.zones and any(
+                service.spec.without_quorum != "hold" for service in resources.services
+            ):
                 hint += "; until then only DNS answers move, for services with withoutQuorum: localChecks"
             yield finding_on(Severity.WARNING, cluster, "", message, hint)
 
 
-def regions_too_few(fleet: DocumentSet) -> Iterator[Finding]:
+def regions_too_few(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a region without automatic failover. The quorum needs witnesses in two other regions."""
     regions = Counter(
         cluster.spec.locality.region
-        for cluster in fleet.clusters_with_agents
+        for cluster in resources.clusters_with_agents
         if cluster.spec.state == "active"
     )
-    witnessed = regions.keys() | {witness.spec.region for witness in fleet.witnesses.values()}
+    witnessed = regions.keys() | {witness.spec.region for witness in resources.witnesses.values()}
     for region, count in sorted(regions.items()):
         other_regions = len(witnessed - {region})
         if other_regions < 2:
@@ -446,10 +464,10 @@ def regions_too_few(fleet: DocumentSet) -> Iterator[Finding]:
             yield finding_on(Severity.INFO, None, "", message, hint)
 
 
-def client_localities(fleet: DocumentSet) -> Iterator[Finding]:
+def client_localities(resources: DocumentSet) -> Iterator[Finding]:
     """Reports services that use strategy nearest without a ClientMap to locate their clients."""
-    if not fleet.client_maps and any(
-        service.spec.routing.strategy == "nearest" for service in fleet.services
+    if not resources.client_maps and any(
+        service.spec.routing.strategy == "nearest" for service in resources.services
     ):
         message = "there is no ClientMap, so `nearest` can't locate clients"
         yield finding_on(Severity.INFO, None, "", message, "add a ClientMap")

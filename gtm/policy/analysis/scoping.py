@@ -9,7 +9,7 @@ from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
 from gtm.policy.finding import Finding, Severity
 from gtm.policy.index.visibility import (
     ClusterScope,
-    Declaration,
+    HostDeclaration,
     cluster_scope,
     entry_declarations,
     read_egress_hosts,
@@ -23,21 +23,21 @@ _LIST_CALLERS = "list each cluster's callers in imports.callerNamespaces of its 
 _MAX_EXAMPLES = 3
 
 
-def scoping(fleet: DocumentSet) -> Iterator[Finding]:
+def scoping(resources: DocumentSet) -> Iterator[Finding]:
     """Reports the services that a cluster cannot call, and Sidecars and `exportTo` that have no effect."""
-    egress = read_egress_hosts(fleet.sidecars)
-    scopes = [cluster_scope(cluster, egress) for cluster in fleet.clusters.values()]
-    yield from _without_effect(
-        fleet, knows_callers=any(scope.caller_namespaces is not None for scope in scopes)
+    egress = read_egress_hosts(resources.sidecars)
+    scopes = [cluster_scope(cluster, egress) for cluster in resources.clusters.values()]
+    yield from _check_ineffective_scoping(
+        resources, knows_callers=any(scope.caller_namespaces is not None for scope in scopes)
     )
     if not (restricted := [scope for scope in scopes if scope.is_restricted]):
         return
-    yield from _sidecars_without_egress(fleet, restricted)
-    declared = {str(service.service): [service_declaration(service)] for service in fleet.proxied}
-    declared |= entry_declarations(fleet.service_entries)
+    yield from _sidecars_without_egress(resources, restricted)
+    declared = {str(service.service): [service_declaration(service)] for service in resources.proxied}
+    declared |= entry_declarations(resources.service_entries)
     namespaces = {declaration.namespace for declarations in declared.values() for declaration in declarations}
     for scope in restricted:
-        cluster = fleet.clusters[scope.name]
+        cluster = resources.clusters[scope.cluster_name]
         if unknown := sorted((scope.imported_namespaces or frozenset()) - namespaces):
             message = f"no GlobalService or ServiceEntry is in {_format_examples(unknown)}"
             yield _finding(
@@ -49,7 +49,7 @@ def scoping(fleet: DocumentSet) -> Iterator[Finding]:
 
 
 def _hidden_services(
-    scope: ClusterScope, declarations_by_service: dict[str, list[Declaration]]
+    scope: ClusterScope, declarations_by_service: dict[str, list[HostDeclaration]]
 ) -> dict[str, list[str]]:
     """Group the hidden services by reason. All namespaces that are not imported count as one reason."""
     by_reason: dict[str, list[str]] = {}
@@ -63,9 +63,14 @@ def _hidden_services(
     return by_reason
 
 
-def _without_effect(fleet: DocumentSet, *, knows_callers: bool) -> Iterator[Finding]:
+def _check_ineffective_scoping(resources: DocumentSet, *, knows_callers: bool) -> Iterator[Finding]:
     documents: list[GlobalService | ServiceEntry | VirtualService | DestinationRule]
-    documents = [*fleet.services, *fleet.service_entries, *fleet.virtual_services, *fleet.destination_rules]
+    documents = [
+        *resources.services,
+        *resources.service_entries,
+        *resources.virtual_services,
+        *resources.destination_rules,
+    ]
     for document in documents:
         exported_to = exported_namespaces(document.spec.export_to, document.metadata.namespace or "")
         if exported_to is None:
@@ -78,8 +83,8 @@ def _without_effect(fleet: DocumentSet, *, knows_callers: bool) -> Iterator[Find
             )
         elif exported_to and not knows_callers:
             yield _finding(Severity.WARNING, document, "spec.exportTo", _SHARED, _LIST_CALLERS)
-    defaults = {sidecar.metadata.namespace for sidecar in fleet.sidecars if not sidecar.spec.labels}
-    for sidecar in fleet.sidecars:
+    defaults = {sidecar.metadata.namespace for sidecar in resources.sidecars if not sidecar.spec.labels}
+    for sidecar in resources.sidecars:
         if not sidecar.spec.egress or ROOT_NAMESPACE in defaults:
             continue
         if not knows_callers:
@@ -90,10 +95,12 @@ def _without_effect(fleet: DocumentSet, *, knows_callers: bool) -> Iterator[Find
             yield _finding(Severity.WARNING, sidecar, "spec.egress", message, hint)
 
 
-def _sidecars_without_egress(fleet: DocumentSet, scopes: Sequence[ClusterScope]) -> Iterator[Finding]:
+def _sidecars_without_egress(resources: DocumentSet, scopes: Sequence[ClusterScope]) -> Iterator[Finding]:
     """Report each workload's Sidecar that cancels a default Sidecar's hosts by listing none of its own."""
-    defaults = {sidecar.metadata.namespace: sidecar for sidecar in fleet.sidecars if not sidecar.spec.labels}
-    for sidecar in fleet.sidecars:
+    defaults = {
+        sidecar.metadata.namespace: sidecar for sidecar in resources.sidecars if not sidecar.spec.labels
+    }
+    for sidecar in resources.sidecars:
         namespace = sidecar.metadata.namespace
         default = defaults.get(namespace) or defaults.get(ROOT_NAMESPACE)
         if sidecar.spec.egress or not sidecar.spec.labels or default is None or not default.spec.egress:
@@ -108,5 +115,5 @@ def _format_examples(names: Sequence[str]) -> str:
     return ", ".join(names[:_MAX_EXAMPLES]) + (f" and {more} more" if more > 0 else "")
 
 
-def _finding(severity: Severity, document: Document, path: str, message: str, hint: str) -> Finding:
-    return Finding(severity=severity, document=str(document.key), path=path, message=message, hint=hint)
+def _finding(severity: Severity, document: Document, field_path: str, message: str, hint: str) -> Finding:
+    return Finding(severity=severity, document=str(document.key), path=field_path, message=message, hint=hint)

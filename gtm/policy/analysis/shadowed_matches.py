@@ -23,7 +23,7 @@ Conditions = frozenset[tuple[str, FieldMatch]]
 
 
 @dataclass(slots=True)
-class _Paths:
+class _SeenPaths:
     """The paths seen under one set of conditions, each with the location of its first use."""
 
     location_by_exact_path: dict[str, str] = field(default_factory=dict)
@@ -31,20 +31,20 @@ class _Paths:
     prefix_lengths: set[int] = field(default_factory=set)
     location_by_other_match: dict[tuple[str, str], str] = field(default_factory=dict)
 
-    def add(self, path: TextMatch, location: str) -> None:
+    def add(self, path: TextMatch, manifest_location: str) -> None:
         kind, value = _under_approximate(path)
         if kind == "segments":
             value = value.rstrip("/")
-            self.location_by_other_match.setdefault((kind, value), location)
-            self.location_by_exact_path.setdefault(value, location)
+            self.location_by_other_match.setdefault((kind, value), manifest_location)
+            self.location_by_exact_path.setdefault(value, manifest_location)
             kind, value = "prefix", f"{value}/"
         if kind == "prefix":
-            self.location_by_prefix.setdefault(value, location)
+            self.location_by_prefix.setdefault(value, manifest_location)
             self.prefix_lengths.add(len(value))
         else:
-            self.location_by_other_match.setdefault((kind, value), location)
+            self.location_by_other_match.setdefault((kind, value), manifest_location)
             if kind == "exact":
-                self.location_by_exact_path.setdefault(value, location)
+                self.location_by_exact_path.setdefault(value, manifest_location)
 
     def covers(self, path: TextMatch) -> str:
         """Return the location of a path that covers `path`, or '' if there is none."""
@@ -65,16 +65,16 @@ class MatchIndex:
     """An index of the matches added so far."""
 
     def __init__(self) -> None:
-        self._paths: dict[tuple[Conditions, bool], _Paths] = {}
+        self._paths: dict[tuple[Conditions, bool], _SeenPaths] = {}
         self._inexact_sets: dict[frozenset[tuple[str, str]], dict[Conditions, None]] = {}
 
-    def add(self, match: Match, location: str) -> None:
-        """Add a match. `location` is its location in the manifest."""
+    def add(self, match: Match, manifest_location: str) -> None:
+        """Add a match. `manifest_location` is its location in the manifest."""
         conditions = _conditions(match)
         ignore_case = _ignores_case(match)
-        paths = self._paths.setdefault((conditions, ignore_case), _Paths())
-        paths.add(_folded(match, ignore_case=ignore_case), location)
-        if any(condition.text.kind != "exact" for _, condition in conditions):
+        paths = self._paths.setdefault((conditions, ignore_case), _SeenPaths())
+        paths.add(_case_folded(match, ignore_case=ignore_case), manifest_location)
+        if any(condition.value_match.kind != "exact" for _, condition in conditions):
             similar = self._inexact_sets.setdefault(_names(conditions), {})
             if len(similar) < _MAX_COMPARED_SETS:
                 similar[conditions] = None
@@ -87,7 +87,7 @@ class MatchIndex:
                 paths = self._paths.get((conditions, ignore_case))
                 if paths is None or (_ignores_case(match) and not ignore_case):
                     continue
-                location = paths.covers(_folded(match, ignore_case=ignore_case))
+                location = paths.covers(_case_folded(match, ignore_case=ignore_case))
                 if location:
                     return location
         return ""
@@ -105,17 +105,25 @@ class MatchIndex:
 
 def _conditions(match: Match) -> Conditions:
     """Return a match's conditions other than the path. An excluded listener is also a condition."""
+    applies_by_listener = {"egress": match.on_egress_listener, "public": match.on_public_listener}
     excluded_listeners = [
-        FieldMatch(name, TextMatch("present")) for name in ("egress", "public") if not getattr(match, name)
+        FieldMatch(name, TextMatch("present")) for name, applies in applies_by_listener.items() if not applies
     ]
     return frozenset(
         [
             *(("header", header) for header in match.headers),
             *(("query", query) for query in match.query_params),
-            *(("claim", FieldMatch(str(claim.path), claim.text, claim.invert)) for claim in match.claims),
+            *(
+                ("claim", FieldMatch(str(claim.claim_path), claim.value_match, claim.invert))
+                for claim in match.claims
+            ),
             *(("not at", listener) for listener in excluded_listeners),
             *([("grpc", FieldMatch("grpc", TextMatch("present")))] if match.grpc_only else []),
-            *([("ports", FieldMatch(str(sorted(match.ports)), TextMatch("present")))] if match.ports else []),
+            *(
+                [("ports", FieldMatch(str(sorted(match.caller_ports)), TextMatch("present")))]
+                if match.caller_ports
+                else []
+            ),
         ]
     )
 
@@ -138,10 +146,10 @@ def _implies(premise: tuple[str, FieldMatch], conclusion: tuple[str, FieldMatch]
     wide_kind, wide = conclusion
     if (kind, narrow.name) != (wide_kind, wide.name) or narrow.invert or wide.invert:
         return False
-    if wide.text.kind == "present":
+    if wide.value_match.kind == "present":
         return True
-    narrow_match, narrow_value = _over_approximate(narrow.text)
-    wide_match, wide_value = _under_approximate(wide.text)
+    narrow_match, narrow_value = _over_approximate(narrow.value_match)
+    wide_match, wide_value = _under_approximate(wide.value_match)
     if wide_match == "prefix":
         return narrow_value.startswith(wide_value)
     return narrow_match == wide_match == "exact" and narrow_value == wide_value
@@ -152,7 +160,7 @@ def _ignores_case(match: Match) -> bool:
     return match.ignore_case and match.path is not None and match.path.kind != "regex"
 
 
-def _folded(match: Match, *, ignore_case: bool) -> TextMatch:
+def _case_folded(match: Match, *, ignore_case: bool) -> TextMatch:
     path = match.path or TextMatch("prefix", "")
     if ignore_case and path.kind != "regex":
         return TextMatch(path.kind, path.value.lower())
@@ -160,30 +168,30 @@ def _folded(match: Match, *, ignore_case: bool) -> TextMatch:
 
 
 @lru_cache(maxsize=1 << 14)
-def _under_approximate(text: TextMatch) -> tuple[str, str]:
-    """Return a simple match that accepts a subset of what `text` accepts, or else the regex itself."""
-    if text.kind == "regex":
-        body = text.value.removeprefix("^").removesuffix("$")
+def _under_approximate(text_match: TextMatch) -> tuple[str, str]:
+    """Return a simple match that accepts a subset of what `text_match` accepts, or else the regex itself."""
+    if text_match.kind == "regex":
+        body = text_match.value.removeprefix("^").removesuffix("$")
         if body.endswith(".*") and not body.endswith("\\.*"):
             literal = _regex_literal(body[:-2])
-            return ("prefix", literal) if literal is not None else ("regex", text.value)
+            return ("prefix", literal) if literal is not None else ("regex", text_match.value)
         literal = _regex_literal(body)
-        return ("exact", literal) if literal is not None else ("regex", text.value)
-    return text.kind, text.value
+        return ("exact", literal) if literal is not None else ("regex", text_match.value)
+    return text_match.kind, text_match.value
 
 
 @lru_cache(maxsize=1 << 14)
-def _over_approximate(text: TextMatch) -> tuple[str, str]:
-    """Return a simple match that accepts all that `text` accepts, such as a regex's literal prefix."""
-    if text.kind != "regex":
-        return text.kind if text.kind == "exact" else "prefix", text.value
-    kind, value = _under_approximate(text)
+def _over_approximate(text_match: TextMatch) -> tuple[str, str]:
+    """Return a simple match that accepts all that `text_match` accepts, such as a regex's literal prefix."""
+    if text_match.kind != "regex":
+        return text_match.kind if text_match.kind == "exact" else "prefix", text_match.value
+    kind, value = _under_approximate(text_match)
     if kind != "regex":
         return kind, value
-    if "|" in text.value:
+    if "|" in text_match.value:
         return "prefix", ""
     letters: list[str] = []
-    for letter in text.value.removeprefix("^"):
+    for letter in text_match.value.removeprefix("^"):
         if letter in _REGEX_METACHARACTERS:
             # A quantifier applies to the preceding character.
             return "prefix", "".join(letters[:-1] if letter in "?*{" else letters)

@@ -4,7 +4,7 @@
 import re
 from collections.abc import Iterator
 
-from gtm.health.target_checks import undetected_loss
+from gtm.health.target_checks import undetected_loss_reason
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.document_set import DocumentSet
 
@@ -12,11 +12,11 @@ _NEARLY_IPV4 = re.compile(r"\d{1,3}([.-]\d{1,3}){2}([.-]\w{1,4}|[a-z_-]\w{0,4})"
 """A host name that is probably a mistyped address, such as 192.0.2.1o or 192.0.2-1."""
 
 
-def targets_unwatched(fleet: DocumentSet) -> Iterator[Finding]:
+def targets_unwatched(resources: DocumentSet) -> Iterator[Finding]:
     """Reports targets whose loss would not be detected, that lack a host or location, or look mistyped."""
-    sites = {cluster.site for cluster in fleet.clusters_with_agents if cluster.spec.state == "active"}
-    sites |= {witness.spec.site for witness in fleet.witnesses.values()}
-    for service in fleet.services:
+    sites = {cluster.site for cluster in resources.clusters_with_agents if cluster.spec.state == "active"}
+    sites |= {witness.spec.site for witness in resources.witnesses.values()}
+    for service in resources.services:
         spec = service.spec
         if not spec.targets:
             continue
@@ -34,9 +34,9 @@ def targets_unwatched(fleet: DocumentSet) -> Iterator[Finding]:
             yield finding_on(Severity.WARNING, service, "spec.healthCheck", message, "add a health check")
         checked_clusters = clusters if spec.health_check is not None else []
         for name in checked_clusters:
-            site = fleet.clusters[name].site if name in fleet.clusters else name
+            site = resources.clusters[name].site if name in resources.clusters else name
             # Without any Witness, the resources are for `gtm up`, which is its own witness.
-            reason = undetected_loss(spec, name, len(sites - {site}), len(sites) or 1)
+            reason = undetected_loss_reason(spec, name, len(sites - {site}), len(sites) or 1)
             if reason is not None:
                 is_intentional = any(not target.check for target in spec.targets if target.cluster == name)
                 message = f"the loss of {name} would not be detected: {reason}"
@@ -47,8 +47,8 @@ def targets_unwatched(fleet: DocumentSet) -> Iterator[Finding]:
                 )
                 severity = Severity.INFO if is_intentional else Severity.WARNING
                 yield finding_on(severity, service, "spec.targets", message, hint)
-        unlocated = [name for name in clusters if name not in fleet.clusters]
-        if spec.routing.strategy == "nearest" and fleet.client_maps and unlocated and len(clusters) > 1:
+        unlocated = [name for name in clusters if name not in resources.clusters]
+        if spec.routing.strategy == "nearest" and resources.client_maps and unlocated and len(clusters) > 1:
             message = f"`nearest` cannot locate {', '.join(unlocated)}"
             yield finding_on(
                 Severity.WARNING, service, "spec.targets", message, "add a Cluster resource with a locality"

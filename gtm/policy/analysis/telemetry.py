@@ -31,7 +31,10 @@ def check_telemetry(
     providers = read_providers(provider_documents)
     metric_settings = [metrics for document in documents for metrics in document.spec.metrics]
     metric_providers = {ref.name for metrics in metric_settings for ref in metrics.providers}
-    uses_istio = providers.istio_metrics_provider_names & {*metric_providers, *providers.default_metrics}
+    uses_istio = providers.istio_metrics_provider_names & {
+        *metric_providers,
+        *providers.default_metrics_providers,
+    }
     labels = (*LABELS, *ISTIO_LABELS) if uses_istio else LABELS
     yield from _check_duplicate_providers(provider_documents)
     yield from _check_overridden(documents, services)
@@ -83,8 +86,8 @@ def _check_providers(document: Telemetry, providers: Providers) -> Iterator[Tele
         *(("metrics", index, entry.providers) for index, entry in enumerate(spec.metrics)),
     ]
     accepted = {
-        "accessLogging": (providers.logs.keys(), "doesn't accept access logs"),
-        "tracing": (providers.tracers.keys(), "doesn't accept spans"),
+        "accessLogging": (providers.log_by_provider.keys(), "doesn't accept access logs"),
+        "tracing": (providers.tracer_by_provider.keys(), "doesn't accept spans"),
         "metrics": (
             providers.metrics_provider_names | providers.istio_metrics_provider_names,
             "doesn't accept metrics",
@@ -128,7 +131,11 @@ def _check_tracing(documents: Sequence[Telemetry], providers: Providers) -> Iter
             message = "no provider accepts spans, so nothing is traced"
             yield document, path, message, ("name a provider, or set a tracing default in TelemetryProviders")
         for ref in tracing.providers:
-            if tracer is not None and ref.name in providers.tracers and ref.name != tracer.provider:
+            if (
+                tracer is not None
+                and ref.name in providers.tracer_by_provider
+                and ref.name != tracer.provider
+            ):
                 message = f"a gateway sends spans to only one provider, which is {tracer.provider}"
                 yield document, f"{path}.providers", message, "configure that collector to forward them"
         if tracing.use_request_id_for_trace_sampling is not None and scope_level(document):

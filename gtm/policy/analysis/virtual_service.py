@@ -124,10 +124,10 @@ def _check_hosts(
         matched = host_index.match_hosts(document, host)
         if not matched:
             message = f"{host} names no GlobalService, so it is ignored"
-            yield Severity.WARNING, document, path, message, _hint(host, host_index)
-        elif host in host_index.unowned_hosts and host != ANY_HOST:
+            yield Severity.WARNING, document, path, message, _unknown_host_hint(host, host_index)
+        elif host in host_index.backend_by_unowned_host and host != ANY_HOST:
             message = f"{host} belongs to no GlobalService: gateways serve it, but DNS doesn't answer for it"
-            hint = f"add it to the hosts of {host_index.unowned_hosts[host]}"
+            hint = f"add it to the hosts of {host_index.backend_by_unowned_host[host]}"
             yield Severity.INFO, document, path, message, hint if "*" not in host else ""
         elif "*" not in host and document.spec.http:
             owners_by_name = {
@@ -143,7 +143,7 @@ def _check_hosts(
                 yield severity, document, path, message, hint
 
 
-def _hint(host: str, host_index: HostIndex) -> str:
+def _unknown_host_hint(host: str, host_index: HostIndex) -> str:
     if "*" in host:
         return ""
     if host_index.service_by_host:
@@ -176,28 +176,28 @@ def _check_route(
 
 
 def check_weights(
-    document: VirtualService, weights: Sequence[int], path: str
+    document: VirtualService, weights: Sequence[int], field_path: str
 ) -> Iterator[VirtualServiceFinding]:
-    """Report the route at `path` if its weights don't sum to 100."""
+    """Report the route at `field_path` if its weights don't sum to 100."""
     if len(weights) > 1 and sum(weights) != 100:
         message = f"weights sum to {sum(weights)}, so they are treated as proportions"
-        yield Severity.WARNING, document, f"{path}.route", message, "make them sum to 100"
+        yield Severity.WARNING, document, f"{field_path}.route", message, "make them sum to 100"
 
 
 def _check_fault_percentages(
-    document: VirtualService, fault: FaultPart, path: str
+    document: VirtualService, fault: FaultPart, field_path: str
 ) -> Iterator[VirtualServiceFinding]:
     """Report injected faults that affect no requests because they have no percentage."""
     if fault.delay is not None and fault.delay.percentage is None and fault.delay.percent is None:
-        yield Severity.WARNING, document, f"{path}.delay", _NO_PERCENTAGE, "percentage: {value: 100}"
+        yield Severity.WARNING, document, f"{field_path}.delay", _NO_PERCENTAGE, "percentage: {value: 100}"
     if fault.abort is not None and fault.abort.percentage is None:
-        yield Severity.WARNING, document, f"{path}.abort", _NO_PERCENTAGE, "percentage: {value: 100}"
+        yield Severity.WARNING, document, f"{field_path}.abort", _NO_PERCENTAGE, "percentage: {value: 100}"
 
 
 def _check_destination(
     document: VirtualService,
     destination: DestinationPart,
-    path: str,
+    field_path: str,
     host_index: HostIndex,
     *,
     is_mirror: bool = False,
@@ -206,28 +206,30 @@ def _check_destination(
     key = host_index.find(destination.host, document.metadata.namespace or "")
     if key is None:
         message = f"{destination.host} names no GlobalService: {effect}"
-        hint = _hint(destination.host, host_index)
-        yield undefined_destination(document, f"{path}.destination.host", message, hint, is_mirror=is_mirror)
+        hint = _unknown_host_hint(destination.host, host_index)
+        yield undefined_destination(
+            document, f"{field_path}.destination.host", message, hint, is_mirror=is_mirror
+        )
         return
     subsets = host_index.subsets.get(key, frozenset())
     if destination.subset and destination.subset not in subsets:
         message = f"no DestinationRule defines subset {destination.subset} of {key}: {effect}"
         hint = suggest_name(destination.subset, sorted(subsets))
         yield undefined_destination(
-            document, f"{path}.destination.subset", message, hint, is_mirror=is_mirror
+            document, f"{field_path}.destination.subset", message, hint, is_mirror=is_mirror
         )
     if destination.port is not None and destination.port.number not in host_index.ports[key]:
         message = f"{destination.port.number} is not a port of {key}, so its first port is used"
-        yield Severity.WARNING, document, f"{path}.destination.port.number", message, ""
+        yield Severity.WARNING, document, f"{field_path}.destination.port.number", message, ""
     elif destination.port is not None and destination.port.number in host_index.non_http_ports.get(key, ()):
         message = f"port {destination.port.number} of {key} isn't HTTP, so requests can't be routed to it"
         hint = "use an HTTP port; for a ServiceEntry, originate TLS with portLevelSettings[].tls"
-        yield Severity.WARNING, document, f"{path}.destination.port.number", message, hint
+        yield Severity.WARNING, document, f"{field_path}.destination.port.number", message, hint
 
 
 _CATCH_ALLS = (
-    Match(path=TextMatch("prefix", "/"), public=False),
-    Match(path=TextMatch("prefix", "/"), egress=False),
+    Match(path=TextMatch("prefix", "/"), on_public_listener=False),
+    Match(path=TextMatch("prefix", "/"), on_egress_listener=False),
 )
 """The catch-all matches for internal callers and for public clients."""
 
@@ -243,9 +245,9 @@ def _check_shadowed_matches(
     if not document.spec.http:
         return
     port = host_index.ports[min(matched)][0] if matched else _ASSUMED_PORT
-    unowned_hosts = host_index.unowned_hosts.keys()
+    unowned_hosts = host_index.backend_by_unowned_host.keys()
     lacks_public_host = bool(matched) and all(
-        host_index.hosts[key] == host_index.internal_hosts[key] and not names & unowned_hosts
+        host_index.authorities_by_service[key] == host_index.internal_hosts[key] and not names & unowned_hosts
         for key, names in matched.items()
     )
     if lacks_public_host and not _applies_internally(document, port):
@@ -264,7 +266,8 @@ def _check_shadowed_matches(
         expected_catch_alls |= {
             catch_all
             for catch_all in _CATCH_ALLS
-            if (catch_all.egress and match.egress) or (catch_all.public and match.public)
+            if (catch_all.on_egress_listener and match.on_egress_listener)
+            or (catch_all.on_public_listener and match.on_public_listener)
         }
     if is_sole_owner and matched and not all(map(seen.covers, expected_catch_alls or _CATCH_ALLS)):
         message = "requests that match no route get a 404"
@@ -275,7 +278,7 @@ def _check_shadowed_matches(
 def _matches(merged: MergedVirtualService, port: int) -> Iterator[tuple[Match, VirtualService, str]]:
     """Yield each usable match with the VirtualService and field path that define it."""
     document = merged.document
-    for route, (origin, index) in zip(document.spec.http, merged.origins, strict=True):
+    for route, (origin, index) in zip(document.spec.http, merged.route_origins, strict=True):
         path = f"spec.http[{index}]"
         for number, match in enumerate(matches_of(route, document.spec.gateways, port)):
             if match is not None:
@@ -288,11 +291,14 @@ def _check_merged_matches(
     """Report matches for public clients that another VirtualService for the same host shadows."""
     port = host_index.ports[min(matched_services(group[0].document, host_index))][0]
     public_matches = [
-        (merged, *entry) for merged in group for entry in _matches(merged, port) if entry[0].public
+        (merged, *entry)
+        for merged in group
+        for entry in _matches(merged, port)
+        if entry[0].on_public_listener
     ]
     seen = MatchIndex()
     for merged, match, origin, path in sorted(public_matches, key=lambda entry: is_catch_all(entry[1])):
-        public_match = replace(match, egress=False)
+        public_match = replace(match, on_egress_listener=False)
         name, _, location = seen.covers(public_match).partition(" ")
         if not name:
             seen.add(public_match, f"{merged.document.key} {origin.key} {path}")
@@ -307,7 +313,7 @@ def _applies_internally(document: VirtualService, port: int) -> bool:
     matches = [
         match for route in document.spec.http for match in matches_of(route, document.spec.gateways, port)
     ]
-    return any(match is None or match.egress for match in matches)
+    return any(match is None or match.on_egress_listener for match in matches)
 
 
 _ConnectionClass = tuple[bool, str, int | None, str | None, str | None]
@@ -329,12 +335,12 @@ def check_route_matches(
 
 
 def _check_shadowed_connections(
-    document: VirtualService, routes: Sequence[TcpRoutePart], path: str
+    document: VirtualService, routes: Sequence[TcpRoutePart], field_path: str
 ) -> Iterator[VirtualServiceFinding]:
     seen: dict[_ConnectionClass, str] = {}
     for index, route in enumerate(routes):
         for number, match in enumerate(route.match or (ConnectionMatchPart(),)):
-            match_path = f"{path}[{index}]" + (f".match[{number}]" if route.match else "")
+            match_path = f"{field_path}[{index}]" + (f".match[{number}]" if route.match else "")
             classes = _connection_classes(match, document)
             earlier = [
                 next((seen[wide] for wide in _wider_classes(narrow) if wide in seen), "")

@@ -9,13 +9,13 @@ from gtm.policy.translate.authorization import by_target, selects_ingress_gatewa
 from gtm.policy.translate.document_set import DocumentSet
 
 
-def wasm_plugin_targets(fleet: DocumentSet) -> Iterator[Finding]:
+def wasm_plugin_targets(resources: DocumentSet) -> Iterator[Finding]:
     """Reports WasmPlugins that select no service, or that cannot run on some of a service's traffic."""
-    if not fleet.plugins:
+    if not resources.plugins:
         return
-    index = by_target(fleet.plugins)
-    unused = {plugin.key: plugin for plugin in fleet.plugins if not selects_ingress_gateway(plugin)}
-    for service in fleet.proxied:
+    index = by_target(resources.plugins)
+    unused = {plugin.key: plugin for plugin in resources.plugins if not selects_ingress_gateway(plugin)}
+    for service in resources.proxied:
         for plugin in index.of(service):
             unused.pop(plugin.key, None)
             if non_http_ports := [str(port.port) for port in service.spec.ports if not port.is_http]:

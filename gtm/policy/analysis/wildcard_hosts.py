@@ -9,12 +9,12 @@ from gtm.policy.index.hosts import MESH, host_covers
 from gtm.policy.translate.document_set import DocumentSet
 
 
-def wildcard_destinations(fleet: DocumentSet) -> Iterator[Finding]:
+def wildcard_destinations(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a route or mirror to a wildcard ServiceEntry host from anywhere but that host's own callers."""
-    wildcards = {host for entry in fleet.service_entries for host in entry.spec.hosts if "*" in host}
+    wildcards = {host for entry in resources.service_entries for host in entry.spec.hosts if "*" in host}
     if not wildcards:
         return
-    for document in fleet.virtual_services:
+    for document in resources.virtual_services:
         for path, host, is_mirror in _destinations(document):
             is_own = all(host_covers(host, own_host) for own_host in document.spec.hosts)
             if host in wildcards and (is_mirror or not is_own or set(document.spec.gateways) - {MESH}):

@@ -77,17 +77,17 @@ def unenforced_policy_alerts(world: World) -> list[str]:
     return [alert]
 
 
-def check_workload_identity(fleet: DocumentSet) -> Iterator[tuple[Document, str, str, str]]:
+def check_workload_identity(resources: DocumentSet) -> Iterator[tuple[Document, str, str, str]]:
     """Report unused settings, policies that are not enforced yet, and TCP and TLS ports that they close."""
-    if not fleet.identities:
+    if not resources.identities:
         return
-    settings, *extras = fleet.identities
+    settings, *extras = resources.identities
     for extra in extras:
         yield extra, "spec", f"isn't used: {settings.key} comes first by name", "merge them into one"
-    yield from _check_meshes(settings, fleet.clusters)
+    yield from _check_meshes(settings, resources.clusters)
     unenforced = set()
     for document, service, port in _identity_policies(
-        fleet.proxied, fleet.policies, fleet.peer_authentications
+        resources.proxied, resources.policies, resources.peer_authentications
     ):
         if not settings.spec.enforce and document.key not in unenforced:
             unenforced.add(document.key)

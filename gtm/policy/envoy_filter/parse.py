@@ -34,11 +34,11 @@ def parse_envoy_message(
     """Return the parsed message and all errors. After errors, the message holds the valid fields."""
     message = message_class()
     errors: list[FieldError] = []
-    _fill(message, value, path, errors)
+    _fill_message(message, value, path, errors)
     return message, errors
 
 
-def _fill(
+def _fill_message(
     message: Message, value: JsonValue | Mapping[str, JsonValue], path: Path, errors: list[FieldError]
 ) -> None:
     descriptor = descriptor_of(message)
@@ -51,7 +51,7 @@ def _fill(
         if field is None:
             reason = f"is not a field of {descriptor.full_name}"
             errors.append(
-                FieldError(path=field_path, reason=reason, remedy=_unknown_field_hint(key, descriptor))
+                FieldError(path=field_path, reason=reason, fix_hint=_unknown_field_hint(key, descriptor))
             )
             continue
         if item is None:
@@ -62,11 +62,11 @@ def _fill(
                 FieldError(
                     path=field_path,
                     reason=f"can't be set together with {oneof_field}",
-                    remedy="keep one of them",
+                    fix_hint="keep one of them",
                 )
             )
             continue
-        _set(message, field, item, field_path, errors)
+        _set_field(message, field, item, field_path, errors)
 
 
 def _unknown_field_hint(field_name: str, descriptor: Descriptor) -> str:
@@ -76,7 +76,7 @@ def _unknown_field_hint(field_name: str, descriptor: Descriptor) -> str:
     return suggest_name(field_name, names)
 
 
-def _set(
+def _set_field(
     message: Message, field: FieldDescriptor, json_value: JsonValue, path: Path, errors: list[FieldError]
 ) -> None:
     field_type = field.message_type
@@ -126,12 +126,12 @@ def _set_from_json(
 
 def _fill_child(child: Message, value: JsonValue, path: Path, errors: list[FieldError]) -> None:
     if child.DESCRIPTOR.full_name == ANY_TYPE_NAME:
-        _pack(child, value, path, errors)
+        _parse_into_any(child, value, path, errors)
     else:
-        _fill(child, value, path, errors)
+        _fill_message(child, value, path, errors)
 
 
-def _pack(
+def _parse_into_any(
     any_message: Message, value: JsonValue | Mapping[str, JsonValue], path: Path, errors: list[FieldError]
 ) -> None:
     """Parse a value as the type that its `@type` names, and pack it into `any_message`."""
@@ -140,7 +140,7 @@ def _pack(
     url = value.get("@type") if isinstance(value, Mapping) else None
     if not isinstance(value, Mapping) or not isinstance(url, str):
         remedy = "add @type: type.googleapis.com/envoy.…"
-        errors.append(FieldError(path=(*path, "@type"), reason="is missing", remedy=remedy))
+        errors.append(FieldError(path=(*path, "@type"), reason="is missing", fix_hint=remedy))
         return
     body: JsonValue | Mapping[str, JsonValue] = {key: item for key, item in value.items() if key != "@type"}
     type_path, name = (*path, "@type"), v3_type_name(type_name_from_url(url))
@@ -152,7 +152,7 @@ def _pack(
     if message_class is None:
         remedy = "gateways run plain Envoy, without Istio's extensions"
         reason = f"{type_name_from_url(str(url))!r} is not an Envoy type"
-        errors.append(FieldError(path=type_path, reason=reason, remedy=remedy))
+        errors.append(FieldError(path=type_path, reason=reason, fix_hint=remedy))
         return
     inner = message_class()
     if _is_well_known_type(descriptor_of(inner)):
@@ -162,7 +162,7 @@ def _pack(
         except json_format.ParseError as error:
             errors.append(FieldError(path=path, reason=f"can't be read: {error}"))
     else:
-        _fill(inner, body, path, errors)
+        _fill_message(inner, body, path, errors)
     repack(any_message, inner)
 
 

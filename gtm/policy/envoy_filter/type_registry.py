@@ -65,14 +65,14 @@ def v3_type_name(name: str) -> str:
 
 
 @lru_cache(maxsize=1024)
-def message_type(name: str) -> type[Message] | None:
+def message_type(full_type_name: str) -> type[Message] | None:
     """Return the class for a full name such as `envoy.config.cluster.v3.Cluster`, or None if unknown."""
-    short_name = name.rpartition(".")[2]
-    if name.startswith("google.protobuf."):
+    short_name = full_type_name.rpartition(".")[2]
+    if full_type_name.startswith("google.protobuf."):
         for module in _WELL_KNOWN_MODULES:
             if short_name in module.DESCRIPTOR.message_types_by_name:
                 return _message_class(module, short_name)
-    match = _NAME.fullmatch(name)
+    match = _NAME.fullmatch(full_type_name)
     if match is None:
         return None
     try:

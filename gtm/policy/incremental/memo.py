@@ -25,8 +25,8 @@ _ABSENT = object()
 class _MapState(NamedTuple):
     """The state of one `map_items` call: the result for each item, and the table lookups behind it."""
 
-    items: Table
-    results: Table
+    input_items: Table
+    result_by_item: Table
     lookups_by_item: Mapping[Hashable, frozenset[Hashable]]
 
 
@@ -46,7 +46,7 @@ class Memo:
     def call_nested(self, function: Callable[["Memo", *Arguments], Result], *arguments: *Arguments) -> Result:
         """Like `call`, but pass the function its own memo, which is kept even while the result is cached."""
         cached = self._previous_calls.get((function, None))
-        if cached is None or not _same(cached[0], arguments):
+        if cached is None or not _is_same_argument(cached[0], arguments):
             inner = cast("tuple[Memo, Result]", cached[1])[0].next_generation() if cached else Memo()
             cached = arguments, (inner, function(inner, *arguments))
         self._calls[function, None] = arguments, cached[1]
@@ -58,7 +58,7 @@ class Memo:
         """Return a function's result, cached under `cache_name`. Never mutate the arguments or the result."""
         key = function, cache_name
         cached = self._calls.get(key) or self._previous_calls.get(key)
-        if cached is None or not _same(cached[0], arguments):
+        if cached is None or not _is_same_argument(cached[0], arguments):
             result = function(*arguments)
         else:
             result = cast("Result", cached[1])
@@ -83,15 +83,15 @@ class Memo:
             (function, cache_name), (flat_arguments, _MapState({}, {}, {}))
         )
         before = cast("_MapState", previous_state)
-        stale = self._changed(before.items, table) | self._invalidated_items(
+        stale = self._changed(before.input_items, table) | self._invalidated_items(
             before, previous_arguments, flat_arguments
         )
-        state = before._replace(items=table)
+        state = before._replace(input_items=table)
         if stale:
             state, changed = _recompute(state, stale, function, arguments)
-            self._record_changes(before.results, state.results, changed)
+            self._record_changes(before.result_by_item, state.result_by_item, changed)
         self._calls[function, cache_name] = flat_arguments, state
-        return cast("Mapping[Key, Result]", state.results)
+        return cast("Mapping[Key, Result]", state.result_by_item)
 
     def map_grouped(
         self,
@@ -112,7 +112,9 @@ class Memo:
                     del touched[group][key]
                 else:
                     touched[group][key] = value
-        groups, changed = _updated(before, {group: members or None for group, members in touched.items()})
+        groups, changed = _apply_updates(
+            before, {group: members or None for group, members in touched.items()}
+        )
         self._record_changes(before, groups, changed)
         self._calls[function, Memo.map_grouped] = (), (new, groups)
         return cast("Mapping[Group, Mapping[Key, Result]]", groups)
@@ -122,12 +124,12 @@ class Memo:
     ) -> set[Hashable]:
         """Return the items whose results depend on an argument or table entry that has changed."""
         invalidated: set[Hashable] = set()
-        if before.items:
+        if before.input_items:
             for number, (old, new) in enumerate(zip(previous_arguments, arguments, strict=True)):
                 if isinstance(old, dict) and isinstance(new, dict):
                     invalidated.update(invalidated_lookups(number, old, new, self._changed(old, new)))
-                elif not _same(old, new):
-                    return set(before.items)
+                elif not _is_same_argument(old, new):
+                    return set(before.input_items)
         if invalidated:
             return {
                 key for key, lookups in before.lookups_by_item.items() if not invalidated.isdisjoint(lookups)
@@ -142,7 +144,7 @@ class Memo:
             return set(new)
         if (id(old), id(new)) not in self._changes:
             candidates = compress(new, map(is_not, new.values(), map(old.get, new, repeat(_ABSENT))))
-            changed = {key for key in candidates if not _same(old.get(key, _ABSENT), new[key])}
+            changed = {key for key in candidates if not _is_same_argument(old.get(key, _ABSENT), new[key])}
             if len(old) + sum(key not in old for key in changed) > len(new):
                 changed |= old.keys() - new.keys()
             self._record_changes(old, new, changed)
@@ -161,7 +163,7 @@ def _recompute(
     lookups = _copy(before.lookups_by_item)
     new_results: dict[Hashable, object] = {}
     proxies = [track_lookups(argument, item_lookups, table_numbers) for argument in arguments]
-    items = before.items
+    items = before.input_items
     # A full pass keeps the item order, so that its result can't depend on the process's hash seed.
     ordered_keys = items if stale_keys == items.keys() else stale_keys
     for key in ordered_keys:
@@ -170,11 +172,11 @@ def _recompute(
         if item_lookups:
             lookups[key] = frozenset(item_lookups)
             item_lookups.clear()
-    results, changed = _updated(before.results, new_results)
-    return _MapState(before.items, results, lookups), changed
+    results, changed = _apply_updates(before.result_by_item, new_results)
+    return _MapState(before.input_items, results, lookups), changed
 
 
-def _updated(table: Table, updates: Table) -> tuple[Table, set[Hashable]]:
+def _apply_updates(table: Table, updates: Table) -> tuple[Table, set[Hashable]]:
     """Return the table with `updates` applied (None deletes) and the changed keys. Reuse equal objects."""
     if not table:
         initial = {key: value for key, value in updates.items() if value is not None}
@@ -183,7 +185,7 @@ def _updated(table: Table, updates: Table) -> tuple[Table, set[Hashable]]:
     updated = _copy(table)
     for key, value in updates.items():
         old = table.get(key)
-        if old is value or (old is not None and _same(old, value)):
+        if old is value or (old is not None and _is_same_argument(old, value)):
             continue
         changed.add(key)
         if value is None:
@@ -198,7 +200,7 @@ def _copy(table: Mapping[Key, Item]) -> dict[Key, Item]:
     return table.copy() if isinstance(table, dict) else dict(table)
 
 
-def _same(left: object, right: object) -> bool:
+def _is_same_argument(left: object, right: object) -> bool:
     """Compare arguments. Resources compare by identity, since equal ones can differ in visible key order."""
     if left is right:
         return True
@@ -206,9 +208,9 @@ def _same(left: object, right: object) -> bool:
         if len(left) != len(right):
             return False
         return all(map(is_, left, right)) or all(
-            left_item is right_item or _same(left_item, right_item)
+            left_item is right_item or _is_same_argument(left_item, right_item)
             for left_item, right_item in zip(left, right, strict=True)
         )
     if isinstance(left, dict) and isinstance(right, dict):
-        return _same(list(left.values()), list(right.values())) and list(left) == list(right)
+        return _is_same_argument(list(left.values()), list(right.values())) and list(left) == list(right)
     return Part not in type(left).__mro__ and left == right

@@ -31,7 +31,7 @@ class DocumentsByKind:
     def by_age(self, *kinds: type[Kind]) -> Mapping[Rank, Kind]:
         """Return the resources of the given kinds, keyed by a rank of age and key."""
         documents = self._world.documents_of(*kinds)
-        ages = self._memo.call(kinds, _ages, list(documents), self._world.created)
+        ages = self._memo.call(kinds, _create_revisions_of, list(documents), self._world.created)
         return cast("Mapping[Rank, Kind]", self._ranked((kinds, "age"), documents, ages))
 
     def by_key(self, kind: type[Kind]) -> Mapping[Rank, Kind]:
@@ -47,7 +47,7 @@ class DocumentsByKind:
         return self._memo.call(cache_name, _by_rank, ranks, list(documents.values()))
 
 
-def _ages(keys: list[DocumentKey], create_revisions: Mapping[DocumentKey, int]) -> list[int]:
+def _create_revisions_of(keys: list[DocumentKey], create_revisions: Mapping[DocumentKey, int]) -> list[int]:
     return list(map(create_revisions.get, keys, repeat(_UNSTORED_REVISION)))
 
 

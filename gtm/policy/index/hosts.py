@@ -58,23 +58,27 @@ class AttachedListener(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class HostIndex(TrackedTables):
-    """An index of all hosts. `hosts` holds each service's authorities, and `subsets` its subset names.
+    """An index of all hosts. `subsets` holds each service's subset names.
 
-    `gateway_listeners` is keyed by the Gateway's `namespace/name`. `unowned_hosts` maps public hosts and
-    wildcards that no service owns to the service that they route to. `hosts_without_backend` are the unowned
-    hosts that route to no service; they are attached to an arbitrary service and use none of its settings.
+    `gateway_listeners` is keyed by the Gateway's `namespace/name`. `backend_by_unowned_host` maps public
+    hosts and wildcards that no service owns to the service that they route to. `hosts_without_backend` are
+    the unowned hosts that route to no service; they are attached to an arbitrary service and use none of its
+    settings.
     """
 
-    hosts: Mapping[ServiceKey, frozenset[str]]
+    authorities_by_service: Mapping[ServiceKey, frozenset[str]]
     ports: Mapping[ServiceKey, tuple[int, ...]]
     subsets: Mapping[ServiceKey, frozenset[str]] = field(default_factory=dict)
     service_by_host: Mapping[str, ServiceKey] = field(default_factory=dict)
     internal_hosts: Mapping[ServiceKey, frozenset[str]] = field(default_factory=dict)
-    """The `hosts` that internal callers use. They are aliases: naming one selects them all."""
+    """The `authorities_by_service` that internal callers use.
+
+    They are aliases: naming one selects them all.
+    """
     gateway_listeners: Mapping[str, tuple[AcceptedHost, ...]] = field(default_factory=dict)
-    gateway_selectors: Mapping[str, str] = field(default_factory=dict)
+    selector_by_gateway: Mapping[str, str] = field(default_factory=dict)
     """The selector of each Gateway, by `namespace/name`. As in Istio, equal selectors mean the same proxy."""
-    unowned_hosts: Mapping[str, ServiceKey] = field(default_factory=dict)
+    backend_by_unowned_host: Mapping[str, ServiceKey] = field(default_factory=dict)
     hosts_without_backend: frozenset[str] = frozenset()
     grants: frozenset[Grant] = frozenset()
     non_http_ports: Mapping[ServiceKey, frozenset[int]] = field(default_factory=dict)
@@ -88,13 +92,13 @@ class HostIndex(TrackedTables):
             suffix = host.removeprefix("*")
             matched = {
                 key: frozenset(name for name in names if name.endswith(suffix))
-                for key, names in self.hosts.items()
+                for key, names in self.authorities_by_service.items()
             }
             return {key: names for key, names in matched.items() if names}
         key = self.find(host, namespace)
         if key is None:
             return {}
-        names = self.hosts[key]
+        names = self.authorities_by_service[key]
         internal = self.internal_hosts.get(key, frozenset())
         if host in internal:
             return {key: internal}
@@ -107,20 +111,20 @@ class HostIndex(TrackedTables):
         requests.
         """
         if host == ANY_HOST:
-            matched = {key: self.hosts[key] for key in self.backends_of(document)}
+            matched = {key: self.authorities_by_service[key] for key in self.backends_of(document)}
         else:
             matched = self.match_owned_hosts(host, document.metadata.namespace or "")
         unowned_by_service: dict[ServiceKey, list[str]] = {}
         for unowned in self._matching_unowned_hosts(host):
-            unowned_by_service.setdefault(self.unowned_hosts[unowned], []).append(unowned)
+            unowned_by_service.setdefault(self.backend_by_unowned_host[unowned], []).append(unowned)
         for key, names in unowned_by_service.items():
             matched[key] = matched.get(key, frozenset()).union(names)
         return matched
 
     def _matching_unowned_hosts(self, host: str) -> Iterable[str]:
         if "*" in host:
-            return [unowned for unowned in self.unowned_hosts if host_covers(host, unowned)]
-        return [host] if host in self.unowned_hosts else []
+            return [unowned for unowned in self.backend_by_unowned_host if host_covers(host, unowned)]
+        return [host] if host in self.backend_by_unowned_host else []
 
     def backends_of(self, document: RouteResource) -> list[ServiceKey]:
         """Return the services that a resource routes to, in order and without duplicates."""
@@ -137,12 +141,18 @@ class HostIndex(TrackedTables):
         else:
             refs = [ref for rule in document.spec.rules for ref in rule.backend_refs]
             keys = [self.resolve_backend(document, ref) for ref in refs]
-        return list(dict.fromkeys(key for key in keys if key is not None and key in self.hosts))
+        return list(
+            dict.fromkeys(key for key in keys if key is not None and key in self.authorities_by_service)
+        )
 
     def resolve_backend(self, document: RouteResource, backend: BackendRefPart) -> ServiceKey | None:
         """Return the service of a Gateway API backendRef, or None if it is invalid or not granted."""
         key = self.backend_key(document, backend)
-        return key if backend.has_known_kind and key in self.hosts and self.may_refer(document, key) else None
+        return (
+            key
+            if backend.has_known_kind and key in self.authorities_by_service and self.may_refer(document, key)
+            else None
+        )
 
     def backend_key(self, document: RouteResource, backend: BackendRefPart) -> ServiceKey:
         """Return the service key that a Gateway API backendRef names, whether or not the service exists."""
@@ -180,7 +190,7 @@ class HostIndex(TrackedTables):
                 for listener in listeners
                 if listener.route_namespace in {"", document.metadata.namespace}
                 and _allows_kind(listener, document)
-                and any(selector.fits(listener) for selector in selectors)
+                and any(selector.selects(listener) for selector in selectors)
             )
             unselected = [listener for listener in listeners if listener.port and listener not in selected]
             for listener in selected:
@@ -195,7 +205,7 @@ class HostIndex(TrackedTables):
 
     def proxies_of(self, document: RouteResource) -> frozenset[str]:
         """Return the proxies that the resource's Gateways select."""
-        return frozenset(self.gateway_selectors.get(name, name) for name, _ in _listeners_of(document))
+        return frozenset(self.selector_by_gateway.get(name, name) for name, _ in _listeners_of(document))
 
     def custom_listener_ports(self, document: RouteResource) -> tuple[int, ...]:
         """Return the ports of the listeners that a resource attaches to, except 80 and 443."""
@@ -213,7 +223,7 @@ class HostIndex(TrackedTables):
         """Return the service for a short name, a namespaced name, a fully qualified name or a public host."""
         if "." not in host:
             key = ServiceKey(namespace, host)
-            return key if key in self.hosts else None
+            return key if key in self.authorities_by_service else None
         return self.service_by_host.get(host)
 
 
@@ -254,10 +264,10 @@ def index_service_hosts(
     keys = list(services)
     by_name = {f"{gateway.metadata.namespace}/{gateway.metadata.name}": gateway for gateway in gateways}
     return HostIndex(
-        hosts=names,
+        authorities_by_service=names,
         ports=memo.map_items(_ports, services),
         subsets=subsets,
-        service_by_host=memo.map_items(_name_owner, memo.map_grouped(_names, services, names)),
+        service_by_host=memo.map_items(_name_owner, memo.map_grouped(_is_authority_by_name, services, names)),
         internal_hosts=memo.map_items(_internal_hosts, services),
         grants=frozenset(grant for document in grants for grant in document.grants),
         non_http_ports=memo.map_items(_non_http_ports, services),
@@ -267,7 +277,7 @@ def index_service_hosts(
         gateway_listeners={
             name: memo.call(name, _gateway_listeners, gateway) for name, gateway in by_name.items()
         },
-        gateway_selectors={
+        selector_by_gateway={
             name: str(sorted(gateway.spec.selector.items()))
             for name, gateway in by_name.items()
             if gateway.spec.selector
@@ -299,7 +309,9 @@ def _gateway_listeners(gateway: Gateway) -> tuple[AcceptedHost, ...]:
     return tuple(gateway.accepted_hosts)
 
 
-def _names(service: GlobalService, authorities: Mapping[ServiceKey, frozenset[str]]) -> dict[str, bool]:
+def _is_authority_by_name(
+    service: GlobalService, authorities: Mapping[ServiceKey, frozenset[str]]
+) -> dict[str, bool]:
     """Map every name of a service to whether that name is one of its authorities."""
     key = service.service
     return dict.fromkeys(kubernetes_names(key), False) | dict.fromkeys(authorities[key], True)
@@ -346,7 +358,7 @@ def add_unowned_hosts(
         [key for key in host_index.ports if _first_port_is_http(key, host_index)] if without_backend else []
     )
     if not http_services:
-        return replace(host_index, unowned_hosts=unowned)
+        return replace(host_index, backend_by_unowned_host=unowned)
     # A wildcard's rules also apply to the hosts under it, so attach those to the wildcard's service.
     wildcards = sorted((host for host in unowned if "*" in host), key=host_breadth)
     fallback = min(http_services)
@@ -354,14 +366,16 @@ def add_unowned_hosts(
         unowned[host] = next(
             (unowned[wildcard] for wildcard in wildcards if host_covers(wildcard, host)), fallback
         )
-    return replace(host_index, unowned_hosts=unowned, hosts_without_backend=frozenset(without_backend))
+    return replace(
+        host_index, backend_by_unowned_host=unowned, hosts_without_backend=frozenset(without_backend)
+    )
 
 
 def _unowned_hosts(
     document: RouteResource, host_index: HostIndex
 ) -> tuple[ServiceKey | None, list[str]] | None:
     """Return the backend, which may be None, and the unowned hosts that a resource adds."""
-    hosts = list(_unclaimed(document, host_index))
+    hosts = list(_unclaimed_hosts(document, host_index))
     backends = host_index.backends_of(document) if hosts else []
     backend = next((key for key in backends if _first_port_is_http(key, host_index)), None)
     return (backend, hosts) if hosts and (backend or not backends) else None
@@ -372,7 +386,7 @@ def _first_port_is_http(key: ServiceKey, host_index: HostIndex) -> bool:
     return host_index.ports[key][0] not in host_index.non_http_ports.get(key, ())
 
 
-def _unclaimed(document: RouteResource, host_index: HostIndex) -> Iterator[str]:
+def _unclaimed_hosts(document: RouteResource, host_index: HostIndex) -> Iterator[str]:
     """Yield the hosts that a resource requests at its Gateways and that no service owns."""
     listeners = host_index.attached_listeners(document)
     if not listeners:
@@ -410,7 +424,7 @@ class _ListenerSelector(NamedTuple):
     section_name: str = ""
     port: int = 0
 
-    def fits(self, listener: AcceptedHost) -> bool:
+    def selects(self, listener: AcceptedHost) -> bool:
         return self.section_name in {"", listener.listener_name} and self.port in {0, listener.port}
 
 

@@ -23,7 +23,7 @@ def port_owners(services: Iterable[GlobalService]) -> dict[int, ServiceKey]:
 
 
 def conflicting_ports(
-    document: GlobalService, owners: Mapping[int, ServiceKey]
+    document: GlobalService, owner_by_gateway_port: Mapping[int, ServiceKey]
 ) -> list[tuple[int, int, ServiceKey]]:
     """Return (index in spec.ports, gateway port, owner) for each requested port that another service owns."""
     requested = [
@@ -31,7 +31,11 @@ def conflicting_ports(
         for index, port in enumerate(document.spec.ports)
         if port.dedicated_gateway_port
     ]
-    return [(index, port, owners[port]) for index, port in requested if owners[port] != document.service]
+    return [
+        (index, port, owner_by_gateway_port[port])
+        for index, port in requested
+        if owner_by_gateway_port[port] != document.service
+    ]
 
 
 def listeners_without_sni(document: GlobalService, port: ServicePortPart) -> frozenset[Side]:

@@ -31,28 +31,28 @@ _ANY_OTHER = ""
 """Represents every namespace that no resource names."""
 
 
-class Declaration(NamedTuple):
-    """A GlobalService, or one host of a ServiceEntry. `exported_to` is None for all namespaces."""
+class HostDeclaration(NamedTuple):
+    """A GlobalService, or one host of a ServiceEntry. `export_namespaces` is None for all namespaces."""
 
     namespace: str
     hosts: tuple[str, ...]
-    exported_to: frozenset[str] | None
+    export_namespaces: frozenset[str] | None
 
 
-def service_declaration(service: GlobalService) -> Declaration:
+def service_declaration(service: GlobalService) -> HostDeclaration:
     key = service.service
     hosts = (*kubernetes_names(key), *service.inner_hosts, *service.spec.hosts)
-    return Declaration(key.namespace, hosts, exported_namespaces(service.spec.export_to, key.namespace))
+    return HostDeclaration(key.namespace, hosts, exported_namespaces(service.spec.export_to, key.namespace))
 
 
-def entry_declarations(entries: Iterable[ServiceEntry]) -> dict[str, list[Declaration]]:
+def entry_declarations(entries: Iterable[ServiceEntry]) -> dict[str, list[HostDeclaration]]:
     """Return the declarations of each external host. Several namespaces may declare the same host."""
-    declarations: dict[str, list[Declaration]] = {}
+    declarations: dict[str, list[HostDeclaration]] = {}
     for entry in entries:
         namespace = entry.metadata.namespace or ""
         exported_to = exported_namespaces(entry.spec.export_to, namespace)
         for host in entry.spec.hosts:
-            declarations.setdefault(host, []).append(Declaration(namespace, (host,), exported_to))
+            declarations.setdefault(host, []).append(HostDeclaration(namespace, (host,), exported_to))
     return declarations
 
 
@@ -68,13 +68,13 @@ def read_egress_hosts(documents: Iterable[Document]) -> dict[str, EgressHosts]:
         # Workloads that no selector matches use the namespace's default, or else the fleet's.
         has_default = any(not sidecar.spec.labels for sidecar in sidecars)
         if has_default or defaults:
-            by_caller[namespace] = _union(sidecars if has_default else [*sidecars, *defaults])
+            by_caller[namespace] = _merged_egress_hosts(sidecars if has_default else [*sidecars, *defaults])
         else:
             by_caller[namespace] = _ALL_HOSTS
     return by_caller
 
 
-def _union(sidecars: Sequence[Sidecar]) -> EgressHosts:
+def _merged_egress_hosts(sidecars: Sequence[Sidecar]) -> EgressHosts:
     if not all(sidecar.spec.egress for sidecar in sidecars):
         return _ALL_HOSTS
     patterns: dict[str, set[str]] = {}
@@ -100,7 +100,7 @@ class ClusterScope:
     `imported_namespaces` and `caller_namespaces` are None for all namespaces.
     """
 
-    name: str
+    cluster_name: str
     imported_namespaces: frozenset[str] | None
     caller_namespaces: frozenset[str] | None
     egress_by_namespace: Mapping[str, EgressHosts]
@@ -117,14 +117,14 @@ class ClusterScope:
     def imports_namespace(self, namespace: str) -> bool:
         return self.imported_namespaces is None or namespace in self.imported_namespaces
 
-    def why_hidden(self, declaration: Declaration, *, is_exporter: bool = False) -> str:
+    def why_hidden(self, declaration: HostDeclaration, *, is_exporter: bool = False) -> str:
         """Return why no caller in the cluster can call a service, or '' if one can."""
         if not is_exporter and not self.imports_namespace(declaration.namespace):
-            return f"imports.namespaces of Cluster {self.name} does not list {declaration.namespace}"
-        if not self._is_exported_here(declaration.exported_to):
-            return f"its exportTo lists no namespace that has callers in {self.name}"
+            return f"imports.namespaces of Cluster {self.cluster_name} does not list {declaration.namespace}"
+        if not self._is_exported_here(declaration.export_namespaces):
+            return f"its exportTo lists no namespace that has callers in {self.cluster_name}"
         if not any(self._is_listed(caller, declaration) for caller in self._callers_of(declaration)):
-            return f"no Sidecar of its possible callers in {self.name} lists it in egress.hosts"
+            return f"no Sidecar of its possible callers in {self.cluster_name} lists it in egress.hosts"
         return ""
 
     def hides_rule(self, rule: VirtualService | DestinationRule) -> bool:
@@ -132,25 +132,29 @@ class ClusterScope:
         exported_to = exported_namespaces(rule.spec.export_to, rule.metadata.namespace or "")
         return not self._is_exported_here(exported_to) and not why_always_applied(rule)
 
-    def _is_exported_here(self, exported_to: frozenset[str] | None) -> bool:
-        if exported_to is None:
+    def _is_exported_here(self, export_namespaces: frozenset[str] | None) -> bool:
+        if export_namespaces is None:
             return True
-        return bool(exported_to if self.caller_namespaces is None else exported_to & self.caller_namespaces)
+        return bool(
+            export_namespaces
+            if self.caller_namespaces is None
+            else export_namespaces & self.caller_namespaces
+        )
 
-    def _callers_of(self, declaration: Declaration) -> Iterator[str]:
+    def _callers_of(self, declaration: HostDeclaration) -> Iterator[str]:
         if self.caller_namespaces is not None:
             yield from (
                 self.caller_namespaces
-                if declaration.exported_to is None
-                else self.caller_namespaces & declaration.exported_to
+                if declaration.export_namespaces is None
+                else self.caller_namespaces & declaration.export_namespaces
             )
-        elif declaration.exported_to is not None:
-            yield from declaration.exported_to
+        elif declaration.export_namespaces is not None:
+            yield from declaration.export_namespaces
         else:
             yield declaration.namespace
             yield from self.egress_by_namespace
 
-    def _is_listed(self, caller_namespace: str, declaration: Declaration) -> bool:
+    def _is_listed(self, caller_namespace: str, declaration: HostDeclaration) -> bool:
         hosts = self.egress_by_namespace.get(caller_namespace, self.egress_by_namespace[_ANY_OTHER])
         namespaces = (
             "*",

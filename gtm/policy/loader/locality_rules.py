@@ -68,7 +68,7 @@ def _strip_fields(value: Raw, path: Path, warnings: list[FieldError]) -> Raw:
         if key in unsupported:
             remedy = _HINTS.get(key, "the service works without it")
             warnings.append(
-                FieldError(path=(*path, key), reason="isn't supported yet and is ignored", remedy=remedy)
+                FieldError(path=(*path, key), reason="isn't supported yet and is ignored", fix_hint=remedy)
             )
         else:
             child_path = (*path, key)

@@ -33,13 +33,15 @@ _KINDS_BY_REMEDY = {
 _REMEDIES = {kind: remedy for remedy, kinds in _KINDS_BY_REMEDY.items() for kind in kinds.split()}
 
 
-def other_product_notice(group: str, kind: str) -> FieldError | None:
+def other_product_notice(api_group: str, kind: str) -> FieldError | None:
     """Return a message for a resource of another traffic product, or None if the group is not one."""
-    product = next((name for suffix, name in _PRODUCTS.items() if f".{group}".endswith(f".{suffix}")), None)
+    product = next(
+        (name for suffix, name in _PRODUCTS.items() if f".{api_group}".endswith(f".{suffix}")), None
+    )
     if product is None:
         return None
     return FieldError(
         path=("kind",),
-        reason=f"{kind} of {group} belongs to {product}, and gtm does not apply it",
-        remedy=_REMEDIES.get(kind, "gtm has no equivalent"),
+        reason=f"{kind} of {api_group} belongs to {product}, and gtm does not apply it",
+        fix_hint=_REMEDIES.get(kind, "gtm has no equivalent"),
     )

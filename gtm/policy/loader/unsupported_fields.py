@@ -198,22 +198,24 @@ def _strip_fields(
             and not _is_export_list(item)
         ):
             reason = "is not a list of namespaces, so it is ignored"
-            warnings.append(FieldError(path=field_path, reason=reason, remedy='write it like [".", shop]'))
+            warnings.append(FieldError(path=field_path, reason=reason, fix_hint='write it like [".", shop]'))
         elif field_pattern in ignored:
             warnings.append(
                 FieldError(
-                    path=field_path, reason="isn't supported and is ignored", remedy=ignored[field_pattern]
+                    path=field_path, reason="isn't supported and is ignored", fix_hint=ignored[field_pattern]
                 )
             )
         elif field_pattern in rejected:
             errors.append(
-                FieldError(path=field_path, reason="isn't supported", remedy=rejected[field_pattern])
+                FieldError(path=field_path, reason="isn't supported", fix_hint=rejected[field_pattern])
             )
         else:
             if item and field_pattern in UNMATCHABLE_FIELDS.get(kind, {}):
                 reason = "can't be evaluated, so this never matches"
                 warnings.append(
-                    FieldError(path=field_path, reason=reason, remedy=UNMATCHABLE_FIELDS[kind][field_pattern])
+                    FieldError(
+                        path=field_path, reason=reason, fix_hint=UNMATCHABLE_FIELDS[kind][field_pattern]
+                    )
                 )
             supported[key] = _strip_fields(item, field_path, field_pattern, kind, warnings, errors)
     return supported

@@ -78,7 +78,7 @@ def add_implicit_services(world: World, previous: ImplicitServices) -> ImplicitS
     )
     for key in changed:
         exported.pop(key, None)
-    exported.update(_exported(world, changed, previous.exported))
+    exported.update(_exported_services(world, changed, previous.exported))
     if has_same_documents and exported == previous.exported:
         implicit = previous.implicit
         documents = previous.documents
@@ -108,13 +108,13 @@ def is_implied(document: Document) -> bool:
     return IMPLIED_BY_ANNOTATION in document.metadata.annotations
 
 
-def _exported(
-    world: World, keys: Iterable[ServiceKey], before: Mapping[ServiceKey, _ExportedService]
+def _exported_services(
+    world: World, keys: Iterable[ServiceKey], previous_services: Mapping[ServiceKey, _ExportedService]
 ) -> Iterator[tuple[ServiceKey, _ExportedService]]:
     """Yield those services that are exported and have no GlobalService. Reuse unchanged results."""
     for key in keys:
         reports = world.services.get(key)
-        previous = before.get(key)
+        previous = previous_services.get(key)
         if reports is None or DocumentKey("GlobalService", key.namespace, key.name) in world.documents:
             continue
         if previous is not None and previous.reports is reports:
@@ -124,12 +124,12 @@ def _exported(
             name: report.export for name, report in reports.items() if isinstance(report.export, Export)
         }
         if exports:
-            yield key, _read(reports, exports)
+            yield key, _read_exports(reports, exports)
         elif exposed := {name: report for name, report in reports.items() if report.hosts}:
             yield key, _read_exposed(reports, exposed)
 
 
-def _read(reports: Reports, exports: Mapping[ClusterName, Export]) -> _ExportedService:
+def _read_exports(reports: Reports, exports: Mapping[ClusterName, Export]) -> _ExportedService:
     merged = merge_exports(exports)
     tcp_ports = {port.port for port in merged.ports if port.transport == "TCP"}
     ports: dict[int, ServicePort] = {}
@@ -138,7 +138,11 @@ def _read(reports: Reports, exports: Mapping[ClusterName, Export]) -> _ExportedS
             if port.port in tcp_ports and all(port.name != added.name for added in ports.values()):
                 ports.setdefault(port.port, port)
     return _ExportedService(
-        reports, _age(merged.oldest.since), merged.clusters, merged.oldest.headless, tuple(ports.values())
+        reports,
+        _timestamp_sort_key(merged.oldest.since),
+        merged.clusters,
+        merged.oldest.headless,
+        tuple(ports.values()),
     )
 
 
@@ -155,11 +159,15 @@ def _read_exposed(reports: Reports, exposed_reports: Mapping[ClusterName, Servic
             if all(port.name != added.name for added in ports.values()):
                 ports.setdefault(port.port, port)
     return _ExportedService(
-        reports, _age(min(since.values())), tuple(sorted(exposed_reports)), False, tuple(ports.values())
+        reports,
+        _timestamp_sort_key(min(since.values())),
+        tuple(sorted(exposed_reports)),
+        False,
+        tuple(ports.values()),
     )
 
 
-def _age(timestamp: str) -> int:
+def _timestamp_sort_key(timestamp: str) -> int:
     """Convert a Kubernetes timestamp to an integer with the same sort order."""
     return int(re.sub(r"\D", "", timestamp)[:14] or 0)
 
@@ -167,7 +175,7 @@ def _age(timestamp: str) -> int:
 def _documents(
     world: World,
     exported: Mapping[ServiceKey, _ExportedService],
-    before: Mapping[DocumentKey, _ImplicitService],
+    previous_services: Mapping[DocumentKey, _ImplicitService],
 ) -> Iterator[tuple[DocumentKey, _ImplicitService]]:
     """Build implicit services oldest first, so older ones pick gateway ports first. Reuse unchanged ones."""
     used_ports = {
@@ -183,7 +191,7 @@ def _documents(
         )
         document_key = DocumentKey("GlobalService", key.namespace, key.name)
         inputs = (service.clusters, service.headless, ports)
-        previous = before.get(document_key)
+        previous = previous_services.get(document_key)
         if previous is not None and previous.inputs == inputs:
             yield document_key, previous
             continue

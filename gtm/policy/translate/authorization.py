@@ -35,7 +35,7 @@ from gtm.model.security import (
     ALWAYS,
     NEVER,
     AccessPolicy,
-    Check,
+    AttributeMatch,
     Condition,
     JwtIssuer,
     RequestAttribute,
@@ -77,7 +77,7 @@ def security_of(
     return _build_security(
         service,
         [policy for policy in policies if selects_service(service, policy)],
-        [issuer for document in selected for issuer in token_sources(document)],
+        [issuer for document in selected for issuer in jwt_issuers_of(document)],
     )
 
 
@@ -90,7 +90,7 @@ def ingress_gateway_security(
     issuers = [
         issuer
         for document in filter(selects_ingress_gateway, request_authentications)
-        for issuer in token_sources(document)
+        for issuer in jwt_issuers_of(document)
     ]
     return _build_security(
         service,
@@ -171,7 +171,7 @@ def _targets(spec: TargetedSpec) -> tuple[TargetPart, ...]:
     return (*([spec.target_ref] if spec.target_ref is not None else []), *spec.target_refs)
 
 
-def token_sources(document: RequestAuthentication) -> list[JwtIssuer]:
+def jwt_issuers_of(document: RequestAuthentication) -> list[JwtIssuer]:
     """Return the JWT issuers of a RequestAuthentication."""
     prefix = f"{document.metadata.namespace}/{document.metadata.name}"
     return [_jwt_issuer(f"{prefix}/{index}", rule) for index, rule in enumerate(document.spec.jwt_rules)]
@@ -199,35 +199,38 @@ def _jwt_issuer(name: str, rule: TokenRulePart) -> JwtIssuer:
 def _access_policy(policy: AuthorizationPolicy, service: GlobalService) -> AccessPolicy:
     namespace = policy.metadata.namespace or ""
     port = service.spec.ports[0].port
-    when = any_of_conditions(_rule(rule, namespace, port) for rule in policy.spec.rules)
+    when = any_of_conditions(_rule_condition(rule, namespace, port) for rule in policy.spec.rules)
     return AccessPolicy(f"{namespace}/{policy.metadata.name}", when)
 
 
-def _rule(rule: AccessRulePart, namespace: str, port: int) -> Condition:
+def _rule_condition(rule: AccessRulePart, namespace: str, service_port: int) -> Condition:
     sources = [_source_condition(entry.source, namespace) for entry in rule.source]
-    operations = [_operation(entry.operation, port) for entry in rule.to]
+    operations = [_operation_condition(entry.operation, service_port) for entry in rule.to]
     return all_of_conditions(
         [
             any_of_conditions(sources) if sources else ALWAYS,
             any_of_conditions(operations) if operations else ALWAYS,
-            *(_when(entry, namespace, port) for entry in rule.when),
+            *(_when_condition(entry, namespace, service_port) for entry in rule.when),
         ]
     )
 
 
 Reader = Callable[[str], Condition]
-_peer_address: Reader = partial(Check, RequestAttribute.PEER_ADDRESS, "exact")
-_client_address: Reader = partial(Check, RequestAttribute.CLIENT_ADDRESS, "exact")
+_peer_address: Reader = partial(AttributeMatch, RequestAttribute.PEER_ADDRESS, "exact")
+_client_address: Reader = partial(AttributeMatch, RequestAttribute.CLIENT_ADDRESS, "exact")
 
 
 def _include_exclude(
-    values: Sequence[str], excluded: Sequence[str], to_condition: Reader
+    values: Sequence[str], not_values: Sequence[str], to_condition: Reader
 ) -> Iterator[Condition]:
-    """Yield conditions that match one of `values` and none of `excluded`. An empty list adds no condition."""
+    """Yield conditions that match one of `values` and none of `not_values`.
+
+    An empty list adds no condition.
+    """
     if values:
         yield any_of_conditions(to_condition(value) for value in values)
-    if excluded:
-        yield negate_condition(any_of_conditions(to_condition(value) for value in excluded))
+    if not_values:
+        yield negate_condition(any_of_conditions(to_condition(value) for value in not_values))
 
 
 def _source_condition(source: SourcePart, namespace: str) -> Condition:
@@ -247,12 +250,14 @@ def _source_condition(source: SourcePart, namespace: str) -> Condition:
     )
 
 
-def _operation(operation: OperationPart, port: int) -> Condition:
+def _operation_condition(operation: OperationPart, service_port: int) -> Condition:
     return all_of_conditions(
         [
             *_include_exclude(operation.hosts, operation.not_hosts, match_host),
             *_include_exclude(
-                operation.ports, operation.not_ports, lambda text: ALWAYS if text == str(port) else NEVER
+                operation.ports,
+                operation.not_ports,
+                lambda text: ALWAYS if text == str(service_port) else NEVER,
             ),
             *_include_exclude(operation.methods, operation.not_methods, match_method),
             *_include_exclude(operation.paths, operation.not_paths, match_path),
@@ -260,13 +265,13 @@ def _operation(operation: OperationPart, port: int) -> Condition:
     )
 
 
-def _when(when: WhenPart, namespace: str, port: int) -> Condition:
+def _when_condition(when: WhenPart, namespace: str, service_port: int) -> Condition:
     return all_of_conditions(
-        _include_exclude(when.values, when.not_values, _reader(when.key, namespace, port))
+        _include_exclude(when.values, when.not_values, _condition_builder(when.key, namespace, service_port))
     )
 
 
-def _reader(condition_key: str, namespace: str, port: int) -> Reader:
+def _condition_builder(condition_key: str, namespace: str, service_port: int) -> Reader:
     subscripts = tuple(re.findall(r"\[([^][]+)\]", condition_key))
     readers: dict[str, Reader] = {
         "source.ip": _peer_address,
@@ -278,7 +283,7 @@ def _reader(condition_key: str, namespace: str, port: int) -> Reader:
         "request.auth.principal": match_request_principal,
         "request.auth.audiences": lambda text: match_string(RequestAttribute.CLAIM, text, ("aud",)),
         "request.auth.presenter": lambda text: match_string(RequestAttribute.CLAIM, text, ("azp",)),
-        "destination.port": lambda text: ALWAYS if text == str(port) else NEVER,
+        "destination.port": lambda text: ALWAYS if text == str(service_port) else NEVER,
         "request.headers": lambda text: match_header(subscripts[0].lower(), text),
         "request.auth.claims": lambda text: match_string(RequestAttribute.CLAIM, text, subscripts),
     }
@@ -350,7 +355,7 @@ def _check_workload_identities(
     }.get(policy.action, ("audits no callers", "exempts no callers"))
     hint = "add a WorkloadIdentity resource, or name <trust domain>/gtm/gateway/<cluster> or a JWT instead"
     for index, rule in enumerate(policy.spec.rules):
-        for path, key, values, is_positive in _callers(rule):
+        for path, key, values, is_positive in _caller_fields(rule):
             workloads = [value for value in values if _is_workload(key, value)]
             if local := [value for value in workloads if _domain_of(key, value) not in federated_domains]:
                 message = (
@@ -365,19 +370,19 @@ def _check_workload_identities(
 
 
 def _check_trust_domains(
-    policy: AuthorizationPolicy, known_domains: Collection[str]
+    policy: AuthorizationPolicy, known_trust_domains: Collection[str]
 ) -> Iterator[SecurityFinding]:
     """Report unknown trust domains. Workload identities are reported separately."""
     for index, rule in enumerate(policy.spec.rules):
-        for path, key, values, _ in _callers(rule):
+        for path, key, values, _ in _caller_fields(rule):
             domains = [_domain_of(key, value) for value in values if not _is_workload(key, value)]
-            if unknown := [domain for domain in domains if domain and domain not in known_domains]:
+            if unknown := [domain for domain in domains if domain and domain not in known_trust_domains]:
                 message = f"no Cluster or Federation has trust domain {unknown[0]}, so no caller matches it"
                 yield (
                     policy,
                     f"spec.rules[{index}].{path}",
                     message,
-                    suggest_name(unknown[0], sorted(known_domains)),
+                    suggest_name(unknown[0], sorted(known_trust_domains)),
                 )
 
 
@@ -387,7 +392,7 @@ def _domain_of(condition_key: str, value: str) -> str:
     return domain if condition_key in {"source.principal", "source.trustDomain"} and "*" not in domain else ""
 
 
-def _callers(rule: AccessRulePart) -> Iterator[tuple[str, str, Sequence[str], bool]]:
+def _caller_fields(rule: AccessRulePart) -> Iterator[tuple[str, str, Sequence[str], bool]]:
     """Yield (path, `when` key, values, not negated) for each field that can name callers."""
     for number, source in enumerate(entry.source for entry in rule.source):
         path = f"from[{number}].source"
@@ -418,7 +423,7 @@ def _check_unmatchable_rules(
     verifies_jwt = any(document.spec.jwt_rules for document in request_authentications)
     for index, rule in enumerate(policy.spec.rules):
         ports = [port.port for port in service.spec.ports]
-        if all(_rule(rule, policy.metadata.namespace or "", port) == NEVER for port in ports):
+        if all(_rule_condition(rule, policy.metadata.namespace or "", port) == NEVER for port in ports):
             message = f"never matches for {service.service}, which has port {', '.join(map(str, ports))}"
             yield policy, f"spec.rules[{index}]", message, ""
         needs_jwt = any(entry.source.request_principals for entry in rule.source) or any(

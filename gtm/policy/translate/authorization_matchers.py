@@ -3,67 +3,93 @@
 
 import re
 
-from gtm.model.security import NEVER, Check, Condition, RequestAttribute, all_of_conditions
+from gtm.model.security import NEVER, AttributeMatch, Condition, RequestAttribute, all_of_conditions
 
 
-def match_header(name: str, text: str) -> Condition:
+def match_header(name: str, value_pattern: str) -> Condition:
     # Envoy exposes the Host header only as :authority.
     if name in {"host", ":authority"}:
-        return match_host(text)
-    return match_method(text) if name == ":method" else match_string(RequestAttribute.HEADER, text, (name,))
+        return match_host(value_pattern)
+    return (
+        match_method(value_pattern)
+        if name == ":method"
+        else match_string(RequestAttribute.HEADER, value_pattern, (name,))
+    )
 
 
-def match_method(text: str) -> Condition:
+def match_method(value_pattern: str) -> Condition:
     # Ignore case, as Istio does: a rule that denies `delete` must also deny DELETE.
-    return Check(RequestAttribute.HEADER, "regex", f"(?i:{_glob(text, '.*')})", (":method",))
+    return AttributeMatch(
+        RequestAttribute.HEADER, "regex", f"(?i:{_glob_to_regex(value_pattern, '.*')})", (":method",)
+    )
 
 
-def match_string(attribute: RequestAttribute, text: str, attribute_key: tuple[str, ...]) -> Check:
+def match_string(
+    attribute: RequestAttribute, value_pattern: str, attribute_key: tuple[str, ...]
+) -> AttributeMatch:
     """Translate an Istio string match: exact, `abc*`, `*abc`, or `*` for any value."""
-    if text == "*":
-        return Check(attribute, "present", "", attribute_key)
-    if text.endswith("*"):
-        return Check(attribute, "prefix", text[:-1], attribute_key)
-    if text.startswith("*"):
-        return Check(attribute, "suffix", text[1:], attribute_key)
-    return Check(attribute, "exact", text, attribute_key)
+    if value_pattern == "*":
+        return AttributeMatch(attribute, "present", "", attribute_key)
+    if value_pattern.endswith("*"):
+        return AttributeMatch(attribute, "prefix", value_pattern[:-1], attribute_key)
+    if value_pattern.startswith("*"):
+        return AttributeMatch(attribute, "suffix", value_pattern[1:], attribute_key)
+    return AttributeMatch(attribute, "exact", value_pattern, attribute_key)
 
 
-def _glob(text: str, wildcard: str) -> str:
-    """Convert an Istio string match to a regex, in which `wildcard` replaces the wildcard."""
-    if text == "*":
-        return f"{wildcard[:-1]}+"
-    if text.endswith("*"):
-        return re.escape(text[:-1]) + wildcard
-    return wildcard + re.escape(text[1:]) if text.startswith("*") else re.escape(text)
+def _glob_to_regex(value_pattern: str, wildcard_regex: str) -> str:
+    """Convert an Istio string match to a regex, in which `wildcard_regex` replaces the wildcard."""
+    if value_pattern == "*":
+        return f"{wildcard_regex[:-1]}+"
+    if value_pattern.endswith("*"):
+        return re.escape(value_pattern[:-1]) + wildcard_regex
+    return (
+        wildcard_regex + re.escape(value_pattern[1:])
+        if value_pattern.startswith("*")
+        else re.escape(value_pattern)
+    )
 
 
-def match_principal(text: str) -> Condition:
-    if "*" not in text:
-        return Check(RequestAttribute.IDENTITY, "exact", f"spiffe://{text}")
+def match_principal(value_pattern: str) -> Condition:
+    if "*" not in value_pattern:
+        return AttributeMatch(RequestAttribute.IDENTITY, "exact", f"spiffe://{value_pattern}")
     # Identities are joined with commas, so a wildcard must not match across a comma.
-    return Check(RequestAttribute.IDENTITY, "regex", "spiffe://" + _glob(text, "[^,]*"))
+    return AttributeMatch(
+        RequestAttribute.IDENTITY, "regex", "spiffe://" + _glob_to_regex(value_pattern, "[^,]*")
+    )
 
 
-def match_namespace(text: str) -> Condition:
-    return Check(RequestAttribute.IDENTITY, "regex", f"spiffe://[^/,]+/ns/{_glob(text, '[^/,]*')}/sa/[^/,]+")
+def match_namespace(value_pattern: str) -> Condition:
+    return AttributeMatch(
+        RequestAttribute.IDENTITY,
+        "regex",
+        f"spiffe://[^/,]+/ns/{_glob_to_regex(value_pattern, '[^/,]*')}/sa/[^/,]+",
+    )
 
 
-def match_trust_domain(text: str) -> Condition:
-    return Check(RequestAttribute.IDENTITY, "regex", f"spiffe://{_glob(text, '[^/,]*')}/[^,]*")
+def match_trust_domain(value_pattern: str) -> Condition:
+    return AttributeMatch(
+        RequestAttribute.IDENTITY, "regex", f"spiffe://{_glob_to_regex(value_pattern, '[^/,]*')}/[^,]*"
+    )
 
 
-def match_service_account(default_namespace: str, text: str) -> Condition:
-    namespace, slash, account = text.rpartition("/")
+def match_service_account(default_namespace: str, value_pattern: str) -> Condition:
+    namespace, slash, account = value_pattern.rpartition("/")
     pattern = re.escape(namespace if slash else default_namespace)
-    return Check(RequestAttribute.IDENTITY, "regex", f"spiffe://[^/,]+/ns/{pattern}/sa/{re.escape(account)}")
+    return AttributeMatch(
+        RequestAttribute.IDENTITY, "regex", f"spiffe://[^/,]+/ns/{pattern}/sa/{re.escape(account)}"
+    )
 
 
-def match_request_principal(text: str) -> Condition:
-    issuer, slash, subject = text.rpartition("/")
+def match_request_principal(value_pattern: str) -> Condition:
+    issuer, slash, subject = value_pattern.rpartition("/")
     if not slash:
         # Accept `*`, `https://issuer*` and `*subject`. An issuer alone is not a principal.
-        issuer, subject = ("*", text) if text.startswith("*") else (text, "*" if "*" in text else "")
+        issuer, subject = (
+            ("*", value_pattern)
+            if value_pattern.startswith("*")
+            else (value_pattern, "*" if "*" in value_pattern else "")
+        )
     if not subject:
         return NEVER
     return all_of_conditions(
@@ -74,17 +100,20 @@ def match_request_principal(text: str) -> Condition:
     )
 
 
-def match_host(text: str) -> Condition:
-    return Check(
-        RequestAttribute.HEADER, "regex", f"(?i:{_glob(text, '[^:]*')})(?::[0-9]+)?", (":authority",)
+def match_host(value_pattern: str) -> Condition:
+    return AttributeMatch(
+        RequestAttribute.HEADER,
+        "regex",
+        f"(?i:{_glob_to_regex(value_pattern, '[^:]*')})(?::[0-9]+)?",
+        (":authority",),
     )
 
 
-def match_path(text: str) -> Condition:
-    if "{" not in text:
-        return match_string(RequestAttribute.PATH, text, ())
-    parts = re.split(r"(\{\*\*\}|\{\*\})", text)
+def match_path(value_pattern: str) -> Condition:
+    if "{" not in value_pattern:
+        return match_string(RequestAttribute.PATH, value_pattern, ())
+    parts = re.split(r"(\{\*\*\}|\{\*\})", value_pattern)
     patterns = {"{*}": "[^/?#]+", "{**}": "[^?#]*"}
-    return Check(
+    return AttributeMatch(
         RequestAttribute.PATH, "regex", "".join(patterns.get(piece) or re.escape(piece) for piece in parts)
     )

@@ -61,23 +61,26 @@ _RETRY_BEFORE_SENT = ("connect-failure", "refused-stream", "reset-before-request
 
 
 class RouteScope(NamedTuple):
-    """The traffic that a route applies to: internal callers on `ports` (empty means all), and public clients.
+    """A route's traffic: internal callers on `caller_ports` (empty means all), and public clients.
 
     `host_breadth` is the specificity of the host name that matched.
     """
 
-    internal: bool = False
-    public: bool = False
-    ports: frozenset[int] = frozenset()
+    for_internal_callers: bool = False
+    for_public_clients: bool = False
+    caller_ports: frozenset[int] = frozenset()
     host_breadth: tuple[bool, int] = (False, 0)
 
     def joined(self, other: "RouteScope") -> "RouteScope":
         """Return the union of both."""
-        has_all_ports = any(scope.internal and not scope.ports for scope in (self, other))
-        ports = frozenset[int]() if has_all_ports else self.ports | other.ports
-        public = self.public or other.public
+        has_all_ports = any(scope.for_internal_callers and not scope.caller_ports for scope in (self, other))
+        ports = frozenset[int]() if has_all_ports else self.caller_ports | other.caller_ports
+        public = self.for_public_clients or other.for_public_clients
         return RouteScope(
-            self.internal or other.internal, public, ports, min(self.host_breadth, other.host_breadth)
+            self.for_internal_callers or other.for_internal_callers,
+            public,
+            ports,
+            min(self.host_breadth, other.host_breadth),
         )
 
 
@@ -105,7 +108,9 @@ def _attachments(
     if not document.spec.rules:
         return attachments
     for key, host, scope in route_attachments(document, host_index):
-        if not owners.owner(host, internal=scope.internal, route_host_breadth=scope.host_breadth):
+        if not owners.owner(
+            host, for_internal_callers=scope.for_internal_callers, route_host_breadth=scope.host_breadth
+        ):
             _, hosts = attachments.setdefault(key, (document, {}))
             hosts[host] = hosts[host].joined(scope) if host in hosts else scope
     return attachments
@@ -146,8 +151,8 @@ def route_attachments(
             ports = frozenset({parent.port} if parent.port is not None and len(service_ports) > 1 else ())
             if not ports <= set(service_ports):
                 continue
-            for host in sorted(host_index.hosts.get(key, ())):
-                yield key, host, RouteScope(internal=True, ports=ports)
+            for host in sorted(host_index.authorities_by_service.get(key, ())):
+                yield key, host, RouteScope(for_internal_callers=True, caller_ports=ports)
     listeners = host_index.attached_listeners(document)
     if not listeners:
         return
@@ -155,7 +160,7 @@ def route_attachments(
         for key, hosts in host_index.match_hosts(document, name).items():
             for host in sorted(hosts):
                 if any(listener.admits(host) for listener in listeners):
-                    yield key, host, RouteScope(public=True, host_breadth=host_breadth(name))
+                    yield key, host, RouteScope(for_public_clients=True, host_breadth=host_breadth(name))
 
 
 def translate_route(document: RouteDocument, scope: RouteScope, host_index: HostIndex) -> Iterator[Rule]:
@@ -187,11 +192,18 @@ def _matches(rule: RulePart, scope: RouteScope) -> Iterator[tuple[str, Match]]:
     internal, public, ports, _ = scope
     if isinstance(rule, GrpcRouteRulePart):
         for call in rule.matches or (GrpcRouteMatchPart(),):
-            fields = _fields(call.headers)
+            fields = _field_matches(call.headers)
             path = _grpc_path(call.method) if call.method is not None else None
             yield (
                 "/",
-                Match(path=path, headers=fields, grpc_only=True, egress=internal, public=public, ports=ports),
+                Match(
+                    path=path,
+                    headers=fields,
+                    grpc_only=True,
+                    on_egress_listener=internal,
+                    on_public_listener=public,
+                    caller_ports=ports,
+                ),
             )
         return
     for match in rule.matches or (HttpRouteMatchPart(),):
@@ -203,11 +215,11 @@ def _matches(rule: RulePart, scope: RouteScope) -> Iterator[tuple[str, Match]]:
             value if kind == "PathPrefix" else "/",
             Match(
                 path=_PATHS[kind](value),
-                headers=(*method, *_fields(match.headers)),
-                query_params=_fields(match.query_params),
-                egress=internal,
-                public=public,
-                ports=ports,
+                headers=(*method, *_field_matches(match.headers)),
+                query_params=_field_matches(match.query_params),
+                on_egress_listener=internal,
+                on_public_listener=public,
+                caller_ports=ports,
             ),
         )
 
@@ -219,7 +231,7 @@ _PATHS = {
 }
 
 
-def _fields(matches: Sequence[ValueMatchPart]) -> tuple[FieldMatch, ...]:
+def _field_matches(matches: Sequence[ValueMatchPart]) -> tuple[FieldMatch, ...]:
     """Translate header or query matches. If a name is repeated, the first match is used."""
     by_name: dict[str, FieldMatch] = {}
     for match in matches:
@@ -240,7 +252,9 @@ def _grpc_path(match: MethodMatchPart) -> TextMatch:
     return TextMatch("regex", f"/{_ANY_NAME}/{re.escape(match.method or '')}")
 
 
-def _rule(document: RouteDocument, rule_index: int, path: str, match: Match, host_index: HostIndex) -> Rule:
+def _rule(
+    document: RouteDocument, rule_index: int, matched_prefix: str, match: Match, host_index: HostIndex
+) -> Rule:
     rule = document.spec.rules[rule_index]
     filters = {route_filter.type: route_filter for route_filter in rule.filters}
     redirect = filters.get("RequestRedirect")
@@ -262,7 +276,7 @@ def _rule(document: RouteDocument, rule_index: int, path: str, match: Match, hos
     translated_redirect = None
     if redirect is not None and redirect.request_redirect is not None:
         translated_redirect = _redirect(
-            redirect.request_redirect, path, host_index.custom_listener_ports(document)
+            redirect.request_redirect, matched_prefix, host_index.custom_listener_ports(document)
         )
     http_rule = rule if isinstance(rule, HttpRouteRulePart) else HttpRouteRulePart()
     return Rule(
@@ -275,7 +289,7 @@ def _rule(document: RouteDocument, rule_index: int, path: str, match: Match, hos
         )
         if lacks_backend
         else None,
-        rewrite=_rewrite(rewrite.url_rewrite, path) if rewrite and rewrite.url_rewrite else None,
+        rewrite=_rewrite(rewrite.url_rewrite, matched_prefix) if rewrite and rewrite.url_rewrite else None,
         request_headers=_header_change([entry.request_header_modifier for entry in rule.filters]),
         response_headers=_header_change([entry.response_header_modifier for entry in rule.filters]),
         timeout_s=http_rule.timeouts.request,
@@ -293,58 +307,64 @@ def _session(document: RouteDocument, rule_index: int) -> Session | None:
         return None
     digest = hashlib.sha256(f"{document.key}/{rule.name or rule_index}".encode()).hexdigest()[:10]
     return Session(
-        name=session.name or f"gtm-session-{digest}",
+        cookie_or_header_name=session.name or f"gtm-session-{digest}",
         is_cookie=session.type == "Cookie",
-        path=session.cookie.path if session.cookie else "/",
+        cookie_path=session.cookie.path if session.cookie else "/",
         max_age_s=int(session.absolute_timeout or 0) if session.is_permanent else 0,
     )
 
 
-def _header_change(candidates: Sequence[HeaderModifierPart | None]) -> HeaderChange:
-    modifiers = [modifier for modifier in candidates if modifier is not None]
+def _header_change(optional_modifiers: Sequence[HeaderModifierPart | None]) -> HeaderChange:
+    modifiers = [modifier for modifier in optional_modifiers if modifier is not None]
     if not modifiers:
         return NO_CHANGE
     return HeaderChange(
-        add=tuple(_literal(header) for modifier in modifiers for header in modifier.add),
-        set=tuple(_literal(header) for modifier in modifiers for header in modifier.set),
+        add=tuple(_escaped_header(header) for modifier in modifiers for header in modifier.add),
+        set=tuple(_escaped_header(header) for modifier in modifiers for header in modifier.set),
         remove=tuple(name for modifier in modifiers for name in modifier.remove),
     )
 
 
-def _literal(header: NamedValuePart) -> tuple[str, str]:
+def _escaped_header(header: NamedValuePart) -> tuple[str, str]:
     return header.name, header.value.replace("%", "%%")
 
 
-def _redirect(redirect: RequestRedirectPart, matched_prefix: str, ports: tuple[int, ...]) -> Redirect:
-    """Translate a redirect filter. `ports` are the route's listener ports other than 80 and 443.
+def _redirect(
+    redirect: RequestRedirectPart, matched_prefix: str, listener_ports: tuple[int, ...]
+) -> Redirect:
+    """Translate a redirect filter. `listener_ports` are the route's listener ports other than 80 and 443.
 
     The redirect keeps the request's listener port unless the filter sets a port or a scheme.
     """
     port = None if redirect.scheme and redirect.port == SCHEME_PORTS[redirect.scheme] else redirect.port
     full, expression, prefix = (
-        _path(redirect.path, matched_prefix) if redirect.path is not None else (None, None, None)
+        _path_rewrite(redirect.path, matched_prefix) if redirect.path is not None else (None, None, None)
     )
     return Redirect(
-        code=redirect.status_code,
+        status_code=redirect.status_code,
         scheme=redirect.scheme or "",
         authority=redirect.hostname or "",
         port=port,
         use_scheme_port=port is None and redirect.scheme is not None and redirect.hostname is None,
-        preserved_ports=ports if redirect.hostname and port is None and redirect.scheme is None else (),
+        preserved_ports=listener_ports
+        if redirect.hostname and port is None and redirect.scheme is None
+        else (),
         path=full or "",
         prefix=prefix or "",
-        regex=expression,
+        regex_and_substitution=expression,
     )
 
 
 def _rewrite(rewrite: UrlRewritePart, matched_prefix: str) -> Rewrite:
     if rewrite.path is None:
         return Rewrite(authority=rewrite.hostname)
-    full, expression, prefix = _path(rewrite.path, matched_prefix)
-    return Rewrite(authority=rewrite.hostname, full_path=full, regex=expression, prefix=prefix)
+    full, expression, prefix = _path_rewrite(rewrite.path, matched_prefix)
+    return Rewrite(
+        authority=rewrite.hostname, full_path=full, regex_and_substitution=expression, prefix=prefix
+    )
 
 
-def _path(
+def _path_rewrite(
     replacement: PathReplacementPart, matched_prefix: str
 ) -> tuple[str | None, tuple[str, str] | None, str | None]:
     """Return (full path, regex and substitution, prefix). Exactly one of the three is set."""
@@ -366,7 +386,7 @@ def _cors(cors: CorsFilterPart) -> Cors:
             for origin in cors.allow_origins
         ),
         methods=cors.allow_methods,
-        headers=cors.allow_headers,
+        allowed_headers=cors.allow_headers,
         exposed_headers=cors.expose_headers,
         max_age_s=cors.max_age,
         allow_credentials=cors.allow_credentials or None,
@@ -376,12 +396,16 @@ def _cors(cors: CorsFilterPart) -> Cors:
 def _retry(rule: HttpRouteRulePart) -> Retry | None:
     per_try = rule.timeouts.backend_request
     if rule.retry is None:
-        return Retry(attempts=3, per_try_s=per_try, timeout_only=True) if per_try is not None else None
+        return (
+            Retry(max_retries=3, per_try_timeout_s=per_try, timeout_only=True)
+            if per_try is not None
+            else None
+        )
     return Retry(
-        attempts=rule.retry.attempts,
-        per_try_s=per_try,
+        max_retries=rule.retry.attempts,
+        per_try_timeout_s=per_try,
         conditions=_RETRY_BEFORE_SENT if rule.retry.codes else (),
-        codes=rule.retry.codes,
+        status_codes=rule.retry.codes,
         backoff_s=rule.retry.backoff,
     )
 

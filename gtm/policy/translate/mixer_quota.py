@@ -30,7 +30,7 @@ from gtm.model.document.istio.mixer_quota import (
     RedisQuota,
 )
 from gtm.model.document_base import DocumentBase
-from gtm.model.rate_limit import ADDRESS, Limit
+from gtm.model.rate_limit import ADDRESS, RateLimitRule
 from gtm.model.syntax.mixer_expression import (
     Attribute,
     AttributeComparison,
@@ -77,7 +77,7 @@ class MixerResources:
             self.bindings,
             required_keys=_bound_names,
             subject_keys=lambda service: ("*", service.metadata.name.partition(".")[0]),
-            matches=lambda service, binding: binds(binding, service),
+            matches=lambda service, binding: binds_service(binding, service),
         )
 
     @cached_property
@@ -152,14 +152,14 @@ def read_mixer(documents: Iterable[DocumentBase]) -> MixerResources:
     )
 
 
-def quota_limits(service: GlobalService, mixer: MixerResources) -> tuple[Limit, ...]:
+def quota_limits(service: GlobalService, mixer: MixerResources) -> tuple[RateLimitRule, ...]:
     return bound_limits(service, mixer.bindings_by_service.of(service), mixer)
 
 
 def bound_limits(
     service: GlobalService, bindings: Iterable[QuotaSpecBinding], mixer: MixerResources
-) -> tuple[Limit, ...]:
-    limits: list[Limit] = []
+) -> tuple[RateLimitRule, ...]:
+    limits: list[RateLimitRule] = []
     for binding in bindings:
         for spec in specs_of(binding, mixer):
             for number, rule in enumerate(spec.spec.rules):
@@ -170,7 +170,7 @@ def bound_limits(
     return tuple({limit.name: limit for limit in limits}.values())
 
 
-def binds(binding: QuotaSpecBinding, service: GlobalService) -> bool:
+def binds_service(binding: QuotaSpecBinding, service: GlobalService) -> bool:
     key = service.service
     names = {key.name, f"{key.name}.{key.namespace}", f"{key.name}.{key.namespace}.svc.cluster.local"}
     for reference in binding.spec.services:
@@ -234,7 +234,7 @@ def _charges(
     name_prefix: str, rule: QuotaRulePart, charge: ChargePart, service: GlobalService, mixer: MixerResources
 ) -> Iterator[_Charge]:
     clauses = tuple(
-        _check(
+        _match_or_constant(
             _resolve_value((_attribute(attribute),), service), translate_string_match(text), should_match=True
         )
         for match in rule.match
@@ -276,7 +276,7 @@ def _charges(
                 )
 
 
-def _limits(charge: _Charge) -> Iterator[Limit]:
+def _limits(charge: _Charge) -> Iterator[RateLimitRule]:
     """Yield one limit for each override that can match, and one for all other requests."""
     headers = [dimension.header for dimension in charge.dimensions.values() if dimension.header is not None]
     client_keys = tuple(dict.fromkeys(headers))[:_MAX_CLIENT_KEYS]
@@ -288,9 +288,9 @@ def _limits(charge: _Charge) -> Iterator[Limit]:
             continue
         matches = tuple(check for check in checks if isinstance(check, FieldMatch))
         window = quota.valid_duration or charge.quota.valid_duration
-        yield Limit(
+        yield RateLimitRule(
             name=f"{charge.name}-{number}",
-            requests=quota.max_amount,
+            requests_per_window=quota.max_amount,
             window_s=window,
             burst=quota.max_amount,
             cost=charge.cost,
@@ -308,7 +308,7 @@ def _override_checks(quota: QuotaPart | QuotaOverridePart, charge: _Charge) -> l
     if isinstance(quota, QuotaPart):
         return []
     return [
-        _check(charge.dimensions[name], TextMatch("exact", value), should_match=True)
+        _match_or_constant(charge.dimensions[name], TextMatch("exact", value), should_match=True)
         if name in charge.dimensions
         else False
         for name, value in quota.dimensions.items()
@@ -316,16 +316,18 @@ def _override_checks(quota: QuotaPart | QuotaOverridePart, charge: _Charge) -> l
 
 
 def _evaluate(comparison: AttributeComparison, service: GlobalService) -> FieldMatch | bool:
-    return _check(
-        _resolve_value(comparison.value, service), comparison.text, should_match=comparison.should_match
+    return _match_or_constant(
+        _resolve_value(comparison.value, service), comparison.text_match, should_match=comparison.should_match
     )
 
 
-def _check(resolved: _ResolvedValue, text_match: TextMatch, *, should_match: bool) -> FieldMatch | bool:
+def _match_or_constant(
+    resolved: _ResolvedValue, text_match: TextMatch, *, should_match: bool
+) -> FieldMatch | bool:
     """Return a header match, or a constant if the result doesn't depend on the request."""
     if resolved.header is None:
         return (
-            resolved.fallback_literal is not None and _fits(resolved.fallback_literal, text_match)
+            resolved.fallback_literal is not None and _matches_text(resolved.fallback_literal, text_match)
         ) is should_match
     if resolved.header == ADDRESS:
         return not should_match  # The address is in no header, so it cannot be compared.
@@ -341,10 +343,10 @@ def _check(resolved: _ResolvedValue, text_match: TextMatch, *, should_match: boo
         if resolved.header == ":path"
         else FieldMatch(resolved.header, text_match)
     )
-    return FieldMatch(match.name, match.text, invert=not should_match)
+    return FieldMatch(match.name, match.value_match, invert=not should_match)
 
 
-def _fits(value: str, text_match: TextMatch) -> bool:
+def _matches_text(value: str, text_match: TextMatch) -> bool:
     if text_match.kind == "prefix":
         return value.startswith(text_match.value)
     if text_match.kind == "regex":
@@ -369,7 +371,7 @@ def _resolve_value(value: Value, service: GlobalService) -> _ResolvedValue:
             return _ResolvedValue(header, text)
         if header is None:
             header = (
-                alternative.key
+                alternative.map_key
                 if alternative.name == "request.headers"
                 else _REQUEST_ATTRIBUTES.get(alternative.name)
             )
@@ -391,7 +393,7 @@ _SERVICE_ATTRIBUTES = (
 def _service_attribute(attribute: Attribute, service: GlobalService) -> str | None:
     key = service.service
     if attribute.name == "destination.labels":
-        return service.labels.get(attribute.key)
+        return service.labels.get(attribute.map_key)
     host = f"{key.name}.{key.namespace}.svc.cluster.local"
     values = (host, host, key.name, key.namespace, key.namespace, "http")
     return dict(zip(_SERVICE_ATTRIBUTES, values, strict=True)).get(attribute.name)

@@ -41,7 +41,7 @@ def effective_mtls(
     `peer_authentications` must be sorted oldest first. As in Istio, a resource with a selector overrides a
     namespace-wide one, which overrides a mesh-wide one. At each level only the oldest resource applies.
     """
-    for document in _levels(service, peer_authentications):
+    for document in _oldest_per_scope(service, peer_authentications):
         for path, mode in _port_modes(service, port, document):
             if mode != "UNSET":
                 return EffectiveMtls(mode, document, path)
@@ -71,7 +71,7 @@ def is_strict(service: GlobalService, port: int, peer_authentications: Sequence[
     return mtls is not None and mtls.mode == "STRICT"
 
 
-def _levels(
+def _oldest_per_scope(
     service: GlobalService, peer_authentications: Sequence[PeerAuthentication]
 ) -> Iterator[PeerAuthentication]:
     """Yield the oldest resource at each level, most specific first."""
@@ -134,7 +134,7 @@ def check_peer_authentications(
             hint = "the selector matches the labels of GlobalServices in the same namespace"
             yield document, "spec.selector", "matches no GlobalService", hint
         for service in selected:
-            older = next(_levels(service, peer_index.of(service)))
+            older = next(_oldest_per_scope(service, peer_index.of(service)))
             if older is not document:
                 message = f"is ignored for {service.service}, because {older.key} is older"
                 yield document, "spec.selector", message, "merge them into one"

@@ -10,13 +10,13 @@ import re
 
 from gtm.model.document import GlobalService
 from gtm.model.document.rate_limits import EachClientPart, LimitedRequestsPart, RateLimitPart
-from gtm.model.rate_limit import ADDRESS, Limit, ServiceLimits
+from gtm.model.rate_limit import ADDRESS, RateLimitRule, ServiceLimits
 from gtm.model.traffic import FieldMatch, TextMatch
 from gtm.policy.translate.virtual_service import translate_string_match
 
 
 def translate_rate_limits(
-    document: GlobalService, gateway_count: int, extra_limits: tuple[Limit, ...] = ()
+    document: GlobalService, gateway_count: int, extra_limits: tuple[RateLimitRule, ...] = ()
 ) -> ServiceLimits:
     """Return a service's limits at each of its `gateway_count` gateways, followed by the limits in
     `extra_limits`.
@@ -27,8 +27,8 @@ def translate_rate_limits(
     limits = tuple(_limit(rule, frozenset(settings.sides), max(gateway_count, 1)) for rule in settings.rules)
     return ServiceLimits(
         limits=(*limits, *extra_limits),
-        status=settings.status,
-        headers=tuple(sorted(settings.headers.items())),
+        response_status=settings.status,
+        response_headers=tuple(sorted(settings.headers.items())),
     )
 
 
@@ -41,16 +41,16 @@ def path_header_match(text: TextMatch) -> FieldMatch:
     return FieldMatch(":path", text)
 
 
-def _limit(rule: RateLimitPart, listeners: frozenset[str], gateway_count: int) -> Limit:
+def _limit(rule: RateLimitPart, listeners: frozenset[str], gateway_count: int) -> RateLimitRule:
     divisor = gateway_count if rule.of == "fleet" else 1
     burst = rule.burst or rule.requests
-    return Limit(
+    return RateLimitRule(
         name=rule.name,
-        requests=rule.requests,
+        requests_per_window=rule.requests,
         # Lengthen the interval instead of dividing the requests, which could give less than one.
         window_s=rule.per * divisor,
         burst=math.ceil(burst / divisor),
-        matches=_fields(rule.match),
+        matches=_field_matches(rule.match),
         bucket_keys=_client_keys(rule.each_client),
         listeners=frozenset(
             listener for listener in ("egress", "public", "ingress") if listener in listeners
@@ -58,7 +58,7 @@ def _limit(rule: RateLimitPart, listeners: frozenset[str], gateway_count: int) -
     )
 
 
-def _fields(match: LimitedRequestsPart) -> tuple[FieldMatch, ...]:
+def _field_matches(match: LimitedRequestsPart) -> tuple[FieldMatch, ...]:
     fields = [path_header_match(translate_string_match(match.path))] if match.path is not None else []
     if match.methods:
         fields.append(FieldMatch(":method", TextMatch("regex", "|".join(match.methods))))

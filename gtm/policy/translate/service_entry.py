@@ -45,7 +45,7 @@ def translate_service_entries(
     `entries` must be sorted oldest first. A TLS port becomes HTTP if `rules` configure TLS origination for
     it.
     """
-    owned_hosts = _owners(services)
+    owned_hosts = _service_by_name(services)
     ports: dict[ServiceKey, dict[int, EntryPortPart]] = {}
     endpoints: dict[ServiceKey, dict[int, ExternalEndpoints]] = {}
     keys: dict[str, ServiceKey] = {}
@@ -81,7 +81,9 @@ def first_labels(entries: Iterable[ServiceEntry]) -> dict[str, bool]:
 def service_if_related(service: GlobalService, first_host_labels: Mapping[str, bool]) -> GlobalService | None:
     """Return the service if one of its hosts starts with a label from `first_labels`, else None."""
     return (
-        service if any(host.partition(".")[0] in first_host_labels for host in _owners([service])) else None
+        service
+        if any(host.partition(".")[0] in first_host_labels for host in _service_by_name([service]))
+        else None
     )
 
 
@@ -100,7 +102,7 @@ def _tls_origination_ports(rule: DestinationRule) -> frozenset[int]:
     )
 
 
-def _owners(services: Iterable[GlobalService]) -> dict[str, ServiceKey]:
+def _service_by_name(services: Iterable[GlobalService]) -> dict[str, ServiceKey]:
     """Map every name of each GlobalService to that service."""
     return {
         host: service.service
@@ -125,7 +127,7 @@ def _external_endpoints(entry: ServiceEntry, host: str, port: EntryPortPart) -> 
 
 
 def _service(
-    key: ServiceKey, ports: Sequence[EntryPortPart], endpoints: dict[int, ExternalEndpoints]
+    key: ServiceKey, ports: Sequence[EntryPortPart], endpoints_by_port: dict[int, ExternalEndpoints]
 ) -> ExternalHostService:
     # HTTP ports come first. They are selected by authority, and TLS ports by SNI.
     ordered = sorted(ports, key=lambda port: _PROTOCOLS.get(port.protocol, "TCP") in {"TLS", "TCP"})
@@ -140,7 +142,7 @@ def _service(
     return ExternalHostService.model_construct(
         metadata=Metadata.model_construct(name=key.name, namespace=key.namespace, labels={}, annotations={}),
         spec=GlobalServiceSpec.model_construct(ports=service_ports, timeouts=timeouts),
-        sites=endpoints,
+        sites=endpoints_by_port,
     )
 
 
@@ -148,7 +150,7 @@ def check_service_entries(
     entries: Sequence[ServiceEntry], services: Sequence[GlobalService]
 ) -> Iterator[tuple[Severity, ServiceEntry, str, str, str]]:
     """Report hosts and ports that are already taken. `entries` and `services` must be sorted oldest first."""
-    owners = _owners(services)
+    owners = _service_by_name(services)
     external = translate_service_entries(entries, services)
     gateway_ports, keys = port_owners([*services, *external.values()]), {key.name: key for key in external}
     definitions: dict[tuple[str, int], ServiceEntry] = {}

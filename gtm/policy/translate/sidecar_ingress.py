@@ -48,7 +48,7 @@ def inbound_ports(
     jwt_index = by_target(request_authentications)
     peer_index = by_target(peer_authentications)
     ports: dict[ServiceKey, tuple[InboundPort, ...]] = {}
-    for service, sidecar in _applied(services, sidecars):
+    for service, sidecar in _services_with_sidecars(services, sidecars):
         for ingress in sidecar.spec.ingress:
             single_port = _service_port(service, ingress)
             if single_port is None or ingress.application is None:
@@ -120,7 +120,7 @@ def _with_only_port(service: GlobalService, number: int) -> GlobalService:
     return service.model_copy(update={"spec": service.spec.model_copy(update={"ports": (port,)})})
 
 
-def _applied(
+def _services_with_sidecars(
     services: Iterable[GlobalService], sidecars: Sequence[Sidecar]
 ) -> Iterator[tuple[GlobalService, Sidecar]]:
     """Yield each service with its Sidecar: the oldest that selects it, or else a default."""
@@ -149,13 +149,17 @@ def _service_port(service: GlobalService, ingress: SidecarIngressPart) -> Global
 
 
 def check_sidecar_ingress(
-    services: Iterable[GlobalService], sidecars: Sequence[Sidecar], *, has_identity: bool
+    services: Iterable[GlobalService], sidecars: Sequence[Sidecar], *, has_workload_identity: bool
 ) -> Iterator[tuple[Sidecar, str, str, str]]:
     """Report ingress ports that get no listener, as (resource, path, message, hint)."""
-    applied = list(_applied(services, sidecars)) if any(sidecar.spec.ingress for sidecar in sidecars) else []
+    applied = (
+        list(_services_with_sidecars(services, sidecars))
+        if any(sidecar.spec.ingress for sidecar in sidecars)
+        else []
+    )
     used = {sidecar.key for _, sidecar in applied}
     for sidecar in sidecars:
-        if sidecar.spec.ingress and not has_identity:
+        if sidecar.spec.ingress and not has_workload_identity:
             message = "has no effect without a WorkloadIdentity resource"
             yield sidecar, "spec.ingress", message, "add one that lists the sidecars' CA"
         elif sidecar.spec.ingress and sidecar.key not in used:

@@ -53,8 +53,8 @@ def _rules(
             ConnectionRule(
                 destinations=_destinations(document, service_port, host_index, services),
                 server_names=names,
-                egress=not uses_sni or (key, port) in internal,
-                public=not uses_sni or (key, port) in public,
+                on_egress_listener=not uses_sni or (key, port) in internal,
+                on_public_listener=not uses_sni or (key, port) in public,
             ),
         )
 

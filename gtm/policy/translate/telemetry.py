@@ -67,13 +67,13 @@ _DEFAULT_SAMPLING_PERCENT = 1.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Providers:
-    logs: Mapping[str, Log]
-    tracers: Mapping[str, Tracer]
+    log_by_provider: Mapping[str, Log]
+    tracer_by_provider: Mapping[str, Tracer]
     metrics_provider_names: frozenset[str]
     names: frozenset[str]
-    default_logs: tuple[str, ...] = ("stdout-json",)
-    default_tracing: tuple[str, ...] = ()
-    default_metrics: tuple[str, ...] = (_PROMETHEUS,)
+    default_log_providers: tuple[str, ...] = ("stdout-json",)
+    default_tracing_providers: tuple[str, ...] = ()
+    default_metrics_providers: tuple[str, ...] = (_PROMETHEUS,)
     istio_metrics_provider_names: frozenset[str] = frozenset()
     """The built-in provider of Istio's standard metrics, unless a resource defines one of that name."""
 
@@ -91,20 +91,25 @@ def read_providers(documents: Iterable[TelemetryProviders]) -> Providers:
         return next((names for default in defaults if (names := getattr(default, field))), fallback)
 
     return Providers(
-        logs={**BUILT_IN, **{name: log for name, provider in providers.items() if (log := _log(provider))}},
-        tracers={name: tracer for name, provider in providers.items() if (tracer := _tracer(provider))},
+        log_by_provider={
+            **BUILT_IN,
+            **{name: log for name, provider in providers.items() if (log := _access_log(provider))},
+        },
+        tracer_by_provider={
+            name: tracer for name, provider in providers.items() if (tracer := _tracer(provider))
+        },
         metrics_provider_names=frozenset(
             {_PROMETHEUS, *(name for name, provider in providers.items() if provider.prometheus)}
         ),
         names=frozenset({*BUILT_IN, _PROMETHEUS, _ISTIO, *providers}),
-        default_logs=first_default("access_logging", ("stdout-json",)),
-        default_tracing=first_default("tracing", ()),
-        default_metrics=first_default("metrics", (_PROMETHEUS,)),
+        default_log_providers=first_default("access_logging", ("stdout-json",)),
+        default_tracing_providers=first_default("tracing", ()),
+        default_metrics_providers=first_default("metrics", (_PROMETHEUS,)),
         istio_metrics_provider_names=frozenset({_ISTIO} - providers.keys()),
     )
 
 
-def _log(provider: ProviderPart) -> Log | None:
+def _access_log(provider: ProviderPart) -> Log | None:
     if (file := provider.envoy_file_access_log) is not None:
         log_format = replace(_log_format(file.log_format), omit_empty=file.omit_empty_values)
         return Log(provider=provider.name, target=file.path, form=log_format)
@@ -125,8 +130,8 @@ def _log_format(log_format: LogFormatPart | None) -> Format:
     return Format()
 
 
-def _host(service: str) -> str:
-    return service.rpartition("/")[2]
+def _host(collector_service: str) -> str:
+    return collector_service.rpartition("/")[2]
 
 
 def _tracer(provider: ProviderPart) -> Tracer | None:
@@ -244,7 +249,7 @@ def _logs(
     documents: Sequence[Telemetry], providers: Providers, listener_mode: WorkloadMode
 ) -> Iterator[tuple[Log, bool]]:
     """Yield (log, enabled). The most specific provider list, filter and `disabled` setting win."""
-    names = providers.default_logs
+    names = providers.default_log_providers
     latest: dict[str, AccessLoggingPart] = {}
     for document in documents:
         listed = [entry for entry in document.spec.access_logging if entry.providers]
@@ -253,9 +258,9 @@ def _logs(
             if _applies_to(entry.match.mode, listener_mode):
                 latest |= dict.fromkeys(_names(entry.providers) or names, entry)
     for name in names:
-        if name in latest and name in providers.logs:
+        if name in latest and name in providers.log_by_provider:
             when = latest[name].filter
-            log = replace(providers.logs[name], when=when.expression if when else "")
+            log = replace(providers.log_by_provider[name], when=when.expression if when else "")
             yield log, not latest[name].disabled
 
 
@@ -266,7 +271,7 @@ def _sampling(documents: Sequence[Telemetry], providers: Providers, listener_mod
         for entry in document.spec.tracing
         if _applies_to(entry.match.mode, listener_mode)
     ]
-    if not entries or not (providers.default_tracing or any(entry.providers for entry in entries)):
+    if not entries or not (providers.default_tracing_providers or any(entry.providers for entry in entries)):
         return Sampling()
     percent = _DEFAULT_SAMPLING_PERCENT
     disabled = False
@@ -285,13 +290,18 @@ def _sampling(documents: Sequence[Telemetry], providers: Providers, listener_mod
 
 def _tag(name: str, tag: CustomTagPart) -> SpanTag:
     if tag.literal is not None:
-        return SpanTag(name=name, kind="literal", text=tag.literal.value)
+        return SpanTag(name=name, kind="literal", literal_or_source_name=tag.literal.value)
     if tag.environment is not None:
         return SpanTag(
-            name=name, kind="environment", text=tag.environment.name, default=tag.environment.default_value
+            name=name,
+            kind="environment",
+            literal_or_source_name=tag.environment.name,
+            default=tag.environment.default_value,
         )
     assert tag.header is not None  # Validation ensures that exactly one of the three is set.
-    return SpanTag(name=name, kind="header", text=tag.header.name, default=tag.header.default_value)
+    return SpanTag(
+        name=name, kind="header", literal_or_source_name=tag.header.name, default=tag.header.default_value
+    )
 
 
 def _metrics(
@@ -301,7 +311,7 @@ def _metrics(
     provider_names: frozenset[str],
 ) -> tuple[Metric, ...] | None:
     """Return the enabled metrics, or None if no resource configures one of `provider_names`."""
-    names = providers.default_metrics
+    names = providers.default_metrics_providers
     overrides: list[MetricOverridePart] = []
     is_configured = False
     for entry in (entry for document in documents for entry in document.spec.metrics):
@@ -341,8 +351,11 @@ def tracer_of(documents: Sequence[Telemetry], providers: Providers) -> Tracer | 
     """Return the listeners' single tracer: the first one named, else the default. None turns tracing off."""
     entries = [(document, entry) for document, _, entry in tracing_parts(documents)]
     explicit = [name for _, entry in entries for name in _names(entry.providers)]
-    candidates = [*explicit, *(providers.default_tracing if entries else ())]
-    tracer = next((providers.tracers[name] for name in candidates if name in providers.tracers), None)
+    candidates = [*explicit, *(providers.default_tracing_providers if entries else ())]
+    tracer = next(
+        (providers.tracer_by_provider[name] for name in candidates if name in providers.tracer_by_provider),
+        None,
+    )
     if tracer is None:
         return None
     choices = [

@@ -68,16 +68,16 @@ def host_rules(
     ranked = key_by_rank(documents)
     memo = memo or Memo()
     by_service = memo.map_grouped(
-        _by_service, ranked, host_index, owners or assign_host_owners(ranked, host_index, memo)
+        _host_rules_by_service, ranked, host_index, owners or assign_host_owners(ranked, host_index, memo)
     )
-    return memo.map_items(_joined, by_service)
+    return memo.map_items(_join_by_rank, by_service)
 
 
-def _joined(by_rank: Mapping[Rank, list[HostRules]]) -> tuple[HostRules, ...]:
-    return tuple(group for groups in sort_by_rank(by_rank) for group in groups)
+def _join_by_rank(host_rules_by_rank: Mapping[Rank, list[HostRules]]) -> tuple[HostRules, ...]:
+    return tuple(group for groups in sort_by_rank(host_rules_by_rank) for group in groups)
 
 
-def _by_service(
+def _host_rules_by_service(
     document: VirtualService, host_index: HostIndex, owners: HostOwners
 ) -> dict[ServiceKey, list[HostRules]]:
     groups: dict[ServiceKey, list[HostRules]] = {}
@@ -99,12 +99,12 @@ def _by_service(
             for merged, hosts in host_groups:
                 merged_rules = [rule for source in merged for rule in rules_of(source, key)]
                 groups.setdefault(key, []).extend(
-                    _groups(hosts, listeners, rules_of(document, key), merged_rules)
+                    _host_rule_groups(hosts, listeners, rules_of(document, key), merged_rules)
                 )
     return groups
 
 
-def _groups(
+def _host_rule_groups(
     hosts: frozenset[str],
     internal_and_public: tuple[bool, bool],
     rules: Sequence[Rule],
@@ -131,7 +131,7 @@ def _split_catch_all(rule: Rule) -> Iterator[Rule]:
 
 
 def is_catch_all(match: Match) -> bool:
-    has_no_conditions = replace(match, path=None, egress=True, public=True) == Match()
+    has_no_conditions = replace(match, path=None, on_egress_listener=True, on_public_listener=True) == Match()
     return has_no_conditions and match.path in {None, TextMatch("prefix", "/")}
 
 
@@ -139,10 +139,16 @@ def _restrict_to_listeners(internal_and_public: tuple[bool, bool], rules: Iterab
     internal, public = internal_and_public
     for rule in rules:
         matches = [
-            replace(match, egress=match.egress and internal, public=match.public and public)
+            replace(
+                match,
+                on_egress_listener=match.on_egress_listener and internal,
+                on_public_listener=match.on_public_listener and public,
+            )
             for match in rule.matches
         ]
-        if remaining := tuple(match for match in matches if match.egress or match.public):
+        if remaining := tuple(
+            match for match in matches if match.on_egress_listener or match.on_public_listener
+        ):
             yield replace(rule, matches=remaining)
 
 
@@ -151,19 +157,19 @@ def longest_timeouts(
 ) -> Mapping[ServiceKey, float]:
     """Return the longest route timeout for each destination service. 0 means no timeout."""
     memo = memo or Memo()
-    return memo.map_items(_longest, memo.map_grouped(_timeouts, rules_by_service))
+    return memo.map_items(_longest_timeout_s, memo.map_grouped(_timeouts, rules_by_service))
 
 
-def _timeouts(groups: Sequence[HostRules]) -> dict[ServiceKey, list[float]]:
+def _timeouts(host_rule_groups: Sequence[HostRules]) -> dict[ServiceKey, list[float]]:
     timeouts: dict[ServiceKey, list[float]] = {}
-    for rule in (rule for group in groups for rule in group.rules):
+    for rule in (rule for group in host_rule_groups for rule in group.rules):
         for destination in rule.destinations:
             if rule.timeout_s is not None and destination.service is not None:
                 timeouts.setdefault(destination.service, []).append(rule.timeout_s)
     return timeouts
 
 
-def _longest(timeouts_s_by_service: Mapping[ServiceKey, list[float]]) -> float:
+def _longest_timeout_s(timeouts_s_by_service: Mapping[ServiceKey, list[float]]) -> float:
     timeouts = [timeout_s for values in timeouts_s_by_service.values() for timeout_s in values]
     return max(timeouts) if all(timeouts) else 0.0
 
@@ -192,10 +198,12 @@ def translate_virtual_service(
     return tuple(rules)
 
 
-def matches_of(route: HttpRoutePart, gateways: tuple[str, ...], first_port: int) -> tuple[Match | None, ...]:
+def matches_of(
+    route: HttpRoutePart, gateways: tuple[str, ...], first_service_port: int
+) -> tuple[Match | None, ...]:
     """Translate a route's matches. One on the caller's labels or namespace can't match and gives None."""
     matches = [
-        None if match.source_labels or match.source_namespace else _match(match, gateways, first_port)
+        None if match.source_labels or match.source_namespace else _match(match, gateways, first_service_port)
         for match in route.match or (HttpMatchPart(),)
     ]
     if route.redirect is None:
@@ -244,12 +252,12 @@ def _rule(
     )
 
 
-def _match(match: HttpMatchPart, gateways: tuple[str, ...], first_port: int) -> Match:
+def _match(match: HttpMatchPart, gateways: tuple[str, ...], first_service_port: int) -> Match:
     pseudo = {":method": match.method, ":scheme": match.scheme, ":authority": match.authority}
     fields = [FieldMatch(name, translate_string_match(value)) for name, value in pseudo.items() if value]
     if match.port is not None:
         number = f":{match.port}"
-        pattern = f"[^:]+({number})?" if match.port == first_port else f"[^:]+{number}"
+        pattern = f"[^:]+({number})?" if match.port == first_service_port else f"[^:]+{number}"
         fields.append(FieldMatch(":authority", TextMatch("regex", pattern)))
     headers = [(name, translate_string_match(value), False) for name, value in match.headers.items()]
     headers += [(name, translate_string_match(value), True) for name, value in match.without_headers.items()]
@@ -265,8 +273,8 @@ def _match(match: HttpMatchPart, gateways: tuple[str, ...], first_port: int) -> 
         claims=tuple(
             JwtClaimMatch(path, text, invert) for name, text, invert in headers if (path := claim_path(name))
         ),
-        egress=not effective_gateways or MESH in effective_gateways,
-        public=not effective_gateways or any(name != MESH for name in effective_gateways),
+        on_egress_listener=not effective_gateways or MESH in effective_gateways,
+        on_public_listener=not effective_gateways or any(name != MESH for name in effective_gateways),
     )
 
 
@@ -331,7 +339,7 @@ def _redirect(redirect: RedirectPart) -> Redirect:
         port = SCHEME_PORTS[redirect.scheme]
     replaces_path = not redirect.uri.startswith(_PREFIX)
     return Redirect(
-        code=redirect.redirect_code,
+        status_code=redirect.redirect_code,
         scheme=redirect.scheme or "",
         authority=redirect.authority or "",
         port=port,
@@ -344,7 +352,7 @@ def _rewrite(rewrite: RewritePart) -> Rewrite:
     expression = rewrite.uri_regex_rewrite
     return Rewrite(
         prefix=rewrite.uri or None,
-        regex=(expression.match, expression.rewrite) if expression is not None else None,
+        regex_and_substitution=(expression.match, expression.rewrite) if expression is not None else None,
         authority=rewrite.authority,
     )
 
@@ -352,11 +360,11 @@ def _rewrite(rewrite: RewritePart) -> Rewrite:
 def _retry(retries: RetriesPart) -> Retry:
     words = [word.strip() for word in retries.retry_on.split(",") if word.strip()]
     return Retry(
-        attempts=retries.attempts or 0,
-        per_try_s=retries.per_try_timeout,
+        max_retries=retries.attempts or 0,
+        per_try_timeout_s=retries.per_try_timeout,
         conditions=tuple(word for word in words if not word.isdigit()),
         extra_conditions=() if words else _DEFAULT_GRPC_RETRY_ON,
-        codes=tuple(int(word) for word in words if word.isdigit()),
+        status_codes=tuple(int(word) for word in words if word.isdigit()),
         backoff_s=retries.backoff,
     )
 
@@ -381,7 +389,7 @@ def _cors(cors: CorsPart) -> Cors:
     return Cors(
         origins=(*(translate_string_match(origin) for origin in cors.allow_origins), *legacy_origins),
         methods=cors.allow_methods,
-        headers=cors.allow_headers,
+        allowed_headers=cors.allow_headers,
         exposed_headers=cors.expose_headers,
         max_age_s=cors.max_age,
         allow_credentials=cors.allow_credentials,

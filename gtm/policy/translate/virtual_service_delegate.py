@@ -29,7 +29,7 @@ class MergedVirtualService:
     """A VirtualService with its delegates' routes merged in, and the origin of each route."""
 
     document: VirtualService
-    origins: tuple[RouteOrigin, ...]
+    route_origins: tuple[RouteOrigin, ...]
 
 
 def merge_all_delegates(documents: Sequence[VirtualService]) -> list[MergedVirtualService]:
@@ -118,10 +118,10 @@ def _routes(
     for number, child in enumerate(delegate.spec.http):
         match = _merge_matches(route.match, child.match)
         if match is not None and child.delegate is None:
-            yield _merged(route, child, match, delegate.metadata.namespace or ""), (delegate, number)
+            yield _merge_route(route, child, match, delegate.metadata.namespace or ""), (delegate, number)
 
 
-def _merged(
+def _merge_route(
     root: HttpRoutePart, child: HttpRoutePart, match: tuple[HttpMatchPart, ...], namespace: str
 ) -> HttpRoutePart:
     """Return the delegate's route, with unset fields inherited from the root route."""
@@ -157,14 +157,14 @@ def _qualify_host(destination: DestinationPart, namespace: str) -> DestinationPa
 
 
 def _merge_matches(
-    roots: tuple[HttpMatchPart, ...], children: tuple[HttpMatchPart, ...]
+    root_matches: tuple[HttpMatchPart, ...], delegate_matches: tuple[HttpMatchPart, ...]
 ) -> tuple[HttpMatchPart, ...] | None:
     """Combine each delegate match with every root match that covers it. Return None if one is not covered."""
-    if not roots or not children:
-        return children or roots
+    if not root_matches or not delegate_matches:
+        return delegate_matches or root_matches
     matches: list[HttpMatchPart] = []
-    for child in children:
-        merged = [_merge_match(root, child) for root in roots if _is_narrower(child, root)]
+    for child in delegate_matches:
+        merged = [_merge_match(root, child) for root in root_matches if _is_narrower(child, root)]
         if not merged:
             return None
         matches += merged

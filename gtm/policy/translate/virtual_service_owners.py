@@ -35,8 +35,8 @@ class _HostClaim(NamedTuple):
 
     document: VirtualService
     host_breadth: tuple[bool, int]
-    internal: bool
-    public: bool
+    for_internal_callers: bool
+    for_public_clients: bool
     has_no_gateway: bool
     gateway_selectors: frozenset[str]
 
@@ -51,9 +51,9 @@ class HostOwners(TrackedTables):
         """Return the owner for internal callers and the owner for public clients."""
         internal = public = default = None
         for claim in reversed(self._sorted_claims(authority)):
-            if claim.internal:
+            if claim.for_internal_callers:
                 internal = claim.document
-            if claim.public:
+            if claim.for_public_clients:
                 public = claim.document
             if claim.has_no_gateway:
                 default = claim.document
@@ -61,7 +61,7 @@ class HostOwners(TrackedTables):
 
     def _gateway_owner(self, authority: str) -> HostOwner | None:
         """Return the owner for public clients among the VirtualServices that name a gateway."""
-        public_claims = [claim for claim in self._sorted_claims(authority) if claim.public]
+        public_claims = [claim for claim in self._sorted_claims(authority) if claim.for_public_clients]
         if not public_claims:
             return None
         first, *later = public_claims
@@ -82,14 +82,14 @@ class HostOwners(TrackedTables):
         return [*claims.values()]
 
     def owner(
-        self, authority: str, *, internal: bool, route_host_breadth: tuple[bool, int]
+        self, authority: str, *, for_internal_callers: bool, route_host_breadth: tuple[bool, int]
     ) -> VirtualService | None:
         """Return the VirtualService that overrides Gateway API routes for an authority, if any.
 
         For public clients, a Gateway API route wins if its host, of the given `route_host_breadth`, is more
         specific.
         """
-        if internal:
+        if for_internal_callers:
             return self._owners_by_listener(authority)[0]
         owner = self._gateway_owner(authority)
         return owner.document if owner is not None and owner.host_breadth <= route_host_breadth else None
@@ -184,12 +184,12 @@ def _host_claims(document: VirtualService, host_index: HostIndex) -> dict[str, _
             document,
             host_breadth(host),
             internal,
-            public=False,
+            for_public_clients=False,
             has_no_gateway=has_no_gateway,
             gateway_selectors=proxies,
         )
         for names in host_index.match_hosts(document, host).values():
             for name in names:
                 admitted = listeners and any(listener.admits(name) for listener in listeners)
-                claims.setdefault(name, claim._replace(public=True) if admitted else claim)
+                claims.setdefault(name, claim._replace(for_public_clients=True) if admitted else claim)
     return claims

@@ -88,8 +88,8 @@ def _translate(
                     server_names=match.sni_hosts if isinstance(match, TlsMatchPart) else (),
                     destination_cidrs=match.destination_subnets,
                     source_cidr=match.source_subnet or "",
-                    egress=not gateways or MESH in gateways,
-                    public=not gateways or any(name != MESH for name in gateways),
+                    on_egress_listener=not gateways or MESH in gateways,
+                    on_public_listener=not gateways or any(name != MESH for name in gateways),
                 )
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from gtm.model.ids import ServiceKey
 from gtm.model.impairment import ImpairmentState
-from gtm.model.override import Action, Override, names_address
+from gtm.model.override import Action, Override, is_address_or_host_name
 from gtm.model.plan import Route, RoutingPlan
 from gtm.model.reason import NO_HEALTHY_CLUSTER_REASONS, Reason
 from gtm.model.world import World
@@ -23,16 +23,18 @@ MIN_HEALTHY_PERCENT = 50
 """The percentage of all endpoints that must remain healthy and in rotation."""
 
 
-def check_switch(world: World, ended_ids: Sequence[str], added: Sequence[Override]) -> list[str]:
+def check_switch(
+    world: World, ended_override_ids: Sequence[str], added_overrides: Sequence[Override]
+) -> list[str]:
     """Return the failed safety checks for ending these override ids and adding others in one step."""
     overrides = world.overrides
-    for name in ended_ids:
+    for name in ended_override_ids:
         overrides = overrides.delete(name) if name in overrides else overrides
     rejections: list[str] = []
-    for number, override in enumerate(added):
+    for number, override in enumerate(added_overrides):
         rejections += check_override(world.evolve(overrides=overrides), override)
         overrides = overrides.set(f"switch-{number}", override)
-    return rejections + check_wait(world, ended_ids, added)
+    return rejections + check_wait(world, ended_override_ids, added_overrides)
 
 
 def check_override(world: World, override: Override) -> list[str]:
@@ -49,7 +51,7 @@ def check_override(world: World, override: Override) -> list[str]:
     before = compute_plan(settle_ledgers(world))[0]
     after = compute_plan(with_override_changes(world, (), [override]))[0]
     rejections: list[str] = []
-    is_address = names_address(override.cluster)
+    is_address = is_address_or_host_name(override.cluster)
     for service, plan in after.services.items():
         applies = plan != before.services[service] if is_address else override.cluster in plan.clusters
         if applies and override.service in ("", service):
@@ -76,7 +78,7 @@ def _with_drains_complete(world: World) -> World:
 def _validation_errors(world: World, override: Override) -> list[str]:
     errors = []
     clusters = world.cluster_names()
-    if override.cluster not in clusters and not names_address(override.cluster):
+    if override.cluster not in clusters and not is_address_or_host_name(override.cluster):
         known = ", ".join(clusters) or "none"
         errors.append(
             f"{override.action} of {override.cluster}: there is no such cluster (there are: {known})"
@@ -101,7 +103,7 @@ def _check_last_cluster(
     if not broken_routes:
         return []
     sources = ", ".join(str(route.source) for route in broken_routes)
-    noun = "address" if names_address(override.cluster) else "cluster"
+    noun = "address" if is_address_or_host_name(override.cluster) else "cluster"
     summary = f"{service}: {override.action} of {override.cluster} removes the last {noun} in rotation"
     return [f"{summary} for {sources}; forecast: {_describe_forecast(broken_routes[0])}"]
 

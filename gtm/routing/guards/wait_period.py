@@ -7,7 +7,7 @@ immediately. A caller that forces an override must record the reason.
 
 from collections.abc import Iterator, Sequence
 
-from gtm.health.overrides import in_force
+from gtm.health.overrides import is_unexpired
 from gtm.model.override import DRILL_PREFIX, ClearedOverrides, Override
 from gtm.model.syntax.quantity import humanize_duration, render_duration
 from gtm.model.world import World
@@ -18,14 +18,18 @@ Waits = dict[str, tuple[float, str]]
 """The remaining wait in seconds and a description of the last override, by service."""
 
 
-def check_wait(world: World, ended_ids: Sequence[str], added: Sequence[Override]) -> list[str]:
+def check_wait(
+    world: World, ended_override_ids: Sequence[str], added_overrides: Sequence[Override]
+) -> list[str]:
     """Return why these override ids cannot be ended, or others added, yet. An empty list means they can.
 
     A change is rejected if, within a service's waitPeriod, it moves that service's traffic to or from a
     cluster that was not just overridden. Changes made together count as one.
     """
-    ended_overrides = [world.overrides[name] for name in ended_ids if name in world.overrides]
-    changed = [override for override in ended_overrides if in_force(override, world.clock)] + list(added)
+    ended_overrides = [world.overrides[name] for name in ended_override_ids if name in world.overrides]
+    changed = [override for override in ended_overrides if is_unexpired(override, world.clock)] + list(
+        added_overrides
+    )
     waits: Waits = {}
     for service, period_s in _periods(world):
         changed_clusters = {override.cluster for override in changed if override.service in ("", service)}
@@ -35,7 +39,9 @@ def check_wait(world: World, ended_ids: Sequence[str], added: Sequence[Override]
     if not waits:
         return []
     changes_by_service: dict[str, list[ShareChange]] = {}
-    for share in compare_worlds(settle_ledgers(world), with_override_changes(world, ended_ids, added)).shares:
+    for share in compare_worlds(
+        settle_ledgers(world), with_override_changes(world, ended_override_ids, added_overrides)
+    ).shares:
         if share.service in waits:
             changes_by_service.setdefault(share.service, []).append(share)
     return _rejections({service: waits[service] for service in changes_by_service}, changes_by_service)
@@ -53,10 +59,10 @@ def check_drill_wait(world: World, only_service: str = "") -> list[str]:
     return _rejections(waits, {})
 
 
-def override_end_records(world: World, ended_ids: Sequence[str]) -> dict[str, ClearedOverrides]:
+def override_end_records(world: World, ended_override_ids: Sequence[str]) -> dict[str, ClearedOverrides]:
     """Return, by cluster, the end times to record for these overrides. Drill overrides are ignored."""
     end_times: dict[str, dict[str, float]] = {}
-    for name in ended_ids:
+    for name in ended_override_ids:
         override = world.overrides.get(name)
         if override is None or name.startswith(DRILL_PREFIX):
             continue
@@ -98,7 +104,7 @@ def _recent_overrides(world: World, service: str, within_s: float) -> dict[str, 
     for name, override in world.overrides.items():
         if override.service in ("", service) and not name.startswith(DRILL_PREFIX):
             times.append((override.cluster, override.created_at))
-            if override.expires_at is not None and not in_force(override, world.clock):
+            if override.expires_at is not None and not is_unexpired(override, world.clock):
                 times.append((override.cluster, override.expires_at))
     last_change_at: dict[str, float] = {}
     for cluster, at in times:
@@ -107,9 +113,11 @@ def _recent_overrides(world: World, service: str, within_s: float) -> dict[str, 
     return last_change_at
 
 
-def _remaining_wait(world: World, last_change_at: dict[str, float], period_s: float) -> tuple[float, str]:
-    cluster = max(last_change_at, key=lambda name: (last_change_at[name], name))
-    elapsed_s = max(0.0, world.clock - last_change_at[cluster])
+def _remaining_wait(
+    world: World, changed_at_by_cluster: dict[str, float], period_s: float
+) -> tuple[float, str]:
+    cluster = max(changed_at_by_cluster, key=lambda name: (changed_at_by_cluster[name], name))
+    elapsed_s = max(0.0, world.clock - changed_at_by_cluster[cluster])
     reason = (
         f"{cluster} was switched {humanize_duration(elapsed_s)} ago, its waitPeriod is "
         f"{render_duration(period_s)}"

@@ -19,7 +19,7 @@ def endpoint_rates(service: ServiceInputs, capacity: CapacityPart | None) -> Map
     if not capacity.requests_per_second:
         rate = capacity.requests_per_second_per_endpoint
         return dict.fromkeys(service.cluster_names, rate) if rate is not None else {}
-    totals = {name: service.counts[name].total for name in service.cluster_names}
+    totals = {name: service.counts_by_cluster[name].total for name in service.cluster_names}
     cluster_rates = {
         name: cluster_rate
         for name, cluster_rate in capacity.requests_per_second.items()
@@ -38,10 +38,12 @@ def endpoint_rates(service: ServiceInputs, capacity: CapacityPart | None) -> Map
 
 
 def endpoints_needed(
-    rps_by_source: Mapping[str, float], rates_per_endpoint: Mapping[str, float]
+    rps_by_source: Mapping[str, float], endpoint_rps_by_cluster: Mapping[str, float]
 ) -> float | None:
     """Return how many endpoints the demand needs, or None if demand or capacity is unknown."""
-    if not rps_by_source or not rates_per_endpoint:
+    if not rps_by_source or not endpoint_rps_by_cluster:
         return None
-    needed = sum(rps_by_source.values()) * len(rates_per_endpoint) / sum(rates_per_endpoint.values())
+    needed = (
+        sum(rps_by_source.values()) * len(endpoint_rps_by_cluster) / sum(endpoint_rps_by_cluster.values())
+    )
     return needed if math.isfinite(needed) else None

@@ -55,7 +55,7 @@ _NO_COSTS = CostMatrix(row_by_source={}, client_rows=(), column_by_cluster={}, c
 
 
 def build_cost_matrix(
-    origins: Sequence[TrafficSource],
+    traffic_sources: Sequence[TrafficSource],
     cluster_views: Mapping[str, ClusterView],
     regions: Regions = NO_REGIONS,
     previous: tuple[Sequence[TrafficSource], CostMatrix] | None = None,
@@ -66,7 +66,7 @@ def build_cost_matrix(
     `moved_clusters` names the clusters whose location has changed since `previous`.
     """
     columns = {name: index for index, name in enumerate(cluster_views)}
-    rows = {str(origin.source): index for index, origin in enumerate(origins)}
+    rows = {str(origin.source): index for index, origin in enumerate(traffic_sources)}
     old_origins, old = previous or ((), _NO_COSTS)
     old_row_by_source = {origin.source: row for row, origin in enumerate(old_origins)}
     reusable_columns = {
@@ -80,7 +80,7 @@ def build_cost_matrix(
     ]
     cost_rows: list[Sequence[int]] = []
     crossing_rows: list[Sequence[int]] = []
-    for origin in origins:
+    for origin in traffic_sources:
         old_row = old_row_by_source.get(origin.source)
         if old_row is None or old_origins[old_row] is not origin or not reusable_columns:
             costs, crossings = array("q", [0]) * len(columns), array("b", [0]) * len(columns)
@@ -97,12 +97,12 @@ def build_cost_matrix(
         for name in clusters_to_compute:
             column, view = columns[name], cluster_views[name]
             costs[column] = _path_cost(origin, view, regions) + _name_tie_break(column)
-            crossings[column] = _crosses(origin, view)
+            crossings[column] = _crosses_region(origin, view)
         cost_rows.append(costs)
         crossing_rows.append(crossings)
     if has_same_columns and rows == old.row_by_source and cost_rows == old.cost_rows:
         return old
-    clients = tuple(index for index, origin in enumerate(origins) if origin.cluster is None)
+    clients = tuple(index for index, origin in enumerate(traffic_sources) if origin.caller_cluster is None)
     return CostMatrix(
         row_by_source=rows,
         client_rows=clients,
@@ -141,7 +141,7 @@ def _path_cost(origin: TrafficSource, view: ClusterView, regions: Regions) -> in
     return price * COST_PER_MS + tie_break * NAME_TIE_BREAKS
 
 
-def _crosses(origin: TrafficSource, view: ClusterView) -> bool:
-    if origin.cluster == view.name:
+def _crosses_region(traffic_source: TrafficSource, view: ClusterView) -> bool:
+    if traffic_source.caller_cluster == view.name:
         return False
-    return bool(origin.locality.region) and origin.locality.region != view.locality.region
+    return bool(traffic_source.locality.region) and traffic_source.locality.region != view.locality.region

@@ -34,8 +34,8 @@ class ClusterLoadReports(NamedTuple):
 
     local_source_name: str
     """The name of the cluster's own callers as a traffic source."""
-    reports: Map[str, LoadReport]
-    demand_has_moved: bool
+    report_by_shard: Map[str, LoadReport]
+    is_demand_dropped: bool
     """Whether the cluster has been LOST for so long that its demand is dropped."""
     local_rps_by_service: Mapping[str, float]
     """The demand of the cluster's own callers, by service."""
@@ -52,9 +52,9 @@ def demand_of(world: World, previous: Demand | None = None) -> Demand:
     previous_demand = previous or {}
     demand = {}
     for cluster, reports in sorted(world.loads.items()):
-        demand_has_moved = _demand_has_moved(world, cluster)
+        demand_has_moved = _is_demand_dropped(world, cluster)
         old = previous_demand.get(cluster)
-        if old is not None and old.reports is reports and old.demand_has_moved == demand_has_moved:
+        if old is not None and old.report_by_shard is reports and old.is_demand_dropped == demand_has_moved:
             demand[cluster] = old
         elif reports:
             demand[cluster] = _sum_load_reports(cluster, reports, demand_has_moved)
@@ -72,7 +72,7 @@ def next_demand_expiry(world: World, demand: Demand) -> float | None:
     times = [
         ledger.lost.at + LOST_DEMAND_EXPIRY_S
         for cluster, report in demand.items()
-        if not report.demand_has_moved
+        if not report.is_demand_dropped
         and (ledger := world.cluster_ledgers.get(cluster, ClusterLedger())).lost is not None
         and (report.client_demand or report.local_rps_by_service)
     ]
@@ -108,9 +108,9 @@ def changed_services(before: Demand, after: Demand) -> frozenset[str]:
         old, new = before.get(cluster, no_reports), after.get(cluster, no_reports)
         if old is new:
             continue
-        changed |= _differing(old.local_rps_by_service, new.local_rps_by_service) | _differing(
-            old.client_demand, new.client_demand
-        )
+        changed |= _differing_services(
+            old.local_rps_by_service, new.local_rps_by_service
+        ) | _differing_services(old.client_demand, new.client_demand)
         if old is no_reports or new is no_reports:
             # A cluster that starts or stops reporting affects every service that has demand.
             for report in (*before.values(), *after.values()):
@@ -118,11 +118,11 @@ def changed_services(before: Demand, after: Demand) -> frozenset[str]:
     return frozenset(changed)
 
 
-def _differing(before: Mapping[str, object], after: Mapping[str, object]) -> set[str]:
+def _differing_services(before: Mapping[str, object], after: Mapping[str, object]) -> set[str]:
     return {service for service in before.keys() | after.keys() if before.get(service) != after.get(service)}
 
 
-def _demand_has_moved(world: World, cluster: str) -> bool:
+def _is_demand_dropped(world: World, cluster: str) -> bool:
     ledger = world.cluster_ledgers.get(cluster)
     if ledger is None or ledger.lost is None or not world.clock >= ledger.lost.at + LOST_DEMAND_EXPIRY_S:
         return False
@@ -133,14 +133,14 @@ def _demand_has_moved(world: World, cluster: str) -> bool:
 
 
 def _sum_load_reports(
-    cluster: str, reports: Map[str, LoadReport], demand_has_moved: bool
+    cluster: str, report_by_shard: Map[str, LoadReport], is_demand_dropped: bool
 ) -> ClusterLoadReports:
     local_source = CLUSTER + cluster
     callers: dict[str, float] = {}
     clients: dict[str, dict[str, float]] = {}
-    if demand_has_moved:
-        return ClusterLoadReports(local_source, reports, demand_has_moved, callers, clients)
-    for _, report in sorted(reports.items()):
+    if is_demand_dropped:
+        return ClusterLoadReports(local_source, report_by_shard, is_demand_dropped, callers, clients)
+    for _, report in sorted(report_by_shard.items()):
         for load in report.loads:
             rate = load.requests_per_second
             if not math.isfinite(rate):
@@ -151,4 +151,4 @@ def _sum_load_reports(
             elif load.source.startswith(CLIENTS):
                 client_rates = clients.setdefault(load.service, {})
                 client_rates[load.source] = min(MAX_REQUEST_RATE, client_rates.get(load.source, 0.0) + rate)
-    return ClusterLoadReports(local_source, reports, demand_has_moved, callers, clients)
+    return ClusterLoadReports(local_source, report_by_shard, is_demand_dropped, callers, clients)

@@ -35,13 +35,13 @@ HALF_CIRCUMFERENCE_KM = 20_040.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TrafficSource:
-    """A source and its location. `round_trip_ms` holds its agent's measurements to each cluster."""
+    """A source and its location. `rtt_ms_by_cluster` holds its agent's measurements to each cluster."""
 
     source: Source
     locality: Locality = Locality()
     coordinates: Coordinates | None = None
-    round_trip_ms: Mapping[str, float] = field(default_factory=dict)
-    cluster: str | None = None
+    rtt_ms_by_cluster: Mapping[str, float] = field(default_factory=dict)
+    caller_cluster: str | None = None
     """The calling cluster, None for clients."""
 
 
@@ -130,40 +130,46 @@ def traffic_sources(world: World, cluster_views: Mapping[str, ClusterView]) -> t
 
 
 def nearest_first(
-    origin: TrafficSource, cluster_views: Mapping[str, ClusterView], regions: Regions = NO_REGIONS
+    traffic_source: TrafficSource, cluster_views: Mapping[str, ClusterView], regions: Regions = NO_REGIONS
 ) -> tuple[str, ...]:
     """Sort clusters: itself, same zone, same region, then by ring and egress price, distance and name."""
-    sort_keys = {name: (*price_ms(origin, view, regions), name) for name, view in cluster_views.items()}
+    sort_keys = {
+        name: (*price_ms(traffic_source, view, regions), name) for name, view in cluster_views.items()
+    }
     return tuple(sorted(sort_keys, key=lambda name: sort_keys[name]))
 
 
-def price_ms(origin: TrafficSource, view: ClusterView, regions: Regions = NO_REGIONS) -> tuple[int, float]:
+def price_ms(
+    traffic_source: TrafficSource, view: ClusterView, regions: Regions = NO_REGIONS
+) -> tuple[int, float]:
     """Return the cost in whole milliseconds and a tie-breaker: the distance as a fraction of half the globe.
 
     The tie-breaker uses only coordinates, so it does not change between measurements.
     """
-    if origin.cluster == view.name:
+    if traffic_source.caller_cluster == view.name:
         return SELF, 0.0
-    distance_km = _distance_km(origin, view)
+    distance_km = _distance_km(traffic_source, view)
     tie_breaker = min(1.0, distance_km / HALF_CIRCUMFERENCE_KM)
-    egress = regions.egress_ms(origin.locality, view.locality)
-    if origin.locality.region and origin.locality.region == view.locality.region:
-        same_zone = origin.locality.zone and origin.locality.zone == view.locality.zone
+    egress = regions.egress_ms(traffic_source.locality, view.locality)
+    if traffic_source.locality.region and traffic_source.locality.region == view.locality.region:
+        same_zone = traffic_source.locality.zone and traffic_source.locality.zone == view.locality.zone
         return (SAME_ZONE if same_zone else SAME_REGION) + egress, tie_breaker
-    return latency_ring_cost(_round_trip_ms(origin, view, regions, distance_km)) + egress, tie_breaker
+    return latency_ring_cost(_round_trip_ms(traffic_source, view, regions, distance_km)) + egress, tie_breaker
 
 
-def round_trip_ms(origin: TrafficSource, view: ClusterView, regions: Regions = NO_REGIONS) -> float:
+def round_trip_ms(traffic_source: TrafficSource, view: ClusterView, regions: Regions = NO_REGIONS) -> float:
     """Return the measured, else configured, else estimated round-trip time. It is infinite if unknown."""
-    return _round_trip_ms(origin, view, regions, _distance_km(origin, view))
+    return _round_trip_ms(traffic_source, view, regions, _distance_km(traffic_source, view))
 
 
-def _round_trip_ms(origin: TrafficSource, view: ClusterView, regions: Regions, distance_km: float) -> float:
+def _round_trip_ms(
+    traffic_source: TrafficSource, view: ClusterView, regions: Regions, distance_km: float
+) -> float:
     light_ms = distance_km / KM_PER_MS
-    measured = origin.round_trip_ms.get(view.name, math.nan)
+    measured = traffic_source.rtt_ms_by_cluster.get(view.name, math.nan)
     if 0 <= measured <= MAX_ROUND_TRIP_MS:
         return max(measured, light_ms) if light_ms < math.inf else measured
-    configured = regions.round_trip_ms(origin.locality, view.locality)
+    configured = regions.round_trip_ms(traffic_source.locality, view.locality)
     return configured if configured is not None else light_ms
 
 
@@ -172,13 +178,13 @@ def latency_ring_cost(trip_ms: float) -> int:
     return next((price for upper_bound_ms, price in RINGS_MS if 0 <= trip_ms < upper_bound_ms), FAR)
 
 
-def locality_tier(origin: TrafficSource, view: ClusterView) -> int:
+def locality_tier(traffic_source: TrafficSource, view: ClusterView) -> int:
     """Return the locality tier: 0 itself, 1 same zone, 2 same region, 3 elsewhere."""
-    if origin.cluster == view.name:
+    if traffic_source.caller_cluster == view.name:
         return 0
-    if not origin.locality.region or origin.locality.region != view.locality.region:
+    if not traffic_source.locality.region or traffic_source.locality.region != view.locality.region:
         return 3
-    return 1 if origin.locality.zone and origin.locality.zone == view.locality.zone else 2
+    return 1 if traffic_source.locality.zone and traffic_source.locality.zone == view.locality.zone else 2
 
 
 def _table_names(locality: Locality) -> list[str]:
@@ -190,11 +196,11 @@ def _table_names(locality: Locality) -> list[str]:
     )
 
 
-def _distance_km(origin: TrafficSource, view: ClusterView) -> float:
-    if origin.coordinates is None or view.coordinates is None:
+def _distance_km(traffic_source: TrafficSource, view: ClusterView) -> float:
+    if traffic_source.coordinates is None or view.coordinates is None:
         return math.inf
     try:
-        distance = great_circle_km(origin.coordinates, view.coordinates)
+        distance = great_circle_km(traffic_source.coordinates, view.coordinates)
     except ValueError:  # an agent reported infinite coordinates
         return math.inf
     return distance if distance >= 0 else math.inf  # NaN means unknown
@@ -215,6 +221,6 @@ def _cluster_origin(world: World, view: ClusterView) -> TrafficSource:
         source=Source(SourceKind.CLUSTER, view.name),
         locality=view.locality,
         coordinates=view.coordinates,
-        round_trip_ms=measured,
-        cluster=view.name,
+        rtt_ms_by_cluster=measured,
+        caller_cluster=view.name,
     )

@@ -30,7 +30,7 @@ class FleetInputs:
     world: World
     services: Mapping[ServiceKey, GlobalService]
     cluster_views: Mapping[str, ClusterView]
-    origins: tuple[TrafficSource, ...]
+    traffic_sources: tuple[TrafficSource, ...]
     costs: CostMatrix
     overrides: Overrides
     unreachable_by_source: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
@@ -54,7 +54,7 @@ def fleet_inputs_of(world: World, previous: FleetInputs | None = None) -> FleetI
         world=world,
         services=previous.services if previous is not None and same_documents else world.global_services(),
         cluster_views=cluster_views,
-        origins=sources,
+        traffic_sources=sources,
         costs=_cost_matrix(world, cluster_views, sources, previous),
         overrides=previous.overrides
         if previous is not None and world.overrides is previous.world.overrides
@@ -143,15 +143,15 @@ def _traffic_origins(
         previous.cluster_views
     )
     if same_locations and world.vantages is old.vantages and world.documents is old.documents:
-        return previous.origins
-    old_origins = {origin.source: origin for origin in previous.origins}
+        return previous.traffic_sources
+    old_origins = {origin.source: origin for origin in previous.traffic_sources}
     origins = tuple(
         old_origin
         if (old_origin := old_origins.get(origin.source)) is not None and old_origin == origin
         else origin
         for origin in traffic_sources(world, cluster_views)
     )
-    return previous.origins if origins == previous.origins else origins
+    return previous.traffic_sources if origins == previous.traffic_sources else origins
 
 
 def _locations(cluster_views: Mapping[str, ClusterView]) -> set[tuple[str, object]]:
@@ -178,11 +178,11 @@ def _cost_matrix(
         if cluster_views is previous.cluster_views
         else _locations(cluster_views) ^ _locations(previous.cluster_views)
     )
-    if sources is previous.origins and not changed:
+    if sources is previous.traffic_sources and not changed:
         return previous.costs
     moved = {name for name, _ in changed}
     return build_cost_matrix(
-        sources, cluster_views, Regions(table), (previous.origins, previous.costs), moved
+        sources, cluster_views, Regions(table), (previous.traffic_sources, previous.costs), moved
     )
 
 

@@ -20,7 +20,7 @@ from gtm.health.target_quorum import ClusterDestinations, ServiceVotes, TargetVo
 from gtm.model.document import GlobalService, GlobalServiceSpec
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.ledger import ServiceLedger
-from gtm.model.override import Override, names_address
+from gtm.model.override import Override, is_address_or_host_name
 from gtm.model.report import LocalityHealth, ServiceReport
 from gtm.model.rollout import RolloutRecord
 from gtm.model.syntax.target_address import target_name
@@ -35,15 +35,15 @@ ANY_ONE_FACTOR = 10**9
 class EndpointCounts(NamedTuple):
     """The totals of one report or of one cluster's targets, and the overprovisioning factor for them."""
 
-    exported: bool
+    is_service_exported: bool
     total: int
     healthy: int
     degraded: int
-    overprovisioning_factor: int = DEFAULT_FACTOR
+    overprovisioning_percent: int = DEFAULT_FACTOR
     are_targets: bool = False
 
 
-NOT_EXPORTED = EndpointCounts(exported=False, total=0, healthy=0, degraded=0)
+NOT_EXPORTED = EndpointCounts(is_service_exported=False, total=0, healthy=0, degraded=0)
 Overrides = Mapping[str, Sequence[tuple[str, Override]]]
 """Overrides with their ids, by cluster or drained address."""
 
@@ -59,8 +59,8 @@ class ServiceInputs:
     cluster_views: Mapping[str, ClusterView]
     cluster_names: tuple[str, ...]
     """The known clusters that export the service or that it names, sorted."""
-    reports: Mapping[str, ServiceReport]
-    counts: Mapping[str, EndpointCounts]
+    report_by_cluster: Mapping[str, ServiceReport]
+    counts_by_cluster: Mapping[str, EndpointCounts]
     active_overrides: Mapping[str, ActiveOverrides]
     """The overrides that are in force, by cluster."""
     overrides_by_id: Mapping[str, Override]
@@ -95,7 +95,7 @@ class ServiceInputs:
         """Return the counts that decide a cluster's share on one access path."""
         targets = self.targets_of(name, access)
         if targets is None:
-            return self.counts[name]
+            return self.counts_by_cluster[name]
         return _target_counts(self.spec, targets)._replace(healthy=len(targets.usable))
 
 
@@ -171,7 +171,7 @@ def service_inputs_of(
             for name, cluster_destinations in destinations.items()
             if name not in reports
         }
-        if addresses := list(filter(names_address, overrides)):
+        if addresses := list(filter(is_address_or_host_name, overrides)):
             subjects += sorted(drainable_addresses(destinations).intersection(addresses))
     return ServiceInputs(
         key=key,
@@ -180,8 +180,8 @@ def service_inputs_of(
         ledger=ledger,
         cluster_views=cluster_views,
         cluster_names=cluster_names,
-        reports=reports,
-        counts=counts,
+        report_by_cluster=reports,
+        counts_by_cluster=counts,
         destinations=destinations,
         rollout=world.rollouts.get(key),
         active_overrides={
@@ -206,34 +206,39 @@ def drainable_addresses(destinations: Mapping[str, ClusterDestinations]) -> set[
     addresses = (
         address for cluster in destinations.values() if cluster.are_targets for address in cluster.all
     )
-    return {name for address in addresses for name in (address.value, target_name(address.target)) if name}
+    return {
+        name
+        for address in addresses
+        for name in (address.address_or_cname, target_name(address.target_key))
+        if name
+    }
 
 
-def reported_hosts(reports: Mapping[str, ServiceReport]) -> tuple[str, ...]:
+def reported_hosts(report_by_cluster: Mapping[str, ServiceReport]) -> tuple[str, ...]:
     """Return the sorted hosts that clusters' ingress controllers serve, used if the service has none."""
-    return tuple(sorted({host for report in reports.values() for host in report.hosts}))
+    return tuple(sorted({host for report in report_by_cluster.values() for host in report.hosts}))
 
 
-def overprovisioning_factor(spec: GlobalServiceSpec, default: int) -> int:
+def overprovisioning_factor(spec: GlobalServiceSpec, default_percent: int) -> int:
     """Return the factor, in percent, at which `routing.healthyThreshold` of the endpoints carry a share."""
     threshold = spec.routing.healthy_threshold
     if threshold is None:
-        return default
+        return default_percent
     return math.ceil(round(100 / max(threshold, 100 / ANY_ONE_FACTOR), 6))
 
 
 def _external_gateways(
     service_votes: ServiceVotes,
     cluster_views: Mapping[str, ClusterView],
-    reports: Mapping[str, ServiceReport],
+    report_by_cluster: Mapping[str, ServiceReport],
 ) -> dict[str, ClusterDestinations]:
     destinations = {}
-    for name, report in reports.items():
+    for name, report in report_by_cluster.items():
         usable = usable_gateways(cluster_views[name], report, Side.PUBLIC)
         cluster_destinations = service_votes.of_gateways(
             gateway for gateway in cluster_views[name].verdict.gateways if gateway.name in usable
         )
-        if any(address.checked for address in cluster_destinations.all):
+        if any(address.has_health_check for address in cluster_destinations.all):
             destinations[name] = cluster_destinations
     return destinations
 

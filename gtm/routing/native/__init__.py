@@ -40,13 +40,13 @@ def library() -> ctypes.CDLL | None:
 
 def solve_flow_natively(library: ctypes.CDLL, instance: FlowInstance) -> Matrix:
     """Return the same flows as `gtm.routing.optimizer.min_cost_flow.solve_flow_in_python`."""
-    sources, clusters = instance.cost.shape
+    sources, clusters = instance.arc_costs.shape
     matrices = [
         None if matrix is None else np.ascontiguousarray(matrix, dtype=np.int64)
         for matrix in (
-            instance.supply,
-            instance.cost,
-            instance.step_widths,
+            instance.supply_by_source,
+            instance.arc_costs,
+            instance.cost_step_capacities,
             np.array(instance.step_costs),
             instance.soft_caps,
             instance.settled_flows,

@@ -14,7 +14,7 @@ from gtm.health.rotation_status import Access
 from gtm.model.plan import Exclusion, Fallback, Route, Target
 from gtm.model.reason import Because, Reason
 from gtm.routing.arrays import np
-from gtm.routing.eligibility import ACCESSES, CandidateCluster, CandidateClusters, FallbackRank
+from gtm.routing.eligibility import ACCESSES, CandidateClusters, FallbackRank, RoutingCandidate
 from gtm.routing.flow_instance import UNLIMITED
 from gtm.routing.inputs.cost_matrix import Matrix, columns_by_cost
 from gtm.routing.inputs.distance import TrafficSource
@@ -34,32 +34,37 @@ class UniformSources:
     """Each source's row in the cost matrix."""
     demand_rps: tuple[float, ...]
     """Each source's demand in requests/s, which may be 0."""
-    origins: Sequence[TrafficSource]
+    traffic_sources: Sequence[TrafficSource]
     clusters: tuple[str, ...]
     """The clusters in rotation, sorted."""
     costs: Matrix
-    cost_order: Matrix
+    cluster_indexes_by_cost: Matrix
     """One row per source with indexes into `clusters`, nearest first."""
     usable_cluster_counts: Sequence[int]
-    """How many entries of its `cost_order` row can serve a source. The rest serve only their own callers."""
+    """How many entries of its `cluster_indexes_by_cost` row can serve a source.
+
+    The rest serve only their own callers.
+    """
     fallback_table: Objects
     """Entry `[k, j]` is cluster j as fallback k + 1."""
-    excluded_by_access: Mapping[Access, Mapping[str, CandidateCluster]]
+    excluded_by_access: Mapping[Access, Mapping[str, RoutingCandidate]]
     """The excluded members, by access path and cluster."""
     local_only_reasons: Mapping[str, Because]
     """The reasons, if any, of the clusters that serve only their own callers."""
 
-    def routes(self, flows: Matrix, binding_limits: Mapping[str, Because]) -> dict[int, Route]:
+    def routes(self, flows: Matrix, limit_reason_by_cluster: Mapping[str, Because]) -> dict[int, Route]:
         """Return routes by row, omitting sources that no cluster may serve."""
-        binding_limits = {**binding_limits, **self.local_only_reasons}
-        limited_targets = {name: (_target(name, TOTAL, because),) for name, because in binding_limits.items()}
+        limit_reason_by_cluster = {**limit_reason_by_cluster, **self.local_only_reasons}
+        limited_targets = {
+            name: (_target(name, TOTAL, because),) for name, because in limit_reason_by_cluster.items()
+        }
         chosen = flows.argmax(axis=1)
         target_counts = (flows > 0).sum(axis=1).tolist()
         columns = chosen.tolist()
         fallbacks_by_source = self._single_target_fallbacks(chosen)
-        nearest_columns = self.cost_order[:, 0].tolist()
+        nearest_columns = self.cluster_indexes_by_cost[:, 0].tolist()
         routes = {}
-        for index, origin in enumerate(self.origins):
+        for index, origin in enumerate(self.traffic_sources):
             name = self.clusters[columns[index]]
             fallbacks = fallbacks_by_source[index]
             if target_counts[index] == 1:
@@ -67,7 +72,7 @@ class UniformSources:
                     name, _reason(name, self.clusters[nearest_columns[index]], origin)
                 )
             elif target_counts[index]:
-                targets, fallbacks = self._split_route(index, flows[index], binding_limits)
+                targets, fallbacks = self._split_route(index, flows[index], limit_reason_by_cluster)
             else:
                 continue
             excluded = self._excluded(origin) if self.excluded_by_access[Access.INGRESS] else ()
@@ -79,9 +84,9 @@ class UniformSources:
     def _single_target_fallbacks(self, chosen_columns: Matrix) -> list[tuple[Fallback, ...]]:
         """Return each source's fallbacks when one cluster takes all traffic: the others, nearest first."""
         count = len(self.clusters) - 1
-        others = self.cost_order[self.cost_order != chosen_columns[:, None]].reshape(
-            len(chosen_columns), count
-        )
+        others = self.cluster_indexes_by_cost[
+            self.cluster_indexes_by_cost != chosen_columns[:, None]
+        ].reshape(len(chosen_columns), count)
         chains = self.fallback_table.take(others + np.arange(count) * (count + 1)).tolist()
         if min(self.usable_cluster_counts) > count:
             return list(map(tuple, chains))
@@ -91,11 +96,13 @@ class UniformSources:
         ]
 
     def _split_route(
-        self, source_index: int, flow: Matrix, binding_limits: Mapping[str, Because]
+        self, source_index: int, flow: Matrix, limit_reason_by_cluster: Mapping[str, Because]
     ) -> tuple[tuple[Target, ...], tuple[Fallback, ...]]:
         """Return the targets and fallbacks of a source that several clusters serve."""
-        origin = self.origins[source_index]
-        usable_columns = self.cost_order[source_index, : self.usable_cluster_counts[source_index]]
+        origin = self.traffic_sources[source_index]
+        usable_columns = self.cluster_indexes_by_cost[
+            source_index, : self.usable_cluster_counts[source_index]
+        ]
         order = [self.clusters[column] for column in usable_columns.tolist()]
         first = order[0]
         shares = shares_of(
@@ -105,7 +112,8 @@ class UniformSources:
             _target(
                 name,
                 share,
-                binding_limits.get(name) or single_target(name, _reason(name, first, origin))[0].because,
+                limit_reason_by_cluster.get(name)
+                or single_target(name, _reason(name, first, origin))[0].because,
             )
             for name, share in shares.items()
         ]
@@ -113,14 +121,16 @@ class UniformSources:
         others = [name for name in order if name not in shares]
         return tuple(targets), tuple(map(plain_fallback, others, range(1, len(others) + 1)))
 
-    def _excluded(self, origin: TrafficSource) -> tuple[Exclusion, ...]:
-        remote_excluded = self.excluded_by_access[Access.PUBLIC if origin.cluster is None else Access.INGRESS]
+    def _excluded(self, traffic_source: TrafficSource) -> tuple[Exclusion, ...]:
+        remote_excluded = self.excluded_by_access[
+            Access.PUBLIC if traffic_source.caller_cluster is None else Access.INGRESS
+        ]
         local_excluded = self.excluded_by_access[Access.LOCAL]
         return tuple(
             [
-                exclusion_of(local_excluded[name] if name == origin.cluster else candidate)
+                exclusion_of(local_excluded[name] if name == traffic_source.caller_cluster else candidate)
                 for name, candidate in remote_excluded.items()
-                if name != origin.cluster or name in local_excluded
+                if name != traffic_source.caller_cluster or name in local_excluded
             ]
         )
 
@@ -146,14 +156,14 @@ def group_uniform_sources(
     if service.ledger.settled is not msgspec.UNSET:
         return None
     in_rotation, local_only = (
-        (service.cluster_names, dict[str, CandidateCluster]())
+        (service.cluster_names, dict[str, RoutingCandidate]())
         if all_eligible
         else _clusters_in_rotation(service, candidates)
     )
     if len(in_rotation) == len(local_only):
         return None
     rows = tuple(sorted(rps_by_source_row))
-    origins = [fleet.origins[row] for row in rows]
+    origins = [fleet.traffic_sources[row] for row in rows]
     columns = [
         index for index, name in enumerate(service.cluster_names) if all_eligible or name in in_rotation
     ]
@@ -161,14 +171,16 @@ def group_uniform_sources(
     forbidden = np.zeros(group_costs.shape, dtype=bool)
     if local_only:
         for column, name in enumerate(in_rotation):
-            forbidden[:, column] = [name in local_only and origin.cluster != name for origin in origins]
+            forbidden[:, column] = [
+                name in local_only and origin.caller_cluster != name for origin in origins
+            ]
     return UniformSources(
         cost_matrix_rows=rows,
         demand_rps=tuple([rps_by_source_row[row] for row in rows]),
-        origins=origins,
+        traffic_sources=origins,
         clusters=tuple(in_rotation),
         costs=np.where(forbidden, -1, group_costs) if local_only else group_costs,
-        cost_order=columns_by_cost(
+        cluster_indexes_by_cost=columns_by_cost(
             np.where(forbidden, UNLIMITED, group_costs) if local_only else group_costs
         ),
         usable_cluster_counts=(len(in_rotation) - forbidden.sum(axis=1)).tolist(),
@@ -193,7 +205,7 @@ def group_uniform_sources(
 
 def _clusters_in_rotation(
     service: ServiceInputs, candidates: CandidateClusters
-) -> tuple[Sequence[str], Mapping[str, CandidateCluster]]:
+) -> tuple[Sequence[str], Mapping[str, RoutingCandidate]]:
     """Return the clusters in rotation, and the local members of those that serve only their own callers.
 
     Returns no clusters if any is in a more complex state.
@@ -211,7 +223,9 @@ def _clusters_in_rotation(
             return (), {}
         if local.rank is FallbackRank.NONE:
             continue
-        if local.percent < 100 or (local.because is not None and local.because.reason is not Reason.STALE):
+        if local.allowed_share_percent < 100 or (
+            local.because is not None and local.because.reason is not Reason.STALE
+        ):
             return (), {}
         in_rotation.append(name)
         local_only[name] = local
@@ -222,7 +236,7 @@ def _target(cluster: str, weight: int, because: Because) -> Target:
     return Target(cluster=cluster, weight=weight, because=because)
 
 
-def _reason(cluster_name: str, nearest_cluster: str, origin: TrafficSource) -> Reason:
+def _reason(cluster_name: str, nearest_cluster: str, traffic_source: TrafficSource) -> Reason:
     if cluster_name != nearest_cluster:
         return Reason.SPILL
-    return Reason.LOCAL if cluster_name == origin.cluster else Reason.NEAREST
+    return Reason.LOCAL if cluster_name == traffic_source.caller_cluster else Reason.NEAREST

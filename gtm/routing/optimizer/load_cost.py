@@ -39,16 +39,16 @@ class LoadLimits:
 def load_limits_of(
     service: ServiceInputs,
     capacity: CapacityPart,
-    rate_per_endpoint: float,
+    rps_per_endpoint: float,
     cluster_name: str,
     ramp_percent: int,
 ) -> LoadLimits:
     """Return a cluster's limits at this ramp or drain percentage.
 
-    `rate_per_endpoint` is requests/s per endpoint.
+    `rps_per_endpoint` is requests/s per endpoint.
     """
-    counts = service.counts[cluster_name]
-    target_rate = rate_per_endpoint * capacity.target_utilisation
+    counts = service.counts_by_cluster[cluster_name]
+    target_rate = rps_per_endpoint * capacity.target_utilisation
     is_forced_up = service.active_overrides[cluster_name].force_up is not None
     bounds = capacity.limits.get(cluster_name)
     limit = (counts.total if is_forced_up else counts.healthy) * target_rate * ramp_percent / 100
@@ -66,7 +66,7 @@ def load_limits_of(
 
 
 def limit_scale_factor(
-    total_demand: float, cluster_limits: Sequence[LoadLimits], *, equalize_utilization: bool
+    total_demand_rps: float, cluster_limits: Sequence[LoadLimits], *, equalize_utilization: bool
 ) -> float:
     """Return the factor by which all limits must grow to hold the demand, or 1 if they already do.
 
@@ -74,9 +74,9 @@ def limit_scale_factor(
     maximums never grow.
     """
     total_limit = sum(limits.soft_limit_rps for limits in cluster_limits)
-    if total_limit <= 0 or (total_demand <= total_limit and not equalize_utilization):
+    if total_limit <= 0 or (total_demand_rps <= total_limit and not equalize_utilization):
         return 1.0
-    limit_factor = total_demand / total_limit
+    limit_factor = total_demand_rps / total_limit
     for _ in cluster_limits:
         capped = [
             limits for limits in cluster_limits if limits.soft_limit_rps * limit_factor > limits.max_rps
@@ -88,7 +88,7 @@ def limit_scale_factor(
         )
         if not capped or uncapped_limit <= 0:
             break
-        next_factor = (total_demand - sum(limits.max_rps for limits in capped)) / uncapped_limit
+        next_factor = (total_demand_rps - sum(limits.max_rps for limits in capped)) / uncapped_limit
         if next_factor <= limit_factor:
             break
         limit_factor = next_factor
@@ -97,7 +97,7 @@ def limit_scale_factor(
 
 def cost_steps(
     cluster_limits: Sequence[LoadLimits],
-    units_per_request: float,
+    solver_units_per_rps: float,
     limit_factor: float,
     *,
     equalize_utilization: bool,
@@ -112,8 +112,8 @@ def cost_steps(
     spare = np.array([limits.degraded_capacity_rps for limits in cluster_limits])
     steps: list[tuple[Matrix, int]] = []
     if floor.any():
-        steps.append((_units(floor * units_per_request), -OVER_CAP_COST // 2))
-    width = _units((limit - floor) * units_per_request)
+        steps.append((_to_solver_units(floor * solver_units_per_rps), -OVER_CAP_COST // 2))
+    width = _to_solver_units((limit - floor) * solver_units_per_rps)
     if equalize_utilization:
         steps += [
             (width * (k + 1) // EVEN_STEPS - width * k // EVEN_STEPS, k * PRIORITY_COST // (2 * EVEN_STEPS))
@@ -121,17 +121,17 @@ def cost_steps(
         ]
     else:
         steps.append((width, 0))
-    steps.append((_units(spare * units_per_request), OVERLOAD_COST // 2))
+    steps.append((_to_solver_units(spare * solver_units_per_rps), OVERLOAD_COST // 2))
     base = np.maximum(limit + spare, 0.0)
-    remaining = _units((at_most - base) * units_per_request)
+    remaining = _to_solver_units((at_most - base) * solver_units_per_rps)
     for number, step in enumerate(OVERLOAD_STEP_WIDTHS, start=1):
-        taken = np.minimum(remaining, _units(base * step * units_per_request))
+        taken = np.minimum(remaining, _to_solver_units(base * step * solver_units_per_rps))
         steps.append((taken, number * OVERLOAD_COST))
         remaining = remaining - taken
     steps.append((remaining, (len(OVERLOAD_STEP_WIDTHS) + 1) * OVERLOAD_COST))
     return np.stack([width for width, _ in steps], axis=1), tuple(step_cost for _, step_cost in steps)
 
 
-def _units(amounts: FloatArray) -> Matrix:
+def _to_solver_units(amounts: FloatArray) -> Matrix:
     """Convert amounts to whole solver units. The amounts must not be NaN."""
     return np.minimum(np.maximum(amounts, 0.0), float(UNLIMITED)).astype(np.int64)

@@ -28,10 +28,10 @@ class _Arcs:
     """
 
     def __init__(self, instance: FlowInstance) -> None:
-        sources, clusters = instance.cost.shape
+        sources, clusters = instance.arc_costs.shape
         self.flow = np.zeros((sources, clusters + 1), dtype=np.int64)
         self._base = np.full(self.flow.shape, instance.unserved_cost - instance.step_costs[0])
-        self._base[:, :-1] = np.where(instance.cost < 0, INFINITE, instance.cost)
+        self._base[:, :-1] = np.where(instance.arc_costs < 0, INFINITE, instance.arc_costs)
         self.is_linear = instance.soft_caps is None and instance.settled_flows is None
         self._soft_caps = np.full(self.flow.shape, INFINITE)
         self._settled = np.zeros_like(self.flow)
@@ -67,9 +67,9 @@ class _Arcs:
         )
         return np.where(flow <= settled, flow, np.where(flow <= soft_cap, flow - settled, flow - soft_cap))
 
-    def add(self, source_rows: Matrix, cluster_columns: Matrix, units: Matrix | int) -> None:
+    def add(self, source_rows: Matrix, cluster_columns: Matrix, flow_units: Matrix | int) -> None:
         """Add flow to these arcs, which must be distinct."""
-        self.flow[source_rows, cluster_columns] += units
+        self.flow[source_rows, cluster_columns] += flow_units
         if not self.is_linear:
             self._refresh(source_rows, cluster_columns)
 
@@ -99,12 +99,12 @@ def solve_flow(instance: FlowInstance) -> Matrix:
 
 def solve_flow_in_python(instance: FlowInstance) -> Matrix:
     arcs = _Arcs(instance)
-    _fill(arcs, instance.supply)
+    _fill_cheapest_arcs(arcs, instance.supply_by_source)
     _ResidualGraph(instance, arcs).run()
     return arcs.flow[:, :-1].copy()
 
 
-def _fill(arcs: _Arcs, supply: Matrix) -> None:
+def _fill_cheapest_arcs(arcs: _Arcs, supply: Matrix) -> None:
     """Put every source's supply on its cheapest arcs, ignoring cluster limits."""
     remaining = supply.copy()
     rows = np.arange(len(supply))
@@ -128,7 +128,10 @@ class _ResidualGraph:
         count = arcs.flow.shape[1]
         self._arcs = arcs
         self._step_costs = [step_cost - instance.step_costs[0] for step_cost in instance.step_costs]
-        self._widths = [*instance.step_widths.tolist(), [INFINITE] + [0] * (len(self._step_costs) - 1)]
+        self._widths = [
+            *instance.cost_step_capacities.tolist(),
+            [INFINITE] + [0] * (len(self._step_costs) - 1),
+        ]
         self._step = [0] * count
         self.room: list[int] = [widths[0] for widths in self._widths]
         self.price = np.zeros(count, dtype=np.int64)
@@ -145,17 +148,17 @@ class _ResidualGraph:
             while self.excess[origin]:
                 self._augment(origin)
 
-    def _place(self, from_cluster: int, cluster: int, units: int) -> None:
-        """Move excess units of `from_cluster` to the current step of `cluster`, which advances when full."""
-        self.excess[from_cluster] -= units
-        self.room[cluster] -= units
-        while not self.room[cluster]:
-            self._step[cluster] += 1
-            if self._step[cluster] == len(self._step_costs):
-                self.price[cluster], self.room[cluster] = INFINITE, INFINITE
+    def _place(self, from_cluster: int, to_cluster: int, flow_units: int) -> None:
+        """Move excess units of one cluster to the current step of `to_cluster`, which advances when full."""
+        self.excess[from_cluster] -= flow_units
+        self.room[to_cluster] -= flow_units
+        while not self.room[to_cluster]:
+            self._step[to_cluster] += 1
+            if self._step[to_cluster] == len(self._step_costs):
+                self.price[to_cluster], self.room[to_cluster] = INFINITE, INFINITE
             else:
-                self.price[cluster] = self._step_costs[self._step[cluster]]
-                self.room[cluster] = self._widths[cluster][self._step[cluster]]
+                self.price[to_cluster] = self._step_costs[self._step[to_cluster]]
+                self.room[to_cluster] = self._widths[to_cluster][self._step[to_cluster]]
 
     def _refresh(self, from_cluster: int) -> None:
         """Recompute the cheapest moves from `from_cluster`, over all its sources. The first wins a tie."""

@@ -16,7 +16,7 @@ from gtm.model.document import CapacityPart
 from gtm.model.plan import Route, SourceKind, Target
 from gtm.model.reason import Because, Reason
 from gtm.routing.arrays import BoolArray, np
-from gtm.routing.eligibility import CandidateCluster, FallbackRank
+from gtm.routing.eligibility import FallbackRank, RoutingCandidate
 from gtm.routing.flow_instance import UNLIMITED, FlowInstance
 from gtm.routing.inputs.cost_matrix import COST_PER_MS, Matrix
 from gtm.routing.inputs.service import ServiceInputs
@@ -34,7 +34,13 @@ from gtm.routing.optimizer.min_cost_flow import solve_flow
 from gtm.routing.shares.change_budget import FULL_SHARE, settled_shares
 from gtm.routing.shares.rounding import TOTAL, shares_of
 from gtm.routing.shares.strategies import STRATEGIES, Fill, allows_fast_path, share_reason
-from gtm.routing.shares.waterfall import RouteRequest, by_order, by_weight, nearest_route, route_of
+from gtm.routing.shares.waterfall import (
+    RouteInputs,
+    in_failover_order,
+    nearest_route,
+    route_of,
+    shares_by_weight,
+)
 
 UNITS = 1_000_000
 """A service's total demand in solver units, so shares are exact to one part in a million."""
@@ -44,16 +50,16 @@ SETTLED_DISCOUNT = 3 * COST_PER_MS
 Mask = BoolArray
 
 
-class SourceDemand(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+class OptimizerSource(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One source's input to the optimizer."""
 
-    question: RouteRequest
+    route_inputs: RouteInputs
     """The request for this source's route."""
-    row: int
+    cost_matrix_row: int
     """The source's row in the cost matrix."""
-    able: tuple[CandidateCluster, ...]
+    eligible_candidates: tuple[RoutingCandidate, ...]
     """The members that may take its traffic, first choice first."""
-    demand: float
+    demand_rps: float
     """Requests per second, which may be 0."""
 
 
@@ -62,14 +68,14 @@ class FlowProblem:
     """One service's flow problem."""
 
     capacity: CapacityPart
-    sources: Sequence[SourceDemand] | UniformSources
+    sources: Sequence[OptimizerSource] | UniformSources
     clusters: tuple[str, ...]
     cluster_limits: Mapping[str, LoadLimits]
-    units_per_request: float
+    solver_units_per_rps: float
     """Solver units for one request per second."""
     limit_factor: float
     """The factor by which all limits are scaled to fit the demand."""
-    is_local: Mask
+    local_arc_mask: Mask
     """Entry `[i, j]` is true if source i is cluster j."""
     instance: FlowInstance
 
@@ -88,32 +94,34 @@ class ConstrainedFlows:
 def build_flow_problem(
     service: ServiceInputs,
     capacity: CapacityPart,
-    rates_per_endpoint: Mapping[str, float],
-    sources: Sequence[SourceDemand],
+    endpoint_rps_by_cluster: Mapping[str, float],
+    sources: Sequence[OptimizerSource],
     costs: Matrix,
 ) -> FlowProblem | None:
     """Build the problem for these sources. Returns None if there is no demand or no cluster can serve.
 
-    `rates_per_endpoint` holds requests/s per healthy endpoint, by cluster. `costs` has a row per source and a
-    column per cluster of the service.
+    `endpoint_rps_by_cluster` holds requests/s per healthy endpoint, by cluster. `costs` has a row per source
+    and a column per cluster of the service.
     """
-    cluster_limits = _limits_by_cluster(service, capacity, rates_per_endpoint, sources)
-    total = sum([source.demand for source in sources])
+    cluster_limits = _limits_by_cluster(service, capacity, endpoint_rps_by_cluster, sources)
+    total = sum([source.demand_rps for source in sources])
     if total <= 0 or not cluster_limits:
         return None
     units_per_request = UNITS / total
     evenly = STRATEGIES[service.spec.routing.strategy].fill is Fill.EVEN
     limit_factor = limit_scale_factor(total, list(cluster_limits.values()), equalize_utilization=evenly)
     columns = [index for index, name in enumerate(service.cluster_names) if name in cluster_limits]
-    service_costs = costs[np.ix_([source.row for source in sources], columns)]
+    service_costs = costs[np.ix_([source.cost_matrix_row for source in sources], columns)]
     return FlowProblem(
         capacity=capacity,
         sources=sources,
         clusters=tuple(cluster_limits),
         cluster_limits=cluster_limits,
-        units_per_request=units_per_request,
+        solver_units_per_rps=units_per_request,
         limit_factor=limit_factor,
-        is_local=_local_mask([source.question.caller for source in sources], tuple(cluster_limits)),
+        local_arc_mask=_local_mask(
+            [source.route_inputs.caller_cluster for source in sources], tuple(cluster_limits)
+        ),
         instance=_instance(service, sources, service_costs, cluster_limits, units_per_request, limit_factor),
     )
 
@@ -121,7 +129,7 @@ def build_flow_problem(
 def build_uniform_flow_problem(
     service: ServiceInputs,
     capacity: CapacityPart,
-    rates_per_endpoint: Mapping[str, float],
+    endpoint_rps_by_cluster: Mapping[str, float],
     sources: UniformSources,
 ) -> FlowProblem | None:
     """Build the same problem as `build_flow_problem`, faster, for sources that all see the same clusters."""
@@ -129,7 +137,7 @@ def build_uniform_flow_problem(
     if total <= 0:
         return None
     cluster_limits = {
-        name: load_limits_of(service, capacity, rates_per_endpoint[name], name, 100)
+        name: load_limits_of(service, capacity, endpoint_rps_by_cluster[name], name, 100)
         for name in sources.clusters
     }
     units_per_request = UNITS / total
@@ -142,13 +150,17 @@ def build_uniform_flow_problem(
         sources=sources,
         clusters=sources.clusters,
         cluster_limits=cluster_limits,
-        units_per_request=units_per_request,
+        solver_units_per_rps=units_per_request,
         limit_factor=limit_factor,
-        is_local=_local_mask([origin.cluster for origin in sources.origins], sources.clusters),
+        local_arc_mask=_local_mask(
+            [origin.caller_cluster for origin in sources.traffic_sources], sources.clusters
+        ),
         instance=FlowInstance(
-            supply=np.maximum(1, np.rint(np.array(sources.demand_rps) * units_per_request).astype(np.int64)),
-            cost=sources.costs,
-            step_widths=widths,
+            supply_by_source=np.maximum(
+                1, np.rint(np.array(sources.demand_rps) * units_per_request).astype(np.int64)
+            ),
+            arc_costs=sources.costs,
+            cost_step_capacities=widths,
             step_costs=units,
             unserved_cost=UNSERVED,
             over_cap_cost=OVER_CAP_COST,
@@ -181,30 +193,32 @@ def optimize_routes(
     )
     if isinstance(problem.sources, UniformSources):
         return problem.sources.routes(flows, binding_limits)
-    flows = _pool_equal_sources(problem.sources, problem.instance.cost, flows)
+    flows = _pool_equal_sources(problem.sources, problem.instance.arc_costs, flows)
     amounts: list[dict[str, int]] = [{} for _ in problem.sources]
     rows, columns = np.nonzero(flows)
     units = flows[rows, columns].tolist()
     for row, column, unit in zip(rows.tolist(), columns.tolist(), units, strict=True):
         amounts[row][problem.clusters[column]] = unit
     return {
-        source.row: _route(source, source_amounts, binding_limits)
+        source.cost_matrix_row: _route(source, source_amounts, binding_limits)
         for source, source_amounts in zip(problem.sources, amounts, strict=True)
         if source_amounts
     }
 
 
-def _pool_equal_sources(sources: Sequence[SourceDemand], costs: Matrix, flows: Matrix) -> Matrix:
+def _pool_equal_sources(sources: Sequence[OptimizerSource], costs: Matrix, flows: Matrix) -> Matrix:
     """Give sources with the same choices the sum of their flows, if the strategy fills clusters evenly.
 
     The solver may send each of them to a different cluster. But a gateway also applies its route to public
     requests, so the clusters get their planned loads only if such sources have the same split.
     """
-    if not sources or STRATEGIES[sources[0].question.routing.strategy].fill is Fill.CHEAPEST_FIRST:
+    if not sources or STRATEGIES[sources[0].route_inputs.routing.strategy].fill is Fill.CHEAPEST_FIRST:
         return flows
     groups: dict[Hashable, list[int]] = {}
     for row, source in enumerate(sources):
-        caps = frozenset((member.cluster, _cap_percent(source, member)) for member in source.able)
+        caps = frozenset(
+            (member.cluster, _cap_percent(source, member)) for member in source.eligible_candidates
+        )
         groups.setdefault((costs[row].tobytes(), caps), []).append(row)
     pooled = flows.copy()
     for rows in groups.values():
@@ -218,7 +232,7 @@ def _find_binding_limits(
     """Return the binding limit of each cluster that has one."""
     binding_limits: dict[str, Because] = {}
     for name, load in zip(
-        problem.clusters, (flows.sum(axis=0) / problem.units_per_request).tolist(), strict=True
+        problem.clusters, (flows.sum(axis=0) / problem.solver_units_per_rps).tolist(), strict=True
     ):
         limits = problem.cluster_limits[name]
         is_over = load > limits.soft_limit_rps * 1.001
@@ -232,21 +246,25 @@ def _find_binding_limits(
 
 
 def _route(
-    source: SourceDemand, units_by_cluster: Mapping[str, int], binding_limits: Mapping[str, Because]
+    source: OptimizerSource,
+    units_by_cluster: Mapping[str, int],
+    limit_reason_by_cluster: Mapping[str, Because],
 ) -> Route:
-    request = source.question
-    routing, chain = request.routing, request.chain
+    request = source.route_inputs
+    routing, chain = request.routing, request.fallback_chain
     if chain is not None and len(units_by_cluster) == 1 and allows_fast_path(routing):
-        first = request.members[0].cluster
-        if first in units_by_cluster and first not in binding_limits:
-            route = nearest_route(request.source, request.caller, request.members, chain, all_eligible=True)
+        first = request.candidates[0].cluster
+        if first in units_by_cluster and first not in limit_reason_by_cluster:
+            route = nearest_route(
+                request.source, request.caller_cluster, request.candidates, chain, all_eligible=True
+            )
             if route is not None:
                 return route
-        if first in units_by_cluster and first in binding_limits:
-            target = Target(cluster=first, weight=TOTAL, because=binding_limits[first])
+        if first in units_by_cluster and first in limit_reason_by_cluster:
+            target = Target(cluster=first, weight=TOTAL, because=limit_reason_by_cluster[first])
             return Route(source=request.source, targets=(target,), fallbacks=chain)
-    explainer = _ShareExplainer(source=source, binding_limits=binding_limits)
-    return route_of(request, by_order(request), shares_of(units_by_cluster), explainer.because)
+    explainer = _ShareExplainer(source=source, limit_reason_by_cluster=limit_reason_by_cluster)
+    return route_of(request, in_failover_order(request), shares_of(units_by_cluster), explainer.because)
 
 
 def _limit_reason(limits: LoadLimits, cluster_name: str, load_rps: float, is_overloaded: bool) -> Because:
@@ -260,37 +278,44 @@ def _limit_reason(limits: LoadLimits, cluster_name: str, load_rps: float, is_ove
 class _ShareExplainer:
     """Explains one source's shares. A binding limit takes precedence over distance."""
 
-    source: SourceDemand
-    binding_limits: Mapping[str, Because]
+    source: OptimizerSource
+    limit_reason_by_cluster: Mapping[str, Because]
 
-    def because(self, candidate: CandidateCluster) -> Because:
+    def because(self, candidate: RoutingCandidate) -> Because:
         if candidate.because is not None:
             return candidate.because
-        return self.binding_limits.get(candidate.cluster) or share_reason(
-            self.source.question, candidate, self.source.able[0].cluster
+        return self.limit_reason_by_cluster.get(candidate.cluster) or share_reason(
+            self.source.route_inputs, candidate, self.source.eligible_candidates[0].cluster
         )
 
 
-def source_demand_of(request: RouteRequest, cost_matrix_row: int, demand_rps: float) -> SourceDemand | None:
+def source_demand_of(
+    route_inputs: RouteInputs, cost_matrix_row: int, demand_rps: float
+) -> OptimizerSource | None:
     """Return a source's input to the optimizer, or None if it is in panic or has no cluster in rotation."""
-    if request.panics:
+    if route_inputs.is_in_panic:
         return None
-    usable: Sequence[CandidateCluster] = request.members
-    rules = STRATEGIES[request.routing.strategy]
-    if not request.is_calm or rules.uses_order or rules.uses_weights:
+    usable: Sequence[RoutingCandidate] = route_inputs.candidates
+    rules = STRATEGIES[route_inputs.routing.strategy]
+    if not route_inputs.all_eligible or rules.uses_order or rules.uses_weights:
         if rules.uses_order:
-            usable = by_order(request)
+            usable = in_failover_order(route_inputs)
         usable = [candidate for candidate in usable if candidate.rank is FallbackRank.ABLE]
         if rules.uses_weights:
             usable = [candidate for candidate in usable if candidate.weight > 0] or usable
-        elif request.overridden:
+        elif route_inputs.weight_override_reasons:
             usable = [
                 candidate
                 for candidate in usable
-                if candidate.weight > 0 or candidate.cluster not in request.overridden
+                if candidate.weight > 0 or candidate.cluster not in route_inputs.weight_override_reasons
             ] or usable
     return (
-        SourceDemand(question=request, row=cost_matrix_row, able=tuple(usable), demand=demand_rps)
+        OptimizerSource(
+            route_inputs=route_inputs,
+            cost_matrix_row=cost_matrix_row,
+            eligible_candidates=tuple(usable),
+            demand_rps=demand_rps,
+        )
         if usable
         else None
     )
@@ -299,40 +324,40 @@ def source_demand_of(request: RouteRequest, cost_matrix_row: int, demand_rps: fl
 def _limits_by_cluster(
     service: ServiceInputs,
     capacity: CapacityPart,
-    rates_per_endpoint: Mapping[str, float],
-    sources: Sequence[SourceDemand],
+    endpoint_rps_by_cluster: Mapping[str, float],
+    sources: Sequence[OptimizerSource],
 ) -> dict[str, LoadLimits]:
     percents: dict[str, int] = {}
     seen_kinds: set[SourceKind] = set()
     for source in sources:
-        if source.question.is_calm:  # these are identical for all sources of one kind
-            if source.question.source.kind in seen_kinds:
+        if source.route_inputs.all_eligible:  # these are identical for all sources of one kind
+            if source.route_inputs.source.kind in seen_kinds:
                 continue
-            seen_kinds.add(source.question.source.kind)
-        for candidate in source.able:
-            if candidate.percent > percents.get(candidate.cluster, 0):
-                percents[candidate.cluster] = candidate.percent
+            seen_kinds.add(source.route_inputs.source.kind)
+        for candidate in source.eligible_candidates:
+            if candidate.allowed_share_percent > percents.get(candidate.cluster, 0):
+                percents[candidate.cluster] = candidate.allowed_share_percent
     return {
-        name: load_limits_of(service, capacity, rates_per_endpoint[name], name, percents[name])
+        name: load_limits_of(service, capacity, endpoint_rps_by_cluster[name], name, percents[name])
         for name in sorted(percents)
     }
 
 
 def _instance(
     service: ServiceInputs,
-    sources: Sequence[SourceDemand],
+    sources: Sequence[OptimizerSource],
     cost: Matrix,
     cluster_limits: Mapping[str, LoadLimits],
-    units_per_request: float,
+    solver_units_per_rps: float,
     limit_factor: float,
 ) -> FlowInstance:
     column_of = {name: index for index, name in enumerate(cluster_limits)}
-    supply = np.array([_supply(source, units_per_request) for source in sources], dtype=np.int64)
+    supply = np.array([_supply(source, solver_units_per_rps) for source in sources], dtype=np.int64)
     soft_caps: Matrix | None = None
     for index, source in enumerate(sources):
-        if len(source.able) < len(column_of):
+        if len(source.eligible_candidates) < len(column_of):
             forbidden = np.ones(len(column_of), dtype=bool)
-            forbidden[[column_of[candidate.cluster] for candidate in source.able]] = False
+            forbidden[[column_of[candidate.cluster] for candidate in source.eligible_candidates]] = False
             cost[index, forbidden] = -1
         if _is_distance_only(source):
             continue
@@ -352,12 +377,12 @@ def _instance(
     )
     evenly = STRATEGIES[service.spec.routing.strategy].fill is Fill.EVEN_WITHIN_TIER
     widths, units = cost_steps(
-        list(cluster_limits.values()), units_per_request, limit_factor, equalize_utilization=evenly
+        list(cluster_limits.values()), solver_units_per_rps, limit_factor, equalize_utilization=evenly
     )
     return FlowInstance(
-        supply=supply,
-        cost=cost,
-        step_widths=widths,
+        supply_by_source=supply,
+        arc_costs=cost,
+        cost_step_capacities=widths,
         step_costs=units,
         unserved_cost=UNSERVED,
         soft_caps=soft_caps,
@@ -367,48 +392,58 @@ def _instance(
     )
 
 
-def _supply(source: SourceDemand, units_per_request: float) -> int:
+def _supply(source: OptimizerSource, solver_units_per_rps: float) -> int:
     """Return a source's demand in solver units.
 
     A gateway without callers of its own still forwards public requests. It needs one unit per percent, or a
     ramp's or a shift's share of its route would round to nothing.
     """
-    is_partial = not source.question.is_calm and any(member.percent < 100 for member in source.able)
-    return max(TOTAL if is_partial else 1, round(source.demand * units_per_request))
+    is_partial = not source.route_inputs.all_eligible and any(
+        member.allowed_share_percent < 100 for member in source.eligible_candidates
+    )
+    return max(TOTAL if is_partial else 1, round(source.demand_rps * solver_units_per_rps))
 
 
-def _settled_share(service: ServiceInputs, source: SourceDemand, cluster_name: str) -> int:
-    return max(0, min(FULL_SHARE, settled_shares(service, str(source.question.source)).get(cluster_name, 0)))
+def _settled_share(service: ServiceInputs, source: OptimizerSource, cluster_name: str) -> int:
+    return max(
+        0, min(FULL_SHARE, settled_shares(service, str(source.route_inputs.source)).get(cluster_name, 0))
+    )
 
 
-def _is_distance_only(source: SourceDemand) -> bool:
+def _is_distance_only(source: OptimizerSource) -> bool:
     """Return whether distance costs alone describe this source's preferences."""
-    request = source.question
-    if not STRATEGIES[request.routing.strategy].allows_fast_path or request.overridden:
+    request = source.route_inputs
+    if not STRATEGIES[request.routing.strategy].allows_fast_path or request.weight_override_reasons:
         return False
-    return request.is_calm or all(candidate.percent >= 100 for candidate in source.able)
+    return request.all_eligible or all(
+        candidate.allowed_share_percent >= 100 for candidate in source.eligible_candidates
+    )
 
 
 def _apply_preferences(
-    source: SourceDemand, supply: int, column_of: Mapping[str, int], cost: Matrix, soft_caps: Matrix
+    source: OptimizerSource,
+    supply_units: int,
+    column_by_cluster: Mapping[str, int],
+    cost: Matrix,
+    soft_caps: Matrix,
 ) -> None:
     """Fill in one source's row: the strategy's costs, and the caps from ramps, drains and weights."""
-    request = source.question
+    request = source.route_inputs
     rules = STRATEGIES[request.routing.strategy]
-    if rules.uses_weights and any(candidate.weight > 0 for candidate in source.able):
-        for name, share in by_weight(source.able).items():
-            soft_caps[column_of[name]] = -(-supply * share // 100)
+    if rules.uses_weights and any(candidate.weight > 0 for candidate in source.eligible_candidates):
+        for name, share in shares_by_weight(source.eligible_candidates).items():
+            soft_caps[column_by_cluster[name]] = -(-supply_units * share // 100)
         return
-    for position, candidate in enumerate(source.able):
-        index = column_of[candidate.cluster]
-        if rules.priority is not None:
-            cost[index] = rules.priority(request, candidate, position) * PRIORITY_COST
+    for position, candidate in enumerate(source.eligible_candidates):
+        index = column_by_cluster[candidate.cluster]
+        if rules.priority_of is not None:
+            cost[index] = rules.priority_of(request, candidate, position) * PRIORITY_COST
         if (percent := _cap_percent(source, candidate)) < 100:
-            soft_caps[index] = supply * percent // 100
+            soft_caps[index] = supply_units * percent // 100
 
 
-def _cap_percent(source: SourceDemand, member: CandidateCluster) -> int:
+def _cap_percent(source: OptimizerSource, candidate: RoutingCandidate) -> int:
     """Return the largest share that a ramp, a drain or a weight override leaves a cluster."""
-    if member.cluster in source.question.overridden:
-        return member.percent * min(100, member.weight) // 100
-    return member.percent
+    if candidate.cluster in source.route_inputs.weight_override_reasons:
+        return candidate.allowed_share_percent * min(100, candidate.weight) // 100
+    return candidate.allowed_share_percent

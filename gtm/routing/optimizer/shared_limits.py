@@ -30,18 +30,18 @@ class _ServiceFlows:
 
     problem: FlowProblem
     flows: Matrix
-    prices: Matrix
+    added_arc_costs: Matrix
     soft_caps: Matrix
 
     def load(self, ceiling: Ceiling) -> float:
         flows = self.flows[self._rows(ceiling), self._column(ceiling)]
-        return float(flows.sum()) / self.problem.units_per_request * self.weight(ceiling)
+        return float(flows.sum()) / self.problem.solver_units_per_rps * self.weight(ceiling)
 
     def weight(self, ceiling: Ceiling) -> float:
         return cost_per_request(self.problem.capacity, ceiling[1])
 
     def add_price(self, ceiling: Ceiling, price_delta: int) -> None:
-        self.prices[self._rows(ceiling), self._column(ceiling)] += price_delta
+        self.added_arc_costs[self._rows(ceiling), self._column(ceiling)] += price_delta
 
     def cut(self, ceiling: Ceiling, fraction: float) -> None:
         rows = self._rows(ceiling)
@@ -54,18 +54,22 @@ class _ServiceFlows:
 
     def _rows(self, ceiling: Ceiling) -> Mask:
         """Return the sources that count towards a ceiling. Gateway ceilings exclude local callers."""
-        is_local = self.problem.is_local[:, self._column(ceiling)]
+        is_local = self.problem.local_arc_mask[:, self._column(ceiling)]
         return ~is_local if ceiling[1] is not Meter.SERVED else np.ones(len(is_local), dtype=bool)
 
     def solve(self) -> None:
         instance = self.problem.instance
-        cost = np.where(instance.cost >= 0, instance.cost + self.prices, instance.cost)
+        cost = np.where(
+            instance.arc_costs >= 0, instance.arc_costs + self.added_arc_costs, instance.arc_costs
+        )
         soft_caps = (
             self.soft_caps if instance.soft_caps is None else np.minimum(instance.soft_caps, self.soft_caps)
         )
-        is_cut = bool((soft_caps < instance.supply[:, None]).any())
+        is_cut = bool((soft_caps < instance.supply_by_source[:, None]).any())
         self.flows = solve_flow(
-            replace(instance, cost=cost, soft_caps=soft_caps if is_cut else None, over_cap_cost=OVER_CAP_COST)
+            replace(
+                instance, arc_costs=cost, soft_caps=soft_caps if is_cut else None, over_cap_cost=OVER_CAP_COST
+            )
         )
 
 
@@ -82,7 +86,7 @@ def solve_under_ceilings(
 def _price_and_cut(
     problems: Mapping[ServiceKey, FlowProblem], ceilings: Ceilings
 ) -> dict[ServiceKey, ConstrainedFlows]:
-    states = {key: _state(problem) for key, problem in sorted(problems.items())}
+    states = {key: _initial_flows(problem) for key, problem in sorted(problems.items())}
     users = {
         ceiling: [
             state
@@ -187,11 +191,11 @@ def _solve(service_flows: Iterable[_ServiceFlows]) -> None:
         state.solve()
 
 
-def _state(problem: FlowProblem) -> _ServiceFlows:
-    cost = problem.instance.cost
+def _initial_flows(problem: FlowProblem) -> _ServiceFlows:
+    cost = problem.instance.arc_costs
     return _ServiceFlows(
         problem=problem,
         flows=solve_flow(problem.instance),
-        prices=np.zeros(cost.shape, dtype=np.int64),
+        added_arc_costs=np.zeros(cost.shape, dtype=np.int64),
         soft_caps=np.full(cost.shape, UNLIMITED, dtype=np.int64),
     )

@@ -107,10 +107,10 @@ def within_budget(
     )
 
 
-def settled_shares(service: ServiceInputs, source: str) -> Mapping[str, int]:
+def settled_shares(service: ServiceInputs, source_name: str) -> Mapping[str, int]:
     """Return a source's settled shares, which may be empty."""
     settled = service.ledger.settled
-    return {} if isinstance(settled, msgspec.UnsetType) else settled.shares.get(source, {})
+    return {} if isinstance(settled, msgspec.UnsetType) else settled.shares.get(source_name, {})
 
 
 def _has_healthy_target(route: Route) -> bool:
@@ -142,7 +142,7 @@ def _route_shares(
     for name in sorted(usable & (settled_by_cluster.keys() | exempt)):
         share = max(0, min(FULL_SHARE, settled_by_cluster.get(name, 0)))
         goal = desired.get(name, 0)
-        counts = service.counts.get(name)
+        counts = service.counts_by_cluster.get(name)
         has_unhealthy = counts is not None and counts.healthy < counts.total
         if name in exempt:
             current[name] = goal
@@ -165,42 +165,52 @@ def _normalize_shares(current: Shares, desired: Shares) -> Shares:
     return _divide_by_remainder(current, FULL_SHARE) if shortfall < 0 else current
 
 
-def _step_towards(row: _RouteShares, fraction: float) -> Shares:
+def _step_towards(route_shares: _RouteShares, change_fraction: float) -> Shares:
     """Return the shares after this fraction of the change."""
-    if fraction >= 1:
-        return row.desired
-    next_shares = dict(row.current)
+    if change_fraction >= 1:
+        return route_shares.desired
+    next_shares = dict(route_shares.current)
     moved = 0
-    for name, share in sorted(row.current.items()):
-        released = math.ceil(max(0, share - row.desired.get(name, 0)) * fraction)
+    for name, share in sorted(route_shares.current.items()):
+        released = math.ceil(max(0, share - route_shares.desired.get(name, 0)) * change_fraction)
         next_shares[name] = share - released
         moved += released
-    deficits = {name: max(0, share - row.current.get(name, 0)) for name, share in row.desired.items()}
+    deficits = {
+        name: max(0, share - route_shares.current.get(name, 0))
+        for name, share in route_shares.desired.items()
+    }
     for name, gain in _divide_by_remainder(deficits, moved).items():
         next_shares[name] = next_shares.get(name, 0) + gain
     return {name: share for name, share in sorted(next_shares.items()) if share > 0}
 
 
-def _divide_by_remainder(amounts: Mapping[str, int], total: int) -> Shares:
-    return {name: share for name, share in largest_remainder(amounts, total).items() if share > 0}
+def _divide_by_remainder(amounts: Mapping[str, int], total_weight: int) -> Shares:
+    return {name: share for name, share in largest_remainder(amounts, total_weight).items() if share > 0}
 
 
-def _moved_fraction(rows: Sequence[_RouteShares | None], rps_by_source_row: Mapping[int, float]) -> float:
+def _moved_fraction(
+    shares_per_route: Sequence[_RouteShares | None], rps_by_source_row: Mapping[int, float]
+) -> float:
     """Return the fraction of traffic that the full change would move, weighted by demand if known."""
-    weights = [rps_by_source_row.get(index, 0.0) if rps_by_source_row else 1.0 for index in range(len(rows))]
+    weights = [
+        rps_by_source_row.get(index, 0.0) if rps_by_source_row else 1.0
+        for index in range(len(shares_per_route))
+    ]
     if not any(weights):
-        weights = [1.0] * len(rows)
+        weights = [1.0] * len(shares_per_route)
     total_moved = sum(
-        weight * row.amount_to_move for weight, row in zip(weights, rows, strict=True) if row is not None
+        weight * row.amount_to_move
+        for weight, row in zip(weights, shares_per_route, strict=True)
+        if row is not None
     )
     return total_moved / FULL_SHARE / sum(weights)
 
 
-def _route_at_current_shares(route: Route, row: _RouteShares | None) -> Route:
+def _route_at_current_shares(route: Route, route_shares: _RouteShares | None) -> Route:
     """Return the route at its current shares. Shares that are still moving get the reason `stepped`."""
-    if row is None or not row.amount_to_move:
+    if route_shares is None or not route_shares.amount_to_move:
         return route
-    shares = apportion(row.current)
+    shares = apportion(route_shares.current)
     reasons = {target.cluster: target.because for target in route.targets}
     goals = route.weights
     targets = []

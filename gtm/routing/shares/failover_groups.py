@@ -15,7 +15,7 @@ from gtm.health.rotation_status import Access
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.reason import Because, Reason
-from gtm.routing.eligibility import CandidateCluster, CandidateClusters, FallbackRank, RotationPhase
+from gtm.routing.eligibility import CandidateClusters, FallbackRank, RotationPhase, RoutingCandidate
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shares.panic import is_below_half_healthy, is_in_panic
 from gtm.routing.shares.waterfall import panic_candidates
@@ -68,12 +68,12 @@ def apply_failover_groups(
 
 
 def _apply_group(
-    group: Sequence[tuple[ServiceInputs, CandidateClusters]],
+    group_services: Sequence[tuple[ServiceInputs, CandidateClusters]],
     endpoints_needed: Callable[[ServiceInputs], float | None],
 ) -> list[CandidateClusters]:
-    absent: dict[Place, dict[ServiceKey, CandidateCluster]] = {}
-    slowest: dict[Place, CandidateCluster] = {}
-    for service, candidates in group:
+    absent: dict[Place, dict[ServiceKey, RoutingCandidate]] = {}
+    slowest: dict[Place, RoutingCandidate] = {}
+    for service, candidates in group_services:
         served_accesses = {
             access for (_, access), candidate in candidates.items() if candidate.rank is FallbackRank.ABLE
         }
@@ -85,12 +85,14 @@ def _apply_group(
                 absent.setdefault(place, {})[service.key] = candidate
             elif (
                 candidate.phase is RotationPhase.IN
-                and candidate.percent < slowest.get(place, candidate).percent
+                and candidate.allowed_share_percent < slowest.get(place, candidate).allowed_share_percent
             ):
                 slowest[place] = candidate
             elif candidate.phase is RotationPhase.IN:
                 slowest.setdefault(place, candidate)
-    return [_exclude_unless_last(service, candidates, absent, slowest) for service, candidates in group]
+    return [
+        _exclude_unless_last(service, candidates, absent, slowest) for service, candidates in group_services
+    ]
 
 
 def _places_in_panic(
@@ -103,7 +105,9 @@ def _places_in_panic(
     This is evaluated for callers with no failed links.
     """
     below_half_since = {
-        name: service.now for name in service.cluster_names if is_below_half_healthy(service.counts[name])
+        name: service.now
+        for name in service.cluster_names
+        if is_below_half_healthy(service.counts_by_cluster[name])
     } | service.ledger.declined
     if len(below_half_since) < 2 or service.spec.routing.all_down == "noData":
         return set()
@@ -121,12 +125,14 @@ def _places_in_panic(
 def _exclude_unless_last(
     service: ServiceInputs,
     candidates: CandidateClusters,
-    out_of_rotation: Mapping[Place, Mapping[ServiceKey, CandidateCluster]],
-    lowest_ramp: Mapping[Place, CandidateCluster],
+    out_of_rotation: Mapping[Place, Mapping[ServiceKey, RoutingCandidate]],
+    least_ramped_by_place: Mapping[Place, RoutingCandidate],
 ) -> CandidateClusters:
     """Apply the group's exclusions to a service, unless they would leave it without any cluster."""
     adjusted = {
-        place: _follow_group(service, candidate, out_of_rotation.get(place, {}), lowest_ramp.get(place))
+        place: _follow_group(
+            service, candidate, out_of_rotation.get(place, {}), least_ramped_by_place.get(place)
+        )
         for place, candidate in candidates.items()
     }
     served_accesses = _usable_accesses(
@@ -143,12 +149,12 @@ def _usable_accesses(served_accesses: set[Access]) -> set[Access]:
     return served_accesses | {Access.LOCAL} if Access.INGRESS in served_accesses else served_accesses
 
 
-def _is_out_for_own_reason(service: ServiceInputs, candidate: CandidateCluster) -> bool:
+def _is_out_for_own_reason(service: ServiceInputs, candidate: RoutingCandidate) -> bool:
     """Return whether a service is out of a cluster that exports it, for a reason other than its group."""
-    if not service.counts[candidate.cluster].exported or candidate.because is None:
+    if not service.counts_by_cluster[candidate.cluster].is_service_exported or candidate.because is None:
         return False
     if candidate.phase is RotationPhase.HELD:
-        absence = service.ledger.out.get(candidate.key)
+        absence = service.ledger.out.get(candidate.ledger_key)
         return absence is not None and absence.reason != Reason.GROUPED.value
     return candidate.phase is RotationPhase.DRAINED or (
         candidate.phase is RotationPhase.OUT and candidate.because.reason in OWN_REASONS
@@ -157,10 +163,10 @@ def _is_out_for_own_reason(service: ServiceInputs, candidate: CandidateCluster) 
 
 def _follow_group(
     service: ServiceInputs,
-    candidate: CandidateCluster,
-    out_of_rotation: Mapping[ServiceKey, CandidateCluster],
-    lowest_ramp: CandidateCluster | None,
-) -> CandidateCluster:
+    candidate: RoutingCandidate,
+    out_of_rotation: Mapping[ServiceKey, RoutingCandidate],
+    least_ramped_candidate: RoutingCandidate | None,
+) -> RoutingCandidate:
     others = [key for key in out_of_rotation if key != service.key]
     if candidate.phase is not RotationPhase.IN and candidate.phase is not RotationPhase.HELD:
         return candidate
@@ -169,15 +175,27 @@ def _follow_group(
         because = Because(Reason.GROUPED, {"cluster": candidate.cluster, "service": str(first)})
         if out_of_rotation[first].phase is RotationPhase.DRAINED:
             return replace(
-                candidate, phase=RotationPhase.DRAINED, percent=0, because=because, rank=FallbackRank.DRAINED
+                candidate,
+                phase=RotationPhase.DRAINED,
+                allowed_share_percent=0,
+                because=because,
+                rank=FallbackRank.DRAINED,
             )
-        return replace(candidate, phase=RotationPhase.OUT, percent=0, because=because, rank=FallbackRank.NONE)
+        return replace(
+            candidate,
+            phase=RotationPhase.OUT,
+            allowed_share_percent=0,
+            because=because,
+            rank=FallbackRank.NONE,
+        )
     if (
         candidate.phase is RotationPhase.IN
-        and lowest_ramp is not None
-        and lowest_ramp.percent < candidate.percent
+        and least_ramped_candidate is not None
+        and least_ramped_candidate.allowed_share_percent < candidate.allowed_share_percent
     ):
         return replace(
-            candidate, percent=lowest_ramp.percent, because=candidate.because or lowest_ramp.because
+            candidate,
+            allowed_share_percent=least_ramped_candidate.allowed_share_percent,
+            because=candidate.because or least_ramped_candidate.because,
         )
     return candidate

@@ -11,20 +11,20 @@ from operator import attrgetter
 from gtm.health.rotation_status import Access
 from gtm.model.plan import Fallback, Route, Target
 from gtm.model.reason import Because, Reason
-from gtm.routing.eligibility import CandidateCluster, CandidateClusters, FallbackRank, build_candidate
+from gtm.routing.eligibility import CandidateClusters, FallbackRank, RoutingCandidate, build_candidate
 from gtm.routing.inputs.distance import TrafficSource
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shares.rounding import apportion
 from gtm.routing.shares.waterfall import exclusion_of
 
-Gone = Mapping[str, CandidateCluster]
+Gone = Mapping[str, RoutingCandidate]
 """Clusters that are out of rotation, by name."""
 
 
 def remove_failed_clusters(
     service: ServiceInputs,
     candidates: CandidateClusters,
-    origins: Sequence[TrafficSource],
+    traffic_sources: Sequence[TrafficSource],
     unreachable_by_source: Mapping[str, tuple[str, ...]],
     routes: Sequence[Route],
     waterfall_routes: Callable[[Sequence[int]], Mapping[int, Route]],
@@ -33,7 +33,9 @@ def remove_failed_clusters(
 
     `waterfall_routes` builds the waterfall routes for the given rows.
     """
-    if service.ledger.declined or [route.source for route in routes] != [origin.source for origin in origins]:
+    if service.ledger.declined or [route.source for route in routes] != [
+        origin.source for origin in traffic_sources
+    ]:
         return None
     out_by_access = {
         access: {
@@ -45,8 +47,8 @@ def remove_failed_clusters(
     }
     new_routes: list[Route] = []
     rows_without_targets: list[int] = []
-    for row, (origin, route) in enumerate(zip(origins, routes, strict=True)):
-        caller = origin.cluster
+    for row, (origin, route) in enumerate(zip(traffic_sources, routes, strict=True)):
+        caller = origin.caller_cluster
         removed: Gone = out_by_access[Access.PUBLIC if caller is None else Access.INGRESS]
         if caller is not None and (caller in removed or caller in out_by_access[Access.LOCAL]):
             removed = {name: candidate for name, candidate in removed.items() if name != caller}
@@ -119,5 +121,5 @@ def _remaining_fallbacks(fallbacks: tuple[Fallback, ...], removed_clusters: Gone
     return tuple(remaining) if len(remaining) < len(fallbacks) else fallbacks
 
 
-def _fallback_reason(candidate: CandidateCluster) -> Because:
+def _fallback_reason(candidate: RoutingCandidate) -> Because:
     return candidate.because or Because(Reason.FALLBACK, {"cluster": candidate.cluster, "rank": "0"})

@@ -16,7 +16,7 @@ from gtm.health.fleet import ClusterView
 from gtm.model.document import DistributePart, Routing
 from gtm.model.document.global_service import Strategy
 from gtm.model.locality import Locality, topology_labels
-from gtm.routing.eligibility import CandidateCluster, FallbackRank
+from gtm.routing.eligibility import FallbackRank, RoutingCandidate
 from gtm.routing.inputs.distance import TrafficSource
 from gtm.routing.shares.ranking import exclude_by_policy
 
@@ -120,7 +120,7 @@ def distribute_weights(
         return None
     weights: dict[str, int] = {}
     unmatched = dict(destinations)
-    for pattern, percent in sorted(rule.to.items(), key=_closest_first):
+    for pattern, percent in sorted(rule.to.items(), key=_most_specific_first):
         matching = {
             name: max(1, count)
             for name, (locality, count) in unmatched.items()
@@ -133,34 +133,39 @@ def distribute_weights(
 
 
 @dataclass(frozen=True, slots=True)
-class TieredMembers:
+class TieredCandidates:
     """One source's members and their tiers. The strategy becomes `weighted` if `distribute` applies."""
 
     routing: Routing
-    members: tuple[CandidateCluster, ...]
+    candidates: tuple[RoutingCandidate, ...]
     tier_by_cluster: Mapping[str, int]
 
 
 def apply_istio_locality(
     routing: Routing,
-    origin: TrafficSource,
-    members: Sequence[CandidateCluster],
+    traffic_source: TrafficSource,
+    candidates: Sequence[RoutingCandidate],
     cluster_views: Mapping[str, ClusterView],
-    weight_overrides: Iterable[str],
-) -> TieredMembers:
-    labels = cluster_views[origin.cluster].labels if origin.cluster is not None else {}
-    source = labelled_locality(origin.cluster, origin.locality, labels)
-    views = {candidate.cluster: cluster_views[candidate.cluster] for candidate in members}
+    weight_override_clusters: Iterable[str],
+) -> TieredCandidates:
+    labels = (
+        cluster_views[traffic_source.caller_cluster].labels
+        if traffic_source.caller_cluster is not None
+        else {}
+    )
+    source = labelled_locality(traffic_source.caller_cluster, traffic_source.locality, labels)
+    views = {candidate.cluster: cluster_views[candidate.cluster] for candidate in candidates}
     places = {name: labelled_locality(view.name, view.locality, view.labels) for name, view in views.items()}
     tiers = istio_priorities(routing, source, places)
-    ordered = tuple(sorted(members, key=lambda candidate: tiers[candidate.cluster]))
+    ordered = tuple(sorted(candidates, key=lambda candidate: tiers[candidate.cluster]))
     endpoints = {
-        candidate.cluster: (places[candidate.cluster].locality, candidate.nominal) for candidate in members
+        candidate.cluster: (places[candidate.cluster].locality, candidate.endpoint_count)
+        for candidate in candidates
     }
-    weights = distribute_weights(routing.distribute, origin.locality, endpoints)
+    weights = distribute_weights(routing.distribute, traffic_source.locality, endpoints)
     if weights is None:
-        return TieredMembers(routing, ordered, tiers)
-    overridden_clusters = set(weight_overrides)
+        return TieredCandidates(routing, ordered, tiers)
+    overridden_clusters = set(weight_override_clusters)
     weighted = tuple(
         candidate
         if candidate.cluster in overridden_clusters
@@ -174,10 +179,10 @@ def apply_istio_locality(
         )
     if any(candidate.rank is FallbackRank.ABLE and candidate.weight > 0 for candidate in weighted):
         routing = routing.model_copy(update={"strategy": Strategy.WEIGHTED})
-    return TieredMembers(routing, weighted, tiers)
+    return TieredCandidates(routing, weighted, tiers)
 
 
-def _closest_first(entry: tuple[str, int]) -> tuple[int, int, str]:
+def _most_specific_first(pattern_and_weight: tuple[str, int]) -> tuple[int, int, str]:
     """Sort the most specific pattern first, and `*` after names."""
-    pattern = entry[0]
+    pattern = pattern_and_weight[0]
     return -len([segment for segment in pattern.split("/") if segment != "*"]), -pattern.count("/"), pattern

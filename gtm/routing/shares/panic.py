@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
 from gtm.model.reason import Reason
-from gtm.routing.eligibility import CandidateCluster
+from gtm.routing.eligibility import RoutingCandidate
 from gtm.routing.inputs.service import EndpointCounts
 from gtm.routing.shares.waterfall import panic_candidates
 
@@ -18,42 +18,42 @@ PANIC_WINDOW_S = 300.0
 
 
 def is_in_panic(
-    members: Sequence[CandidateCluster],
-    below_half_since: Mapping[str, float],
+    members: Sequence[RoutingCandidate],
+    below_half_healthy_since: Mapping[str, float],
     endpoints_needed: float | None = None,
 ) -> bool:
     """Return whether one source is in panic.
 
-    `below_half_since` holds when each cluster dropped below half healthy.
+    `below_half_healthy_since` holds when each cluster dropped below half healthy.
 
     `endpoints_needed` is the number of endpoints that the demand needs. None means half of all endpoints.
     """
-    if len(below_half_since) < 2:
+    if len(below_half_healthy_since) < 2:
         return False
     candidates = panic_candidates(members)
     declining = [
         candidate
         for candidate in candidates
-        if candidate.cluster in below_half_since
-        and (2 * candidate.fit < candidate.nominal or is_damped(candidate))
+        if candidate.cluster in below_half_healthy_since
+        and (2 * candidate.healthy_endpoint_count < candidate.endpoint_count or is_damped(candidate))
     ]
-    times = sorted(below_half_since[candidate.cluster] for candidate in declining)
+    times = sorted(below_half_healthy_since[candidate.cluster] for candidate in declining)
     if not any(later - earlier <= PANIC_WINDOW_S for earlier, later in pairwise(times)):
         return False
     names = {candidate.cluster for candidate in declining}
     healthy_elsewhere = sum(
-        candidate.fit
+        candidate.healthy_endpoint_count
         for candidate in candidates
         if candidate.cluster not in names and not is_damped(candidate)
     )
     return (
         healthy_elsewhere < endpoints_needed
         if endpoints_needed is not None
-        else 2 * healthy_elsewhere < sum(candidate.nominal for candidate in candidates)
+        else 2 * healthy_elsewhere < sum(candidate.endpoint_count for candidate in candidates)
     )
 
 
-def is_damped(candidate: CandidateCluster) -> bool:
+def is_damped(candidate: RoutingCandidate) -> bool:
     """Return whether a cluster has recovered but is suppressed by flap damping."""
     return candidate.because is not None and candidate.because.reason is Reason.DAMPED
 
@@ -68,5 +68,5 @@ def is_below_half_healthy(counts: EndpointCounts) -> bool:
     return (
         is_low
         and not counts.are_targets
-        and counts.overprovisioning_factor * counts.healthy < 100 * counts.total
+        and counts.overprovisioning_percent * counts.healthy < 100 * counts.total
     )

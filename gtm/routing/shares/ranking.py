@@ -16,10 +16,10 @@ from gtm.model.plan import Fallback
 from gtm.model.reason import Because, Reason
 from gtm.routing.arrays import ObjectArray, np
 from gtm.routing.eligibility import (
-    CandidateCluster,
     CandidateClusters,
     FallbackRank,
     RotationPhase,
+    RoutingCandidate,
     build_candidate,
 )
 from gtm.routing.inputs.cost_matrix import COST_PER_MS, Matrix, columns_by_cost
@@ -33,7 +33,7 @@ MAX_SHARED_TABLE = 500
 """The shared table has a column for each cluster, and targets can name thousands."""
 _MAX_PLAIN_COSTS = 100
 """A fleet with at most this many costs is ranked without NumPy, which only pays off for larger arrays."""
-_Ranking = tuple[list[list[CandidateCluster]], list[list[Fallback]]]
+_Ranking = tuple[list[list[RoutingCandidate]], list[list[Fallback]]]
 """Each source's members as it would reach them remotely, nearest first, and each source's fallbacks."""
 
 
@@ -41,7 +41,7 @@ _Ranking = tuple[list[list[CandidateCluster]], list[list[Fallback]]]
 class RankedCandidates:
     """A service's candidate clusters as each source sees them."""
 
-    candidates_by_source_row: Mapping[int, tuple[CandidateCluster, ...]]
+    candidates_by_source_row: Mapping[int, tuple[RoutingCandidate, ...]]
     """Each source's members, nearest first, by row."""
     fallback_chains: Mapping[int, tuple[Fallback, ...]]
     """Each source's fallbacks for when the nearest takes all traffic and all are in rotation."""
@@ -74,14 +74,14 @@ def rank_candidates(
     if not source_rows:
         return RankedCandidates(candidates_by_source_row={}, fallback_chains={})
     policy = service.spec.routing.policy
-    if costs is None and len(fleet.origins) * len(fleet.cluster_views) <= _MAX_PLAIN_COSTS:
+    if costs is None and len(fleet.traffic_sources) * len(fleet.cluster_views) <= _MAX_PLAIN_COSTS:
         rows, fallback_chains = _rank_with_lists(service, candidates, fleet, source_rows)
     else:
         costs = costs_of(service, fleet) if costs is None else costs
         rows, fallback_chains = _rank_with_arrays(service, candidates, fleet, costs, source_rows)
-    origins = [fleet.origins[row] for row in source_rows]
+    origins = [fleet.traffic_sources[row] for row in source_rows]
     for index, origin in enumerate(origins):
-        caller = origin.cluster
+        caller = origin.caller_cluster
         if caller is None:
             continue
         if caller in fleet.unreachable_by_source:
@@ -108,7 +108,7 @@ def _rank_with_lists(
         costs, crossings = fleet.costs.cost_rows[row], fleet.costs.crossing_rows[row]
         cost_by_name = {name: costs[column] + penalty * crossings[column] for name, column in columns.items()}
         names = sorted(cost_by_name, key=cost_by_name.__getitem__)
-        access = Access.PUBLIC if fleet.origins[row].cluster is None else Access.INGRESS
+        access = Access.PUBLIC if fleet.traffic_sources[row].caller_cluster is None else Access.INGRESS
         members.append([candidates[name, access] for name in names])
         fallback_chains.append([plain_fallback(name, position) for position, name in enumerate(names[1:], 1)])
     return members, fallback_chains
@@ -122,19 +122,19 @@ def _rank_with_arrays(
     source_rows: Sequence[int],
 ) -> _Ranking:
     order = columns_by_cost(costs if len(source_rows) == len(costs) else costs[source_rows])
-    ingress_members = _objects([candidates[name, Access.INGRESS] for name in service.cluster_names])
-    public_members = _objects([candidates[name, Access.PUBLIC] for name in service.cluster_names])
-    members: list[list[CandidateCluster]] = ingress_members[order].tolist()
+    ingress_members = _object_array([candidates[name, Access.INGRESS] for name in service.cluster_names])
+    public_members = _object_array([candidates[name, Access.PUBLIC] for name in service.cluster_names])
+    members: list[list[RoutingCandidate]] = ingress_members[order].tolist()
     for index, row in enumerate(source_rows):
-        if fleet.origins[row].cluster is None:
+        if fleet.traffic_sources[row].caller_cluster is None:
             members[index] = public_members[order[index]].tolist()
     positions = np.arange(max(0, len(service.cluster_names) - 1))
     return members, fallbacks_of(service.cluster_names, fleet)[positions, order[:, 1:]].tolist()
 
 
 def _as_seen_by(
-    service: ServiceInputs, candidates: CandidateClusters, source_cluster: str, candidate: CandidateCluster
-) -> CandidateCluster:
+    service: ServiceInputs, candidates: CandidateClusters, source_cluster: str, candidate: RoutingCandidate
+) -> RoutingCandidate:
     """Return a member as a calling cluster sees it: locally, or over the link between the two."""
     if source_cluster == candidate.cluster:
         return candidates[candidate.cluster, Access.LOCAL]
@@ -144,10 +144,13 @@ def _as_seen_by(
 
 
 def _apply_residency(
-    service: ServiceInputs, policy: PolicyPart, origin: TrafficSource, candidates: Sequence[CandidateCluster]
-) -> list[CandidateCluster]:
+    service: ServiceInputs,
+    policy: PolicyPart,
+    traffic_source: TrafficSource,
+    candidates: Sequence[RoutingCandidate],
+) -> list[RoutingCandidate]:
     """Exclude the members that the residency policy forbids for the source's region."""
-    source_region = origin.locality.region
+    source_region = traffic_source.locality.region
     return [
         candidate
         if policy.residency_allows(source_region, service.cluster_views[candidate.cluster].region)
@@ -156,20 +159,20 @@ def _apply_residency(
     ]
 
 
-def exclude_by_policy(candidate: CandidateCluster, policy: str) -> CandidateCluster:
+def exclude_by_policy(candidate: RoutingCandidate, policy: str) -> RoutingCandidate:
     because = Because(Reason.FORBIDDEN, {"cluster": candidate.cluster, "policy": policy})
-    status = RotationStatus(is_in_rotation=False, addressable=False, because=because)
+    status = RotationStatus(is_in_rotation=False, is_usable_when_all_down=False, because=because)
     return replace(
         candidate,
         phase=RotationPhase.OUT,
         rank=FallbackRank.NONE,
-        percent=0,
-        standing=status,
+        allowed_share_percent=0,
+        rotation_status=status,
         because=because,
     )
 
 
-def _objects(values: Sequence[object]) -> Objects:
+def _object_array(values: Sequence[object]) -> Objects:
     array = np.empty(len(values), dtype=object)
     array[:] = values
     return array

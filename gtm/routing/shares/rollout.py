@@ -14,10 +14,10 @@ from gtm.model.plan import Fallback, Route, SourceKind, SubsetSplit, Target
 from gtm.model.reason import Because, Reason
 from gtm.model.report import ServiceReport
 from gtm.model.rollout import RolloutRecord
-from gtm.routing.eligibility import CandidateCluster, FallbackRank
+from gtm.routing.eligibility import FallbackRank, RoutingCandidate
 from gtm.routing.shares.rounding import apportion
 from gtm.routing.shares.strategies import STRATEGIES, route_source
-from gtm.routing.shares.waterfall import RouteRequest, plain_fallback
+from gtm.routing.shares.waterfall import RouteInputs, plain_fallback
 
 _PRECISION = 1000
 _CAP_REASONS = frozenset(
@@ -27,10 +27,13 @@ _CAP_REASONS = frozenset(
 
 
 def split_subsets(
-    rollout: RolloutRecord, routes: Iterable[Route], reports: Mapping[str, ServiceReport]
+    rollout: RolloutRecord, routes: Iterable[Route], report_by_cluster: Mapping[str, ServiceReport]
 ) -> SubsetSplit:
     """Return the percentage that each cluster's gateways send to the new subset."""
-    old, new = (_clusters_with(subset, reports) for subset in (rollout.old_subset, rollout.new_subset))
+    old, new = (
+        _clusters_with_subset(subset, report_by_cluster)
+        for subset in (rollout.old_subset, rollout.new_subset)
+    )
     weights = {}
     for route in routes:
         if route.source.kind is SourceKind.CLUSTER:
@@ -40,10 +43,10 @@ def split_subsets(
     return SubsetSplit(old=rollout.old_subset, new=rollout.new_subset, weights=weights)
 
 
-def _clusters_with(subset: str, reports: Mapping[str, ServiceReport]) -> set[str]:
+def _clusters_with_subset(subset: str, report_by_cluster: Mapping[str, ServiceReport]) -> set[str]:
     return {
         name
-        for name, report in reports.items()
+        for name, report in report_by_cluster.items()
         if any(locality.subset == subset and locality.healthy for locality in report.localities)
     }
 
@@ -68,20 +71,20 @@ def _possible_weight(
 def move_between_clusters(
     rollout: RolloutRecord,
     routes: Sequence[Route],
-    requests: Sequence[RouteRequest],
+    inputs_per_route: Sequence[RouteInputs],
     rps_by_source_row: Mapping[int, float],
     limit_rps_by_cluster: Mapping[str, float],
 ) -> tuple[Route, ...]:
     """Divide the traffic of the old and the new clusters between them by the rollout's weight.
 
-    `requests` has each route's input. `rps_by_source_row` (by row) and `limit_rps_by_cluster` (by cluster)
-    are in requests/s, and are empty if unknown. The move stops short where it would take a cluster over its
-    limit.
+    `inputs_per_route` has each route's input. `rps_by_source_row` (by row) and `limit_rps_by_cluster` (by
+    cluster) are in requests/s, and are empty if unknown. The move stops short where it would take a cluster
+    over its limit.
     """
     before = [{target.cluster: float(target.weight) for target in route.targets} for route in routes]
     desired = [
         _desired_shares(rollout, request, shares) if route.outcome is None else shares
-        for route, request, shares in zip(routes, requests, before, strict=True)
+        for route, request, shares in zip(routes, inputs_per_route, before, strict=True)
     ]
     fraction = _fraction_within_limits(
         _loads(before, rps_by_source_row), _loads(desired, rps_by_source_row), limit_rps_by_cluster
@@ -93,37 +96,39 @@ def move_between_clusters(
 
 
 def _desired_shares(
-    rollout: RolloutRecord, request: RouteRequest, shares: Mapping[str, float]
+    rollout: RolloutRecord, route_inputs: RouteInputs, share_by_cluster: Mapping[str, float]
 ) -> Mapping[str, float]:
     """Return one route's shares, in percent, without regard to capacity."""
     involved = {*rollout.old_clusters, *rollout.new_clusters}
-    pool = sum(share for name, share in shares.items() if name in involved)
+    pool = sum(share for name, share in share_by_cluster.items() if name in involved)
     old, new = (
-        _members_in_rotation(request, names) for names in (rollout.old_clusters, rollout.new_clusters)
+        _members_in_rotation(route_inputs, names) for names in (rollout.old_clusters, rollout.new_clusters)
     )
-    old_health, new_health = _availability(request, old), _availability(request, new)
+    old_health, new_health = _availability(route_inputs, old), _availability(route_inputs, new)
     weight = rollout.weight / 100
     if rollout.keeps_shares:
-        new_clusters_share = sum(shares.get(name, 0.0) for name in rollout.new_clusters)
+        new_clusters_share = sum(share_by_cluster.get(name, 0.0) for name in rollout.new_clusters)
         if not weight or new_clusters_share == pool:
-            return shares
+            return share_by_cluster
         weight += (1 - weight) * new_clusters_share / pool
     # Each version takes its share as far as it is available, and then the share that the other one left.
     to_old = old_health * (1 - weight + weight * (1 - new_health))
     to_new = new_health * (weight + (1 - weight) * (1 - old_health))
     if not pool or not to_old + to_new:
-        return shares
-    result = {name: share for name, share in shares.items() if name not in involved}
+        return share_by_cluster
+    result = {name: share for name, share in share_by_cluster.items() if name not in involved}
     for members, amount in ((old, to_old), (new, to_new)):
         if not amount:
             continue
         member_shares = {
-            candidate.cluster: shares[candidate.cluster]
+            candidate.cluster: share_by_cluster[candidate.cluster]
             for candidate in members
-            if candidate.cluster in shares
+            if candidate.cluster in share_by_cluster
         }
         if sum(member_shares.values()) < pool:
-            own_route = route_source(replace(request, members=members, is_calm=False, chain=None))
+            own_route = route_source(
+                replace(route_inputs, candidates=members, all_eligible=False, fallback_chain=None)
+            )
             member_shares = {target.cluster: float(target.weight) for target in own_route.targets}
         scale = pool * amount / (to_old + to_new) / sum(member_shares.values())
         result |= {name: share * scale for name, share in member_shares.items()}
@@ -131,32 +136,39 @@ def _desired_shares(
 
 
 def _members_in_rotation(
-    request: RouteRequest, cluster_names: Collection[str]
-) -> tuple[CandidateCluster, ...]:
+    route_inputs: RouteInputs, cluster_names: Collection[str]
+) -> tuple[RoutingCandidate, ...]:
     return tuple(
         candidate
-        for candidate in request.members
+        for candidate in route_inputs.candidates
         if candidate.cluster in cluster_names and candidate.rank is FallbackRank.ABLE
     )
 
 
-def _availability(request: RouteRequest, members: Iterable[CandidateCluster]) -> float:
+def _availability(route_inputs: RouteInputs, candidates: Iterable[RoutingCandidate]) -> float:
     """Return the fraction of a share that these clusters can take, given health, ramps and overrides."""
     total = 0.0
-    for candidate in members:
-        cap_percent = min(100, candidate.weight) if candidate.cluster in request.overridden else 100
-        if cap_percent and STRATEGIES[request.routing.strategy].uses_weights:
+    for candidate in candidates:
+        cap_percent = (
+            min(100, candidate.weight) if candidate.cluster in route_inputs.weight_override_reasons else 100
+        )
+        if cap_percent and STRATEGIES[route_inputs.routing.strategy].uses_weights:
             cap_percent = 100
-        total += min(100, candidate.healthy + candidate.degraded) * candidate.percent * cap_percent / 100**3
+        total += (
+            min(100, candidate.healthy_capacity_percent + candidate.degraded_capacity_percent)
+            * candidate.allowed_share_percent
+            * cap_percent
+            / 100**3
+        )
     return min(1.0, total)
 
 
 def _loads(
-    shares: Sequence[Mapping[str, float]], rps_by_source_row: Mapping[int, float]
+    shares_per_route: Sequence[Mapping[str, float]], rps_by_source_row: Mapping[int, float]
 ) -> Mapping[str, float]:
     loads: dict[str, float] = {}
     for row, rate in rps_by_source_row.items():
-        for name, share in shares[row].items():
+        for name, share in shares_per_route[row].items():
             loads[name] = loads.get(name, 0.0) + rate * share / 100
     return loads
 
@@ -184,7 +196,7 @@ def _interpolate(
     return apportion(amounts)
 
 
-def _with_shares(rollout: RolloutRecord, route: Route, shares: Mapping[str, int]) -> Route:
+def _with_shares(rollout: RolloutRecord, route: Route, share_by_cluster: Mapping[str, int]) -> Route:
     """Return the route with these shares. The version that should be idle is the last resort."""
     reasons = {target.cluster: target.because for target in route.targets}
     values = {"rollout": rollout.name, "percent": str(rollout.weight), "to": rollout.new_version}
@@ -196,18 +208,22 @@ def _with_shares(rollout: RolloutRecord, route: Route, shares: Mapping[str, int]
         return reasons[cluster_name]
 
     idle = rollout.old_clusters if rollout.weight == 100 else rollout.new_clusters
-    others = [fallback for fallback in route.fallbacks if fallback.cluster not in shares]
-    usable = [name for name in reasons if name not in shares]
+    others = [fallback for fallback in route.fallbacks if fallback.cluster not in share_by_cluster]
+    usable = [name for name in reasons if name not in share_by_cluster]
     usable += [fallback.cluster for fallback in others if fallback.because.reason is Reason.FALLBACK]
     usable.sort(key=lambda name: name in idle)
     fallbacks: list[Fallback] = [
         plain_fallback(name, position) for position, name in enumerate(usable, start=1)
     ]
     fallbacks += [fallback for fallback in others if fallback.because.reason is not Reason.FALLBACK]
-    ordered = sorted(shares, key=lambda name: (-shares[name], name))
+    ordered = sorted(share_by_cluster, key=lambda name: (-share_by_cluster[name], name))
     return Route(
         source=route.source,
-        targets=tuple(Target(cluster=name, weight=shares[name], because=because(name)) for name in ordered),
+        targets=tuple(
+            Target(cluster=name, weight=share_by_cluster[name], because=because(name)) for name in ordered
+        ),
         fallbacks=tuple(fallbacks),
-        excluded=tuple(exclusion for exclusion in route.excluded if exclusion.cluster not in shares),
+        excluded=tuple(
+            exclusion for exclusion in route.excluded if exclusion.cluster not in share_by_cluster
+        ),
     )

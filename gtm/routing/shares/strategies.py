@@ -16,28 +16,28 @@ from gtm.health.fleet import ClusterView
 from gtm.model.document.global_service import Routing, Strategy
 from gtm.model.plan import Route
 from gtm.model.reason import Because, Reason
-from gtm.routing.eligibility import CandidateCluster, FallbackRank, RotationPhase
+from gtm.routing.eligibility import FallbackRank, RotationPhase, RoutingCandidate
 from gtm.routing.inputs.distance import TrafficSource, locality_tier
 from gtm.routing.shares import istio_locality
-from gtm.routing.shares.istio_locality import TieredMembers
+from gtm.routing.shares.istio_locality import TieredCandidates
 from gtm.routing.shares.rounding import apportion
 from gtm.routing.shares.waterfall import (
-    RouteRequest,
+    RouteInputs,
     apply_weight_overrides,
-    by_order,
-    by_tier,
-    by_weight,
+    in_failover_order,
     is_fully_in_or_out,
     panic_candidates,
     reason_for,
     route_all_down,
     route_of,
+    shares_by_tier,
+    shares_by_weight,
     waterfall,
 )
 
 AssignTiers = Callable[
-    [Routing, TrafficSource, tuple[CandidateCluster, ...], Mapping[str, ClusterView], Iterable[str]],
-    TieredMembers,
+    [Routing, TrafficSource, tuple[RoutingCandidate, ...], Mapping[str, ClusterView], Iterable[str]],
+    TieredCandidates,
 ]
 
 
@@ -53,11 +53,11 @@ class Fill(Enum):
 class StrategyRules:
     """One row of the strategy table."""
 
-    split: Callable[[RouteRequest, Sequence[CandidateCluster], Sequence[CandidateCluster]], Route]
+    build_route: Callable[[RouteInputs, Sequence[RoutingCandidate], Sequence[RoutingCandidate]], Route]
     """Builds a route when capacity is unknown, from all members in fallback order and those in rotation."""
-    priority: Callable[[RouteRequest, CandidateCluster, int], int] | None
+    priority_of: Callable[[RouteInputs, RoutingCandidate, int], int] | None
     """The optimizer's priority for a member at a position, 0 first. None means that cost is by distance."""
-    reason: Callable[[RouteRequest, CandidateCluster, str], Because]
+    explain_share: Callable[[RouteInputs, RoutingCandidate, str], Because]
     """Explains a member's share, given the name of the first-choice cluster."""
     assign_tiers: AssignTiers | None = None
     """Assigns members to locality tiers for one source. None puts all members in one tier."""
@@ -74,31 +74,42 @@ def _rules_for(strategy: Strategy) -> StrategyRules:
     match strategy:
         case Strategy.NEAREST:
             return StrategyRules(
-                split=_split_by_cost, priority=None, reason=_nearest_reason, allows_fast_path=True
+                build_route=_split_by_cost,
+                priority_of=None,
+                explain_share=_nearest_reason,
+                allows_fast_path=True,
             )
         case Strategy.FAILOVER:
             return StrategyRules(
-                split=_split_in_order, priority=_position, reason=_order_reason, uses_order=True
+                build_route=_split_in_order,
+                priority_of=_position,
+                explain_share=_order_reason,
+                uses_order=True,
             )
         case Strategy.WEIGHTED:
             return StrategyRules(
-                split=_split_by_weight, priority=None, reason=_weight_reason, uses_weights=True
+                build_route=_split_by_weight,
+                priority_of=None,
+                explain_share=_weight_reason,
+                uses_weights=True,
             )
         case Strategy.SPRAY:
-            return StrategyRules(split=_split_by_tier, priority=_tier, reason=_tier_reason, fill=Fill.EVEN)
+            return StrategyRules(
+                build_route=_split_by_tier, priority_of=_tier, explain_share=_tier_reason, fill=Fill.EVEN
+            )
         case Strategy.ZONE:
             return StrategyRules(
-                split=_split_by_tier,
-                priority=_tier,
-                reason=_tier_reason,
+                build_route=_split_by_tier,
+                priority_of=_tier,
+                explain_share=_tier_reason,
                 assign_tiers=_zone_tiers,
                 fill=Fill.EVEN_WITHIN_TIER,
             )
         case Strategy.ISTIO_LOCALITY:
             return StrategyRules(
-                split=_split_like_istio,
-                priority=_tier,
-                reason=_tier_reason,
+                build_route=_split_like_istio,
+                priority_of=_tier,
+                explain_share=_tier_reason,
                 assign_tiers=istio_locality.apply_istio_locality,
                 fill=Fill.EVEN_WITHIN_TIER,
             )
@@ -106,62 +117,74 @@ def _rules_for(strategy: Strategy) -> StrategyRules:
             assert_never(strategy)
 
 
-def route_source(request: RouteRequest) -> Route:
+def route_source(route_inputs: RouteInputs) -> Route:
     """Return one source's route. Its weights sum to 100, or it has no targets and `outcome` says why."""
-    ordered = by_order(request)
+    ordered = in_failover_order(route_inputs)
     in_rotation = [candidate for candidate in ordered if candidate.rank is FallbackRank.ABLE]
-    rules = STRATEGIES[request.routing.strategy]
-    keeps_split = not in_rotation and (rules.uses_order or rules.uses_weights or request.has_targets)
-    if request.panics:
-        chosen = panic_candidates(request.members)
+    rules = STRATEGIES[route_inputs.routing.strategy]
+    keeps_split = not in_rotation and (
+        rules.uses_order or rules.uses_weights or route_inputs.service_has_targets
+    )
+    if route_inputs.is_in_panic:
+        chosen = panic_candidates(route_inputs.candidates)
         if keeps_split:
             shares = _shares_if_healthy(
-                request, [candidate for candidate in chosen if candidate.served_last] or chosen
+                route_inputs, [candidate for candidate in chosen if candidate.was_last_in_rotation] or chosen
             )
         else:
-            shares = apportion({candidate.cluster: candidate.nominal for candidate in chosen})
+            shares = apportion({candidate.cluster: candidate.endpoint_count for candidate in chosen})
         return route_of(
-            request, ordered, shares, lambda candidate: Because(Reason.PANIC), Because(Reason.PANIC)
+            route_inputs, ordered, shares, lambda candidate: Because(Reason.PANIC), Because(Reason.PANIC)
         )
     if in_rotation:
-        return rules.split(request, ordered, in_rotation)
+        return rules.build_route(route_inputs, ordered, in_rotation)
     drained = [
         candidate
         for candidate in ordered
-        if candidate.phase is RotationPhase.DRAINED and candidate.healthy + candidate.degraded > 0
+        if candidate.phase is RotationPhase.DRAINED
+        and candidate.healthy_capacity_percent + candidate.degraded_capacity_percent > 0
     ]
     if drained:
         return route_of(
-            request, ordered, waterfall(drained), lambda candidate: reason_for(Reason.LAST_RESORT, candidate)
+            route_inputs,
+            ordered,
+            waterfall(drained),
+            lambda candidate: reason_for(Reason.LAST_RESORT, candidate),
         )
-    return route_all_down(request, ordered, partial(_shares_if_healthy, request) if keeps_split else None)
+    return route_all_down(
+        route_inputs, ordered, partial(_shares_if_healthy, route_inputs) if keeps_split else None
+    )
 
 
-def _shares_if_healthy(request: RouteRequest, members: Sequence[CandidateCluster]) -> dict[str, int]:
+def _shares_if_healthy(route_inputs: RouteInputs, candidates: Sequence[RoutingCandidate]) -> dict[str, int]:
     """Return the strategy's shares if these members, in cost order, were healthy and had no others."""
     healthy = tuple(
         replace(
             member,
             rank=FallbackRank.ABLE,
-            percent=member.drain_percent or 100,
-            healthy=100,
-            degraded=0,
-            fit=member.nominal,
+            allowed_share_percent=member.undrained_percent or 100,
+            healthy_capacity_percent=100,
+            degraded_capacity_percent=0,
+            healthy_endpoint_count=member.endpoint_count,
         )
-        for member in members
+        for member in candidates
     )
-    healthy_request = replace(request, members=healthy)
-    ordered = by_order(healthy_request)
-    return STRATEGIES[request.routing.strategy].split(healthy_request, ordered, ordered).weights
+    healthy_request = replace(route_inputs, candidates=healthy)
+    ordered = in_failover_order(healthy_request)
+    return STRATEGIES[route_inputs.routing.strategy].build_route(healthy_request, ordered, ordered).weights
 
 
-def share_reason(request: RouteRequest, candidate: CandidateCluster, first_choice: str) -> Because:
+def share_reason(
+    route_inputs: RouteInputs, candidate: RoutingCandidate, first_choice_cluster: str
+) -> Because:
     """Return the reason for a cluster's share when no limit binds.
 
-    `first_choice` is the first-choice cluster.
+    `first_choice_cluster` is the first-choice cluster.
     """
-    because = candidate.because or request.overridden.get(candidate.cluster)
-    return because or STRATEGIES[request.routing.strategy].reason(request, candidate, first_choice)
+    because = candidate.because or route_inputs.weight_override_reasons.get(candidate.cluster)
+    return because or STRATEGIES[route_inputs.routing.strategy].explain_share(
+        route_inputs, candidate, first_choice_cluster
+    )
 
 
 def allows_fast_path(routing: Routing) -> bool:
@@ -169,129 +192,167 @@ def allows_fast_path(routing: Routing) -> bool:
     return STRATEGIES[routing.strategy].allows_fast_path and not routing.order
 
 
-def can_use_nearest_route(routing: Routing, members: Iterable[CandidateCluster]) -> bool:
+def can_use_nearest_route(routing: Routing, candidates: Iterable[RoutingCandidate]) -> bool:
     """Return whether the nearest member in rotation takes all traffic and the others follow by distance."""
-    return allows_fast_path(routing) and all(map(is_fully_in_or_out, members))
+    return allows_fast_path(routing) and all(map(is_fully_in_or_out, candidates))
 
 
 def _split_by_cost(
-    request: RouteRequest, ordered: Sequence[CandidateCluster], in_rotation: Sequence[CandidateCluster]
+    route_inputs: RouteInputs,
+    ordered_candidates: Sequence[RoutingCandidate],
+    candidates_in_rotation: Sequence[RoutingCandidate],
 ) -> Route:
-    if request.routing.order:
-        in_rotation = [candidate for candidate in request.members if candidate.rank is FallbackRank.ABLE]
-    return _split_in_order(request, ordered, in_rotation)
+    if route_inputs.routing.order:
+        candidates_in_rotation = [
+            candidate for candidate in route_inputs.candidates if candidate.rank is FallbackRank.ABLE
+        ]
+    return _split_in_order(route_inputs, ordered_candidates, candidates_in_rotation)
 
 
 def _split_in_order(
-    request: RouteRequest, ordered: Sequence[CandidateCluster], in_rotation: Sequence[CandidateCluster]
+    route_inputs: RouteInputs,
+    ordered_candidates: Sequence[RoutingCandidate],
+    candidates_in_rotation: Sequence[RoutingCandidate],
 ) -> Route:
-    shares = waterfall(apply_weight_overrides(request, in_rotation))
-    first_choice = in_rotation[0].cluster
+    shares = waterfall(apply_weight_overrides(route_inputs, candidates_in_rotation))
+    first_choice = candidates_in_rotation[0].cluster
     return route_of(
-        request, ordered, shares, lambda candidate: share_reason(request, candidate, first_choice)
+        route_inputs,
+        ordered_candidates,
+        shares,
+        lambda candidate: share_reason(route_inputs, candidate, first_choice),
     )
 
 
 def _split_by_weight(
-    request: RouteRequest, ordered: Sequence[CandidateCluster], in_rotation: Sequence[CandidateCluster]
+    route_inputs: RouteInputs,
+    ordered_candidates: Sequence[RoutingCandidate],
+    candidates_in_rotation: Sequence[RoutingCandidate],
 ) -> Route:
-    weighted = [candidate for candidate in in_rotation if candidate.weight > 0]
+    weighted = [candidate for candidate in candidates_in_rotation if candidate.weight > 0]
     if weighted:
         return route_of(
-            request,
-            ordered,
-            by_weight(weighted),
-            lambda candidate: share_reason(request, candidate, candidate.cluster),
+            route_inputs,
+            ordered_candidates,
+            shares_by_weight(weighted),
+            lambda candidate: share_reason(route_inputs, candidate, candidate.cluster),
         )
     return route_of(
-        request,
-        ordered,
-        waterfall(in_rotation),
+        route_inputs,
+        ordered_candidates,
+        waterfall(candidates_in_rotation),
         lambda candidate: candidate.because or reason_for(Reason.ZERO_WEIGHT, candidate),
     )
 
 
 def _split_by_tier(
-    request: RouteRequest,
-    ordered: Sequence[CandidateCluster],
-    in_rotation: Sequence[CandidateCluster],
-    counted_in_tier_size: Sequence[CandidateCluster] = (),
+    route_inputs: RouteInputs,
+    ordered_candidates: Sequence[RoutingCandidate],
+    candidates_in_rotation: Sequence[RoutingCandidate],
+    counted_in_tier_size: Sequence[RoutingCandidate] = (),
 ) -> Route:
-    shares = by_tier(request, in_rotation, counted_in_tier_size)
+    shares = shares_by_tier(route_inputs, candidates_in_rotation, counted_in_tier_size)
     first_choice = (
-        min([candidate.cluster for candidate in in_rotation], key=request.tiers.__getitem__)
-        if request.tiers
+        min(
+            [candidate.cluster for candidate in candidates_in_rotation],
+            key=route_inputs.tier_by_cluster.__getitem__,
+        )
+        if route_inputs.tier_by_cluster
         else ""
     )
     return route_of(
-        request, ordered, shares, lambda candidate: share_reason(request, candidate, first_choice)
+        route_inputs,
+        ordered_candidates,
+        shares,
+        lambda candidate: share_reason(route_inputs, candidate, first_choice),
     )
 
 
 def _split_like_istio(
-    request: RouteRequest, ordered: Sequence[CandidateCluster], in_rotation: Sequence[CandidateCluster]
+    route_inputs: RouteInputs,
+    ordered_candidates: Sequence[RoutingCandidate],
+    candidates_in_rotation: Sequence[RoutingCandidate],
 ) -> Route:
     """Split by tier. As in Istio, clusters without healthy endpoints also count towards a tier's size."""
     return _split_by_tier(
-        request,
-        ordered,
-        in_rotation,
-        [candidate for candidate in request.members if candidate.standing.addressable],
+        route_inputs,
+        ordered_candidates,
+        candidates_in_rotation,
+        [
+            candidate
+            for candidate in route_inputs.candidates
+            if candidate.rotation_status.is_usable_when_all_down
+        ],
     )
 
 
-def _position(request: RouteRequest, candidate: CandidateCluster, position: int) -> int:
+def _position(route_inputs: RouteInputs, candidate: RoutingCandidate, position: int) -> int:
     return position
 
 
-def _tier(request: RouteRequest, candidate: CandidateCluster, position: int) -> int:
-    return request.tiers.get(candidate.cluster, 0)
+def _tier(route_inputs: RouteInputs, candidate: RoutingCandidate, position: int) -> int:
+    return route_inputs.tier_by_cluster.get(candidate.cluster, 0)
 
 
-def _nearest_reason(request: RouteRequest, candidate: CandidateCluster, first_choice: str) -> Because:
-    if candidate.cluster != first_choice:
+def _nearest_reason(
+    route_inputs: RouteInputs, candidate: RoutingCandidate, first_choice_cluster: str
+) -> Because:
+    if candidate.cluster != first_choice_cluster:
         return reason_for(Reason.SPILL, candidate)
-    return reason_for(Reason.LOCAL if candidate.cluster == request.caller else Reason.NEAREST, candidate)
+    return reason_for(
+        Reason.LOCAL if candidate.cluster == route_inputs.caller_cluster else Reason.NEAREST, candidate
+    )
 
 
-def _order_reason(request: RouteRequest, candidate: CandidateCluster, first_choice: str) -> Because:
-    return reason_for(Reason.ORDERED if candidate.cluster == first_choice else Reason.SPILL, candidate)
+def _order_reason(
+    route_inputs: RouteInputs, candidate: RoutingCandidate, first_choice_cluster: str
+) -> Because:
+    return reason_for(
+        Reason.ORDERED if candidate.cluster == first_choice_cluster else Reason.SPILL, candidate
+    )
 
 
-def _weight_reason(request: RouteRequest, candidate: CandidateCluster, first_choice: str) -> Because:
+def _weight_reason(
+    route_inputs: RouteInputs, candidate: RoutingCandidate, first_choice_cluster: str
+) -> Because:
     if candidate.weight > 0:
         return reason_for(Reason.WEIGHTED, candidate, weight=str(candidate.weight))
-    return _nearest_reason(request, candidate, first_choice)
+    return _nearest_reason(route_inputs, candidate, first_choice_cluster)
 
 
-def _tier_reason(request: RouteRequest, candidate: CandidateCluster, first_choice: str) -> Because:
-    tiers = request.tiers
-    in_first_tier = not tiers or tiers.get(candidate.cluster, 0) == tiers.get(first_choice, 0)
+def _tier_reason(
+    route_inputs: RouteInputs, candidate: RoutingCandidate, first_choice_cluster: str
+) -> Because:
+    tiers = route_inputs.tier_by_cluster
+    in_first_tier = not tiers or tiers.get(candidate.cluster, 0) == tiers.get(first_choice_cluster, 0)
     return reason_for(Reason.SPRAYED if in_first_tier else Reason.SPILL, candidate)
 
 
 def _zone_tiers(
     routing: Routing,
-    origin: TrafficSource,
-    members: tuple[CandidateCluster, ...],
+    traffic_source: TrafficSource,
+    candidates: tuple[RoutingCandidate, ...],
     cluster_views: Mapping[str, ClusterView],
-    weight_overrides: Iterable[str],
-) -> TieredMembers:
-    return TieredMembers(
+    weight_override_clusters: Iterable[str],
+) -> TieredCandidates:
+    return TieredCandidates(
         routing,
-        members,
-        {candidate.cluster: _zone_tier(origin, cluster_views[candidate.cluster]) for candidate in members},
+        candidates,
+        {
+            candidate.cluster: _zone_tier(traffic_source, cluster_views[candidate.cluster])
+            for candidate in candidates
+        },
     )
 
 
-def _zone_tier(origin: TrafficSource, view: ClusterView) -> int:
+def _zone_tier(traffic_source: TrafficSource, view: ClusterView) -> int:
     """Put the source's zone, itself included, in tier 1. A region's clusters without a zone share one."""
-    tier = locality_tier(origin, view)
-    return 1 if tier < 2 or (tier == 2 and origin.locality.zone == view.locality.zone) else tier
+    tier = locality_tier(traffic_source, view)
+    return 1 if tier < 2 or (tier == 2 and traffic_source.locality.zone == view.locality.zone) else tier
 
 
 STRATEGIES: Mapping[Strategy, StrategyRules] = {strategy: _rules_for(strategy) for strategy in Strategy}
-TIERED = frozenset(strategy for strategy, rules in STRATEGIES.items() if rules.priority is _tier)
+TIERED = frozenset(strategy for strategy, rules in STRATEGIES.items() if rules.priority_of is _tier)
 """Strategies that treat all clusters in a locality tier equally."""
 SOURCE_DEPENDENT = frozenset(
     strategy for strategy, rules in STRATEGIES.items() if rules.assign_tiers is not None

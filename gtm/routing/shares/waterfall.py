@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from gtm.model.document import Routing
 from gtm.model.plan import Exclusion, Fallback, Route, Source, Target
 from gtm.model.reason import Because, Reason
-from gtm.routing.eligibility import CandidateCluster, FallbackRank, RotationPhase
+from gtm.routing.eligibility import FallbackRank, RotationPhase, RoutingCandidate
 from gtm.routing.envoy_lb import availability, distribute_load
 from gtm.routing.inputs.service import DEFAULT_FACTOR
 from gtm.routing.shares.rounding import apportion
@@ -24,49 +24,55 @@ _ABLE = FallbackRank.ABLE
 _NONE = FallbackRank.NONE
 
 
-class RouteRequest(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+class RouteInputs(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The input for one source's route."""
 
     source: Source
-    caller: str | None
+    caller_cluster: str | None
     """The calling cluster, or None for clients."""
-    members: tuple[CandidateCluster, ...]
+    candidates: tuple[RoutingCandidate, ...]
     """The candidate clusters in cost order."""
     routing: Routing
-    panics: bool
+    is_in_panic: bool
     """Whether the source is in panic mode."""
-    overridden: Mapping[str, Because]
+    weight_override_reasons: Mapping[str, Because]
     """The reason for each weight override, by cluster."""
-    tiers: Mapping[str, int] = {}
+    tier_by_cluster: Mapping[str, int] = {}
     """Each cluster's locality tier, for strategies that use tiers."""
-    is_calm: bool = False
+    all_eligible: bool = False
     """Whether `all_fully_eligible` holds for the members."""
-    chain: tuple[Fallback, ...] | None = None
+    fallback_chain: tuple[Fallback, ...] | None = None
     """The precomputed fallbacks, if any, for when the nearest member takes all traffic."""
-    has_targets: bool = False
+    service_has_targets: bool = False
     """Whether the service has targets."""
 
 
-def is_fully_in_or_out(candidate: CandidateCluster) -> bool:
+def is_fully_in_or_out(candidate: RoutingCandidate) -> bool:
     """Return whether a cluster is either at full strength with no special reason, or excluded entirely."""
     if candidate.rank is _ABLE:
-        return candidate.healthy >= 100 and candidate.percent >= 100 and candidate.because is None
+        return (
+            candidate.healthy_capacity_percent >= 100
+            and candidate.allowed_share_percent >= 100
+            and candidate.because is None
+        )
     return candidate.rank is FallbackRank.NONE
 
 
-def all_fully_eligible(members: Iterable[CandidateCluster]) -> bool:
+def all_fully_eligible(members: Iterable[RoutingCandidate]) -> bool:
     """Return whether all members are in rotation, with no ramp, drain or special reason."""
     return not [
         candidate
         for candidate in members
-        if candidate.because is not None or candidate.percent < 100 or candidate.rank is not _ABLE
+        if candidate.because is not None
+        or candidate.allowed_share_percent < 100
+        or candidate.rank is not _ABLE
     ]
 
 
 def nearest_route(
     source: Source,
     caller: str | None,
-    members: Sequence[CandidateCluster],
+    candidates: Sequence[RoutingCandidate],
     fallback_chain: tuple[Fallback, ...],
     *,
     all_eligible: bool,
@@ -77,15 +83,17 @@ def nearest_route(
     is true.
     """
     if all_eligible:
-        first = members[0].cluster
+        first = candidates[0].cluster
         reason = Reason.LOCAL if first == caller else Reason.NEAREST
         return Route(source=source, targets=single_target(first, reason), fallbacks=fallback_chain)
-    names = [candidate.cluster for candidate in members if candidate.rank is _ABLE]
+    names = [candidate.cluster for candidate in candidates if candidate.rank is _ABLE]
     if not names:
         return None
     first = names[0]
     excluded = (
-        [candidate for candidate in members if candidate.rank is _NONE] if len(names) < len(members) else []
+        [candidate for candidate in candidates if candidate.rank is _NONE]
+        if len(names) < len(candidates)
+        else []
     )
     if len(excluded) > 1:
         excluded.sort(key=_by_name)
@@ -103,23 +111,29 @@ def single_target(cluster: str, reason: Reason) -> tuple[Target, ...]:
     return (Target(cluster=cluster, weight=100, because=_cached_reason(reason, cluster)),)
 
 
-def panic_candidates(members: Sequence[CandidateCluster]) -> list[CandidateCluster]:
+def panic_candidates(members: Sequence[RoutingCandidate]) -> list[RoutingCandidate]:
     """Return the undrained clusters that would be in rotation if endpoint health were ignored."""
     return [
         candidate
         for candidate in members
-        if candidate.standing.addressable
+        if candidate.rotation_status.is_usable_when_all_down
         and candidate.phase is not RotationPhase.DRAINED
-        and candidate.nominal > 0
+        and candidate.endpoint_count > 0
     ]
 
 
-def waterfall(candidates: Sequence[CandidateCluster]) -> dict[str, int]:
+def waterfall(candidates: Sequence[RoutingCandidate]) -> dict[str, int]:
     """Fill each cluster in order and spill the rest to the next. The shares are positive and sum to 100."""
-    if _scale_by_ramp(candidates[0].healthy, candidates[0].percent) >= 100:
+    if _scale_by_ramp(candidates[0].healthy_capacity_percent, candidates[0].allowed_share_percent) >= 100:
         return {candidates[0].cluster: 100}
-    healthy = [_scale_by_ramp(candidate.healthy, candidate.percent) for candidate in candidates]
-    degraded = [_scale_by_ramp(candidate.degraded, candidate.percent) for candidate in candidates]
+    healthy = [
+        _scale_by_ramp(candidate.healthy_capacity_percent, candidate.allowed_share_percent)
+        for candidate in candidates
+    ]
+    degraded = [
+        _scale_by_ramp(candidate.degraded_capacity_percent, candidate.allowed_share_percent)
+        for candidate in candidates
+    ]
     loads = distribute_load(healthy, degraded)
     return {
         candidate.cluster: loads[0][index] + loads[1][index]
@@ -137,17 +151,18 @@ def _scale_by_ramp(available_percent: int, ramp_percent: int) -> int:
     )
 
 
-def by_weight(weighted: Sequence[CandidateCluster]) -> dict[str, int]:
+def shares_by_weight(weighted: Sequence[RoutingCandidate]) -> dict[str, int]:
     """Return shares in proportion to configured weight times availability.
 
     A ramping or draining cluster gets exactly its percentage of its share, and the others divide the rest.
     Even the heaviest cluster therefore ramps gradually.
     """
     amounts = {
-        candidate.cluster: candidate.weight * min(100, candidate.healthy + candidate.degraded)
+        candidate.cluster: candidate.weight
+        * min(100, candidate.healthy_capacity_percent + candidate.degraded_capacity_percent)
         for candidate in weighted
     }
-    percents = {candidate.cluster: candidate.percent for candidate in weighted}
+    percents = {candidate.cluster: candidate.allowed_share_percent for candidate in weighted}
     total = sum(amounts.values())
     full = sum(amount for name, amount in amounts.items() if percents[name] >= 100)
     partial = {name: amount * percents[name] for name, amount in amounts.items() if percents[name] < 100}
@@ -159,29 +174,33 @@ def by_weight(weighted: Sequence[CandidateCluster]) -> dict[str, int]:
     return apportion(exact)
 
 
-def tier_of(request: RouteRequest, candidate: CandidateCluster) -> int:
+def tier_of(route_inputs: RouteInputs, candidate: RoutingCandidate) -> int:
     """Return a cluster's locality tier, or 0 if the strategy has no tiers."""
-    return request.tiers.get(candidate.cluster, 0)
+    return route_inputs.tier_by_cluster.get(candidate.cluster, 0)
 
 
-def by_tier(
-    request: RouteRequest, in_rotation: Sequence[CandidateCluster], counted: Sequence[CandidateCluster]
+def shares_by_tier(
+    route_inputs: RouteInputs,
+    candidates_in_rotation: Sequence[RoutingCandidate],
+    counted: Sequence[RoutingCandidate],
 ) -> dict[str, int]:
     """Fill locality tiers in order, like Envoy priorities, and split each tier by endpoint count.
 
-    A tier's health is measured against the endpoints of its members in `counted`, or in `in_rotation` if
-    empty.
+    A tier's health is measured against the endpoints of its members in `counted`, or in
+    `candidates_in_rotation` if empty.
     """
-    caps = _override_caps(request, in_rotation)
-    tiers: dict[int, list[CandidateCluster]] = {}
-    for candidate in apply_weight_overrides(request, in_rotation):
-        tiers.setdefault(tier_of(request, candidate), []).append(candidate)
+    caps = _override_caps(route_inputs, candidates_in_rotation)
+    tiers: dict[int, list[RoutingCandidate]] = {}
+    for candidate in apply_weight_overrides(route_inputs, candidates_in_rotation):
+        tiers.setdefault(tier_of(route_inputs, candidate), []).append(candidate)
     tier_members = [tiers[tier] for tier in sorted(tiers)]
     counted_members = [
-        [candidate for candidate in counted if tier_of(request, candidate) == tier] or tiers[tier]
+        [candidate for candidate in counted if tier_of(route_inputs, candidate) == tier] or tiers[tier]
         for tier in sorted(tiers)
     ]
-    endpoint_counts = [sum([candidate.nominal for candidate in members]) for members in counted_members]
+    endpoint_counts = [
+        sum([candidate.endpoint_count for candidate in members]) for members in counted_members
+    ]
     healthy = [
         _tier_healthy_percent(members, count, caps)
         for members, count in zip(tier_members, endpoint_counts, strict=True)
@@ -189,94 +208,109 @@ def by_tier(
     loads = distribute_load(healthy, tuple(map(_tier_degraded_percent, tier_members, endpoint_counts)))
     exact = {}
     for members, healthy_load, degraded_load in zip(tier_members, *loads, strict=True):
-        for name, share in by_weight(
-            [replace(candidate, weight=candidate.nominal) for candidate in members]
+        for name, share in shares_by_weight(
+            [replace(candidate, weight=candidate.endpoint_count) for candidate in members]
         ).items():
             exact[name] = share * (healthy_load + degraded_load)
     return apportion(exact)
 
 
 def _tier_healthy_percent(
-    members: Sequence[CandidateCluster], endpoint_count: int, cap_percent_by_cluster: Mapping[str, int]
+    candidates: Sequence[RoutingCandidate], endpoint_count: int, cap_percent_by_cluster: Mapping[str, int]
 ) -> int:
     """Return the percentage of the load that a tier's healthy endpoints can carry.
 
     The result is capped at the highest of its clusters' `cap_percent_by_cluster`, which are percentages and
     default to 100.
     """
-    highest_cap = max(cap_percent_by_cluster.get(candidate.cluster, 100) for candidate in members)
+    highest_cap = max(cap_percent_by_cluster.get(candidate.cluster, 100) for candidate in candidates)
     capacity = sum(
-        _overprovisioned(candidate) * candidate.percent * cap_percent_by_cluster.get(candidate.cluster, 100)
-        for candidate in members
+        _overprovisioned(candidate)
+        * candidate.allowed_share_percent
+        * cap_percent_by_cluster.get(candidate.cluster, 100)
+        for candidate in candidates
     )
     return (
         max(1, min(highest_cap, availability(capacity, 100 * 100 * endpoint_count, 1))) if capacity > 0 else 0
     )
 
 
-def _overprovisioned(candidate: CandidateCluster) -> int:
+def _overprovisioned(candidate: RoutingCandidate) -> int:
     """Return the healthy endpoints times their factor. A low threshold adds no room for other clusters."""
-    healthy_endpoints = candidate.fit or (candidate.nominal if candidate.healthy else 0)
-    return min(healthy_endpoints * candidate.factor, candidate.nominal * DEFAULT_FACTOR)
+    healthy_endpoints = candidate.healthy_endpoint_count or (
+        candidate.endpoint_count if candidate.healthy_capacity_percent else 0
+    )
+    return min(
+        healthy_endpoints * candidate.overprovisioning_percent, candidate.endpoint_count * DEFAULT_FACTOR
+    )
 
 
-def _tier_degraded_percent(members: Sequence[CandidateCluster], endpoint_count: int) -> int:
+def _tier_degraded_percent(candidates: Sequence[RoutingCandidate], endpoint_count: int) -> int:
     exact = sum(
-        candidate.nominal * _scale_by_ramp(candidate.degraded, candidate.percent) for candidate in members
+        candidate.endpoint_count
+        * _scale_by_ramp(candidate.degraded_capacity_percent, candidate.allowed_share_percent)
+        for candidate in candidates
     )
     return max(1, exact // endpoint_count) if exact > 0 else 0
 
 
 def route_all_down(
-    request: RouteRequest,
-    ordered: Sequence[CandidateCluster],
-    split: Callable[[Sequence[CandidateCluster]], Mapping[str, int]] | None = None,
+    route_inputs: RouteInputs,
+    ordered: Sequence[RoutingCandidate],
+    split_traffic: Callable[[Sequence[RoutingCandidate]], Mapping[str, int]] | None = None,
 ) -> Route:
-    """Apply `allDown`. `split` divides the traffic among the clusters that served last, if it is given."""
-    policy = request.routing.all_down
+    """Apply `allDown`.
+
+    `split_traffic` divides the traffic among the clusters that served last, if it is given.
+    """
+    policy = route_inputs.routing.all_down
     if policy == "noData":
-        return route_of(request, ordered, {}, _because_none, Because(Reason.ALL_DOWN_NO_DATA))
+        return route_of(route_inputs, ordered, {}, _all_down_reason, Because(Reason.ALL_DOWN_NO_DATA))
     if policy != "failOpen":
-        return route_of(request, ordered, {}, _because_none, Because(Reason.ALL_DOWN_FALLBACK))
+        return route_of(route_inputs, ordered, {}, _all_down_reason, Because(Reason.ALL_DOWN_FALLBACK))
     offered = [
-        candidate for candidate in request.members if candidate.standing.addressable and candidate.nominal > 0
+        candidate
+        for candidate in route_inputs.candidates
+        if candidate.rotation_status.is_usable_when_all_down and candidate.endpoint_count > 0
     ]
     undrained = [candidate for candidate in offered if candidate.phase is not RotationPhase.DRAINED]
     healthy = [candidate for candidate in undrained if candidate.phase is RotationPhase.HELD]
-    chosen = healthy or undrained or offered or _unreachable(request.members)
+    chosen = healthy or undrained or offered or _dns_last_resort(route_inputs.candidates)
     shares: Mapping[str, int]
-    if split is not None and chosen:
-        shares = split([candidate for candidate in chosen if candidate.served_last] or chosen)
+    if split_traffic is not None and chosen:
+        shares = split_traffic(
+            [candidate for candidate in chosen if candidate.was_last_in_rotation] or chosen
+        )
     else:
-        shares = apportion({candidate.cluster: candidate.nominal for candidate in chosen})
+        shares = apportion({candidate.cluster: candidate.endpoint_count for candidate in chosen})
     outcome = Because(Reason.FAIL_OPEN if shares else Reason.ALL_DOWN_NO_DATA, {"cluster": ", ".join(shares)})
     return route_of(
-        request, ordered, shares, lambda candidate: reason_for(Reason.FAIL_OPEN, candidate), outcome
+        route_inputs, ordered, shares, lambda candidate: reason_for(Reason.FAIL_OPEN, candidate), outcome
     )
 
 
-def _unreachable(members: Sequence[CandidateCluster]) -> list[CandidateCluster]:
+def _dns_last_resort(candidates: Sequence[RoutingCandidate]) -> list[RoutingCandidate]:
     """Return the last resort of DNS. The checks may be wrong, and an empty answer fails every client."""
     unreachable = [
         candidate
-        for candidate in members
-        if candidate.standing.only_unreachable and candidate.drain_percent > 0
+        for candidate in candidates
+        if candidate.rotation_status.is_only_unreachable and candidate.undrained_percent > 0
     ]
-    return [candidate for candidate in unreachable if candidate.served_last] or unreachable
+    return [candidate for candidate in unreachable if candidate.was_last_in_rotation] or unreachable
 
 
 def route_of(
-    request: RouteRequest,
-    ordered: Sequence[CandidateCluster],
+    route_inputs: RouteInputs,
+    ordered: Sequence[RoutingCandidate],
     shares: Mapping[str, int],
-    explain_share: Callable[[CandidateCluster], Because],
+    explain_share: Callable[[RoutingCandidate], Because],
     outcome: Because | None = None,
 ) -> Route:
     """Build a route. Fallbacks are clusters in rotation, then those awaiting failback, then drained ones."""
-    if request.is_calm and len(shares) == 1 and outcome is None:
+    if route_inputs.all_eligible and len(shares) == 1 and outcome is None:
         (name,) = shares
         return _plain_route(
-            request,
+            route_inputs,
             ordered,
             next(candidate for candidate in ordered if candidate.cluster == name),
             explain_share,
@@ -284,12 +318,14 @@ def route_of(
     targets = [candidate for candidate in ordered if candidate.cluster in shares]
     if len(targets) > 1:
         targets.sort(key=lambda candidate: (-shares[candidate.cluster], candidate.cluster))
-    others = sorted([candidate for candidate in ordered if candidate.cluster not in shares], key=_by_rank)
+    others = sorted(
+        [candidate for candidate in ordered if candidate.cluster not in shares], key=_fallback_sort_key
+    )
     fallback_count = len(others) if shares else 0
     while fallback_count and others[fallback_count - 1].rank is FallbackRank.NONE:
         fallback_count -= 1
     return Route(
-        source=request.source,
+        source=route_inputs.source,
         targets=tuple(
             [
                 Target(
@@ -316,17 +352,21 @@ def route_of(
 
 
 def _plain_route(
-    request: RouteRequest,
-    ordered: Sequence[CandidateCluster],
-    target: CandidateCluster,
-    explain_share: Callable[[CandidateCluster], Because],
+    route_inputs: RouteInputs,
+    ordered_candidates: Sequence[RoutingCandidate],
+    target: RoutingCandidate,
+    explain_share: Callable[[RoutingCandidate], Because],
 ) -> Route:
-    if target is ordered[0] and request.chain is not None and not request.routing.order:
-        fallbacks = request.chain
+    if (
+        target is ordered_candidates[0]
+        and route_inputs.fallback_chain is not None
+        and not route_inputs.routing.order
+    ):
+        fallbacks = route_inputs.fallback_chain
     else:
-        others = [candidate.cluster for candidate in ordered if candidate is not target]
+        others = [candidate.cluster for candidate in ordered_candidates if candidate is not target]
         fallbacks = tuple(map(plain_fallback, others, range(1, len(others) + 1)))
-    return Route(source=request.source, targets=_sole_target(explain_share(target)), fallbacks=fallbacks)
+    return Route(source=route_inputs.source, targets=_sole_target(explain_share(target)), fallbacks=fallbacks)
 
 
 def _sole_target(because: Because) -> tuple[Target, ...]:
@@ -338,12 +378,12 @@ def _sole_target(because: Because) -> tuple[Target, ...]:
 _by_name = attrgetter("cluster")
 
 
-def _by_rank(candidate: CandidateCluster) -> tuple[FallbackRank, bool]:
+def _fallback_sort_key(candidate: RoutingCandidate) -> tuple[FallbackRank, bool]:
     """Order fallbacks. Retries follow this order, so an impaired cluster comes after the healthy ones."""
     return candidate.rank, candidate.because is not None and candidate.because.reason is Reason.IMPAIRED
 
 
-def exclusion_of(candidate: CandidateCluster) -> Exclusion:
+def exclusion_of(candidate: RoutingCandidate) -> Exclusion:
     """Return the exclusion entry for a cluster that is out of rotation."""
     return Exclusion(
         cluster=candidate.cluster,
@@ -351,7 +391,7 @@ def exclusion_of(candidate: CandidateCluster) -> Exclusion:
     )
 
 
-def _fallback(candidate: CandidateCluster, position: int) -> Fallback:
+def _fallback(candidate: RoutingCandidate, position: int) -> Fallback:
     if candidate.because is not None and candidate.because.reason not in (
         Reason.RAMPING,
         Reason.DRAINING,
@@ -369,28 +409,30 @@ def plain_fallback(cluster: str, position: int) -> Fallback:
     )
 
 
-def by_order(request: RouteRequest) -> list[CandidateCluster]:
+def in_failover_order(route_inputs: RouteInputs) -> list[RoutingCandidate]:
     """Return the members in failover and fallback order: the configured order first, then by cost."""
-    if not request.routing.order:
-        return list(request.members)
-    position_of = {name: index for index, name in enumerate(request.routing.order)}
-    return sorted(request.members, key=lambda candidate: position_of.get(candidate.cluster, len(position_of)))
+    if not route_inputs.routing.order:
+        return list(route_inputs.candidates)
+    position_of = {name: index for index, name in enumerate(route_inputs.routing.order)}
+    return sorted(
+        route_inputs.candidates, key=lambda candidate: position_of.get(candidate.cluster, len(position_of))
+    )
 
 
-def _override_caps(request: RouteRequest, candidates: Sequence[CandidateCluster]) -> dict[str, int]:
+def _override_caps(route_inputs: RouteInputs, candidates: Sequence[RoutingCandidate]) -> dict[str, int]:
     """Interpret weight overrides as percentage caps, for strategies that have no weights.
 
     Returns no caps if they would leave every cluster without traffic.
     """
-    if not request.overridden:
+    if not route_inputs.weight_override_reasons:
         return {}
     caps = {
         candidate.cluster: min(100, candidate.weight)
         for candidate in candidates
-        if candidate.cluster in request.overridden
+        if candidate.cluster in route_inputs.weight_override_reasons
     }
     has_traffic = any(
-        (candidate.healthy * cap // 100 + candidate.degraded * cap // 100)
+        (candidate.healthy_capacity_percent * cap // 100 + candidate.degraded_capacity_percent * cap // 100)
         for candidate in candidates
         for cap in (caps.get(candidate.cluster, 100),)
     )
@@ -398,23 +440,25 @@ def _override_caps(request: RouteRequest, candidates: Sequence[CandidateCluster]
 
 
 def apply_weight_overrides(
-    request: RouteRequest, candidates: Sequence[CandidateCluster]
-) -> list[CandidateCluster]:
+    route_inputs: RouteInputs, candidates: Sequence[RoutingCandidate]
+) -> list[RoutingCandidate]:
     """Return the members with their availability capped by weight overrides."""
-    caps = _override_caps(request, candidates)
+    caps = _override_caps(route_inputs, candidates)
     return [
         _capped(candidate, caps[candidate.cluster]) if candidate.cluster in caps else candidate
         for candidate in candidates
     ]
 
 
-def _capped(candidate: CandidateCluster, percent: int) -> CandidateCluster:
+def _capped(candidate: RoutingCandidate, cap_percent: int) -> RoutingCandidate:
     return replace(
-        candidate, healthy=candidate.healthy * percent // 100, degraded=candidate.degraded * percent // 100
+        candidate,
+        healthy_capacity_percent=candidate.healthy_capacity_percent * cap_percent // 100,
+        degraded_capacity_percent=candidate.degraded_capacity_percent * cap_percent // 100,
     )
 
 
-def reason_for(reason: Reason, candidate: CandidateCluster, **values: str) -> Because:
+def reason_for(reason: Reason, candidate: RoutingCandidate, **values: str) -> Because:
     return (
         Because(reason, {"cluster": candidate.cluster, **values})
         if values
@@ -427,5 +471,5 @@ def _cached_reason(reason: Reason, cluster: str) -> Because:
     return Because(reason, {"cluster": cluster})
 
 
-def _because_none(candidate: CandidateCluster) -> Because:
+def _all_down_reason(candidate: RoutingCandidate) -> Because:
     return reason_for(Reason.ALL_DOWN_NO_DATA, candidate)

@@ -47,6 +47,7 @@ class ServiceLoads(msgspec.Struct, frozen=True, kw_only=True):
     """All loads of one service. `unserved` is the requests/s that exceed capacity or have no target."""
 
     demand: float
+    """The service's total demand, in requests per second."""
     unserved: float
     clusters: tuple[ClusterLoad, ...]
 
@@ -56,7 +57,7 @@ class PlanWithLoads(NamedTuple):
 
     plan: RoutingPlan
     demand: Demand
-    loads: Mapping[str, ServiceLoads]
+    loads_by_service: Mapping[str, ServiceLoads]
 
 
 def plan_loads(
@@ -72,7 +73,7 @@ def plan_loads(
         key for key, service_plan in plan.services.items() if previous_plans.get(key) is service_plan
     }
     loads_by_service = (
-        {key: loads for key, loads in previous.loads.items() if key in unchanged}
+        {key: loads for key, loads in previous.loads_by_service.items() if key in unchanged}
         if previous is not None
         else {}
     )
@@ -145,17 +146,19 @@ def _sum_service_loads(
 
 
 def _cluster_load(
-    service: ServiceInputs, cluster_name: str, load_rps: float, rate_per_endpoint: float
+    service: ServiceInputs, cluster_name: str, load_rps: float, rps_per_endpoint: float
 ) -> ClusterLoad:
     """Return a cluster's load, with its limit and capacity ignoring any ramp or drain."""
     capacity = service.spec.capacity
     limit = (
-        load_limits_of(service, capacity, rate_per_endpoint, cluster_name, 100).soft_limit_rps
+        load_limits_of(service, capacity, rps_per_endpoint, cluster_name, 100).soft_limit_rps
         if capacity is not None
         else 0.0
     )
-    available_endpoints = service.counts[cluster_name].healthy + service.counts[cluster_name].degraded
-    full_capacity = available_endpoints * rate_per_endpoint
+    available_endpoints = (
+        service.counts_by_cluster[cluster_name].healthy + service.counts_by_cluster[cluster_name].degraded
+    )
+    full_capacity = available_endpoints * rps_per_endpoint
     return ClusterLoad(
         service=str(service.key),
         cluster=cluster_name,

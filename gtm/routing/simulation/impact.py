@@ -78,14 +78,14 @@ class _TrafficTotals(NamedTuple):
     rps_with_known_round_trip: float = 0.0
     cross_cluster_rps: float = 0.0
     east_west_rps: float = 0.0
-    hourly_cost: float = 0.0
+    hourly_egress_cost: float = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _ForecastDemand:
     """Requests per second by source. If no demand is reported, all sources count equally."""
 
-    rates: Rates
+    request_rates: Rates
     is_known: bool
     gigabytes_per_request: Mapping[str, float]
     """By service, for the services that declare a size. Empty if demand is unknown."""
@@ -97,7 +97,7 @@ class ForecastBaseline:
 
     comparison: ComparisonBaseline
     demand: _ForecastDemand
-    traffic_totals: Mapping[str, _TrafficTotals]
+    totals_by_service: Mapping[str, _TrafficTotals]
     client_route_count: int
     """The number of client localities, summed over all services."""
 
@@ -107,7 +107,7 @@ def forecast_baseline(world: World, plan: RoutingPlan) -> ForecastBaseline:
     return ForecastBaseline(
         comparison=comparison_baseline(world, plan),
         demand=demand,
-        traffic_totals=_totals_by_service(world, plan, demand),
+        totals_by_service=_totals_by_service(world, plan, demand),
         client_route_count=sum(route.source.kind is SourceKind.CLIENTS for _, route in _routes(plan)),
     )
 
@@ -144,7 +144,7 @@ def forecast(before: World, after: World) -> Outlook:
 def load_by_cluster(baseline: ForecastBaseline) -> dict[str, float]:
     loads: dict[str, float] = {}
     for service, route in _routes(baseline.comparison.current.plan):
-        rate = baseline.demand.rates.get((service, _source_name(route)), 0.0)
+        rate = baseline.demand.request_rates.get((service, _source_name(route)), 0.0)
         for target in route.targets:
             loads[target.cluster] = loads.get(target.cluster, 0.0) + rate * target.weight / 100
     return loads
@@ -156,7 +156,7 @@ def compute_impact(
     world = baseline.comparison.world
     old_plan = baseline.comparison.current.plan
     demand = baseline.demand
-    traffic_totals = baseline.traffic_totals
+    traffic_totals = baseline.totals_by_service
     is_same = (
         new_world.documents is world.documents
         and demand_of(new_world, baseline.comparison.current.demand) is baseline.comparison.current.demand
@@ -206,7 +206,9 @@ def _forecast_demand(world: World, plan: RoutingPlan) -> _ForecastDemand:
     if not is_known:
         rates = {(service, _source_name(route)): 1.0 for service, route in _routes(plan)}
     return _ForecastDemand(
-        rates=rates, is_known=is_known, gigabytes_per_request=_request_sizes(world) if is_known else {}
+        request_rates=rates,
+        is_known=is_known,
+        gigabytes_per_request=_request_sizes(world) if is_known else {},
     )
 
 
@@ -236,7 +238,11 @@ def _totals_by_service(
         service: traffic_totals[service]
         if previous_plans.get(service) is service_plan
         else _service_totals(
-            service, service_plan.routes, demand.rates, paths, demand.gigabytes_per_request.get(service, 0.0)
+            service,
+            service_plan.routes,
+            demand.request_rates,
+            paths,
+            demand.gigabytes_per_request.get(service, 0.0),
         )
         for service, service_plan in plan.services.items()
     }
@@ -253,14 +259,14 @@ class _PathCache:
         }
         self._paths: dict[tuple[str, str], tuple[float, float | None]] = {}
 
-    def round_trip_and_price(self, source: str, cluster: str) -> tuple[float, float | None]:
-        if (source, cluster) not in self._paths:
-            origin = self.sources_by_name[source]
+    def round_trip_and_price(self, source_name: str, cluster: str) -> tuple[float, float | None]:
+        if (source_name, cluster) not in self._paths:
+            origin = self.sources_by_name[source_name]
             view = self.cluster_views[cluster]
             price = self._regions.egress_price(origin.locality, view.locality)
-            trip_ms = 0.0 if origin.cluster == cluster else round_trip_ms(origin, view, self._regions)
-            self._paths[source, cluster] = trip_ms, price
-        return self._paths[source, cluster]
+            trip_ms = 0.0 if origin.caller_cluster == cluster else round_trip_ms(origin, view, self._regions)
+            self._paths[source_name, cluster] = trip_ms, price
+        return self._paths[source_name, cluster]
 
 
 def _service_totals(
@@ -286,15 +292,15 @@ def _service_totals(
             if _has_location(origin):
                 total_round_trip_ms += target_rate * trip_ms
                 timed_requests += target_rate
-            if price is not None and origin.cluster != name:
+            if price is not None and origin.caller_cluster != name:
                 hourly_cost += target_rate * gigabytes_per_request * price * HOUR_S
     return _TrafficTotals(
         total_round_trip_ms, timed_requests, cross_cluster_requests, cluster_requests, hourly_cost
     )
 
 
-def _sum_totals(traffic_totals: Mapping[str, _TrafficTotals]) -> _TrafficTotals:
-    return _TrafficTotals(*map(sum, zip(*traffic_totals.values(), strict=True)))
+def _sum_totals(totals_by_service: Mapping[str, _TrafficTotals]) -> _TrafficTotals:
+    return _TrafficTotals(*map(sum, zip(*totals_by_service.values(), strict=True)))
 
 
 def _added_ms(old_totals: _TrafficTotals, new_totals: _TrafficTotals) -> float | None:
@@ -313,7 +319,7 @@ def _added_ms(old_totals: _TrafficTotals, new_totals: _TrafficTotals) -> float |
 
 def _egress_cost(totals: _TrafficTotals, world: World, demand: _ForecastDemand) -> float | None:
     return (
-        round(totals.hourly_cost, 2)
+        round(totals.hourly_egress_cost, 2)
         if demand.gigabytes_per_request and Regions(world.region_table()).has_prices
         else None
     )
@@ -323,17 +329,21 @@ def _cross_cluster_percent(totals: _TrafficTotals) -> float:
     return round(100 * totals.cross_cluster_rps / totals.east_west_rps, 1) if totals.east_west_rps else 0.0
 
 
-def _has_location(origin: TrafficSource) -> bool:
-    return origin.cluster is not None or origin.coordinates is not None or bool(origin.locality.region)
+def _has_location(traffic_source: TrafficSource) -> bool:
+    return (
+        traffic_source.caller_cluster is not None
+        or traffic_source.coordinates is not None
+        or bool(traffic_source.locality.region)
+    )
 
 
 def _moved_traffic(changes: Comparison, demand: _ForecastDemand) -> Moved:
     moved_rate = sum(
-        demand.rates.get((change.service, change.source), 0.0) * (change.before - change.after) / 100
+        demand.request_rates.get((change.service, change.source), 0.0) * (change.before - change.after) / 100
         for change in changes.shares
         if change.before > change.after
     )
-    total = sum(demand.rates.values())
+    total = sum(demand.request_rates.values())
     return Moved(
         percent=round(100 * moved_rate / total, 1) if total else 0.0,
         per_second=round(moved_rate, 1) if demand.is_known else None,

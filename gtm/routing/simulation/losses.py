@@ -11,14 +11,14 @@ from collections.abc import Collection, Iterator
 from immutables import Map
 from msgspec.structs import replace
 
-from gtm.health.quorum import counted_witnesses, electorate, isolated_by, tally
-from gtm.health.target_checks import undetected_live_loss
+from gtm.health.quorum import counted_witnesses, electorate, tally, witnesses_isolated_by
+from gtm.health.target_checks import undetected_live_loss_reason
 from gtm.health.target_quorum import target_voters
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import RoutingPlan, SourceKind
 from gtm.model.vote import AddressVote, TargetVotes
 from gtm.model.world import World
-from gtm.routing.compute import Replanned, replan
+from gtm.routing.compute import ReplanResult, replan
 from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.inputs.service import involved_clusters
 from gtm.routing.simulation.scenarios import mark_cluster_lost, settle_and_plan
@@ -32,11 +32,11 @@ class AfterLoss:
 
     world: World
     plan: RoutingPlan
-    undetected_warnings: tuple[str, ...]
+    undetected_loss_warnings: tuple[str, ...]
 
 
 def after_loss(
-    world: World, current: Replanned, lost_clusters: Collection[str], *, is_connected: bool = True
+    world: World, current: ReplanResult, lost_clusters: Collection[str], *, is_connected: bool = True
 ) -> AfterLoss:
     """Return what happens when these clusters are lost at once. `current` is the plan of `world`.
 
@@ -47,7 +47,9 @@ def after_loss(
     sites = {fleet.cluster_views[name].site for name in lost_clusters}
     undetected = {
         (key, name): reason
-        for key, name, reason in _undetected(world, fleet, lost_clusters, sites, is_connected=is_connected)
+        for key, name, reason in _undetected_losses(
+            world, fleet, lost_clusters, sites, is_connected=is_connected
+        )
     }
     for name in lost_clusters:
         after = after if fleet.cluster_views[name].is_agentless else mark_cluster_lost(after, name)
@@ -72,7 +74,7 @@ def after_loss(
     return AfterLoss(after, replace(replanned.plan, services=services), tuple(sentences))
 
 
-def _undetected(
+def _undetected_losses(
     world: World,
     fleet: FleetInputs,
     lost_clusters: Collection[str],
@@ -90,7 +92,7 @@ def _undetected(
         for name in sorted(involved_clusters(world, key, resource).intersection(lost_clusters)):
             reason = None
             if any(target.cluster == name for target in spec.targets or ()):
-                reason = undetected_live_loss(world, voters, resource, name, lost_sites)
+                reason = undetected_live_loss_reason(world, voters, resource, name, lost_sites)
             elif name in no_quorum and name in reports and (spec.hosts or reports[name].hosts):
                 if spec.without_quorum == "hold":
                     reason = "too few witnesses would be left for a quorum, and withoutQuorum is hold"
@@ -111,14 +113,14 @@ def _has_quorum(world: World, fleet: FleetInputs, cluster_name: str, lost_sites:
         witness.name for witness in all_witnesses.witness_by_name.values() if witness.site in lost_sites
     )
     silent = all_witnesses.silent_witnesses | lost_witnesses
-    voting = all_witnesses.witness_by_name.keys() - silent - isolated_by(world, lost_sites)
+    voting = all_witnesses.witness_by_name.keys() - silent - witnesses_isolated_by(world, lost_sites)
     survivors = dataclasses.replace(
         all_witnesses, silent_witnesses=silent, completed_round_by_voter=dict.fromkeys(voting, 1)
     )
     counted = counted_witnesses(survivors, cluster_name, view.site, view.region)
     return (
         view.ledger.lost is not None
-        or tally(survivors, counted, lambda _: False, is_cluster_stale=False, silence=None).has_quorum
+        or tally(survivors, counted, lambda _: False, is_cluster_stale=False, heartbeat_loss=None).has_quorum
     )
 
 
@@ -135,7 +137,7 @@ def _fail_targets(world: World, fleet: FleetInputs, key: ServiceKey, clusters: C
     ]
     results: dict[str, dict[str, AddressVote]] = {}
     for address in failed:
-        results.setdefault(address.target, {})[address.value] = _LOST
+        results.setdefault(address.target_key, {})[address.address_or_cname] = _LOST
     current_votes = world.target_votes.get(key, Map())
     votes = {name: TargetVotes(targets=vote.targets | results) for name, vote in current_votes.items()}
     ledger = replace(

@@ -120,7 +120,10 @@ def compare_worlds(before: World, after: World) -> Comparison:
 def compare_with_baseline(
     baseline: ComparisonBaseline, new_world: World, new_plan: RoutingPlan
 ) -> Comparison:
-    old_loads, new_loads = baseline.current.loads, plan_loads(new_world, new_plan, baseline.current)
+    old_loads, new_loads = (
+        baseline.current.loads_by_service,
+        plan_loads(new_world, new_plan, baseline.current),
+    )
     loads: list[LoadChange] = []
     for service in sorted(old_loads.keys() | new_loads.keys()):
         old_service_loads, new_service_loads = old_loads.get(service), new_loads.get(service)

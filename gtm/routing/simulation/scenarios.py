@@ -18,7 +18,7 @@ from gtm.model.override import Action, Override
 from gtm.model.plan import SourceKind
 from gtm.model.report import LoadReport, ServiceLoad
 from gtm.model.world import World
-from gtm.routing.compute import PlanMemory, Replanned, replan
+from gtm.routing.compute import PlanMemory, ReplanResult, replan
 from gtm.routing.eligibility import DELIBERATE_ABSENCES
 from gtm.store import keys
 
@@ -38,7 +38,9 @@ def without_cluster(world: World, cluster: str) -> World:
     return settle_ledgers(mark_cluster_lost(world, cluster))
 
 
-def without_clusters(world: World, current: Replanned, clusters: Iterable[str]) -> tuple[World, Replanned]:
+def without_clusters(
+    world: World, current: ReplanResult, clusters: Iterable[str]
+) -> tuple[World, ReplanResult]:
     """Return the settled state and its plan after several clusters are lost at once.
 
     `current` is the plan of `world`. Only the affected services are replanned.
@@ -60,12 +62,14 @@ def mark_cluster_lost(world: World, cluster: str) -> World:
     return world.evolve(heartbeats=heartbeats, cluster_ledgers=world.cluster_ledgers.set(cluster, ledger))
 
 
-def without_links(world: World, links: Iterable[tuple[str, str]]) -> World:
+def without_links(world: World, cluster_pairs: Iterable[tuple[str, str]]) -> World:
     """Return the settled state after these links fail in both directions. Other links keep working."""
-    return settle_ledgers(mark_links_down(world, links))
+    return settle_ledgers(mark_links_down(world, cluster_pairs))
 
 
-def mark_links_down(world: World, links: Iterable[tuple[str, str]], *, includes_public: bool = True) -> World:
+def mark_links_down(
+    world: World, cluster_pairs: Iterable[tuple[str, str]], *, includes_public: bool = True
+) -> World:
     """Return the state with these links failed, before any resulting ledger writes.
 
     If `includes_public` is false, the public listeners stay reachable. The failures are recorded as the
@@ -75,7 +79,7 @@ def mark_links_down(world: World, links: Iterable[tuple[str, str]], *, includes_
     down = Withdrawal(at=world.clock)
     ledgers, vantages = world.cluster_ledgers, world.vantages
     for source, cluster in (
-        direction for first, second in links for direction in ((first, second), (second, first))
+        direction for first, second in cluster_pairs for direction in ((first, second), (second, first))
     ):
         ledger = ledgers.get(cluster, ClusterLedger())
         ledgers = ledgers.set(cluster, replace(ledger, links={**ledger.links, source: down}))
@@ -104,15 +108,17 @@ def with_drain(world: World, cluster: str) -> World:
     return with_override_changes(world, (), [drain])
 
 
-def with_override_changes(world: World, ended_ids: Iterable[str], added: Iterable[Override]) -> World:
+def with_override_changes(
+    world: World, ended_override_ids: Iterable[str], added_overrides: Iterable[Override]
+) -> World:
     """Return the settled state after ending these override ids and adding others, with all ramps complete."""
     overrides = world.overrides
     returning = set()
-    for name in ended_ids:
+    for name in ended_override_ids:
         if name in overrides:
             returning.add(overrides[name].cluster)
             overrides = overrides.delete(name)
-    for number, override in enumerate(added):
+    for number, override in enumerate(added_overrides):
         complete = replace(override, created_at=world.clock, expires_at=None, step=1.0)
         overrides = overrides.set(f"whatif-{number}", complete)
     if returning:
@@ -158,14 +164,14 @@ def settle_ledgers(world: World) -> World:
     return settle_and_plan(None, world)[0]
 
 
-def settle_and_plan(memory: PlanMemory | None, world: World) -> tuple[World, Replanned]:
+def settle_and_plan(memory: PlanMemory | None, world: World) -> tuple[World, ReplanResult]:
     """Do the same as `settle_ledgers`, reusing the `memory` of an earlier `replan`, and also return the
     plan."""
     result = replan(memory, world)
     for _ in range(MAX_SETTLE_ROUNDS):
         if not result.writes:
             break
-        before, world = world, apply_facts(world, result.writes)
+        before, world = world, apply_ledger_writes(world, result.writes)
         if all(_is_already_in_plan(before, write) for write in result.writes):
             plan = replace(result.plan, position=world.position)
             return world, dataclasses.replace(result, plan=plan, writes=())
@@ -185,7 +191,7 @@ def _is_already_in_plan(world: World, write: LedgerWrite) -> bool:
     )
 
 
-def apply_facts(world: World, writes: Iterable[LedgerWrite]) -> World:
+def apply_ledger_writes(world: World, writes: Iterable[LedgerWrite]) -> World:
     """Apply ledger writes as the store would, skipping any whose revision comparison fails."""
     latest = max(world.position.revision, max(world.revisions.values(), default=0))
     for write in writes:
@@ -195,10 +201,12 @@ def apply_facts(world: World, writes: Iterable[LedgerWrite]) -> World:
     return world
 
 
-def failure_combinations(clusters: Sequence[str], *, singles: bool, pairs: bool) -> list[tuple[str, ...]]:
+def failure_combinations(
+    clusters: Sequence[str], *, include_singles: bool, include_pairs: bool
+) -> list[tuple[str, ...]]:
     """Return the sets of clusters to fail together: each single cluster, each pair, or both."""
-    cluster_sets: list[tuple[str, ...]] = [(name,) for name in clusters] if singles else []
-    return cluster_sets + (list(combinations(clusters, 2)) if pairs else [])
+    cluster_sets: list[tuple[str, ...]] = [(name,) for name in clusters] if include_singles else []
+    return cluster_sets + (list(combinations(clusters, 2)) if include_pairs else [])
 
 
 def _without_loads(
@@ -234,7 +242,7 @@ def _apply_write(world: World, write: LedgerWrite, revision: int) -> World:
     )
 
 
-def _set_or_delete(records: Map[K, R], key: K, record: object, kind: type[R]) -> Map[K, R]:
-    if isinstance(record, kind):
+def _set_or_delete(records: Map[K, R], key: K, record: object, record_type: type[R]) -> Map[K, R]:
+    if isinstance(record, record_type):
         return records.set(key, record)
     return records.delete(key) if key in records else records

@@ -54,10 +54,10 @@ def no_progress(_fraction: float) -> None:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Staged:
+class StagedChange:
     """A staged change. One transaction with `compares` and `operations` commits it."""
 
-    id: str
+    change_id: str
     compares: Sequence[Compare]
     operations: Sequence[Put]
 
@@ -68,9 +68,9 @@ async def stage(
     writes: Sequence[Write],
     previous_entries: Sequence[Previous],
     *,
-    confirm_as: tuple[str, str] | None = None,
+    confirm_owner_and_reason: tuple[str, str] | None = None,
     on_progress: Progress = no_progress,
-) -> AsyncIterator[Staged]:
+) -> AsyncIterator[StagedChange]:
     """Stage a change, and protect it from garbage collection until the block ends.
 
     Raises RecordError if etcd's limits are too low for its steps, StaleWrite if the lease is lost, and
@@ -79,23 +79,26 @@ async def stage(
     change_id = uuid.uuid4().hex[:16]
     layout = await asyncio.to_thread(stored_format.lay_out, change_id, writes, previous_entries)
     pending = Put(
-        PENDING, msgspec.json.encode(Pending(id=change_id, steps=len(layout.steps), confirm_as=confirm_as))
+        PENDING,
+        msgspec.json.encode(
+            Pending(id=change_id, steps=len(layout.writes_per_step), confirm_as=confirm_owner_and_reason)
+        ),
     )
     await _check_limits(store, layout, pending)
     lease = await store.grant(LEASE_S)
-    renewal = asyncio.create_task(_renew(store, lease))
+    renewal = asyncio.create_task(_keep_lease_alive(store, lease))
     try:
         claim = [Put(LEASES + change_id, b"", lease), _put_manifest(change_id, layout.manifest)]
         claimed = await store.commit([Compare(LEASES + change_id, 0)], claim)
         lease_exists = Compare(LEASES + change_id, claimed.revision)
-        batches = list(stored_format.batches((put.key, put.value) for put in layout.staged))
+        batches = list(stored_format.batches((put.key, put.value) for put in layout.staging_puts))
         for number, batch in enumerate(batches, start=1):
             # The second compare lets the store repeat the write safely after a timeout.
             await store.commit([lease_exists, Compare(batch[0][0], 0)], _operations(batch))
             on_progress(number / len(batches))
         committed = _put_manifest(change_id, replace(layout.manifest, committed=True))
-        yield Staged(
-            id=change_id, compares=[lease_exists, Compare(PENDING, 0)], operations=[pending, committed]
+        yield StagedChange(
+            change_id=change_id, compares=[lease_exists, Compare(PENDING, 0)], operations=[pending, committed]
         )
     finally:
         await cancel_and_wait(renewal)
@@ -108,16 +111,19 @@ async def _check_limits(store: Store, layout: Layout, pending_marker: Put) -> No
 
     etcd checks the size of a transaction before its compares, and no key has revision 1.
     """
-    for step in (max(layout.steps, key=len), max(layout.steps, key=stored_format.size_of)):
+    for step in (
+        max(layout.writes_per_step, key=len),
+        max(layout.writes_per_step, key=stored_format.size_of),
+    ):
         with suppress(StaleWrite):
             await store.commit([Compare(PENDING, 1)], [*_operations(step), pending_marker])
 
 
-async def _renew(store: Store, lease: int) -> None:
+async def _keep_lease_alive(store: Store, lease_id: int) -> None:
     while True:
         await asyncio.sleep(LEASE_S / 5)
         with suppress(StoreUnavailable):
-            await store.keep_alive(lease)
+            await store.keep_alive(lease_id)
 
 
 async def finish(store: Store, on_progress: Progress = no_progress) -> int:
@@ -233,10 +239,10 @@ async def recover(store: Store, max_undoable_changes: int = UNDO_CHANGES) -> Non
                 committed_count <= max_undoable_changes and undo_bytes <= UNDO_BYTES
             )
             with suppress(StaleWrite):  # the next run looks again
-                await _collect(store, change_id, manifest, revision, keep_undo=keep_undo)
+                await _collect_garbage(store, change_id, manifest, revision, keep_undo=keep_undo)
 
 
-async def _collect(
+async def _collect_garbage(
     store: Store, change_id: str, manifest: Manifest, revision: int, *, keep_undo: bool
 ) -> None:
     """Delete what one change no longer needs. A pointer that was overwritten never comes back."""

@@ -43,6 +43,7 @@ class Pending(msgspec.Struct, frozen=True, kw_only=True):
 
     id: str
     steps: int
+    """The total number of steps in the change."""
     steps_done: int = 0
     keys_done: int = 0
     confirm_as: tuple[str, str] | None = None
@@ -85,13 +86,13 @@ class Pointer(msgspec.Struct, frozen=True, kw_only=True):
 class Layout:
     """The keys that a bulk change stages, and the steps that it then copies to `config/`."""
 
-    staged: Sequence[Put]
-    steps: Sequence[Sequence[Write]]
+    staging_puts: Sequence[Put]
+    writes_per_step: Sequence[Sequence[Write]]
     manifest: Manifest
 
 
-def step_key(change_id: str, number: int) -> str:
-    return f"{WORK}{change_id}/step/{number:06d}"
+def step_key(change_id: str, step_number: int) -> str:
+    return f"{WORK}{change_id}/step/{step_number:06d}"
 
 
 def previous_prefix(change_id: str) -> str:
@@ -129,7 +130,9 @@ def lay_out(change_id: str, writes: Sequence[Write], previous_entries: Sequence[
     staged += (Put(step_key(change_id, number), _pack(step)) for number, step in enumerate(steps))
     undo = _pack(previous_entries)
     staged += [*_chunks(previous_prefix(change_id), undo), *_chunks(undo_prefix(change_id), undo)]
-    return Layout(staged=staged, steps=steps, manifest=Manifest(undo_bytes=len(undo), chunked=chunked))
+    return Layout(
+        staging_puts=staged, writes_per_step=steps, manifest=Manifest(undo_bytes=len(undo), chunked=chunked)
+    )
 
 
 def batches(writes: Iterable[Write]) -> Iterator[list[Write]]:
@@ -164,9 +167,9 @@ def read_pointer(value: bytes) -> Pointer | None:
     return read_json(value, Pointer) if value.startswith(_POINTER_START) else None
 
 
-def read_chunked(pointer: Pointer, chunks: Mapping[str, bytes]) -> bytes:
+def read_chunked(pointer: Pointer, chunk_by_key: Mapping[str, bytes]) -> bytes:
     """Reassemble a chunked resource. Raises RecordError if chunks are missing or damaged."""
-    value = _decompress(_join(pointer.prefix, chunks))
+    value = _decompress(_join(pointer.prefix, chunk_by_key))
     if hashlib.sha256(value).hexdigest() != pointer.sha256:
         raise RecordError("the checksum of the chunks is wrong")
     return value
@@ -177,9 +180,9 @@ def read_step(value: bytes) -> list[Write]:
     return _unpack(value, list[Write])
 
 
-def read_previous(prefix: str, chunks: Mapping[str, bytes]) -> list[Previous]:
+def read_previous(prefix: str, chunk_by_key: Mapping[str, bytes]) -> list[Previous]:
     """The previous values that are stored under a prefix. Raises RecordError."""
-    return _unpack(_join(prefix, chunks), list[Previous])
+    return _unpack(_join(prefix, chunk_by_key), list[Previous])
 
 
 def _chunks(prefix: str, data: bytes) -> list[Put]:
@@ -189,8 +192,10 @@ def _chunks(prefix: str, data: bytes) -> list[Put]:
     ]
 
 
-def _join(prefix: str, chunks: Mapping[str, bytes]) -> bytes:
-    return b"".join(chunks[key] for key in sorted(key for key in chunks if key.startswith(prefix)))
+def _join(prefix: str, chunk_by_key: Mapping[str, bytes]) -> bytes:
+    return b"".join(
+        chunk_by_key[key] for key in sorted(key for key in chunk_by_key if key.startswith(prefix))
+    )
 
 
 def _pack(value: object) -> bytes:

@@ -28,7 +28,7 @@ class BulkView:
         self._revision = listing.revision
         self._chunks = {key: entry.value for key, entry in entries.items() if key.startswith(DATA)}
         self._withheld = {}
-        for previous in _overwritten(entries):
+        for previous in _overwritten_entries(entries):
             key = previous.key
             entry = entries.pop(key, None)
             self._withheld[key] = (
@@ -94,7 +94,7 @@ def _unfinished_change(value: bytes | None) -> Pending | None:
     return pending if pending is not None and not pending.copied else None
 
 
-def _overwritten(entries: dict[str, Entry]) -> list[stored_format.Previous]:
+def _overwritten_entries(entries: dict[str, Entry]) -> list[stored_format.Previous]:
     """The previous state of the keys that an unfinished change has written so far."""
     pending = _unfinished_change(entries[PENDING].value if PENDING in entries else None)
     if pending is None:

@@ -103,10 +103,10 @@ class EtcdChannel:
             "MemberList": etcdrpc.ClusterStub(self.channel).MemberList,
         }
 
-    async def call(self, method: str, message: object, metadata: tuple[tuple[str, str], ...]) -> Any:
+    async def call(self, method: str, request_message: object, metadata: tuple[tuple[str, str], ...]) -> Any:
         """Make one call without a deadline. Cancelling the task cancels the call."""
         try:
-            return await self.methods[method](message, metadata=metadata)
+            return await self.methods[method](request_message, metadata=metadata)
         except grpc.aio.UsageError as error:
             raise _AttemptFailed(
                 EtcdErrorClass.NOT_EXECUTED, f"{self.endpoint}: the channel was closed"
@@ -119,9 +119,9 @@ class EtcdChannel:
                 raise
             raise _AttemptFailed(EtcdErrorClass.UNCERTAIN, f"{self.endpoint}: connection closed") from None
 
-    async def _keep_alive(self, message: object, **options: object) -> object:
+    async def _keep_alive(self, request_message: object, **options: object) -> object:
         """Make one round trip on etcd's keep-alive stream."""
-        call = self.lease_keep_alive(iter((message,)), **options)
+        call = self.lease_keep_alive(iter((request_message,)), **options)
         try:
             response = await call.read()
         finally:
@@ -184,7 +184,7 @@ class EtcdChannelPool:
         self._closed = False
         self.reachable = False
 
-    def get_channel(self, purpose: str, endpoint_index: int | None = None) -> EtcdChannel:
+    def get_channel(self, channel_purpose: str, endpoint_index: int | None = None) -> EtcdChannel:
         """Return the `requests`, `watch` or `health` channel to an endpoint, by default the preferred one.
 
         Raises StoreUnavailable after `close`, or if the certificates are unreadable.
@@ -192,22 +192,22 @@ class EtcdChannelPool:
         if self._closed:
             raise StoreUnavailable("etcd: the store is closed")
         self._reload_tls_files()
-        endpoint_index = self._preferred[purpose] if endpoint_index is None else endpoint_index
-        if (purpose, endpoint_index) not in self._channels:
+        endpoint_index = self._preferred[channel_purpose] if endpoint_index is None else endpoint_index
+        if (channel_purpose, endpoint_index) not in self._channels:
             credentials = grpc.ssl_channel_credentials(*self._tls_pems) if self._tls_pems else None
-            self._channels[purpose, endpoint_index] = EtcdChannel(
+            self._channels[channel_purpose, endpoint_index] = EtcdChannel(
                 self.options.endpoints[endpoint_index], credentials
             )
-        return self._channels[purpose, endpoint_index]
+        return self._channels[channel_purpose, endpoint_index]
 
-    def preferred_index(self, purpose: str) -> int:
+    def preferred_index(self, channel_purpose: str) -> int:
         """Return the index of the endpoint that requests or watches use by default."""
-        return self._preferred[purpose]
+        return self._preferred[channel_purpose]
 
-    def fail_over(self, purpose: str, endpoint_index: int) -> None:
+    def fail_over(self, channel_purpose: str, endpoint_index: int) -> None:
         """Fail over from endpoint `endpoint_index` to the next, unless another caller already has."""
-        if self._preferred[purpose] == endpoint_index:
-            self._preferred[purpose] = (endpoint_index + 1) % len(self.options.endpoints)
+        if self._preferred[channel_purpose] == endpoint_index:
+            self._preferred[channel_purpose] = (endpoint_index + 1) % len(self.options.endpoints)
 
     def set_reachable(self, is_reachable: bool) -> None:
         """Record whether the last request succeeded."""
@@ -228,21 +228,21 @@ class EtcdChannelPool:
         """Discard the auth token, so that the next call fetches a new one."""
         self._token = None
 
-    async def request(self, method: str, message: object, *, repeatable: bool) -> Any:
+    async def request(self, method: str, request_message: object, *, is_idempotent: bool) -> Any:
         """Send a request and return the response, failing over between endpoints until the request timeout.
 
-        Raises OutcomeUnknown (only if not `repeatable`), Compacted, LeaseGone, RecordError (too large) or
+        Raises OutcomeUnknown (only if not `is_idempotent`), Compacted, LeaseGone, RecordError (too large) or
         StoreUnavailable.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self.options.request_timeout_s
-        backoff = Backoff(first_s=0.1, cap_s=1.0)
+        backoff = Backoff(first_delay_s=0.1, max_delay_s=1.0)
         attempts = 0
         may_renew_token = True
         while True:
             endpoint_index = self.preferred_index("requests")
             try:
-                return await self._attempt(method, message, deadline - loop.time())
+                return await self._attempt(method, request_message, deadline - loop.time())
             except _AttemptFailed as error:
                 if error.error_class is EtcdErrorClass.TOKEN and may_renew_token and self.options.username:
                     self.drop_token()
@@ -250,7 +250,7 @@ class EtcdChannelPool:
                     continue
                 if error.error_class in _FAILOVER_ERRORS:
                     self.fail_over("requests", endpoint_index)
-                self._raise_unless_retryable(error, repeatable)
+                self._raise_unless_retryable(error, is_idempotent)
                 last_error = error
             attempts += 1
             pause_s = 0.0 if attempts % len(self.options.endpoints) else backoff.next_s()
@@ -260,12 +260,12 @@ class EtcdChannelPool:
                 raise TimedOut(text, is_member_healthy=last_error.alive) from last_error
             await asyncio.sleep(pause_s)
 
-    async def request_from_member(self, endpoint_index: int, method: str, message: object) -> Any:
+    async def request_from_member(self, endpoint_index: int, method: str, request_message: object) -> Any:
         """Send one request to one member without affecting `reachable`. Raises StoreUnavailable or Denied."""
         try:
             async with asyncio.timeout(self.options.request_timeout_s):
                 return await self.get_channel("health", endpoint_index).call(
-                    method, message, await self._metadata()
+                    method, request_message, await self._metadata()
                 )
         except TimeoutError:
             raise StoreUnavailable(
@@ -283,7 +283,7 @@ class EtcdChannelPool:
         another attempt would do better: see `_diagnose`.
         """
         step_s = min(ATTEMPT_TIMEOUT_S, timeout_s) / 2
-        term = self.history.position.term
+        term = self.history.position.raft_term
         await asyncio.wait({response}, timeout=step_s)
         if response.done():
             return True
@@ -347,7 +347,7 @@ class EtcdChannelPool:
             await channel.channel.close()
         await cancel_and_wait(*self._closing)
 
-    async def _attempt(self, method: str, message: object, timeout_s: float) -> Any:
+    async def _attempt(self, method: str, request_message: object, timeout_s: float) -> Any:
         clock = asyncio.get_running_loop().time
         index = self.preferred_index("requests")
         deadline = clock() + timeout_s
@@ -363,7 +363,7 @@ class EtcdChannelPool:
                 raise _AttemptFailed(EtcdErrorClass.NOT_EXECUTED, str(error)) from error
             metadata = await self._metadata() if method != "Authenticate" else ()
             position_before = self.history.position
-            call = asyncio.create_task(channel.call(method, message, metadata))
+            call = asyncio.create_task(channel.call(method, request_message, metadata))
             try:
                 is_healthy = await self.supervise(index, call, deadline - clock())
                 if not call.done():
@@ -388,10 +388,10 @@ class EtcdChannelPool:
             self.history.observe(response.header, position_before)
         return response
 
-    def _raise_unless_retryable(self, error: "_AttemptFailed", repeatable: bool) -> None:
+    def _raise_unless_retryable(self, error: "_AttemptFailed", is_idempotent: bool) -> None:
         """Raise the caller's error for a failure that another endpoint cannot fix."""
         match error.error_class:
-            case EtcdErrorClass.UNCERTAIN if not repeatable:
+            case EtcdErrorClass.UNCERTAIN if not is_idempotent:
                 raise OutcomeUnknown(str(error)) from error
             case EtcdErrorClass.COMPACTED:
                 raise Compacted(str(error)) from error
@@ -457,10 +457,12 @@ class EtcdChannelPool:
 
 
 class _AttemptFailed(Exception):
-    def __init__(self, error_class: EtcdErrorClass, text: str, *, is_member_healthy: bool = False) -> None:
+    def __init__(
+        self, error_class: EtcdErrorClass, error_text: str, *, is_member_healthy: bool = False
+    ) -> None:
         self.error_class = error_class
         self.alive = is_member_healthy
-        super().__init__(text)
+        super().__init__(error_text)
 
 
 def _rejection(error: _AttemptFailed) -> StoreUnavailable:

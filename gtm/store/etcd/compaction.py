@@ -164,7 +164,9 @@ class Maintenance:
 
     async def _compact(self, revision: int) -> None:
         with suppress(Compacted):  # another manager, or etcd itself, was first
-            await self._pool.request("Compact", etcdrpc.CompactionRequest(revision=revision), repeatable=True)
+            await self._pool.request(
+                "Compact", etcdrpc.CompactionRequest(revision=revision), is_idempotent=True
+            )
             self._compactions.labels("done").inc()
 
     async def _check_other_compaction(self, now_s: float, revision: int) -> None:
@@ -189,4 +191,4 @@ class Maintenance:
         """Read at a revision, or at the latest if 0, and return the latest. Raises Compacted."""
         key = self._pool.options.prefix.encode()
         message = etcdrpc.RangeRequest(key=key, keys_only=True, revision=revision)
-        return int((await self._pool.request("Range", message, repeatable=True)).header.revision)
+        return int((await self._pool.request("Range", message, is_idempotent=True)).header.revision)

@@ -28,7 +28,7 @@ class HistoryPosition:
     history_number: int = 0
     cluster_id: int = 0
     revision: int = 0
-    term: int = 0
+    raft_term: int = 0
 
 
 class HistoryTracker:
@@ -48,7 +48,7 @@ class HistoryTracker:
         if (
             position_at_send.cluster_id not in (0, header.cluster_id)
             or header.revision < position_at_send.revision
-            or header.raft_term < position_at_send.term
+            or header.raft_term < position_at_send.raft_term
         ):
             _log.warning(
                 "store_history_regressed",
@@ -65,5 +65,5 @@ class HistoryTracker:
             self.position,
             cluster_id=header.cluster_id,
             revision=max(header.revision, self.position.revision),
-            term=max(header.raft_term, self.position.term),
+            raft_term=max(header.raft_term, self.position.raft_term),
         )

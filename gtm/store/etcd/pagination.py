@@ -83,7 +83,7 @@ async def read_pages(
             sort_order=etcdrpc.RangeRequest.DESCEND if reverse else etcdrpc.RangeRequest.NONE,
         )
         try:
-            page = await pool.request("Range", request, repeatable=True)
+            page = await pool.request("Range", request, is_idempotent=True)
         except TimedOut as error:
             if page_size.key_count == 1 or (first_header is None and not error.is_member_healthy):
                 raise

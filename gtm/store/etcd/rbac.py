@@ -158,13 +158,13 @@ def _subtree(prefix: str, access: EtcdAccess) -> EtcdGrant:
 
 
 async def _reconcile_role(
-    auth: "_Auth", name: str, desired_grants: frozenset[EtcdGrant], exists: bool
+    auth: "_Auth", name: str, desired_grants: frozenset[EtcdGrant], role_exists: bool
 ) -> list[str]:
     changes = []
-    if not exists:
+    if not role_exists:
         await auth.call("RoleAdd", name=name, tolerated_error="already exists")
         changes.append(f"role {name} added")
-    granted = (await auth.call("RoleGet", role=name)).perm if exists else ()
+    granted = (await auth.call("RoleGet", role=name)).perm if role_exists else ()
     existing_access = {(perm.key, perm.range_end): perm.permType for perm in granted}
     desired_ranges = {(grant.key, grant.range_end) for grant in desired_grants}
     for key, end in existing_access.keys() - desired_ranges:
@@ -238,4 +238,4 @@ async def _call(method: Callable[..., Awaitable[Any]], request: Message) -> Any:
                 raise _Rejected(details) from error
             raise StoreUnavailable(f"etcd did not respond: {details}") from error
 
-    return await Backoff(0.2, 2.0).call(attempt, retry_on=StoreUnavailable, attempts=ATTEMPTS)
+    return await Backoff(0.2, 2.0).call(attempt, retry_on=StoreUnavailable, max_attempts=ATTEMPTS)

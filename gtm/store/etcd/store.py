@@ -96,7 +96,7 @@ class EtcdStore:
         history_number = self._history.position.history_number
         regressed = False
         backoff = Backoff()
-        timeouts = Backoff(self._pool.options.request_timeout_s, _MAX_WATCH_TIMEOUT_S, jitter=0)
+        timeouts = Backoff(self._pool.options.request_timeout_s, _MAX_WATCH_TIMEOUT_S, jitter_fraction=0)
         timeout_s = timeouts.next_s()
         while not self._closed.is_set():
             endpoint_index = self._pool.preferred_index("watch")
@@ -111,10 +111,10 @@ class EtcdStore:
                         regressed = True
                 if last_revision is None:
                     listing = await self.list(prefix, skip_prefixes=skip_prefixes)
-                    regressed |= listing.regressed
+                    regressed |= listing.history_regressed
                     history_number = self._history.position.history_number
                     last_revision = listing.revision
-                    yield replace(listing, regressed=regressed)
+                    yield replace(listing, history_regressed=regressed)
                     regressed = False
                 key, end = self._range(prefix)
                 batches = watch(self._pool, key, end, last_revision + 1, len(self._prefix), timeout_s)
@@ -150,7 +150,7 @@ class EtcdStore:
         unknown_reason = ""
         for _ in range(_COMMIT_ATTEMPTS):
             try:
-                response = await self._pool.request("Txn", transaction, repeatable=False)
+                response = await self._pool.request("Txn", transaction, is_idempotent=False)
             except LeaseGone as error:
                 raise StaleWrite("the lease is gone; take a new one and write again") from error
             except OutcomeUnknown as error:
@@ -171,23 +171,23 @@ class EtcdStore:
     async def grant(self, ttl_s: int) -> int:
         message = etcdrpc.LeaseGrantRequest(TTL=ttl_s)
         # Safe to retry: a lease whose response was lost has no keys and expires by itself.
-        response = await self._pool.request("LeaseGrant", message, repeatable=True)
+        response = await self._pool.request("LeaseGrant", message, is_idempotent=True)
         lease: int = response.ID
         return lease
 
     async def keep_alive(self, lease: int) -> bool:
         message = etcdrpc.LeaseKeepAliveRequest(ID=lease)
-        response = await self._pool.request("LeaseKeepAlive", message, repeatable=True)
+        response = await self._pool.request("LeaseKeepAlive", message, is_idempotent=True)
         return bool(response.TTL > 0)
 
     async def revoke(self, lease: int) -> None:
         try:
-            await self._pool.request("LeaseRevoke", etcdrpc.LeaseRevokeRequest(ID=lease), repeatable=True)
+            await self._pool.request("LeaseRevoke", etcdrpc.LeaseRevokeRequest(ID=lease), is_idempotent=True)
         except LeaseGone:
             return
 
     async def members(self) -> tuple[Member, ...]:
-        response = await self._pool.request("MemberList", etcdrpc.MemberListRequest(), repeatable=True)
+        response = await self._pool.request("MemberList", etcdrpc.MemberListRequest(), is_idempotent=True)
         members = [
             Member(member.name, urlsplit(next(iter(member.peerURLs), "")).hostname or "")
             for member in response.members
@@ -204,7 +204,7 @@ class EtcdStore:
     async def _read_header(self) -> Header:
         """Return the response header of one cheap linearizable read."""
         message = etcdrpc.RangeRequest(key=self._key(EPOCH), keys_only=True)
-        header: Header = (await self._pool.request("Range", message, repeatable=True)).header
+        header: Header = (await self._pool.request("Range", message, is_idempotent=True)).header
         return header
 
     async def _resolve_unknown_outcome(
@@ -217,7 +217,7 @@ class EtcdStore:
         reads = [
             etcdrpc.RequestOp(request_range=etcdrpc.RangeRequest(key=self._key(put.key))) for put in puts
         ]
-        response = await self._pool.request("Txn", etcdrpc.TxnRequest(success=reads), repeatable=True)
+        response = await self._pool.request("Txn", etcdrpc.TxnRequest(success=reads), is_idempotent=True)
         kvs = [kv for result in response.responses for kv in result.response_range.kvs]
         revisions = {kv.mod_revision for kv in kvs}
         has_same_values = [kv.value for kv in kvs] == [put.value for put in puts]

@@ -73,7 +73,7 @@ class ConnectionStatus:
 
     connected: bool
     manager_address: str = ""
-    since_s: float = 0.0
+    changed_at: float = 0.0
 
 
 class AssignmentClient:
@@ -107,9 +107,9 @@ class AssignmentClient:
         self._node_id = node_id
         self._assignment = initial_assignment
         # Both grow once per round of the targets, so that one dead manager does not delay the next.
-        self._backoff = Backoff(BACKOFF_FIRST_S, BACKOFF_LAST_S, jitter=0.75)
-        self._accept_timeouts = Backoff(FIRST_ACCEPT_TIMEOUT_S, accept_timeout_s, jitter=0)
-        self._status = ConnectionStatus(connected=False, since_s=time.time())
+        self._backoff = Backoff(BACKOFF_FIRST_S, BACKOFF_LAST_S, jitter_fraction=0.75)
+        self._accept_timeouts = Backoff(FIRST_ACCEPT_TIMEOUT_S, accept_timeout_s, jitter_fraction=0)
+        self._status = ConnectionStatus(connected=False, changed_at=time.time())
         self._connected_gauge = Gauge(
             "gtm_xds_client_connected", "Whether a manager is serving this client.", registry=registry
         )
@@ -128,9 +128,9 @@ class AssignmentClient:
         return self._status
 
     async def run(
-        self, on_assignment: Callable[[XdsSnapshot], None], oldest_acceptable: Callable[[], Position | None]
+        self, on_assignment: Callable[[XdsSnapshot], None], get_min_position: Callable[[], Position | None]
     ) -> None:
-        """Receive assignments until cancelled. `oldest_acceptable` returns the oldest position to accept.
+        """Receive assignments until cancelled. `get_min_position` returns the oldest position to accept.
 
         `on_assignment` can reject an assignment by raising GtmError. The client then sends the message to the
         manager in a NACK and keeps the previous assignment.
@@ -139,7 +139,7 @@ class AssignmentClient:
         targets = deque(self._targets)
         while True:
             target, end_label = await self._try_target(
-                targets[0], on_assignment, oldest_acceptable, self._accept_timeout_s(failures)
+                targets[0], on_assignment, get_min_position, self._accept_timeout_s(failures)
             )
             was_served = self._status.connected and end_label not in _BACKOFF_ENDINGS
             failures = 0 if was_served else failures + 1
@@ -151,25 +151,25 @@ class AssignmentClient:
             self._set_status(connected=False)
             await asyncio.sleep(self._backoff.delay_s(failures // len(self._targets)))
 
-    def _accept_timeout_s(self, failures: int) -> float:
+    def _accept_timeout_s(self, failure_count: int) -> float:
         # It quadruples, because each attempt that times out wastes a handshake on a busy manager.
-        return self._accept_timeouts.delay_s(2 * (failures // len(self._targets)))
+        return self._accept_timeouts.delay_s(2 * (failure_count // len(self._targets)))
 
     async def _try_target(
         self,
-        target: str,
+        manager_target: str,
         on_assignment: Callable[[XdsSnapshot], None],
-        oldest_acceptable: Callable[[], Position | None],
+        get_min_position: Callable[[], Position | None],
         accept_timeout_s: float,
     ) -> tuple[str, str]:
         """Follow a manager and any better ones. Return the last target and the label for why it ended."""
         reason: object
         try:
-            connection: Connection | None = Connection(target, self._connect(target))
+            connection: Connection | None = Connection(manager_target, self._connect(manager_target))
             while connection is not None:
-                target = connection.manager_address
+                manager_target = connection.manager_address
                 connection = await self._follow_until_moved(
-                    connection, on_assignment, oldest_acceptable, accept_timeout_s
+                    connection, on_assignment, get_min_position, accept_timeout_s
                 )
             end_label, reason = "closed", "the manager closed the stream"
         except grpc.aio.AioRpcError as error:
@@ -184,21 +184,21 @@ class AssignmentClient:
             # The accumulated resources may differ from the manager's record of them, so resync in full.
             self._assignment = None
             end_label, reason = "torn", error
-        _log.warning("manager lost", target=target, ended=end_label, reason=str(reason))
-        return target, end_label
+        _log.warning("manager lost", target=manager_target, ended=end_label, reason=str(reason))
+        return manager_target, end_label
 
     async def _follow_until_moved(
         self,
         connection: Connection,
         on_assignment: Callable[[XdsSnapshot], None],
-        oldest_acceptable: Callable[[], Position | None],
+        get_min_position: Callable[[], Position | None],
         accept_timeout_s: float,
     ) -> Connection | None:
         """Follow one stream and close its connection. Return a better one, or None if the stream ended."""
         follow_task = asyncio.create_task(
-            self._follow(connection, on_assignment, oldest_acceptable, accept_timeout_s)
+            self._follow(connection, on_assignment, get_min_position, accept_timeout_s)
         )
-        search_task = asyncio.create_task(self._rebalancer.find_better(connection, oldest_acceptable))
+        search_task = asyncio.create_task(self._rebalancer.find_better(connection, get_min_position))
         try:
             await asyncio.wait((follow_task, search_task), return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -220,7 +220,7 @@ class AssignmentClient:
         self,
         connection: Connection,
         on_assignment: Callable[[XdsSnapshot], None],
-        oldest_acceptable: Callable[[], Position | None],
+        get_min_position: Callable[[], Position | None],
         accept_timeout_s: float,
     ) -> None:
         call = ads_pb2_grpc.AggregatedDiscoveryServiceStub(connection.channel).DeltaAggregatedResources()
@@ -228,7 +228,7 @@ class AssignmentClient:
         try:
             accumulated = PartialAssignment.of(self._assignment)
             async with asyncio.timeout(accept_timeout_s):
-                await self._subscribe(call, accumulated, oldest_acceptable())
+                await self._subscribe(call, accumulated, get_min_position())
                 metadata = dict(await call.initial_metadata())
             if SERVING_KEY not in metadata:
                 raise await _rpc_error(call)
@@ -239,7 +239,7 @@ class AssignmentClient:
                 rejection = None
                 if response.type_url == ASSIGNMENT and response.resources:
                     rejection = self._deliver_assignment(
-                        accumulated, manager_position, on_assignment, oldest_acceptable()
+                        accumulated, manager_position, on_assignment, get_min_position()
                     )
                 if not response.nonce and rejection is None:
                     continue
@@ -257,42 +257,44 @@ class AssignmentClient:
             if ack_write is not None:
                 await asyncio.gather(ack_write, return_exceptions=True)
 
-    async def _subscribe(self, call: Any, accumulated: PartialAssignment, position: Position | None) -> None:
+    async def _subscribe(
+        self, grpc_call: Any, partial_assignment: PartialAssignment, position: Position | None
+    ) -> None:
         node = base_pb2.Node(id=self._node_id, client_features=[JOINED_FEATURE, PUSH_FEATURE])
         if position is not None:
             node.metadata.fields[POSITION_KEY].string_value = str(position)
         for type_url in PUSH_ORDER:
-            await call.write(
+            await grpc_call.write(
                 discovery_pb2.DeltaDiscoveryRequest(
                     node=node,
                     type_url=type_url,
                     resource_names_subscribe=["*"],
-                    initial_resource_versions=accumulated.versions(type_url),
+                    initial_resource_versions=partial_assignment.versions(type_url),
                 )
             )
             node = None
 
     def _deliver_assignment(
         self,
-        accumulated: PartialAssignment,
+        partial_assignment: PartialAssignment,
         manager_position: Position,
         on_assignment: Callable[[XdsSnapshot], None],
-        oldest_position: Position | None,
+        min_position: Position | None,
     ) -> GtmError | None:
         """Deliver a complete assignment. Return the error if `on_assignment` rejects it.
 
         The marker has the position of the last content change. `manager_position` dates from the start of the
         stream. Using the later one keeps reverted content (X, Y, X) from looking stale.
         """
-        assignment = accumulated.complete()
+        assignment = partial_assignment.complete()
         if assignment is None:
             self._assignment_results.labels("torn").inc()
             raise _DigestMismatch("the received resources do not match the marker's digest")
         snapshot = replace(assignment, position=max(assignment.position, manager_position))
-        if oldest_position is not None and snapshot.position < oldest_position:
+        if min_position is not None and snapshot.position < min_position:
             self._assignment_results.labels("stale").inc()
             raise _Stale(
-                f"assignment {snapshot.position} is older than the current assignment {oldest_position}"
+                f"assignment {snapshot.position} is older than the current assignment {min_position}"
             )
         try:
             on_assignment(snapshot)
@@ -308,22 +310,22 @@ class AssignmentClient:
     def _set_status(self, *, connected: bool, manager_address: str = "") -> None:
         if (connected, manager_address) != (self._status.connected, self._status.manager_address):
             self._status = ConnectionStatus(
-                connected=connected, manager_address=manager_address, since_s=time.time()
+                connected=connected, manager_address=manager_address, changed_at=time.time()
             )
             self._connected_gauge.set(int(connected))
             if connected:
                 _log.info("manager serves", target=manager_address)
 
 
-def _channel(target: str, credentials: Credentials, server_name: str) -> Any:
+def _channel(manager_target: str, credentials: Credentials, server_name: str) -> Any:
     channel_credentials = credentials() if callable(credentials) else credentials
     if channel_credentials is None:
-        return grpc.aio.insecure_channel(target, options=_OPTIONS)
+        return grpc.aio.insecure_channel(manager_target, options=_OPTIONS)
     options = (*_OPTIONS, ("grpc.ssl_target_name_override", server_name))
-    return grpc.aio.secure_channel(target, channel_credentials, options=options)
+    return grpc.aio.secure_channel(manager_target, channel_credentials, options=options)
 
 
-def _apply_response(accumulated: PartialAssignment, response: Any) -> PartialAssignment:
+def _apply_response(partial_assignment: PartialAssignment, response: Any) -> PartialAssignment:
     """Apply one response. A marker response may also carry resources of another type."""
     by_type: dict[str, list[Resource]] = {}
     for item in response.resources:
@@ -333,8 +335,8 @@ def _apply_response(accumulated: PartialAssignment, response: Any) -> PartialAss
         )
     of_response_type = by_type.pop(response.type_url, [])
     for type_url, resources in by_type.items():
-        accumulated = accumulated.apply(type_url, resources, ())
-    return accumulated.apply(response.type_url, of_response_type, response.removed_resources)
+        partial_assignment = partial_assignment.apply(type_url, resources, ())
+    return partial_assignment.apply(response.type_url, of_response_type, response.removed_resources)
 
 
 def _parse_position(text: str | bytes) -> Position:
@@ -353,7 +355,10 @@ def _ack_or_nack(response: Any, rejection: GtmError | None) -> Any:
     return request
 
 
-async def _rpc_error(call: Any) -> grpc.aio.AioRpcError:
+async def _rpc_error(grpc_call: Any) -> grpc.aio.AioRpcError:
     return grpc.aio.AioRpcError(
-        await call.code(), await call.initial_metadata(), await call.trailing_metadata(), await call.details()
+        await grpc_call.code(),
+        await grpc_call.initial_metadata(),
+        await grpc_call.trailing_metadata(),
+        await grpc_call.details(),
     )

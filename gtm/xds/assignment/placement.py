@@ -47,18 +47,18 @@ class Connection(NamedTuple):
 class Rebalancer:
     """Finds better managers among `manager_addresses`.
 
-    `connect` opens a channel with a connection of its own.
+    `open_channel` opens a channel with a connection of its own.
     """
 
     def __init__(
         self,
         manager_addresses: Sequence[str],
-        connect: Callable[[str], grpc.aio.Channel],
-        interval_s: float = CHECK_INTERVAL_S,
+        open_channel: Callable[[str], grpc.aio.Channel],
+        check_interval_s: float = CHECK_INTERVAL_S,
     ) -> None:
         self._targets = manager_addresses
-        self._connect = connect
-        self._check_intervals = Backoff(interval_s, interval_s * _MAX_SLOWDOWN)
+        self._connect = open_channel
+        self._check_intervals = Backoff(check_interval_s, check_interval_s * _MAX_SLOWDOWN)
         self._search_count = 0
         self._has_searched = False
         self._ranking: tuple[str, ...] = ()
@@ -91,18 +91,20 @@ class Rebalancer:
             if better := await self._search(rank, oldest_acceptable):
                 return better
 
-    async def _search(self, rank: int, oldest_acceptable: Callable[[], Position | None]) -> Connection | None:
-        """Return a connection to the best manager that ranks before `rank` and is ready, if there is one."""
+    async def _search(
+        self, current_rank: int, oldest_acceptable: Callable[[], Position | None]
+    ) -> Connection | None:
+        """Return a connection to the best manager that ranks before `current_rank` and is ready, if any."""
         opened: list[Connection] = []
         better_by_rank: dict[int, Connection] = {}
         chosen = None
         try:
             for attempt, target in enumerate([*self._targets] * _CONNECTIONS_PER_ADDRESS):
-                if attempt >= len(self._targets) and (rank == 0 or 0 in better_by_rank):
+                if attempt >= len(self._targets) and (current_rank == 0 or 0 in better_by_rank):
                     break
                 opened.append(connection := Connection(target, self._connect(target)))
                 placement = await self._locate(connection)
-                if placement is not None and self._rank(placement.manager) < rank:
+                if placement is not None and self._rank(placement.manager) < current_rank:
                     better_by_rank[self._rank(placement.manager)] = connection
             for _, connection in sorted(better_by_rank.items()):
                 if await _call(connection, PREPARE, str(oldest_acceptable() or "").encode()) is not None:
@@ -124,14 +126,14 @@ class Rebalancer:
         self._manager_by_target[connection.manager_address] = placement.manager
         return placement
 
-    def _rank(self, manager: str) -> int:
-        return self._ranking.index(manager) if manager in self._ranking else len(self._ranking)
+    def _rank(self, manager_name: str) -> int:
+        return self._ranking.index(manager_name) if manager_name in self._ranking else len(self._ranking)
 
 
-async def _call(connection: Connection, method: str, request: bytes) -> bytes | None:
+async def _call(connection: Connection, rpc_method: str, request: bytes) -> bytes | None:
     """Return the response, or None if the call fails for any reason."""
     try:
-        call = connection.channel.unary_unary(f"/{SERVICE}/{method}")
+        call = connection.channel.unary_unary(f"/{SERVICE}/{rpc_method}")
         return bytes(await call(request, timeout=_CALL_TIMEOUT_S) or b"")
     except grpc.aio.AioRpcError:
         return None

@@ -32,7 +32,9 @@ class _MarkerBody(msgspec.Struct, frozen=True, omit_defaults=True):
     position: str
     digest: str
     imports: str = ""
+    """The digest of the service imports."""
     sidecars: str = ""
+    """The digest of the sidecars' inbound resources."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,7 +42,7 @@ class Marker:
     """Ends an assignment, and gives its position and the digest of its resources."""
 
     position: Position
-    digest: str
+    resources_digest: str
     imports_digest: str = ""
     """The digest of the service imports. It is empty if the manager is too old to send them."""
     sidecars_digest: str = ""
@@ -55,7 +57,7 @@ def marker_of(snapshot: XdsSnapshot) -> Marker:
     imports_digest = snapshot.version(IMPORT)
     return Marker(
         position=snapshot.position,
-        digest=snapshot.digest(),
+        resources_digest=snapshot.digest(),
         imports_digest=imports_digest,
         sidecars_digest=sidecars_digest,
     )
@@ -64,14 +66,16 @@ def marker_of(snapshot: XdsSnapshot) -> Marker:
 def write_marker(marker: Marker) -> Resource:
     """Serialise a marker. Its version depends only on content, so an unchanged assignment is not resent."""
     version = (
-        marker.digest
+        marker.resources_digest
         if marker.imports_digest == _EMPTY_DIGEST
-        else f"{marker.digest}-{marker.imports_digest}"
+        else f"{marker.resources_digest}-{marker.imports_digest}"
     )
     if marker.sidecars_digest:
         version += f"+{marker.sidecars_digest}"
     text = msgspec.json.encode(
-        _MarkerBody(str(marker.position), marker.digest, marker.imports_digest, marker.sidecars_digest)
+        _MarkerBody(
+            str(marker.position), marker.resources_digest, marker.imports_digest, marker.sidecars_digest
+        )
     )
     return Resource(ASSIGNMENT, MARKER, version, wrappers_pb2.BytesValue(value=text).SerializeToString())
 
@@ -82,7 +86,10 @@ def read_marker(resource: Resource) -> Marker:
         body = msgspec.json.decode(wrappers_pb2.StringValue.FromString(resource.body).value, type=_MarkerBody)
         position = Position.parse(body.position)
         return Marker(
-            position=position, digest=body.digest, imports_digest=body.imports, sidecars_digest=body.sidecars
+            position=position,
+            resources_digest=body.digest,
+            imports_digest=body.imports,
+            sidecars_digest=body.sidecars,
         )
     except (DecodeError, msgspec.MsgspecError, ValueError) as error:
         raise WireError(f"resource {resource.name!r} is not an assignment marker: {error}") from error
@@ -112,41 +119,41 @@ def includes_imports(assignment: XdsSnapshot) -> bool:
 class PartialAssignment:
     """Resources accumulated so far, by type and name."""
 
-    resources: Mapping[str, Mapping[str, Resource]] = field(default_factory=dict)
+    resources_by_type: Mapping[str, Mapping[str, Resource]] = field(default_factory=dict)
 
     @classmethod
     def of(cls, snapshot: XdsSnapshot | None) -> "PartialAssignment":
         """Start from a complete assignment, or empty if `snapshot` is None."""
-        return cls(resources=snapshot.resources) if snapshot else cls()
+        return cls(resources_by_type=snapshot.resources) if snapshot else cls()
 
     def versions(self, type_url: str) -> dict[str, str]:
-        return {name: resource.version for name, resource in self.resources.get(type_url, {}).items()}
+        return {name: resource.version for name, resource in self.resources_by_type.get(type_url, {}).items()}
 
     def apply(
         self, type_url: str, updates: Iterable[Resource], removed_names: Iterable[str]
     ) -> "PartialAssignment":
-        old = self.resources.get(type_url, {})
+        old = self.resources_by_type.get(type_url, {})
         if names_to_drop := set(removed_names):
             old = {name: resource for name, resource in old.items() if name not in names_to_drop}
         by_name = UpdatedResources(old, {resource.name: resource for resource in updates})
-        return replace(self, resources={**self.resources, type_url: by_name})
+        return replace(self, resources_by_type={**self.resources_by_type, type_url: by_name})
 
     def complete(self) -> XdsSnapshot | None:
         """Return the complete assignment, or None if the resources do not match the marker's digests.
 
         Raises WireError if the marker is missing or malformed.
         """
-        marker_resource = self.resources.get(ASSIGNMENT, {}).get(MARKER)
+        marker_resource = self.resources_by_type.get(ASSIGNMENT, {}).get(MARKER)
         if marker_resource is None:
             raise WireError(f"the assignment has no marker named {MARKER!r}")
         marker = read_marker(marker_resource)
         # Unchanged types keep the same mapping object, so consumers can skip them.
-        non_empty = {type_url: by_name for type_url, by_name in self.resources.items() if by_name}
+        non_empty = {type_url: by_name for type_url, by_name in self.resources_by_type.items() if by_name}
         snapshot = XdsSnapshot(position=marker.position, resources=non_empty)
         if snapshot.version(SIDECAR) != (marker.sidecars_digest or _EMPTY_DIGEST):
             return None
         imports_digest = snapshot.version(IMPORT)
-        if snapshot.digest() != marker.digest:
+        if snapshot.digest() != marker.resources_digest:
             return None
         if marker.imports_digest and marker.imports_digest != imports_digest:
             return None

@@ -65,9 +65,9 @@ _TIMED_OUT = (
 )
 
 
-def counts_attempts(extensions: AbstractSet[str]) -> bool:
+def can_count_attempts(envoy_extensions: AbstractSet[str]) -> bool:
     """Return whether an Envoy can count attempts and has a bootstrap that reports them."""
-    return {names.SIGNALS, _LOGGER, _CEL} <= extensions
+    return {names.SIGNALS, _LOGGER, _CEL} <= envoy_extensions
 
 
 @lru_cache(maxsize=1 << 8)
@@ -97,18 +97,18 @@ def with_attempt_stats(resource: Resource) -> Resource:
 @cache
 def _attempt_loggers(caller: CallerClass) -> tuple[AccessLog, ...]:
     """Build the loggers of each attempt. CEL is the slowest filter, so it always comes last."""
-    ended, in_flight = _log_type(UpstreamEnd), _log_type(UpstreamPeriodic)
-    responded, no_response = _status(ComparisonFilter.GE, 1), _status(ComparisonFilter.EQ, 0)
+    ended, in_flight = _log_type_filter(UpstreamEnd), _log_type_filter(UpstreamPeriodic)
+    responded, no_response = _status_filter(ComparisonFilter.GE, 1), _status_filter(ComparisonFilter.EQ, 0)
     reset = _all(_flags(*_RESET_FLAGS), cel_filter("!has(response.code) || response.code != 101"))
-    waited = _duration(ComparisonFilter.GE, WAITED_MS[0] + 1)
+    waited = _duration_filter(ComparisonFilter.GE, WAITED_MS[0] + 1)
     error = _any(
-        _status(ComparisonFilter.GE, 500),
+        _status_filter(ComparisonFilter.GE, 500),
         reset,
         # On a route that hedges, the per-try timeout only starts the next attempt.
         _all(_flags("UT"), cel_filter(f"!({_HEDGED})")),
-        _grpc_failure(_GRPC_FAILED),
+        _grpc_failure_filter(_GRPC_FAILED),
     )
-    rejected = _any(_status(ComparisonFilter.GE, 400), _grpc_failure(_GRPC_NOT_OK))
+    rejected = _any(_status_filter(ComparisonFilter.GE, 400), _grpc_failure_filter(_GRPC_NOT_OK))
     status_tags = {names.STATUS_TAG: "%RESPONSE_CODE%", names.GRPC_STATUS_TAG: "%GRPC_STATUS_NUMBER%"}
     by_status = _counter(caller, names.STATUS_STAT, status_tags)
     by_status.MergeFrom(_histogram(caller, names.FAILED_LATENCY_STAT, _HEADERS_MS))
@@ -126,7 +126,10 @@ def _attempt_loggers(caller: CallerClass) -> tuple[AccessLog, ...]:
     for age_ms in WAITED_MS:
         # Timers fire a little early or late. These bounds admit exactly one run of the log.
         earliest, latest = age_ms - WAITED_MS[0] // 2, age_ms + WAITED_MS[0] // 2 - 1
-        is_due = _duration(ComparisonFilter.GE, earliest), _duration(ComparisonFilter.LE, latest)
+        is_due = (
+            _duration_filter(ComparisonFilter.GE, earliest),
+            _duration_filter(ComparisonFilter.LE, latest),
+        )
         counter = _counter(caller, names.UNANSWERED_STAT, {names.WAITED_TAG: str(age_ms)})
         loggers.append(([in_flight, no_response, *is_due], counter))
     return tuple(_logger(caller, filters, config) for filters, config in loggers)
@@ -138,23 +141,23 @@ def _logger(caller: CallerClass, filters: list[AccessLogFilter], config: stats_p
     return AccessLog(name=_LOGGER, filter=_all(*filters, *local), typed_config=pack(config))
 
 
-def _histogram(caller: CallerClass, name: str, value_ms: str) -> stats_pb2.Config:
-    config, stat = _stat(caller, name, {})
+def _histogram(caller: CallerClass, stat_name: str, value_ms: str) -> stats_pb2.Config:
+    config, stat = _stat(caller, stat_name, {})
     config.histograms.add(stat=stat, unit=stats_pb2.Config.Histogram.Milliseconds, value_format=value_ms)
     return config
 
 
-def _counter(caller: CallerClass, name: str, tags: Mapping[str, str] | None = None) -> stats_pb2.Config:
-    config, stat = _stat(caller, name, tags or {})
+def _counter(caller: CallerClass, stat_name: str, tags: Mapping[str, str] | None = None) -> stats_pb2.Config:
+    config, stat = _stat(caller, stat_name, tags or {})
     config.counters.add(stat=stat).value_fixed.value = 1
     return config
 
 
 def _stat(
-    caller: CallerClass, name: str, tags: Mapping[str, str]
+    caller: CallerClass, stat_name: str, tags: Mapping[str, str]
 ) -> tuple[stats_pb2.Config, stats_pb2.Config.Stat]:
-    prefix, _, suffix = name.partition(".")
-    series_tag = SERIES_TAG if name in {LATENCY_STAT, ERRORS_STAT} else names.DETAIL_SERIES_TAG
+    prefix, _, suffix = stat_name.partition(".")
+    series_tag = SERIES_TAG if stat_name in {LATENCY_STAT, ERRORS_STAT} else names.DETAIL_SERIES_TAG
     stat = stats_pb2.Config.Stat(name=suffix)
     for tag, value in {series_tag: f"{caller}:%UPSTREAM_CLUSTER_RAW%", **tags}.items():
         stat.tags.add(name=tag, value_format=value)
@@ -164,20 +167,20 @@ def _stat(
 
 def _is_recent() -> AccessLogFilter:
     """A timeout or reset after a longer wait says nothing about the present, so it is not an error."""
-    return _duration(ComparisonFilter.LE, WAITED_MS[-1])
+    return _duration_filter(ComparisonFilter.LE, WAITED_MS[-1])
 
 
-def _grpc_failure(expression: str) -> AccessLogFilter:
+def _grpc_failure_filter(cel_expression: str) -> AccessLogFilter:
     """Match a gRPC call by a CEL expression, which calls that succeeded never reach."""
     is_grpc, not_ok = AccessLogFilter(), AccessLogFilter()
     is_grpc.header_filter.header.name = "content-type"
     is_grpc.header_filter.header.string_match.prefix = "application/grpc"
     not_ok.grpc_status_filter.statuses.append(GrpcStatusFilter.OK)
     not_ok.grpc_status_filter.exclude = True
-    return _all(is_grpc, not_ok, cel_filter(expression))
+    return _all(is_grpc, not_ok, cel_filter(cel_expression))
 
 
-def _log_type(log_type: int) -> AccessLogFilter:
+def _log_type_filter(log_type: int) -> AccessLogFilter:
     log_filter = AccessLogFilter()
     log_filter.log_type_filter.types.append(log_type)
     return log_filter
@@ -195,20 +198,20 @@ def _all(*filters: AccessLogFilter) -> AccessLogFilter:
     return combined if len(filters) > 1 else filters[0]
 
 
-def _status(operator: int, code: int) -> AccessLogFilter:
+def _status_filter(comparison_op: int, code: int) -> AccessLogFilter:
     log_filter = AccessLogFilter()
-    log_filter.status_code_filter.comparison.CopyFrom(_comparison(operator, code))
+    log_filter.status_code_filter.comparison.CopyFrom(_comparison(comparison_op, code))
     return log_filter
 
 
-def _duration(operator: int, duration_ms: int) -> AccessLogFilter:
+def _duration_filter(comparison_op: int, duration_ms: int) -> AccessLogFilter:
     log_filter = AccessLogFilter()
-    log_filter.duration_filter.comparison.CopyFrom(_comparison(operator, duration_ms))
+    log_filter.duration_filter.comparison.CopyFrom(_comparison(comparison_op, duration_ms))
     return log_filter
 
 
-def _comparison(operator: int, value: int) -> ComparisonFilter:
-    comparison = ComparisonFilter(op=operator)
+def _comparison(comparison_op: int, value: int) -> ComparisonFilter:
+    comparison = ComparisonFilter(op=comparison_op)
     comparison.value.default_value = value  # with a runtime key, Envoy would look it up for every attempt
     return comparison
 

@@ -20,7 +20,7 @@ from gtm.xds.gateway.overload_manager import render_overload_manager
 from gtm.xds.protocol.messages import TTL_FEATURE
 from gtm.xds.resources.listener.http_limits import CONNECTION_BUFFER_BYTES
 from gtm.xds.resources.names import INTERNAL_LISTENERS, PUBLIC_SDS, SIGNALS, agent_id, gateway_id
-from gtm.xds.server.load_reports import LATENCY_BUCKETS, render_sink
+from gtm.xds.server.load_reports import LATENCY_BUCKETS, render_stats_sink
 
 _MAX_REGEX_PROGRAM_SIZE = 32768
 """The maximum RE2 program size, the same as in Istio. Envoy's default is 100."""
@@ -111,39 +111,43 @@ def render_bootstrap(
     trust_domain: str,
     locality: Locality,
     agent_address: str,
-    identity: PurePath | SpireAgent,
+    identity_source: PurePath | SpireAgent,
     is_kubernetes_secret: bool = False,
     admin_address: str,
     secrets_directory: PurePath | None = None,
-    load_reports: bool = True,
+    send_load_reports: bool = True,
     metrics_address: str = "",
-    public_sds: PurePath | None = None,
+    public_sds_socket: PurePath | None = None,
     memory_limit_bytes: int = 0,
 ) -> str:
     """Return Envoy's bootstrap as JSON. Raises ValueError for a malformed address.
 
     - `agent_address`, `admin_address` and `metrics_address` are `host:port` (`[::1]:1` for IPv6) or
       `unix:/path`. Only the agent's host may be a DNS name, which Envoy resolves periodically.
-    - `identity` is a SPIRE agent, or a directory with `svid.pem`, `key.pem` and `bundle.pem` (a Kubernetes
+    - `identity_source` is a SPIRE agent, or a directory with `svid.pem`, `key.pem` and `bundle.pem` (a
+      Kubernetes
       Secret's files if `is_kubernetes_secret`). Envoy reads the files once, at startup. To reload them on
       renewal, set `secrets_directory` to the directory with the files from `render_file_secrets`.
-    - `load_reports` must be false for Envoy 1.36, which lacks SinkConfig.DropAction and would not start. The
+    - `send_load_reports` must be false for Envoy 1.36, which lacks SinkConfig.DropAction and would not start.
+      The
       agent then gets no load or signals from this gateway.
     - `metrics_address` exposes the metrics, and no other part of the admin interface; '' = disabled.
-    - `public_sds` is the socket of an SDS server that has the public listener's key pair.
+    - `public_sds_socket` is the socket of an SDS server that has the public listener's key pair.
     - `memory_limit_bytes` turns on the overload manager; 0 = no limit.
     """
     spire: list[Json] = []
-    if isinstance(identity, SpireAgent):
+    if isinstance(identity_source, SpireAgent):
         common, spire = (
             _spire_identity(cluster, trust_domain),
-            [_http2_cluster(_SPIRE, f"unix:{identity.socket}")],
+            [_http2_cluster(_SPIRE, f"unix:{identity_source.socket}")],
         )
     elif secrets_directory is None:
-        common = _static_identity(cluster, trust_domain, _identity_files(identity, is_kubernetes_secret))
+        common = _static_identity(
+            cluster, trust_domain, _identity_files(identity_source, is_kubernetes_secret)
+        )
     else:
         common = _file_sds_identity(secrets_directory)
-    features = (INTERNAL_LISTENERS, *([SIGNALS] if load_reports else []), LOG_CONTROL)
+    features = (INTERNAL_LISTENERS, *([SIGNALS] if send_load_reports else []), LOG_CONTROL)
     timer, poller = render_log_control(
         node_id=node_id, admin_address=admin_address, agent_cluster=_AGENT, admin_cluster=_ADMIN
     )
@@ -159,12 +163,12 @@ def render_bootstrap(
         **admin_and_limits(admin_address, memory_limit_bytes),
         "dynamic_resources": DYNAMIC_RESOURCES,
         # Load reports go to the agent over the same connection, with the same identity.
-        **(render_sink(node_id=node_id, upstream_cluster=_AGENT) if load_reports else {}),
+        **(render_stats_sink(node_id=node_id, upstream_cluster=_AGENT) if send_load_reports else {}),
         "static_resources": {
             "clusters": [
                 agent_cluster(agent_address, common),
                 *spire,
-                *([_http2_cluster(PUBLIC_SDS, f"unix:{public_sds}")] if public_sds else []),
+                *([_http2_cluster(PUBLIC_SDS, f"unix:{public_sds_socket}")] if public_sds_socket else []),
                 _static_cluster(_ADMIN, admin_address),
                 timer,
             ],
@@ -226,19 +230,19 @@ def _metrics_listener(address: str) -> Json:
     }
 
 
-def _http2_cluster(name: str, address: str, filters: Sequence[Json] = ()) -> Json:
+def _http2_cluster(name: str, address: str, upstream_http_filters: Sequence[Json] = ()) -> Json:
     options = {
         "@type": f"type.googleapis.com/{_HTTP_OPTIONS}",
         "explicit_http_config": {"http2_protocol_options": {}},
-        **({"http_filters": filters} if filters else {}),
+        **({"http_filters": upstream_http_filters} if upstream_http_filters else {}),
     }
     return {**_static_cluster(name, address), "typed_extension_protocol_options": {_HTTP_OPTIONS: options}}
 
 
-def agent_cluster(address: str, tls_context_fields: Json, filters: Sequence[Json] = ()) -> Json:
+def agent_cluster(address: str, tls_context_fields: Json, upstream_http_filters: Sequence[Json] = ()) -> Json:
     """Return the Envoy cluster of the agent, with these TLS context fields and upstream HTTP filters."""
     return {
-        **_http2_cluster(_AGENT, address, filters),
+        **_http2_cluster(_AGENT, address, upstream_http_filters),
         # Use TCP keepalive to detect a lost agent. gRPC would treat HTTP/2 pings on an idle stream as abuse.
         "upstream_connection_options": {
             "tcp_keepalive": {"keepalive_probes": 3, "keepalive_time": 10, "keepalive_interval": 5}
@@ -295,33 +299,33 @@ def render_secret_files(secrets: Sequence[Json]) -> dict[str, str]:
     }
 
 
-def agent_trust_secret(cluster: ClusterName, trust_domain: str, bundle: PurePath) -> Json:
-    """Return the secret that accepts only the cluster's agent. Envoy reloads a replaced `bundle`."""
+def agent_trust_secret(cluster: ClusterName, trust_domain: str, bundle_path: PurePath) -> Json:
+    """Return the secret that accepts only the cluster's agent. Envoy reloads a replaced `bundle_path`."""
     return {
         "@type": f"{_TLS}.Secret",
         "name": _TRUST,
         "validation_context": {
             # The default validator suffices for one trust domain and one identity, and it supports reloading.
-            "trusted_ca": {"filename": str(bundle)},
-            "watched_directory": {"path": str(bundle.parent)},
+            "trusted_ca": {"filename": str(bundle_path)},
+            "watched_directory": {"path": str(bundle_path.parent)},
             "match_typed_subject_alt_names": [_agent_san_matcher(cluster, trust_domain)],
         },
     }
 
 
-def file_secret_reference(secrets_directory: PurePath, name: str) -> Json:
+def file_secret_reference(secrets_directory: PurePath, secret_name: str) -> Json:
     """Return the reference to a secret that `render_secret_files` wrote to `secrets_directory`."""
     source = {
-        "path_config_source": {"path": str(secrets_directory / f"{name}.json")},
+        "path_config_source": {"path": str(secrets_directory / f"{secret_name}.json")},
         "resource_api_version": "V3",
     }
-    return {"name": name, "sds_config": source}
+    return {"name": secret_name, "sds_config": source}
 
 
-def _static_identity(cluster: ClusterName, trust_domain: str, files: Sequence[str]) -> Json:
-    trust_bundle = {"name": trust_domain, "trust_bundle": {"filename": files[2]}}
+def _static_identity(cluster: ClusterName, trust_domain: str, chain_key_bundle_paths: Sequence[str]) -> Json:
+    trust_bundle = {"name": trust_domain, "trust_bundle": {"filename": chain_key_bundle_paths[2]}}
     return {
-        "tls_certificates": [_key_files(files)],
+        "tls_certificates": [_key_files(chain_key_bundle_paths)],
         "validation_context": {
             "custom_validator_config": {
                 "name": "envoy.tls.cert_validator.spiffe",
@@ -372,8 +376,11 @@ def _identity_files(identity_directory: PurePath, is_kubernetes_secret: bool) ->
     ]
 
 
-def _key_files(files: Sequence[str]) -> Json:
-    return {"certificate_chain": {"filename": files[0]}, "private_key": {"filename": files[1]}}
+def _key_files(chain_key_bundle_paths: Sequence[str]) -> Json:
+    return {
+        "certificate_chain": {"filename": chain_key_bundle_paths[0]},
+        "private_key": {"filename": chain_key_bundle_paths[1]},
+    }
 
 
 def _agent_san_matcher(cluster: ClusterName, trust_domain: str) -> Json:

@@ -13,7 +13,7 @@ from functools import lru_cache
 from envoy.config.listener.v3 import listener_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
-from gtm.xds.gateway.attempt_stats import counts_attempts, with_attempt_stats
+from gtm.xds.gateway.attempt_stats import can_count_attempts, with_attempt_stats
 from gtm.xds.internal_hops import InternalHops
 from gtm.xds.resource import LISTENER, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.names import INTERNAL_LISTENERS
@@ -23,24 +23,28 @@ _LOGGERS = "envoy.access_loggers."
 
 
 def adapt_to_extensions(
-    snapshot: XdsSnapshot, extensions: AbstractSet[str], hops: InternalHops | None = None
+    snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str], hop_rewriter: InternalHops | None = None
 ) -> XdsSnapshot:
     """Return the snapshot for an Envoy with these extensions; unchanged if the Envoy listed none.
 
-    Pass the same `hops` for each snapshot of a gateway to avoid repeating work.
+    Pass the same `hop_rewriter` for each snapshot of a gateway to avoid repeating work.
     """
-    snapshot = _without_missing_loggers(snapshot, extensions)
-    if counts_attempts(extensions):
+    snapshot = _without_missing_loggers(snapshot, envoy_extensions)
+    if can_count_attempts(envoy_extensions):
         listeners = {name: with_attempt_stats(listener) for name, listener in snapshot.of(LISTENER).items()}
         snapshot = replace(snapshot, resources={**snapshot.resources, LISTENER: listeners})
-    return (hops or InternalHops()).apply(snapshot) if INTERNAL_LISTENERS in extensions else snapshot
+    return (
+        (hop_rewriter or InternalHops()).apply(snapshot)
+        if INTERNAL_LISTENERS in envoy_extensions
+        else snapshot
+    )
 
 
-def _without_missing_loggers(snapshot: XdsSnapshot, extensions: AbstractSet[str]) -> XdsSnapshot:
+def _without_missing_loggers(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str]) -> XdsSnapshot:
     listeners = snapshot.of(LISTENER)
-    if not extensions or not listeners:
+    if not envoy_extensions or not listeners:
         return snapshot
-    known = frozenset(name for name in extensions if name.startswith(_LOGGERS))
+    known = frozenset(name for name in envoy_extensions if name.startswith(_LOGGERS))
     filtered = {name: _filter_loggers(resource, known) for name, resource in listeners.items()}
     if all(filtered[name] is listeners[name] for name in listeners):
         return snapshot

@@ -26,9 +26,9 @@ def delay_settings(latency_s: float, request_fraction: float) -> Settings:
     }
 
 
-def abort_settings(status: int, request_fraction: float) -> Settings:
+def abort_settings(http_status: int, request_fraction: float) -> Settings:
     """Return settings that abort a fraction (0..1) of all requests with an HTTP status."""
-    return {"abort.abort_percent": _percent(request_fraction), "abort.http_status": status}
+    return {"abort.abort_percent": _percent(request_fraction), "abort.http_status": http_status}
 
 
 def partition_settings(caller_spiffe_ids: Iterable[str]) -> Settings:
@@ -45,5 +45,5 @@ def with_faults(snapshot: XdsSnapshot, settings: Settings) -> XdsSnapshot:
     return replace(snapshot, resources={**snapshot.resources, RUNTIME: {FAULTS: layer}})
 
 
-def _percent(share: float) -> int:
-    return max(1, round(100 * share))
+def _percent(fraction: float) -> int:
+    return max(1, round(100 * fraction))

@@ -29,11 +29,11 @@ GatewaySockets = Collection[tuple[str, int]]
 
 def build_grpc_client_snapshot(
     assignment: XdsSnapshot,
-    gateways: GatewaySockets,
+    egress_addresses: GatewaySockets,
     gateway_hosts: Collection[str],
     previous: XdsSnapshot | None,
 ) -> XdsSnapshot:
-    """Build a snapshot that routes the assignment's egress hosts to `gateways` (address, port).
+    """Build a snapshot that routes the assignment's egress hosts to `egress_addresses` (address, port).
 
     A new host is added only once it is in `gateway_hosts`, because gateways reject calls to unknown hosts.
     `previous` is the previous snapshot. After a start it is None, and clients may already know every host.
@@ -49,15 +49,15 @@ def build_grpc_client_snapshot(
             LISTENER: {host: known.get(host) or _listener(host, stat_prefix) for host in hosts},
             ROUTE: {_NAME: _route_configuration()},
             CLUSTER: {_NAME: _cluster()},
-            ENDPOINT: {_NAME: _endpoints(tuple(sorted(gateways)))},
+            ENDPOINT: {_NAME: _endpoints(tuple(sorted(egress_addresses)))},
         },
     )
 
 
 @lru_cache(maxsize=1)
-def _hosts(routing: Resource) -> tuple[str, ...]:
+def _hosts(route_config: Resource) -> tuple[str, ...]:
     """Return the domains that a client can request, which excludes wildcards."""
-    message = route_pb2.RouteConfiguration.FromString(routing.body)
+    message = route_pb2.RouteConfiguration.FromString(route_config.body)
     return tuple(name for host in message.virtual_hosts for name in host.domains if "*" not in name)
 
 
@@ -94,12 +94,12 @@ def _cluster() -> Resource:
 
 
 @lru_cache(maxsize=1)
-def _endpoints(gateways: tuple[tuple[str, int], ...]) -> Resource:
+def _endpoints(egress_addresses: tuple[tuple[str, int], ...]) -> Resource:
     message = endpoint_pb2.ClusterLoadAssignment(cluster_name=_NAME)
-    if gateways:
+    if egress_addresses:
         group = message.endpoints.add(load_balancing_weight=uint32(1))
         group.locality.zone = _NAME
-        for address, port in gateways:
+        for address, port in egress_addresses:
             endpoint = endpoint_components_pb2.Endpoint(address=socket_address(address, port))
             group.lb_endpoints.add(endpoint=endpoint)
     return make_resource(ENDPOINT, _NAME, message)

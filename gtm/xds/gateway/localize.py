@@ -43,9 +43,9 @@ from gtm.xds.resources.cluster.endpoints import (
     locality_message,
     socket_address,
 )
-from gtm.xds.resources.http_filters.jwt_discovery import discover_providers
+from gtm.xds.resources.http_filters.jwt_discovery import move_providers_to_ecds
 from gtm.xds.resources.listener import http3
-from gtm.xds.resources.listener.peer_discovery import discover_peers
+from gtm.xds.resources.listener.peer_discovery import move_peer_lists_to_ecds
 from gtm.xds.resources.names import LOCAL_ZONE, ListenerName
 from gtm.xds.resources.proto import uint32
 from gtm.xds.resources.route.forwarded_headers import trust_hops
@@ -68,13 +68,13 @@ __all__ = [
 class LocalEndpoint:
     """An endpoint in the local cluster. `address` is an IP address.
 
-    `port` is the target of the service's first port, and `target_ports` maps each service port to its target
-    port.
+    `port` is the target of the service's first port, and `target_by_service_port` maps each service port to
+    its target port.
     """
 
     address: str
     port: int
-    target_ports: Mapping[int, int] = field(default_factory=dict)
+    target_by_service_port: Mapping[int, int] = field(default_factory=dict)
     locality: Locality = Locality()
     health: EndpointHealth = EndpointHealth.HEALTHY
     labels: Mapping[str, str] = field(default_factory=dict)
@@ -86,17 +86,17 @@ class LocalEndpoint:
 class LocalGateway:
     """One gateway's listener addresses and settings. Port 0 disables a listener.
 
-    `http3` adds HTTP/3 to the public listener if it has a key pair. `public_secret` names that key pair on an
-    external SDS server; '' = no external server.
+    `http3` adds HTTP/3 to the public listener if it has a key pair. `public_sds_secret_name` names that key
+    pair on an external SDS server; '' = no external server.
     """
 
     name: str
-    address: str
+    bind_address: str
     egress_port: int
     ingress_port: int
     public_port: int
     http3: bool = False
-    public_secret: str = ""
+    public_sds_secret_name: str = ""
     egress_trusted_hops: int | None = None
     public_trusted_hops: int | None = None
     allows_drill_faults: bool = False
@@ -142,12 +142,12 @@ def add_local_endpoints(
     assignment: XdsSnapshot,
     services: Services,
     before: LocalizedAssignment | None = None,
-    changed: Collection[ServiceKey] = (),
+    changed_services: Collection[ServiceKey] = (),
 ) -> LocalizedAssignment:
     """Merge the endpoints of all local services into the assignment.
 
-    With `before`, only changed resources and the services in `changed` are merged again. Services that are
-    not in the assignment are ignored, because no virtual host routes to them yet.
+    With `before`, only changed resources and the services in `changed_services` are merged again. Services
+    that are not in the assignment are ignored, because no virtual host routes to them yet.
     """
     intercepts = _enables_interception(assignment)
     if before is not None and _enables_interception(before.assignment) != intercepts:
@@ -170,7 +170,7 @@ def add_local_endpoints(
 
     if before is not None and same_clusters and len(old) == len(new) and not removed_names(old, new):
         outdated = list(changed_resources(old, new))
-        for key in changed:
+        for key in changed_services:
             outdated += before.names_by_service.get(key, ())
         updated = UpdatedResources(known, {name: build(name) for name in outdated}) if outdated else known
         return replace(before, assignment=assignment, load_assignments=updated)
@@ -181,7 +181,7 @@ def add_local_endpoints(
             same_clusters or selections.get(envoy_cluster_name) == selected.get(envoy_cluster_name)
         ):
             return False
-        return not changed or names.service_of(envoy_cluster_name) not in changed
+        return not changed_services or names.service_of(envoy_cluster_name) not in changed_services
 
     endpoints = {}
     names_by_service: dict[ServiceKey, list[str]] = {}
@@ -255,7 +255,9 @@ def _with_target_port(endpoint: LocalEndpoint, selector: EndpointSelector) -> Lo
 
     The service's first port matches even if this cluster gives it a different number.
     """
-    port = endpoint.target_ports.get(selector.port, 0 if selector.is_additional_port else endpoint.port)
+    port = endpoint.target_by_service_port.get(
+        selector.service_port, 0 if selector.is_additional_port else endpoint.port
+    )
     if port == endpoint.port:
         return endpoint
     return replace(endpoint, port=port) if port else None
@@ -271,7 +273,7 @@ def build_gateway_snapshot(
     }
     has_key_pair = keys.public_certificate_chain is not None and keys.public_private_key is not None
     listeners = _bind_shared_listeners(
-        assignment, gateway, public_tls=has_key_pair or bool(gateway.public_secret)
+        assignment, gateway, public_tls=has_key_pair or bool(gateway.public_sds_secret_name)
     )
     return XdsSnapshot(
         position=assignment.position,
@@ -309,8 +311,8 @@ def _bind_shared_listeners(
     for name, port in ports.items():
         resource, routes = assignment.of(LISTENER).get(name), assignment.of(ROUTE).get(name)
         if port and resource is not None and routes is not None:
-            resource, routes, configs = discover_providers(resource, routes)
-            resource, peers = discover_peers(resource)
+            resource, routes, configs = move_providers_to_ecds(resource, routes)
+            resource, peers = move_peer_lists_to_ecds(resource)
             bound = _bind_listener(resource, gateway, port, public_tls=public_tls)
             listeners += [(listener, routes, [*configs, *peers]) for listener in bound]
     return listeners
@@ -322,15 +324,15 @@ def _bind_listener(
 ) -> tuple[Resource, ...]:
     """Bind one listener, and add its HTTP/3 listener if enabled. Endpoint changes reuse the cached result."""
     listener, quic_listeners = listener_pb2.Listener.FromString(resource.body), []
-    listener.address.CopyFrom(socket_address(gateway.address, port))
+    listener.address.CopyFrom(socket_address(gateway.bind_address, port))
     hops: dict[str, int | None] = {
         ListenerName.EGRESS: gateway.egress_trusted_hops,
         ListenerName.PUBLIC: gateway.public_trusted_hops,
     }
     trust_hops(listener, hops.get(resource.name))
     skip_unused_filters(listener, allows_drill_faults=gateway.allows_drill_faults)
-    if resource.name == ListenerName.PUBLIC and gateway.public_secret:
-        secrets.use_external_sds(listener, gateway.public_secret)
+    if resource.name == ListenerName.PUBLIC and gateway.public_sds_secret_name:
+        secrets.use_external_sds(listener, gateway.public_sds_secret_name)
     if resource.name == ListenerName.PUBLIC and not public_tls:
         for chain in listener.filter_chains:
             chain.ClearField("transport_socket")
@@ -354,7 +356,7 @@ def _patch_listeners(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str
     }
 
 
-def ports_taken(assignment: XdsSnapshot, gateway: LocalGateway) -> tuple[int, ...]:
+def conflicting_ports(assignment: XdsSnapshot, gateway: LocalGateway) -> tuple[int, ...]:
     """Return the service ports that the gateway cannot bind because a built-in listener uses them."""
     built_in_ports = {gateway.egress_port, gateway.ingress_port, gateway.public_port}
     return tuple(port for port, _ in _served_port_listeners(assignment, gateway) if port in built_in_ports)
@@ -374,9 +376,9 @@ def _is_inbound(listener: Resource) -> bool:
 
 
 def _bind_ports(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str, Resource]:
-    taken = ports_taken(assignment, gateway)
+    taken = conflicting_ports(assignment, gateway)
     return {
-        listener.name: _bind_port(listener, gateway.address, port)
+        listener.name: _bind_port(listener, gateway.bind_address, port)
         for port, listener in _served_port_listeners(assignment, gateway)
         if port not in taken
     }
@@ -389,7 +391,7 @@ def _bind_port(resource: Resource, address: str, port: int) -> Resource:
     return make_resource(LISTENER, resource.name, listener)
 
 
-def _zones(endpoints: Iterable[LocalEndpoint]) -> tuple[_Zone, ...]:
+def _group_by_locality(endpoints: Iterable[LocalEndpoint]) -> tuple[_Zone, ...]:
     """Group the endpoints by locality, sorted and without duplicate addresses.
 
     Weights count healthy endpoints, so that each gets equal traffic. If none is healthy, they count all.
@@ -410,8 +412,8 @@ def _zones(endpoints: Iterable[LocalEndpoint]) -> tuple[_Zone, ...]:
     )
 
 
-def _count_healthy(group: Iterable[LocalEndpoint]) -> int:
-    return sum(endpoint.health is EndpointHealth.HEALTHY for endpoint in group)
+def _count_healthy(endpoints: Iterable[LocalEndpoint]) -> int:
+    return sum(endpoint.health is EndpointHealth.HEALTHY for endpoint in endpoints)
 
 
 def _fill_local_endpoints(resource: Resource, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
@@ -419,7 +421,7 @@ def _fill_local_endpoints(resource: Resource, endpoints: tuple[LocalEndpoint, ..
     message = endpoint_pb2.ClusterLoadAssignment.FromString(resource.body)
     if not any(_is_placeholder(group) for group in message.endpoints):
         return resource
-    zones = _zones(endpoints)
+    zones = _group_by_locality(endpoints)
     levels: dict[int, list[endpoint_components_pb2.LocalityLbEndpoints]] = defaultdict(list)
     for group in message.endpoints:
         levels[group.priority].append(group)
@@ -433,13 +435,13 @@ def _fill_local_endpoints(resource: Resource, endpoints: tuple[LocalEndpoint, ..
 
 
 def _fill_priority(
-    groups: list[endpoint_components_pb2.LocalityLbEndpoints], zones: tuple[_Zone, ...]
+    locality_groups: list[endpoint_components_pb2.LocalityLbEndpoints], zones: tuple[_Zone, ...]
 ) -> list[endpoint_components_pb2.LocalityLbEndpoints]:
     """Fill one priority. All weights are scaled equally, so zones split the local share without rounding."""
-    divide = any(_is_placeholder(group) for group in groups) and bool(zones)
+    divide = any(_is_placeholder(group) for group in locality_groups) and bool(zones)
     factor = sum(zone.weight for zone in zones) if divide else 1
     filled = []
-    for group in groups:
+    for group in locality_groups:
         share = group.load_balancing_weight.value
         if _is_placeholder(group):
             metadata = group.metadata if group.HasField("metadata") else None
@@ -455,7 +457,7 @@ def _is_placeholder(group: endpoint_components_pb2.LocalityLbEndpoints) -> bool:
 
 
 def _zone_group(
-    zone: _Zone, weight_multiplier: int, metadata: base_pb2.Metadata | None = None
+    zone: _Zone, weight_multiplier: int, reason_metadata: base_pb2.Metadata | None = None
 ) -> endpoint_components_pb2.LocalityLbEndpoints:
     # A zone without healthy endpoints stays listed. Its weight has no effect while it is unhealthy.
     return endpoint_components_pb2.LocalityLbEndpoints(
@@ -466,7 +468,7 @@ def _zone_group(
                 endpoint.address,
                 endpoint.port,
                 endpoint.health,
-                metadata,
+                reason_metadata,
                 has_sidecar=endpoint.has_sidecar,
             )
             for endpoint in zone.endpoints
@@ -476,7 +478,7 @@ def _zone_group(
 
 def _build_local_assignment(envoy_cluster_name: str, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
     """Build the ingress's load assignment, which spreads traffic evenly over the local endpoints."""
-    zones = _zones(endpoints)
+    zones = _group_by_locality(endpoints)
     message = empty_assignment(envoy_cluster_name)
     message.endpoints.extend(_zone_group(zone, 1) for zone in zones)
     return make_resource(ENDPOINT, envoy_cluster_name, message)

@@ -66,7 +66,7 @@ end
 Json = dict[str, object]
 
 
-class Poll(NamedTuple):
+class LogLevelPoll(NamedTuple):
     """An Envoy's poll. If `request_id` is not 0, `levels_by_logger` are the response to that request."""
 
     node_id: str
@@ -74,10 +74,12 @@ class Poll(NamedTuple):
     levels_by_logger: dict[str, str]
 
 
-def read_poll(message: bytes) -> Poll:
+def read_poll(message: bytes) -> LogLevelPoll:
     """Parse a poll. Raises ValueError if it is malformed."""
     node_id, request, levels = message.decode().split("\n")
-    return Poll(node_id, int(request or 0), dict(pair.split(":") for pair in levels.split(",") if pair))
+    return LogLevelPoll(
+        node_id, int(request or 0), dict(pair.split(":") for pair in levels.split(",") if pair)
+    )
 
 
 def poll_reply(request_id: int, levels_by_logger: Mapping[str, str]) -> bytes:

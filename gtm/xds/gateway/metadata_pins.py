@@ -52,10 +52,10 @@ class MetadataPins:
         resources = {**snapshot.resources, CLUSTER: self._clusters, ENDPOINT: self._assignments}
         return XdsSnapshot(position=snapshot.position, resources=resources)
 
-    def _update_assignments(self, assignments: Mapping[str, Resource]) -> None:
-        changed = changed_resources(self._source_assignments, assignments)
-        removed = removed_names(self._source_assignments, assignments)
-        self._source_assignments = assignments
+    def _update_assignments(self, load_assignments: Mapping[str, Resource]) -> None:
+        changed = changed_resources(self._source_assignments, load_assignments)
+        removed = removed_names(self._source_assignments, load_assignments)
+        self._source_assignments = load_assignments
         values = {name: _metadata_values(resource) for name, resource in changed.items()}
         pins = self._assignments[CLUSTER_NAME]
         if new_values := frozenset[bytes]().union(*values.values()).difference(self._pinned):
@@ -66,7 +66,7 @@ class MetadataPins:
         for name in removed:
             del self._values[name]
         if removed:
-            self._assignments = {**assignments, CLUSTER_NAME: pins}
+            self._assignments = {**load_assignments, CLUSTER_NAME: pins}
         elif changed:
             self._assignments = UpdatedResources(self._assignments, {**changed, CLUSTER_NAME: pins})
 
@@ -88,11 +88,11 @@ def _metadata_values(resource: Resource) -> frozenset[bytes]:
     )
 
 
-def _pin_assignment(values: Iterable[bytes]) -> Resource:
+def _pin_assignment(serialised_metadata: Iterable[bytes]) -> Resource:
     """Build the pinning endpoints. Each has a socket path that stands for its value, and is never used."""
     assignment = endpoint_pb2.ClusterLoadAssignment(cluster_name=CLUSTER_NAME)
     locality = assignment.endpoints.add()
-    for value in values:
+    for value in serialised_metadata:
         endpoint = locality.lb_endpoints.add()
         endpoint.endpoint.address.pipe.path = f"/dev/null/{hashlib.blake2b(value, digest_size=8).hexdigest()}"
         endpoint.metadata.ParseFromString(value)

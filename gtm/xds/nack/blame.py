@@ -19,7 +19,7 @@ from envoy.config.route.v3 import route_components_pb2, route_pb2
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
 from gtm.xds.nack import revert_access_logs, revert_jwt
 from gtm.xds.patches import footprints, scoped_filters
-from gtm.xds.phased_updates.route_tables import ParsedVirtualHost, read_table
+from gtm.xds.phased_updates.route_tables import ParsedVirtualHost, parse_route_config
 from gtm.xds.resource import CLUSTER, EXTENSION_CONFIG, LISTENER, ROUTE, Resource, XdsSnapshot
 from gtm.xds.resources.http_filters.jwt_discovery import is_jwt_config
 from gtm.xds.resources.names import PATCHES_METADATA, is_service_virtual_host
@@ -57,18 +57,18 @@ def error_for_resource(resource: Resource, nack_message: str) -> str:
     return match[1] if match and resource.type_url == LISTENER else nack_message
 
 
-def bisect_suspects(suspects: Blames) -> dict[Unit, Blame]:
+def bisect_suspects(suspect_parts: Blames) -> dict[Unit, Blame]:
     """Confirm a single suspect, or split several suspects into two halves for bisection."""
-    units = sorted(suspects)
+    units = sorted(suspect_parts)
     halves = map(frozenset, (units[: len(units) // 2], units[len(units) // 2 :]))
     return {
-        unit: replace(suspects[unit], is_confirmed=len(units) == 1, bisection_group=half)
+        unit: replace(suspect_parts[unit], is_confirmed=len(units) == 1, bisection_group=half)
         for half in halves
         for unit in sorted(half)
     }
 
 
-def blame_named(
+def blame_parts_named_in_nack(
     listener: Resource, last_acked: Resource | None, nack_message: str
 ) -> Iterator[tuple[Unit, Blame]]:
     """Blame the log files and JWT issuers that the NACK names, except issuers ACKed in the same form."""
@@ -125,8 +125,8 @@ def _blame_patches(
 def _blame_hosts(
     resource: Resource, last_acked: Resource | None, nack_message: str
 ) -> Iterator[tuple[Unit, Blame]]:
-    acked_hosts = read_table(last_acked).hosts if last_acked is not None else {}
-    for name, host in read_table(resource).hosts.items():
+    acked_hosts = parse_route_config(last_acked).hosts if last_acked is not None else {}
+    for name, host in parse_route_config(resource).hosts.items():
         acked_host = acked_hosts.get(name)
         if host == acked_host:
             continue
@@ -147,8 +147,10 @@ def blame_services(resource: Resource, last_acked: Resource | None, nack_message
         or _without_virtual_hosts(resource) != _without_virtual_hosts(last_acked)
     ):
         return {}
-    acked_hosts = read_table(last_acked).hosts
-    changed = [host for name, host in read_table(resource).hosts.items() if host != acked_hosts.get(name)]
+    acked_hosts = parse_route_config(last_acked).hosts
+    changed = [
+        host for name, host in parse_route_config(resource).hosts.items() if host != acked_hosts.get(name)
+    ]
     return {
         (ROUTE, resource.name, host.name): Blame(
             rejected_content=host.body,
@@ -161,7 +163,7 @@ def blame_services(resource: Resource, last_acked: Resource | None, nack_message
     }
 
 
-def blame_whole(
+def blame_whole_resource(
     resource: Resource, last_acked: Resource | None, nack_message: str, reverted_parts: Blames
 ) -> Blames:
     """Blame the whole resource because reverting parts did not help. Empty if no document is involved."""
@@ -185,10 +187,10 @@ def blame_whole(
     return {unit: blame} if documents else {}
 
 
-def revert_trials(suspects: Blames, spared_documents: set[str]) -> list[Blames]:
+def revert_trials(suspect_parts: Blames, spared_documents: set[str]) -> list[Blames]:
     """Return the sets of parts to try reverting: those of one document, then of two, and finally of all."""
     units_by_document: dict[str, set[Unit]] = {}
-    for unit, blame in suspects.items():
+    for unit, blame in suspect_parts.items():
         for document in sorted(set(blame.changed_documents) - spared_documents):
             units_by_document.setdefault(document, set()).add(unit)
     groups = sorted(units_by_document.values(), key=len)
@@ -196,7 +198,7 @@ def revert_trials(suspects: Blames, spared_documents: set[str]) -> list[Blames]:
     choices = (*islice(partial_choices, len(groups) + _MAX_COMBINED_TRIALS), groups)
     trials = dict.fromkeys(frozenset().union(*choice) for choice in choices)
     return [
-        {unit: replace(suspects[unit], is_confirmed=False) for unit in sorted(trial)}
+        {unit: replace(suspect_parts[unit], is_confirmed=False) for unit in sorted(trial)}
         for trial in trials
         if trial
     ]
@@ -208,7 +210,7 @@ def widely_applied_filters(published: XdsSnapshot) -> set[str]:
     Failing closed for one of these would cause an outage.
     """
     documents = set[str]()
-    for table in map(read_table, published.of(ROUTE).values()):
+    for table in map(parse_route_config, published.of(ROUTE).values()):
         counts = Counter[str]()
         for host in table.hosts.values():
             counts.update(scoped_filters.envoy_filters_in_host(host.body).union(_host_patch_hashes(host)))
@@ -227,27 +229,33 @@ def content_of(resource: Resource, unit: Unit) -> bytes | None:
         return _patch_hashes(type_url, resource.body).get(part, "").encode() if part else resource.body
     if not part:
         return _without_virtual_hosts(resource)
-    host = read_table(resource).hosts.get(part)
+    host = parse_route_config(resource).hosts.get(part)
     return host.body if host is not None else None
 
 
 def all_patch_hashes(resource: Resource) -> frozenset[tuple[str, str]]:
     """Return (document, patch hash) for every document that patched any part of the resource."""
-    hosts = read_table(resource).hosts.values() if resource.type_url == ROUTE else ()
+    hosts = parse_route_config(resource).hosts.values() if resource.type_url == ROUTE else ()
     hash_maps = (_patch_hashes(resource.type_url, resource.body), *map(_host_patch_hashes, hosts))
     return frozenset(entry for hashes in hash_maps for entry in hashes.items())
 
 
-def _changed_documents(hashes: Mapping[str, str], acked_hashes: Mapping[str, str]) -> tuple[str, ...]:
+def _changed_documents(
+    patch_hash_by_document: Mapping[str, str], acked_hash_by_document: Mapping[str, str]
+) -> tuple[str, ...]:
     """Return the new or changed documents, or all documents if none changed."""
     return tuple(
-        sorted(name for name, patch_hash in hashes.items() if acked_hashes.get(name) != patch_hash)
-        or sorted(hashes)
+        sorted(
+            name
+            for name, patch_hash in patch_hash_by_document.items()
+            if acked_hash_by_document.get(name) != patch_hash
+        )
+        or sorted(patch_hash_by_document)
     )
 
 
-def _patch_hashes(type_url: str, body: bytes) -> Mapping[str, str]:
-    return read_patch_hashes(MESSAGE_TYPES[type_url].FromString(body).metadata)
+def _patch_hashes(type_url: str, serialised_resource: bytes) -> Mapping[str, str]:
+    return read_patch_hashes(MESSAGE_TYPES[type_url].FromString(serialised_resource).metadata)
 
 
 def _host_patch_hashes(host: ParsedVirtualHost) -> Mapping[str, str]:

@@ -25,10 +25,10 @@ from gtm.xds.nack.blame import (
     Unit,
     all_patch_hashes,
     bisect_suspects,
-    blame_named,
     blame_parts,
+    blame_parts_named_in_nack,
     blame_services,
-    blame_whole,
+    blame_whole_resource,
     content_of,
     error_for_resource,
     read_patch_hashes,
@@ -36,7 +36,7 @@ from gtm.xds.nack.blame import (
     widely_applied_filters,
 )
 from gtm.xds.patches import footprints, scoped_filters
-from gtm.xds.phased_updates.route_tables import read_table, with_current_policies, write_table
+from gtm.xds.phased_updates.route_tables import parse_route_config, with_current_policies, with_virtual_hosts
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import EXTENSION_CONFIG, LISTENER, ROUTE, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.http_filters.jwt_discovery import is_jwt_config
@@ -63,7 +63,7 @@ class NackRecoveryState:
 
     acked_resources: Mapping[str, Mapping[str, Resource]] = field(default_factory=dict)
     blamed_parts: Blames = field(default_factory=dict)
-    searches: Mapping[tuple[str, str], RevertSearch] = field(default_factory=dict)
+    searches_by_resource: Mapping[tuple[str, str], RevertSearch] = field(default_factory=dict)
 
 
 def record_acks_and_nacks(
@@ -72,8 +72,8 @@ def record_acks_and_nacks(
     for type_url in MESSAGE_TYPES:
         sent = published.of(type_url)
         acked_versions = client.acked_versions_by_type.get(type_url, {})
-        nack = client.nacks.get(type_url)
-        if type_url in client.synced_versions and (sent or type_url == EXTENSION_CONFIG):
+        nack = client.nacks_by_type.get(type_url)
+        if type_url in client.synced_version_by_type and (sent or type_url == EXTENSION_CONFIG):
             state = _record_ack(state, type_url, sent, {})
         if nack is None:
             continue
@@ -86,9 +86,9 @@ def record_acks_and_nacks(
             if name in sent
         }
         state = _record_ack(state, type_url, acked, acked_earlier)
-        if type_url == ROUTE and len(nack.resources) > 1:
+        if type_url == ROUTE and len(nack.rejected_version_by_name) > 1:
             continue  # the NACK does not say which one, so the server resends them separately
-        for name, version in nack.resources.items():
+        for name, version in nack.rejected_version_by_name.items():
             # Ignore a NACK of an older version, because the version in flight may be valid.
             if name in sent and name not in acked and sent[name].version == version:
                 state = _record_nack(
@@ -100,7 +100,7 @@ def record_acks_and_nacks(
 def _record_ack(
     state: NackRecoveryState,
     type_url: str,
-    acked: Mapping[str, Resource],
+    acked_resources: Mapping[str, Resource],
     acked_earlier: Mapping[str, Resource],
 ) -> NackRecoveryState:
     """Clear the blame on ACKed content, and release each resource's next suspects for a retry."""
@@ -108,10 +108,10 @@ def _record_ack(
         unit: blame
         for unit, blame in state.blamed_parts.items()
         if unit[0] != type_url
-        or unit[1] not in acked
-        or content_of(acked[unit[1]], unit) != blame.rejected_content
+        or unit[1] not in acked_resources
+        or content_of(acked_resources[unit[1]], unit) != blame.rejected_content
     }
-    for name in {unit[1] for unit in blamed if unit[0] == type_url and unit[1] in acked}:
+    for name in {unit[1] for unit in blamed if unit[0] == type_url and unit[1] in acked_resources}:
         for unit in _next_suspects(
             {unit: blame for unit, blame in blamed.items() if unit[:2] == (type_url, name)}
         ):
@@ -119,21 +119,27 @@ def _record_ack(
     return NackRecoveryState(
         acked_resources={
             **state.acked_resources,
-            type_url: {**acked_earlier, **acked} if acked_earlier else acked,
+            type_url: {**acked_earlier, **acked_resources} if acked_earlier else acked_resources,
         },
         blamed_parts=blamed,
-        searches={
-            key: search for key, search in state.searches.items() if key[0] != type_url or key[1] not in acked
+        searches_by_resource={
+            key: search
+            for key, search in state.searches_by_resource.items()
+            if key[0] != type_url or key[1] not in acked_resources
         },
     )
 
 
-def _next_suspects(blamed: Blames) -> list[Unit]:
+def _next_suspects(blamed_parts: Blames) -> list[Unit]:
     """Return the smallest half of a resource's suspects. If a whole listener is reverted, it goes first."""
-    whole_listeners = {unit: blame for unit, blame in blamed.items() if unit[0] == LISTENER and not unit[2]}
-    confirmed_counts = Counter(blame.changed_documents for blame in blamed.values() if blame.is_confirmed)
+    whole_listeners = {
+        unit: blame for unit, blame in blamed_parts.items() if unit[0] == LISTENER and not unit[2]
+    }
+    confirmed_counts = Counter(
+        blame.changed_documents for blame in blamed_parts.values() if blame.is_confirmed
+    )
     halves: dict[frozenset[Unit], list[Unit]] = {}
-    for unit, blame in (whole_listeners or blamed).items():
+    for unit, blame in (whole_listeners or blamed_parts).items():
         if not blame.is_confirmed and confirmed_counts[blame.changed_documents] < _MAX_CONFIRMED_HOSTS:
             halves.setdefault(blame.bisection_group, []).append(unit)
     return min(halves.values(), key=len, default=[])
@@ -157,11 +163,11 @@ def _record_nack(
 ) -> NackRecoveryState:
     """Blame the suspects for one NACKed resource. The gateway may have any version of it, or none."""
 
-    def unblamed(suspects: Blames) -> dict[Unit, Blame]:
-        return {unit: blame for unit, blame in suspects.items() if unit not in state.blamed_parts}
+    def unblamed(suspect_parts: Blames) -> dict[Unit, Blame]:
+        return {unit: blame for unit, blame in suspect_parts.items() if unit not in state.blamed_parts}
 
     last_acked = state.acked_resources.get(resource.type_url, {}).get(resource.name)
-    new_blames = unblamed(dict(blame_named(resource, last_acked, nack_message)))
+    new_blames = unblamed(dict(blame_parts_named_in_nack(resource, last_acked, nack_message)))
     if resource.type_url == EXTENSION_CONFIG and not new_blames:
         is_shared = is_jwt_config(resource) or is_peer_config(resource)
         documents = () if is_shared else (plugin_document(resource.name),)
@@ -181,7 +187,7 @@ def _record_nack(
             if unit[2]
         }
         services = bisect_suspects(unblamed(blame_services(resource, last_acked, nack_message)))
-        new_blames |= services or blame_whole(resource, last_acked, nack_message, new_blames)
+        new_blames |= services or blame_whole_resource(resource, last_acked, nack_message, new_blames)
     return replace(state, blamed_parts={**state.blamed_parts, **new_blames})
 
 
@@ -191,21 +197,24 @@ def _next_trial(
     """Replace the last trial's suspects with the next. If none works, the gateway keeps its configuration."""
     key = (resource.type_url, resource.name)
     last_trial = _blamed_in(state, resource)
-    search = state.searches.get(key)
+    search = state.searches_by_resource.get(key)
     if search is None or not any(part for _, _, part in last_trial):
         # No part is reverted, so the resource contains all suspects.
         suspects = blame_parts(resource, None, nack_message)
         if search is None or search.remaining_trials or search.patch_hashes != all_patch_hashes(resource):
             trials = revert_trials(suspects, widely_applied_filters(published))
             search = RevertSearch(patch_hashes=all_patch_hashes(resource), remaining_trials=tuple(trials))
-        final_blames = blame_whole(resource, None, nack_message, suspects)
+        final_blames = blame_whole_resource(resource, None, nack_message, suspects)
     else:
         final_blames = {}
     other_blames = {unit: blame for unit, blame in state.blamed_parts.items() if unit not in last_trial}
     return replace(
         state,
         blamed_parts={**other_blames, **next(iter(search.remaining_trials), final_blames)},
-        searches={**state.searches, key: replace(search, remaining_trials=search.remaining_trials[1:])},
+        searches_by_resource={
+            **state.searches_by_resource,
+            key: replace(search, remaining_trials=search.remaining_trials[1:]),
+        },
     )
 
 
@@ -259,18 +268,18 @@ def revert_rejected(target: XdsSnapshot, state: NackRecoveryState) -> tuple[XdsS
     return (reverted if still_blamed else target), replace(state, blamed_parts=still_blamed)
 
 
-def _revert_part(resource: Resource, part: str, last_acked: Resource | None) -> Resource:
+def _revert_part(resource: Resource, part_name: str, last_acked: Resource | None) -> Resource:
     if is_peer_config(resource):
         return (last_acked or resource).with_version(f"{resource.version}.reverted")
-    if resource.type_url == EXTENSION_CONFIG and not part:
+    if resource.type_url == EXTENSION_CONFIG and not part_name:
         revert = revert_jwt.revert_config if is_jwt_config(resource) else revert_module_config
         return revert(resource, last_acked)
-    if part.startswith(revert_access_logs.PART_PREFIX):
-        return revert_access_logs.remove_log_file(resource, part)
-    if part.startswith(revert_jwt.PART_PREFIX):
-        return revert_jwt.revert_issuer_keys(resource, part, last_acked)
-    if part:
-        return _revert_patches(resource, part, last_acked)
+    if part_name.startswith(revert_access_logs.PART_PREFIX):
+        return revert_access_logs.remove_log_file(resource, part_name)
+    if part_name.startswith(revert_jwt.PART_PREFIX):
+        return revert_jwt.revert_issuer_keys(resource, part_name, last_acked)
+    if part_name:
+        return _revert_patches(resource, part_name, last_acked)
     return last_acked or resource
 
 
@@ -295,30 +304,30 @@ def _revert_patches(listener: Resource, envoy_filter_key: str, last_acked: Resou
 
 @lru_cache(maxsize=8)
 def _revert_virtual_hosts(
-    routes: Resource, last_acked: Resource | None, rejected_names: frozenset[str]
+    route_config: Resource, last_acked: Resource | None, rejected_names: frozenset[str]
 ) -> Resource:
     """Revert the rejected virtual hosts but keep their current access policies. Omit them if that fails."""
-    table = read_table(routes)
-    acked_hosts = read_table(last_acked).hosts if last_acked else {}
+    table = parse_route_config(route_config)
+    acked_hosts = parse_route_config(last_acked).hosts if last_acked else {}
     hosts = {name: host for name, host in table.hosts.items() if name not in rejected_names}
     used_domains = {domain for host in hosts.values() for domain in host.domains}
     for name in rejected_names.intersection(acked_hosts):
         reverted_host = with_current_policies(acked_hosts[name], table.hosts[name])
         if reverted_host is not None and not reverted_host.domains & used_domains:
             hosts[name] = reverted_host
-    return write_table(
-        read_table(last_acked) if last_acked and "" in rejected_names else table, hosts
+    return with_virtual_hosts(
+        parse_route_config(last_acked) if last_acked and "" in rejected_names else table, hosts
     ).resource
 
 
 @lru_cache(maxsize=8)
 def _revert_filter_scopes(
-    routes: Resource, last_acked: Resource, envoy_filter_keys: frozenset[str]
+    route_config: Resource, last_acked: Resource, envoy_filter_keys: frozenset[str]
 ) -> Resource:
     """Keep reverted filters enabled for the same services as before."""
-    table = read_table(routes)
+    table = parse_route_config(route_config)
     hosts = dict(table.hosts)
-    for name, acked_host in read_table(last_acked).hosts.items():
+    for name, acked_host in parse_route_config(last_acked).hosts.items():
         if hosts.get(name, acked_host) != acked_host:
             hosts[name] = replace(
                 hosts[name],
@@ -326,7 +335,7 @@ def _revert_filter_scopes(
                     hosts[name].body, acked_host.body, envoy_filter_keys
                 ),
             )
-    return write_table(table, hosts).resource
+    return with_virtual_hosts(table, hosts).resource
 
 
 def rejected_virtual_hosts(state: NackRecoveryState) -> set[bytes]:

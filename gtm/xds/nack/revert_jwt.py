@@ -52,14 +52,16 @@ def revert_issuer_keys(listener: Resource, issuer: str, last_acked: Resource | N
     return make_resource(LISTENER, listener.name, message)
 
 
-def revert_config(rejected: Resource, last_acked: Resource | None) -> Resource:
+def revert_config(rejected_config: Resource, last_acked: Resource | None) -> Resource:
     """Return the last ACKed extension config. Without one, every route that needs a token is rejected."""
-    return _with_new_version(last_acked or write_config(rejected.name, JwtAuthentication()), rejected)
+    return _with_new_version(
+        last_acked or write_config(rejected_config.name, JwtAuthentication()), rejected_config
+    )
 
 
-def _with_new_version(config: Resource, rejected: Resource) -> Resource:
+def _with_new_version(config: Resource, rejected_config: Resource) -> Resource:
     """Give a config a new version. Envoy remembers a rejected one, and would reject later listeners."""
-    return config.with_version(f"{rejected.version}.reverted")
+    return config.with_version(f"{rejected_config.version}.reverted")
 
 
 def _parse(resource: Resource) -> JwtAuthentication | listener_pb2.Listener:

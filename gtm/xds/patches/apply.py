@@ -23,7 +23,7 @@ PatchedMessage = TypeVar("PatchedMessage", bound=Message)
 def try_patch(
     message: PatchedMessage,
     patch: Patch,
-    location: str,
+    resource_description: str,
     results: PatchResults,
     *,
     apply_change: Callable[[PatchedMessage], str | None],
@@ -41,7 +41,7 @@ def try_patch(
         return message
     reason = outcome or check_change(patched)
     if reason:
-        results.record_rejected(patch, location, reason)
+        results.record_rejected(patch, resource_description, reason)
         return message
     results.record_applied(patch)
     return patched

@@ -58,11 +58,11 @@ def _merge(cluster: cluster_pb2.Cluster, patch: Patch) -> str:
     return merge_patch_value(cluster, patch)
 
 
-def _matches_cluster(patch: Patch, name: str, target: PatchTarget) -> bool:
+def _matches_cluster(patch: Patch, envoy_cluster_name: str, target: PatchTarget) -> bool:
     """Return whether a patch matches an Envoy cluster. Local clusters correspond to Istio's inbound ones."""
     if patch.apply_to != "CLUSTER" or patch.is_addition:
         return False
-    is_inbound = names.is_local_cluster(name)
+    is_inbound = names.is_local_cluster(envoy_cluster_name)
     listener_names = {ListenerName.INGRESS} if is_inbound else {ListenerName.EGRESS, ListenerName.PUBLIC}
     if not listener_names & patch.listeners or not patch.covers(target):
         return False
@@ -72,15 +72,18 @@ def _matches_cluster(patch: Patch, name: str, target: PatchTarget) -> bool:
     if match.name:
         istio_name = ISTIO_NAME.fullmatch(match.name)
         if istio_name is None:
-            return match.name == name
+            return match.name == envoy_cluster_name
         direction, port, subset, host = istio_name.groups()
         return (
             (direction == "inbound") == is_inbound
-            and port in {"", str(target.port)}
-            and subset == names.subset_of(name)
+            and port in {"", str(target.first_port)}
+            and subset == names.subset_of(envoy_cluster_name)
             and (host in target.hosts or (is_inbound and not host))
         )
-    return match.subset in {"", names.subset_of(name)} and match.port_number in {0, target.port}
+    return match.subset in {"", names.subset_of(envoy_cluster_name)} and match.port_number in {
+        0,
+        target.first_port,
+    }
 
 
 def added_clusters(

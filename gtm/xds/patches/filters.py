@@ -83,7 +83,7 @@ def matched_network_filter(patch: Patch) -> str:
 
 
 def patch_http_filters(
-    manager: hcm_pb2.HttpConnectionManager, patch: Patch, listener_name: ListenerName
+    connection_manager: hcm_pb2.HttpConnectionManager, patch: Patch, listener_name: ListenerName
 ) -> str | None:
     """Patch the HTTP filters. Return '' on success, None if nothing matches, or an error."""
     filter_match = patch.chain_match.filter if patch.chain_match is not None else None
@@ -92,10 +92,10 @@ def patch_http_filters(
         if filter_match is not None and filter_match.sub_filter is not None
         else ""
     )
-    filters = list(manager.http_filters)
+    filters = list(connection_manager.http_filters)
     if patch.is_merge:
         matches = _find_filter_indexes(filters, patch, matched_name or getattr(patch.value, "name", ""))
-        reasons = (merge_filter(manager.http_filters[index], patch) for index in matches)
+        reasons = (merge_filter(connection_manager.http_filters[index], patch) for index in matches)
         return next((reason for reason in reasons if reason), "") if matches else None
     matches = _find_filter_indexes(filters, patch, matched_name)
     if patch.operation in {"REMOVE", "REPLACE"}:
@@ -104,14 +104,18 @@ def patch_http_filters(
         assert isinstance(patch.value, hcm_pb2.HttpFilter | None)
         replacement = [patch.value] if patch.operation == "REPLACE" and patch.value is not None else []
         return write_filters(
-            manager, "http_filters", [*filters[: matches[0]], *replacement, *filters[matches[0] + 1 :]]
+            connection_manager,
+            "http_filters",
+            [*filters[: matches[0]], *replacement, *filters[matches[0] + 1 :]],
         )
     if not matches and canonical_filter_name(matched_name) in _ISTIO_DEFAULT_FILTERS:
         matches = _find_filter_indexes(filters, patch, ROUTER)
     if matched_name and not matches and patch.operation not in {"ADD", "INSERT_FIRST"}:
         return None
-    index = _insertion_index(filters, patch, matches, first_insertion_index(manager, listener_name))
-    manager.http_filters.insert(index, _filter_to_insert(patch))
+    index = _insertion_index(
+        filters, patch, matches, first_insertion_index(connection_manager, listener_name)
+    )
+    connection_manager.http_filters.insert(index, _filter_to_insert(patch))
     return ""
 
 
@@ -146,7 +150,7 @@ def _find_filter_indexes(filters: list[hcm_pb2.HttpFilter], patch: Patch, matche
 
 
 def _insertion_index(
-    filters: list[hcm_pb2.HttpFilter], patch: Patch, matches: list[int], min_index: int
+    filters: list[hcm_pb2.HttpFilter], patch: Patch, matching_indexes: list[int], min_index: int
 ) -> int:
     """Return the insertion index, which is never below `min_index` or after the router."""
     router_index = next(
@@ -157,9 +161,9 @@ def _insertion_index(
         case "INSERT_FIRST":
             index = min_index
         case "INSERT_BEFORE":
-            index = matches[0] if matches else min_index
+            index = matching_indexes[0] if matching_indexes else min_index
         case "INSERT_AFTER":
-            index = matches[-1] + 1 if matches else router_index
+            index = matching_indexes[-1] + 1 if matching_indexes else router_index
         case _ if preceding_filter is not None:
             index = max(
                 [

@@ -35,18 +35,18 @@ def diff_footprint(before: Listener, after: Listener) -> set[str]:
         old = old_holders.get(holder_key, new)
         for field, is_list in _fields(old, new).items():
             if is_list:
-                old_keys = {_key(old, field, item) for item in getattr(old, field)}
-                new_keys = {_key(new, field, item) for item in getattr(new, field)}
+                old_keys = {_footprint_key(old, field, item) for item in getattr(old, field)}
+                new_keys = {_footprint_key(new, field, item) for item in getattr(new, field)}
                 footprint |= (new_keys - old_keys) | set(map(_without_hash, old_keys - new_keys))
             elif _value_if_set(old, field) != _value_if_set(new, field):
-                footprint.add(_key(new, field))
+                footprint.add(_footprint_key(new, field))
     return footprint
 
 
-def write_footprint(listener: Listener, envoy_filter_key: str, footprint: Iterable[str]) -> None:
+def write_footprint(listener: Listener, envoy_filter_key: str, footprint_keys: Iterable[str]) -> None:
     """Store an EnvoyFilter's footprint in the listener, replacing any previous one."""
     metadata = listener.metadata.filter_metadata
-    if text := "\n".join(sorted(footprint)):
+    if text := "\n".join(sorted(footprint_keys)):
         metadata[_METADATA_KEY].fields[envoy_filter_key].string_value = text
     elif _read_footprint(listener, envoy_filter_key):
         del metadata[_METADATA_KEY].fields[envoy_filter_key]
@@ -54,10 +54,10 @@ def write_footprint(listener: Listener, envoy_filter_key: str, footprint: Iterab
             del metadata[_METADATA_KEY]
 
 
-def envoy_filters_with_footprint(listener: Resource, field: str = "") -> set[str]:
-    """Return the EnvoyFilters that have a footprint in the listener, or only those that changed `field`."""
+def envoy_filters_with_footprint(listener: Resource, field_name: str = "") -> set[str]:
+    """Return the EnvoyFilters that have a footprint in the listener, or only those that changed one field."""
     footprints = Listener.FromString(listener.body).metadata.filter_metadata[_METADATA_KEY].fields
-    return {document for document, text in footprints.items() if f".{field}" in text.string_value}
+    return {document for document, text in footprints.items() if f".{field_name}" in text.string_value}
 
 
 def revert_footprint(listener: Listener, envoy_filter_key: str, last_acked: Listener) -> None:
@@ -76,21 +76,25 @@ def revert_footprint(listener: Listener, envoy_filter_key: str, last_acked: List
             is_new_chain = holder_key not in old_holders and isinstance(new, FilterChain)
             for field, is_list in _fields(old, new).items():
                 if is_list:
-                    _undo_items(new, old, field, footprint)
-                elif _key(new, field) in footprint and not is_new_chain:
+                    _revert_list_items(new, old, field, footprint)
+                elif _footprint_key(new, field) in footprint and not is_new_chain:
                     _copy_field(old, new, field)
     write_footprint(listener, envoy_filter_key, _read_footprint(last_acked, envoy_filter_key))
 
 
-def _undo_items(new: Message, old: Message, field: str, footprint: AbstractSet[str]) -> None:
-    items: MutableSequence[Message] = getattr(new, field)
-    old_items = [(_key(old, field, item), item) for item in getattr(old, field)]
+def _revert_list_items(
+    current_message: Message, acked_message: Message, field_name: str, footprint_keys: AbstractSet[str]
+) -> None:
+    items: MutableSequence[Message] = getattr(current_message, field_name)
+    old_items = [
+        (_footprint_key(acked_message, field_name, item), item) for item in getattr(acked_message, field_name)
+    ]
     for index in reversed(range(len(items))):
-        if _is_within(_key(new, field, items[index]), footprint):
+        if _is_within(_footprint_key(current_message, field_name, items[index]), footprint_keys):
             del items[index]
     for index, (key, item) in reversed(list(enumerate(old_items))):
-        if _is_within(key, footprint):
-            current_keys = [_key(new, field, current) for current in items]
+        if _is_within(key, footprint_keys):
+            current_keys = [_footprint_key(current_message, field_name, current) for current in items]
             items.insert(
                 _index_before([follower for follower, _ in old_items[index + 1 :]], current_keys), item
             )
@@ -118,7 +122,7 @@ def _resolved_footprint(listener: Listener, envoy_filter_key: str) -> set[str]:
     for _, holder in _walk_listener(listener):
         for field, is_list in _fields(holder).items():
             if is_list:
-                current_keys.update(_key(holder, field, item) for item in getattr(holder, field))
+                current_keys.update(_footprint_key(holder, field, item) for item in getattr(holder, field))
     return {
         key if key in current_keys else _without_hash(key)
         for key in _read_footprint(listener, envoy_filter_key)
@@ -151,19 +155,19 @@ def _fields(*holders: Message) -> dict[str, bool]:
     }
 
 
-def _value_if_set(holder: Message, field_name: str) -> list[object]:
+def _value_if_set(parent_message: Message, field_name: str) -> list[object]:
     """Return the field's value in a list, or [] if unset. An empty message differs from an absent one."""
-    return [value for field, value in holder.ListFields() if field.name == field_name]
+    return [value for field, value in parent_message.ListFields() if field.name == field_name]
 
 
-def _copy_field(old: Message, new: Message, field: str) -> None:
-    new.ClearField(field)
-    if _value_if_set(old, field):
-        FieldMask(paths=[field]).MergeMessage(old, new)
+def _copy_field(source: Message, destination: Message, field_name: str) -> None:
+    destination.ClearField(field_name)
+    if _value_if_set(source, field_name):
+        FieldMask(paths=[field_name]).MergeMessage(source, destination)
 
 
-def _key(holder: Message, field: str, item: Message | None = None) -> str:
-    path = f"{type(holder).__name__}.{field}"
+def _footprint_key(parent_message: Message, field_name: str, item: Message | None = None) -> str:
+    path = f"{type(parent_message).__name__}.{field_name}"
     return path if item is None else f"{path}/{_item_key(item)}"
 
 
@@ -188,5 +192,5 @@ def _without_hash(footprint_key: str) -> str:
     return footprint_key.partition("#")[0]
 
 
-def _is_within(footprint_key: str, footprint: AbstractSet[str]) -> bool:
-    return footprint_key in footprint or _without_hash(footprint_key) in footprint
+def _is_within(footprint_key: str, footprint_keys: AbstractSet[str]) -> bool:
+    return footprint_key in footprint_keys or _without_hash(footprint_key) in footprint_keys

@@ -60,7 +60,7 @@ def patch_listener(
                 patch,
                 location,
                 results,
-                apply_change=partial(_apply, step=step, patch=patch),
+                apply_change=partial(_apply_patch, step=step, patch=patch),
                 check_change=partial(listener_change_error, before, listener_name=listener_name),
             )
             if changed is not message:
@@ -85,7 +85,7 @@ _SHARED_LISTENER_ERROR = (
 )
 
 
-def _apply(message: listener_pb2.Listener, step: _Step, patch: Patch) -> str | None:
+def _apply_patch(message: listener_pb2.Listener, step: _Step, patch: Patch) -> str | None:
     return step(message, patch)
 
 
@@ -130,21 +130,21 @@ def _matches_listener(patch: Patch, listener_name: ListenerName) -> bool:
 def _steps(listener_name: ListenerName) -> list[tuple[Callable[[Patch], bool], _Step]]:
     """Return the (selector, handler) pairs in the order in which patches are applied."""
 
-    def selector(apply_to: str, *, merging: bool) -> Callable[[Patch], bool]:
-        return lambda patch: patch.apply_to == apply_to and patch.is_merge is merging
+    def selector(apply_to: str, *, is_merge: bool) -> Callable[[Patch], bool]:
+        return lambda patch: patch.apply_to == apply_to and patch.is_merge is is_merge
 
     return [
         (lambda patch: patch.apply_to == "LISTENER" and not patch.is_addition, _patch_listener_fields),
-        (selector("LISTENER_FILTER", merging=False), _patch_listener_filters),
+        (selector("LISTENER_FILTER", is_merge=False), _patch_listener_filters),
         (lambda patch: patch.apply_to == "FILTER_CHAIN" and not patch.is_addition, _patch_filter_chains),
-        (selector("NETWORK_FILTER", merging=False), _patch_network_filters),
-        (selector("NETWORK_FILTER", merging=True), _patch_network_filters),
+        (selector("NETWORK_FILTER", is_merge=False), _patch_network_filters),
+        (selector("NETWORK_FILTER", is_merge=True), _patch_network_filters),
         (
-            selector("HTTP_FILTER", merging=False),
+            selector("HTTP_FILTER", is_merge=False),
             partial(_patch_connection_managers, listener_name=listener_name),
         ),
         (
-            selector("HTTP_FILTER", merging=True),
+            selector("HTTP_FILTER", is_merge=True),
             partial(_patch_connection_managers, listener_name=listener_name),
         ),
         (lambda patch: patch.apply_to == "FILTER_CHAIN" and patch.is_addition, _add_chain),

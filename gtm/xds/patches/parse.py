@@ -42,7 +42,7 @@ from gtm.xds.service_policies import services_of
 class Patches:
     """All parsed patches, in the order in which they are applied."""
 
-    ordered: tuple[Patch, ...] = ()
+    ordered_patches: tuple[Patch, ...] = ()
     targets: Mapping[ServiceKey, PatchTarget] = field(default_factory=dict)
     by_service: Mapping[ServiceKey, tuple[Patch, ...]] = field(default_factory=dict)
     """The patches that modify each service's own resources."""
@@ -75,13 +75,15 @@ def read_patches(world: World, memo: Memo) -> Patches:
     keys = reversed(list(services)) if named_hosts else ()
     hosts = {host: targets[key] for key in keys for host in targets[key].hosts & named_hosts}
     parsed = memo.call_nested(_read_all, documents.of(EnvoyFilter), hosts)
-    matching = memo.map_items(_matching_patches, targets, memo.call("", index_patches, parsed.ordered))
+    matching = memo.map_items(
+        _matching_patches, targets, memo.call("", index_patches, parsed.ordered_patches)
+    )
     matched_ids = frozenset().union(*memo.map_items(_scoped_patch_ids, matching).values())
     return replace(
         parsed,
         targets=targets,
         by_service=memo.map_items(_per_service_patches, matching),
-        listener_patches=memo.call("", _listener_patches, parsed.ordered, matched_ids),
+        listener_patches=memo.call("", _listener_patches, parsed.ordered_patches, matched_ids),
     )
 
 
@@ -93,23 +95,27 @@ def _matching_patches(target: PatchTarget, index: Index[PatchTarget, Patch]) -> 
     return index.of(target) or None
 
 
-def _per_service_patches(matching: tuple[Patch, ...]) -> tuple[Patch, ...] | None:
-    return tuple(patch for patch in matching if patch.is_per_service) or None
+def _per_service_patches(matching_patches: tuple[Patch, ...]) -> tuple[Patch, ...] | None:
+    return tuple(patch for patch in matching_patches if patch.is_per_service) or None
 
 
-def _scoped_patch_ids(matching: tuple[Patch, ...]) -> frozenset[PatchId] | None:
+def _scoped_patch_ids(matching_patches: tuple[Patch, ...]) -> frozenset[PatchId] | None:
     return (
-        frozenset((patch.document, patch.index) for patch in matching if not patch.selects_all_services)
+        frozenset(
+            (patch.document, patch.index_in_document)
+            for patch in matching_patches
+            if not patch.selects_all_services
+        )
         or None
     )
 
 
-def _listener_patches(ordered: Iterable[Patch], matched_ids: frozenset[PatchId]) -> tuple[Patch, ...]:
-    candidates = (patch for patch in ordered if patch.apply_to in _LISTENER_PATCH_TYPES)
+def _listener_patches(ordered_patches: Iterable[Patch], matched_ids: frozenset[PatchId]) -> tuple[Patch, ...]:
+    candidates = (patch for patch in ordered_patches if patch.apply_to in _LISTENER_PATCH_TYPES)
     return tuple(
         patch
         for patch in candidates
-        if patch.selects_all_services or (patch.document, patch.index) in matched_ids
+        if patch.selects_all_services or (patch.document, patch.index_in_document) in matched_ids
     )
 
 
@@ -129,7 +135,9 @@ def _read_all(
         for patch in _read_envoy_filter(document, targets_by_host, results, memo)
     ]
     return Patches(
-        ordered=tuple(_inline_extension_configs(patches, results)), name_precedence=ranks, results=results
+        ordered_patches=tuple(_inline_extension_configs(patches, results)),
+        name_precedence=ranks,
+        results=results,
     )
 
 
@@ -149,16 +157,21 @@ def _read_envoy_filter(
 
 
 def _parse_patch(
-    document: EnvoyFilter, index: int, config: ConfigPatchPart, missing_host_errors: Sequence[str]
+    document: EnvoyFilter, patch_index: int, config: ConfigPatchPart, missing_host_errors: Sequence[str]
 ) -> tuple[Patch, str]:
     """Return the parsed patch and the reason for rejecting it, or ''."""
     content_hash = blake2b(
-        document.spec.config_patches[index].model_dump_json().encode(), digest_size=8
+        document.spec.config_patches[patch_index].model_dump_json().encode(), digest_size=8
     ).hexdigest()
     scope = scope_of(document)
     value, errors = parse_patch_value(config)
     patch = Patch(
-        document=document.key, content_hash=content_hash, index=index, scope=scope, config=config, value=value
+        document=document.key,
+        content_hash=content_hash,
+        index_in_document=patch_index,
+        scope=scope,
+        config=config,
+        value=value,
     )
     reasons = [*map(str, errors), *missing_host_errors]
     if reasons:
@@ -224,7 +237,7 @@ def _inline_extension_configs(patches: Sequence[Patch], results: PatchResults) -
 class PatchProblem(NamedTuple):
     """A patch that was rejected somewhere or that matched nothing, with the reason."""
 
-    document: DocumentKey
+    envoy_filter_key: DocumentKey
     patch_index: int
     message: str
     is_rejected: bool
@@ -235,7 +248,7 @@ class PatchProblem(NamedTuple):
         return f"spec.configPatches[{self.patch_index}]"
 
     def __str__(self) -> str:
-        return f"{self.document}: {self.path}: {self.message}"
+        return f"{self.envoy_filter_key}: {self.path}: {self.message}"
 
 
 def patch_problems(patches: Patches, results: Iterable[PatchResults]) -> tuple[PatchProblem, ...]:
@@ -244,17 +257,18 @@ def patch_problems(patches: Patches, results: Iterable[PatchResults]) -> tuple[P
         return ()
     combined = PatchResults()
     for result in (patches.results, *results):
-        if result.applied or result.rejected:
+        if result.applied_patch_ids or result.rejection_reasons:
             combined.add(result)
     unmatched_message = "changes nothing: it matches no gateway configuration, or no service in its namespace"
-    patch_ids = [(patch.document, patch.index) for patch in patches.ordered]
+    patch_ids = [(patch.document, patch.index_in_document) for patch in patches.ordered_patches]
     unmatched = [
         patch_id
         for patch_id in patch_ids
-        if patch_id not in combined.applied and patch_id not in combined.rejected
+        if patch_id not in combined.applied_patch_ids and patch_id not in combined.rejection_reasons
     ]
     rejected = [
-        PatchProblem(*patch_id, reason, is_rejected=True) for patch_id, reason in combined.rejected.items()
+        PatchProblem(*patch_id, reason, is_rejected=True)
+        for patch_id, reason in combined.rejection_reasons.items()
     ]
     return tuple(
         sorted(

@@ -41,16 +41,16 @@ BUILT_IN_FILTERS = frozenset(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PatchTarget:
-    """The matchable attributes of a service. `port` is its first port."""
+    """The matchable attributes of a service. `first_port` is its first port."""
 
     key: ServiceKey
     hosts: frozenset[str]
-    port: int
+    first_port: int
     labels: Mapping[str, str] = field(default_factory=dict)
     extra_ports: frozenset[int] = frozenset()
 
     def for_port(self, port: int) -> "PatchTarget":
-        return replace(self, port=port, extra_ports=frozenset())
+        return replace(self, first_port=port, extra_ports=frozenset())
 
 
 def patch_target_of(document: GlobalService) -> PatchTarget:
@@ -59,7 +59,7 @@ def patch_target_of(document: GlobalService) -> PatchTarget:
     return PatchTarget(
         key=key,
         hosts=frozenset({*document.inner_hosts, *document.spec.hosts, *cluster_names}),
-        port=document.spec.ports[0].port,
+        first_port=document.spec.ports[0].port,
         labels=document.labels,
         extra_ports=frozenset(port.port for port in document.spec.ports[1:]),
     )
@@ -70,19 +70,19 @@ class PatchScope:
     """The targets of an EnvoyFilter. An empty namespace, or None for the service names, means all."""
 
     namespace: str = ""
-    labels: Mapping[str, str] = field(default_factory=dict)
+    selector_labels: Mapping[str, str] = field(default_factory=dict)
     service_names: frozenset[str] | None = None
     listeners: frozenset[ListenerName] = ALL_LISTENERS
 
     @property
     def selects_all_services(self) -> bool:
-        return not self.namespace and not self.labels and self.service_names is None
+        return not self.namespace and not self.selector_labels and self.service_names is None
 
     def covers(self, target: PatchTarget) -> bool:
         return (
             self.namespace in {"", target.key.namespace}
             and (self.service_names is None or target.key.name in self.service_names)
-            and all(target.labels.get(key) == value for key, value in self.labels.items())
+            and all(target.labels.get(key) == value for key, value in self.selector_labels.items())
         )
 
 
@@ -100,7 +100,7 @@ def scope_of(document: EnvoyFilter) -> PatchScope:
         return PatchScope(namespace=scope_namespace, listeners=CONTEXTS["GATEWAY"])
     if service_refs:
         return PatchScope(namespace=namespace, service_names=frozenset(ref.name for ref in service_refs))
-    return PatchScope(namespace=scope_namespace, labels=labels)
+    return PatchScope(namespace=scope_namespace, selector_labels=labels)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -109,7 +109,7 @@ class Patch:
 
     document: DocumentKey
     content_hash: str
-    index: int
+    index_in_document: int
     scope: PatchScope
     config: ConfigPatchPart
     value: Message | None
@@ -200,7 +200,7 @@ class Patch:
 
     def covers(self, target: PatchTarget) -> bool:
         target_names = {str(target.key), *target.hosts}
-        ports = {0, target.port, *target.extra_ports}
+        ports = {0, target.first_port, *target.extra_ports}
         return self.scope.covers(target) and self.port in ports and target_names.issuperset(self.hosts)
 
 
@@ -215,7 +215,7 @@ def index_patches(patches: Iterable[Patch]) -> Index[PatchTarget, Patch]:
 
 def _required_index_keys(patch: Patch) -> list[IndexKeys]:
     scope = patch.scope
-    common_keys = (*patch.hosts, *scope.labels.items(), patch.port, scope.namespace)
+    common_keys = (*patch.hosts, *scope.selector_labels.items(), patch.port, scope.namespace)
     return (
         [common_keys]
         if scope.service_names is None
@@ -225,7 +225,7 @@ def _required_index_keys(patch: Patch) -> list[IndexKeys]:
 
 def _target_index_keys(target: PatchTarget) -> IndexKeys:
     names = ("", *target.key, str(target.key), *target.hosts)
-    return *names, *target.labels.items(), 0, target.port, *target.extra_ports
+    return *names, *target.labels.items(), 0, target.first_port, *target.extra_ports
 
 
 PatchId = tuple[DocumentKey, int]
@@ -236,17 +236,19 @@ PatchId = tuple[DocumentKey, int]
 class PatchResults:
     """Records which patches were applied, and where and why others were rejected."""
 
-    applied: set[PatchId] = field(default_factory=set)
-    rejected: dict[PatchId, str] = field(default_factory=dict)
+    applied_patch_ids: set[PatchId] = field(default_factory=set)
+    rejection_reasons: dict[PatchId, str] = field(default_factory=dict)
 
     def record_applied(self, patch: Patch) -> None:
         """Record that a patch was applied."""
-        self.applied.add((patch.document, patch.index))
+        self.applied_patch_ids.add((patch.document, patch.index_in_document))
 
-    def record_rejected(self, patch: Patch, location: str, reason: str) -> None:
+    def record_rejected(self, patch: Patch, resource_description: str, reason: str) -> None:
         """Record that a patch was rejected. Only the first location and reason are kept."""
-        self.rejected.setdefault((patch.document, patch.index), f"not applied to {location}: {reason}")
+        self.rejection_reasons.setdefault(
+            (patch.document, patch.index_in_document), f"not applied to {resource_description}: {reason}"
+        )
 
     def add(self, other: "PatchResults") -> None:
-        self.applied |= other.applied
-        self.rejected = {**other.rejected, **self.rejected}
+        self.applied_patch_ids |= other.applied_patch_ids
+        self.rejection_reasons = {**other.rejection_reasons, **self.rejection_reasons}

@@ -264,13 +264,17 @@ def connection_manager_change_error(
     return ""
 
 
-def first_insertion_index(manager: hcm_pb2.HttpConnectionManager, listener_name: ListenerName) -> int:
+def first_insertion_index(
+    connection_manager: hcm_pb2.HttpConnectionManager, listener_name: ListenerName
+) -> int:
     """Return the first index for added HTTP filters: after the health check and the ingress peer RBAC."""
     leading_filters = (
         {HEALTH_FILTER, CALLERS_FILTER} if listener_name is ListenerName.INGRESS else {HEALTH_FILTER}
     )
     indexes = [
-        index for index, http_filter in enumerate(manager.http_filters) if http_filter.name in leading_filters
+        index
+        for index, http_filter in enumerate(connection_manager.http_filters)
+        if http_filter.name in leading_filters
     ]
     return max(indexes, default=-1) + 1
 
@@ -304,17 +308,22 @@ def _longest_wait(message: Message) -> tuple[float, str]:
     ):
         return _seconds(message.initial_fetch_timeout) or inf, "set a shorter initial_fetch_timeout, not 0s"
     if isinstance(message, RemoteDataSource):
-        return _fetch_s(message, retries=1), "shorten http_uri.timeout and retry_policy"
+        return _worst_case_fetch_s(
+            message, default_retry_count=1
+        ), "shorten http_uri.timeout and retry_policy"
     if isinstance(message, RemoteJwks) and message.HasField("async_fetch"):
-        wait_s = _fetch_s(message, retries=int(message.HasField("retry_policy")))
+        wait_s = _worst_case_fetch_s(message, default_retry_count=int(message.HasField("retry_policy")))
         return 0.0 if message.async_fetch.fast_listener else wait_s, "set async_fetch.fast_listener"
     return 0.0, ""
 
 
-def _fetch_s(source: RemoteDataSource | RemoteJwks, *, retries: int) -> float:
-    """Return the worst-case time of all attempts and backoffs. `retries` is Envoy's default count."""
+def _worst_case_fetch_s(source: RemoteDataSource | RemoteJwks, *, default_retry_count: int) -> float:
+    """Return the worst-case time of all attempts and backoffs.
+
+    `default_retry_count` is Envoy's default count.
+    """
     policy = source.retry_policy
-    count: int = policy.num_retries.value if policy.HasField("num_retries") else retries
+    count: int = policy.num_retries.value if policy.HasField("num_retries") else default_retry_count
     base_interval_s = _seconds(policy.retry_back_off.base_interval) or 1.0
     max_interval_s = _seconds(policy.retry_back_off.max_interval) or 10 * base_interval_s
     backoff_s = min(count * max_interval_s, base_interval_s * (2.0 ** min(count, 64) - 1))

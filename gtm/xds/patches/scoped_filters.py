@@ -51,25 +51,29 @@ def revert_scoped_filters(
         network_filter.typed_config.CopyFrom(pack(manager))
 
 
-def enable_scoped_filter(host: VirtualHost, name: str) -> None:
+def enable_scoped_filter(host: VirtualHost, filter_name: str) -> None:
     """Enable a scoped filter on a virtual host, unless the virtual host already configures it."""
-    if name not in host.typed_per_filter_config:
-        host.typed_per_filter_config[name].CopyFrom(pack(FilterConfig(config={})))
+    if filter_name not in host.typed_per_filter_config:
+        host.typed_per_filter_config[filter_name].CopyFrom(pack(FilterConfig(config={})))
 
 
-def envoy_filters_in_host(host: bytes) -> set[str]:
+def envoy_filters_in_host(serialised_host: bytes) -> set[str]:
     """Return the EnvoyFilters whose scoped filters a serialised virtual host configures."""
-    return set(map(_envoy_filter_in_name, VirtualHost.FromString(host).typed_per_filter_config)) - {""}
+    return set(
+        map(_envoy_filter_in_name, VirtualHost.FromString(serialised_host).typed_per_filter_config)
+    ) - {""}
 
 
-def copy_enabled_filters(host: bytes, source_host: bytes, envoy_filter_keys: Collection[str]) -> bytes:
-    """Return `host` with the scoped filters of `envoy_filter_keys` enabled where `source_host` enables them.
+def copy_enabled_filters(
+    serialised_host: bytes, serialised_source_host: bytes, envoy_filter_keys: Collection[str]
+) -> bytes:
+    """Return the host with these EnvoyFilters' scoped filters enabled where the source host enables them.
 
-    Their per-filter config is not copied from `source_host`, because it may have caused the NACK.
+    Their per-filter config is not copied from `serialised_source_host`, because it may have caused the NACK.
     """
-    message = VirtualHost.FromString(host)
+    message = VirtualHost.FromString(serialised_host)
     filter_config = FilterConfig()
-    for name, packed_config in VirtualHost.FromString(source_host).typed_per_filter_config.items():
+    for name, packed_config in VirtualHost.FromString(serialised_source_host).typed_per_filter_config.items():
         if _envoy_filter_in_name(name) in envoy_filter_keys and not (
             packed_config.Unpack(filter_config) and filter_config.disabled
         ):
@@ -98,36 +102,40 @@ def _envoy_filter_in_name(http_filter_name: str) -> str:
     return f"EnvoyFilter/{key}" if space and not http_filter_name.startswith(GTM_FILTER_PREFIX) else ""
 
 
-def _filters_added_by(manager: HttpConnectionManager, envoy_filter_key: str) -> list[HttpFilter]:
+def _filters_added_by(connection_manager: HttpConnectionManager, envoy_filter_key: str) -> list[HttpFilter]:
     return [
         http_filter
-        for http_filter in manager.http_filters
+        for http_filter in connection_manager.http_filters
         if _envoy_filter_of(http_filter) == envoy_filter_key
     ]
 
 
 def _replace_filters(
-    manager: HttpConnectionManager, envoy_filter_key: str, replacements: Sequence[HttpFilter]
+    connection_manager: HttpConnectionManager, envoy_filter_key: str, replacements: Sequence[HttpFilter]
 ) -> None:
     """Replace an EnvoyFilter's filters in place. Any extra replacements go in the last position."""
     indexes = [
         index
-        for index, http_filter in enumerate(manager.http_filters)
+        for index, http_filter in enumerate(connection_manager.http_filters)
         if _envoy_filter_of(http_filter) == envoy_filter_key
     ]
     if not indexes:
         for replacement in replacements:
-            manager.http_filters.insert(len(manager.http_filters) - 1, replacement)  # before the router
+            connection_manager.http_filters.insert(
+                len(connection_manager.http_filters) - 1, replacement
+            )  # before the router
     for number, index in reversed(list(enumerate(indexes))):
-        name = manager.http_filters.pop(index).name
+        name = connection_manager.http_filters.pop(index).name
         end = None if index == indexes[-1] else number + 1
         for replacement in reversed(replacements[number:end]):
-            manager.http_filters.insert(index, replacement)
-            manager.http_filters[index].name = name  # the current virtual hosts enable it by this name
+            connection_manager.http_filters.insert(index, replacement)
+            connection_manager.http_filters[
+                index
+            ].name = name  # the current virtual hosts enable it by this name
 
 
-def _fail_closed_filter(name: str) -> HttpFilter:
+def _fail_closed_filter(filter_name: str) -> HttpFilter:
     fault = fault_pb2.HTTPFault()
     fault.abort.http_status = HTTPStatus.SERVICE_UNAVAILABLE
     fault.abort.percentage.numerator = 100
-    return HttpFilter(name=name, disabled=True, typed_config=pack(fault))
+    return HttpFilter(name=filter_name, disabled=True, typed_config=pack(fault))

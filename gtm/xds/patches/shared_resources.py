@@ -66,9 +66,9 @@ def patch_shared_resources(
 
     `jwt_policies` and `public_jwt_policies` are the policies with JWTs.
     """
-    if not patches.ordered:
+    if not patches.ordered_patches:
         return SharedPatches(patches=patches, route_config_additions={}, results=PatchResults())
-    brings = any(patch.apply_to == "VIRTUAL_HOST" and patch.is_addition for patch in patches.ordered)
+    brings = any(patch.apply_to == "VIRTUAL_HOST" and patch.is_addition for patch in patches.ordered_patches)
     authorities: set[str] = set()
     if brings:
         for service in services:
@@ -81,13 +81,14 @@ def patch_shared_resources(
         resource.name
         for resource in jwt_authn_rbac.build_jwks_clusters([*jwt_policies, *public_jwt_policies])
     }
-    ranked = sorted(patches.ordered, key=lambda patch: patches.name_precedence[patch.document])
+    ranked = sorted(patches.ordered_patches, key=lambda patch: patches.name_precedence[patch.document])
     return SharedPatches(
         patches=patches,
         added_clusters=tuple(added_clusters(ranked, taken, tally)),
-        added_listeners=tuple(added_listeners(patches.ordered, tally)),
+        added_listeners=tuple(added_listeners(patches.ordered_patches, tally)),
         route_config_additions={
-            side: _additions(side, patches.ordered, authorities, tally) for side in ListenerName
+            side: _route_config_additions(side, patches.ordered_patches, authorities, tally)
+            for side in ListenerName
         },
         results=tally,
     )
@@ -110,7 +111,7 @@ def _validate_on_listeners(
     return tally
 
 
-def _additions(
+def _route_config_additions(
     listener_name: ListenerName, patches: Iterable[Patch], taken_domains: set[str], results: PatchResults
 ) -> bytes:
     whole, acting, used = route_pb2.RouteConfiguration(), list[Patch](), set(taken_domains)
@@ -148,20 +149,20 @@ def _additions(
     return body
 
 
-def _route_config_merge_error(patch: Patch, value: route_pb2.RouteConfiguration) -> str:
+def _route_config_merge_error(patch: Patch, patch_value: route_pb2.RouteConfiguration) -> str:
     if not patch.selects_all_services:
         return "all services share this route configuration; use a VIRTUAL_HOST patch instead"
-    changed = [field.name for field, _ in value.ListFields() if field.name in _PROTECTED_FIELDS]
+    changed = [field.name for field, _ in patch_value.ListFields() if field.name in _PROTECTED_FIELDS]
     if changed:
         return f"changes {changed[0]}, which gateways need to map requests to services"
-    if patch.operation == "MERGE_AND_REPLACE_LIST" and value.ListFields():
+    if patch.operation == "MERGE_AND_REPLACE_LIST" and patch_value.ListFields():
         return "would remove headers reserved for gateways; use MERGE instead"
     return ""
 
 
 def _added_host_error(
     patch: Patch,
-    value: route_components_pb2.VirtualHost,
+    patch_value: route_components_pb2.VirtualHost,
     listener_name: ListenerName,
     taken_domains: set[str],
 ) -> str:
@@ -172,7 +173,7 @@ def _added_host_error(
         )
     if listener_name is ListenerName.INGRESS:
         return "the ingress listener serves only services, so it accepts no added virtual host"
-    if "/" in value.name or not value.name:
+    if "/" in patch_value.name or not patch_value.name:
         return "the virtual host needs a name without a slash; names with a slash are reserved for services"
-    taken = sorted(taken_domains & set(value.domains))
+    taken = sorted(taken_domains & set(patch_value.domains))
     return f"{taken[0]} already belongs to a service or to another patch" if taken else ""

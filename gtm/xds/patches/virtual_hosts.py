@@ -43,7 +43,7 @@ def patch_virtual_hosts(
 
 
 def _patch_virtual_host(
-    body: bytes,
+    serialised_host: bytes,
     listener_name: ListenerName,
     target: PatchTarget,
     patches: Sequence[Patch],
@@ -58,9 +58,9 @@ def _patch_virtual_host(
         for patch in patches
         if _matches_virtual_host(patch, listener_name, target)
     ]
-    if not body or not (matching or scoped):
-        return body
-    host = before = route_pb2.RouteConfiguration.FromString(body).virtual_hosts[0]
+    if not serialised_host or not (matching or scoped):
+        return serialised_host
+    host = before = route_pb2.RouteConfiguration.FromString(serialised_host).virtual_hosts[0]
     location = f"virtual host {host.name} ({listener_name})"
     applied: list[Patch] = []
     for patch in matching:
@@ -87,7 +87,7 @@ def _patch_virtual_host(
             applied.append(patch)
         host = changed
     if host is before and not scoped:
-        return body
+        return serialised_host
     for patch in scoped:
         assert isinstance(patch.value, hcm_pb2.HttpFilter)
         if not patch.value.disabled:
@@ -100,10 +100,10 @@ def _patch_virtual_host(
     return patched_body
 
 
-def _rename_per_filter_config(patch: Patch, filters: Sequence[Patch]) -> Patch:
+def _rename_per_filter_config(patch: Patch, filter_patches: Sequence[Patch]) -> Patch:
     """Return the patch with its `typed_per_filter_config` keys changed to the added filters' actual names."""
     names: dict[str, list[str]] = {}
-    for filter_patch in filters:
+    for filter_patch in filter_patches:
         names.setdefault(str(getattr(filter_patch.value, "name", "")), []).append(filter_patch.filter_name)
     if patch.value is None or not names:
         return patch
@@ -117,19 +117,19 @@ def _rename_per_filter_config(patch: Patch, filters: Sequence[Patch]) -> Patch:
 
 
 def _per_filter_config_holders(
-    value: Message,
+    host_or_route: Message,
 ) -> Iterator[
     route_components_pb2.VirtualHost
     | route_components_pb2.Route
     | route_components_pb2.WeightedCluster.ClusterWeight
 ]:
     """Yield each part of a virtual host or route that can have `typed_per_filter_config`."""
-    if isinstance(value, route_components_pb2.Route):
-        yield value
-        yield from value.route.weighted_clusters.clusters
-    elif isinstance(value, route_components_pb2.VirtualHost):
-        yield value
-        for route in value.routes:
+    if isinstance(host_or_route, route_components_pb2.Route):
+        yield host_or_route
+        yield from host_or_route.route.weighted_clusters.clusters
+    elif isinstance(host_or_route, route_components_pb2.VirtualHost):
+        yield host_or_route
+        for route in host_or_route.routes:
             yield from _per_filter_config_holders(route)
 
 
@@ -198,11 +198,13 @@ def _apply_to_routes(host: route_components_pb2.VirtualHost, patch: Patch) -> st
     return ""
 
 
-def _merge_routes(host: route_components_pb2.VirtualHost, indexes: Iterable[int], patch: Patch) -> str | None:
+def _merge_routes(
+    host: route_components_pb2.VirtualHost, route_indexes: Iterable[int], patch: Patch
+) -> str | None:
     assert isinstance(patch.value, route_components_pb2.Route)
     action = patch.value.WhichOneof("action")
     has_merged = False
-    for index in indexes:
+    for index in route_indexes:
         # Skip routes with another kind of action. For example, a redirect cannot also forward.
         if action not in {None, host.routes[index].WhichOneof("action")}:
             continue

@@ -32,9 +32,9 @@ from gtm.xds.phased_updates.route_tables import (
     ParsedRouteConfig,
     ParsedVirtualHost,
     compose_virtual_hosts,
-    read_table,
+    parse_route_config,
     with_current_policies,
-    write_table,
+    with_virtual_hosts,
 )
 from gtm.xds.resource import (
     CLUSTER,
@@ -102,10 +102,10 @@ class RouteState:
             self.published.clusters, *(flight.referenced_clusters for flight in self.in_flight)
         )
 
-    def mentions(self, text: bytes) -> bool:
-        """Return whether a version that the gateway may use, now or later, contains `text`."""
+    def mentions(self, substring: bytes) -> bool:
+        """Return whether a version that the gateway may use, now or later, contains `substring`."""
         tables = (self.acked, self.published, *(flight.route_config for flight in self.in_flight))
-        return any(text in table.resource.body for table in tables if table is not None)
+        return any(substring in table.resource.body for table in tables if table is not None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,9 +116,9 @@ class PhaseState:
     """
 
     published: XdsSnapshot | None = None
-    routes: Mapping[str, RouteState] = field(default_factory=dict)
+    route_states: Mapping[str, RouteState] = field(default_factory=dict)
     waiting_since_s: Mapping[Waiting, float] = field(default_factory=dict)
-    withdrawn_since_s: Mapping[str, float] = field(default_factory=dict)
+    withdrawn_at_s_by_host: Mapping[str, float] = field(default_factory=dict)
     closing: frozenset[str] = frozenset()
 
 
@@ -133,7 +133,7 @@ class RolloutStep:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Served:
+class AckedServices:
     """The services that a gateway has ACKed on its ingress and public listeners."""
 
     ingress: frozenset[ServiceKey]
@@ -145,15 +145,15 @@ def advance_rollout(
     target: XdsSnapshot,
     acknowledged: Acknowledged,
     now_s: float,
-    rejected_hosts: Collection[bytes] = (),
+    rejected_host_bodies: Collection[bytes] = (),
 ) -> RolloutStep:
     """Compute the next rollout step. Call it when the target changes, on each ACK, and at `next_step_at_s`.
 
-    `rejected_hosts` lists serialised virtual hosts that would cause a NACK. They are removed from the
+    `rejected_host_bodies` lists serialised virtual hosts that would cause a NACK. They are removed from the
     published routes.
     """
-    state = _drop_rejected_hosts(state, rejected_hosts) if rejected_hosts else state
-    withdrawn = _withdrawn(state, target, now_s)
+    state = _drop_rejected_hosts(state, rejected_host_bodies) if rejected_host_bodies else state
+    withdrawn = _withdrawn_hosts(state, target, now_s)
     routes: dict[str, RouteState] = {}
     waiting: dict[Waiting, float] = {}
     for name, resource in target.of(ROUTE).items():
@@ -178,7 +178,9 @@ def advance_rollout(
     retained = {host: since for host, since in withdrawn.items() if now_s - since < WITHDRAWAL_HOLD_S}
     deadlines_s = [since + WITHDRAWAL_HOLD_S for since in retained.values()]
     deadlines_s += [since + PHASE_TIMEOUT_S for key, since in waiting.items() if key not in late]
-    after = PhaseState(published=publish, routes=routes, waiting_since_s=waiting, withdrawn_since_s=withdrawn)
+    after = PhaseState(
+        published=publish, route_states=routes, waiting_since_s=waiting, withdrawn_at_s_by_host=withdrawn
+    )
     return RolloutStep(
         state=after,
         snapshot_to_publish=publish,
@@ -187,25 +189,28 @@ def advance_rollout(
     )
 
 
-def _drop_rejected_hosts(state: PhaseState, rejected_hosts: Collection[bytes]) -> PhaseState:
+def _drop_rejected_hosts(state: PhaseState, rejected_host_bodies: Collection[bytes]) -> PhaseState:
     routes = {}
-    for name, route_state in state.routes.items():
+    for name, route_state in state.route_states.items():
         hosts = {
-            key: host for key, host in route_state.published.hosts.items() if host.body not in rejected_hosts
+            key: host
+            for key, host in route_state.published.hosts.items()
+            if host.body not in rejected_host_bodies
         }
         routes[name] = replace(route_state, published=replace(route_state.published, hosts=hosts))
-    return replace(state, routes=routes)
+    return replace(state, route_states=routes)
 
 
-def services_served(state: PhaseState, acknowledged: Acknowledged) -> Served:
+def services_served(state: PhaseState, acknowledged: Acknowledged) -> AckedServices:
     """Return the services whose virtual host and Envoy clusters have been ACKed."""
-    return Served(
-        ingress=_served(state, acknowledged, Side.INGRESS), public=_served(state, acknowledged, Side.PUBLIC)
+    return AckedServices(
+        ingress=_acked_services(state, acknowledged, Side.INGRESS),
+        public=_acked_services(state, acknowledged, Side.PUBLIC),
     )
 
 
-def _served(state: PhaseState, acknowledged: Acknowledged, listener: Side) -> frozenset[ServiceKey]:
-    routes = state.routes.get(listener.value)
+def _acked_services(state: PhaseState, acknowledged: Acknowledged, listener: Side) -> frozenset[ServiceKey]:
+    routes = state.route_states.get(listener.value)
     if routes is None or routes.acked is None or listener.value not in acknowledged.get(LISTENER, {}):
         return frozenset()
     acked = routes.acked
@@ -224,18 +229,20 @@ def _is_host_ready(
 
 
 def _clusters_acked(
-    names: Collection[str], acknowledged: Acknowledged, published: XdsSnapshot | None
+    envoy_cluster_names: Collection[str], acknowledged: Acknowledged, published: XdsSnapshot | None
 ) -> bool:
     """Return whether these Envoy clusters have been ACKed, with their endpoints if they use EDS."""
     assigned = published.of(ENDPOINT) if published is not None else {}
     clusters, endpoints = acknowledged.get(CLUSTER, {}).keys(), acknowledged.get(ENDPOINT, {}).keys()
-    without_endpoints = filterfalse(endpoints.__contains__, names)
-    return all(map(clusters.__contains__, names)) and assigned.keys().isdisjoint(without_endpoints)
+    without_endpoints = filterfalse(endpoints.__contains__, envoy_cluster_names)
+    return all(map(clusters.__contains__, envoy_cluster_names)) and assigned.keys().isdisjoint(
+        without_endpoints
+    )
 
 
-def _withdrawn(state: PhaseState, target: XdsSnapshot, now_s: float) -> dict[str, float]:
+def _withdrawn_hosts(state: PhaseState, target: XdsSnapshot, now_s: float) -> dict[str, float]:
     """Return the published ingress virtual hosts that the target lacks, each with its removal time."""
-    before = state.routes.get(ListenerName.INGRESS)
+    before = state.route_states.get(ListenerName.INGRESS)
     resource = target.of(ROUTE).get(ListenerName.INGRESS)
     if before is None or resource is None:
         return {}
@@ -243,7 +250,7 @@ def _withdrawn(state: PhaseState, target: XdsSnapshot, now_s: float) -> dict[str
     if wanted is before.published.hosts:
         return {}
     return {
-        name: state.withdrawn_since_s.get(name, now_s)
+        name: state.withdrawn_at_s_by_host.get(name, now_s)
         for name in before.published.hosts
         if name not in wanted
     }
@@ -254,10 +261,10 @@ def _route_step(
     route_config_name: str,
     resource: Resource,
     acknowledged: Acknowledged,
-    retained_hosts: list[str],
+    retained_host_names: list[str],
     now_s: float,
 ) -> tuple[RouteState, list[Waiting]]:
-    before = state.routes.get(route_config_name)
+    before = state.route_states.get(route_config_name)
     target = _parse_target(before, resource)
     presence = _route_presence(acknowledged, route_config_name, was_published=before is not None)
     version = acknowledged.get(ROUTE, {}).get(route_config_name)
@@ -280,13 +287,15 @@ def _route_step(
             )
             return is_late and host.name in old and with_current_policies(old[host.name], host) is None
 
-        composed = compose_virtual_hosts(old, target.hosts, is_ready=ready, retained_hosts=retained_hosts)
+        composed = compose_virtual_hosts(
+            old, target.hosts, is_ready=ready, retained_host_names=retained_host_names
+        )
         hosts, stuck = composed.hosts, composed.waiting_host_names
         if with_new_policies := {
             key: with_current_policies(old[key], target.hosts[key]) or old[key] for key in stuck if key in old
         }:
             hosts = {**hosts, **with_new_policies}
-    after = _submit(before, target, write_table(target, hosts), version)
+    after = _publish_route_config(before, target, with_virtual_hosts(target, hosts), version)
     unacknowledged = [""] if presence is not RoutePresence.EMPTY and after.in_flight else []
     return after, [(route_config_name, host) for host in (*stuck, *unacknowledged)]
 
@@ -304,45 +313,64 @@ def _route_presence(
 def _parse_target(before: RouteState | None, resource: Resource) -> ParsedRouteConfig:
     if before is not None and before.target.resource == resource:
         return before.target
-    return read_table(resource)
+    return parse_route_config(resource)
 
 
-def _record_route_ack(routes: RouteState, presence: RoutePresence, acked_version: str | None) -> RouteState:
+def _record_route_ack(
+    route_state: RouteState, presence: RoutePresence, acked_version: str | None
+) -> RouteState:
     """Record an ACK. Versions older than the ACKed one are out of use."""
     if presence is RoutePresence.EMPTY:
-        last = InFlightRoutes(route_config=routes.published, referenced_clusters=routes.published.clusters)
-        in_flight = routes.in_flight or (last,)
-        return replace(routes, acked=None, in_flight=in_flight)
-    for index, flight in enumerate(routes.in_flight):
+        last = InFlightRoutes(
+            route_config=route_state.published, referenced_clusters=route_state.published.clusters
+        )
+        in_flight = route_state.in_flight or (last,)
+        return replace(route_state, acked=None, in_flight=in_flight)
+    for index, flight in enumerate(route_state.in_flight):
         if flight.route_config.resource.version == acked_version:
-            return replace(routes, acked=flight.route_config, in_flight=routes.in_flight[index + 1 :])
-    return routes
+            return replace(
+                route_state, acked=flight.route_config, in_flight=route_state.in_flight[index + 1 :]
+            )
+    return route_state
 
 
-def _submit(
-    before: RouteState | None, target: ParsedRouteConfig, table: ParsedRouteConfig, acked_version: str | None
+def _publish_route_config(
+    before: RouteState | None,
+    target: ParsedRouteConfig,
+    config_to_publish: ParsedRouteConfig,
+    acked_version: str | None,
 ) -> RouteState:
     """Publish the route configuration, unless the same content is already published."""
     if before is None:
         # After an agent restart, the gateway may already have this version.
-        if table.resource.version == acked_version:
-            return RouteState(target=target, published=table, acked=table)
+        if config_to_publish.resource.version == acked_version:
+            return RouteState(target=target, published=config_to_publish, acked=config_to_publish)
         return RouteState(
             target=target,
-            published=table,
-            in_flight=(InFlightRoutes(route_config=table, referenced_clusters=table.clusters),),
+            published=config_to_publish,
+            in_flight=(
+                InFlightRoutes(
+                    route_config=config_to_publish, referenced_clusters=config_to_publish.clusters
+                ),
+            ),
         )
-    if table is before.published or table.resource.body == before.published.resource.body:
+    if (
+        config_to_publish is before.published
+        or config_to_publish.resource.body == before.published.resource.body
+    ):
         return replace(before, target=target)
     used = {flight.route_config.resource.version for flight in before.in_flight}
     used |= {before.acked.resource.version} if before.acked else set()
     serial = before.version_serial
-    if before.in_flight and table.resource.version in used:
+    if before.in_flight and config_to_publish.resource.version in used:
         # The content returned to an earlier version. A new version string keeps the two ACKs distinct.
         serial += 1
-        renamed = table.resource.with_version(f"{table.resource.version}.{serial}")
-        table = ParsedRouteConfig(resource=renamed, hosts=table.hosts)
-    flights = (*before.in_flight, InFlightRoutes(route_config=table, referenced_clusters=table.clusters))
+        renamed = config_to_publish.resource.with_version(f"{config_to_publish.resource.version}.{serial}")
+        config_to_publish = ParsedRouteConfig(resource=renamed, hosts=config_to_publish.hosts)
+    flights = (
+        *before.in_flight,
+        InFlightRoutes(route_config=config_to_publish, referenced_clusters=config_to_publish.clusters),
+    )
     if len(flights) > _MAX_IN_FLIGHT:
         merged = InFlightRoutes(
             route_config=flights[1].route_config,
@@ -350,29 +378,33 @@ def _submit(
         )
         flights = (merged, *flights[2:])
     return RouteState(
-        target=target, published=table, in_flight=flights, acked=before.acked, version_serial=serial
+        target=target,
+        published=config_to_publish,
+        in_flight=flights,
+        acked=before.acked,
+        version_serial=serial,
     )
 
 
 def _snapshot_to_publish(
     state: PhaseState,
     target: XdsSnapshot,
-    routes: Mapping[str, RouteState],
+    route_states: Mapping[str, RouteState],
     listeners: Mapping[str, Resource],
     acknowledged: Acknowledged,
 ) -> XdsSnapshot:
-    configs = _extension_configs(state, target, routes)
+    configs = _extension_configs(state, target, route_states)
     resources: dict[str, Mapping[str, Resource]] = {
         SECRET: target.of(SECRET),
         EXTENSION_CONFIG: configs,
         LISTENER: listeners,
-        ROUTE: {name: route_state.published.resource for name, route_state in routes.items()},
+        ROUTE: {name: route_state.published.resource for name, route_state in route_states.items()},
     }
     for type_url in (CLUSTER, ENDPOINT):
         wanted = target.of(type_url)
         before = state.published.of(type_url) if state.published is not None else {}
         removed = removed_names(before, wanted)
-        referenced = _referenced_clusters(routes, listeners, configs) if removed else frozenset()
+        referenced = _referenced_clusters(route_states, listeners, configs) if removed else frozenset()
         acked, pools = acknowledged.get(type_url, {}), set(filter(is_pool_cluster, removed))
         if pools and any(acked.get(name) != cluster.version for name, cluster in wanted.items()):
             referenced |= pools
@@ -387,13 +419,13 @@ def _snapshot_to_publish(
 
 
 def _extension_configs(
-    state: PhaseState, target: XdsSnapshot, routes: Mapping[str, RouteState]
+    state: PhaseState, target: XdsSnapshot, route_states: Mapping[str, RouteState]
 ) -> Mapping[str, Resource]:
     """Return the target's extension configs, with the old JWT requirements that routes may still name."""
     before = state.published.of(EXTENSION_CONFIG) if state.published is not None else {}
 
-    def is_used(requirement: bytes) -> bool:
-        return any(route.mentions(requirement) for route in routes.values())
+    def is_used(jwt_requirement_name: bytes) -> bool:
+        return any(route.mentions(jwt_requirement_name) for route in route_states.values())
 
     configs = dict(target.of(EXTENSION_CONFIG))
     for name, config in target.of(EXTENSION_CONFIG).items():
@@ -403,12 +435,14 @@ def _extension_configs(
 
 
 def _referenced_clusters(
-    routes: Mapping[str, RouteState], listeners: Mapping[str, Resource], configs: Mapping[str, Resource]
+    route_states: Mapping[str, RouteState],
+    listeners: Mapping[str, Resource],
+    extension_configs: Mapping[str, Resource],
 ) -> frozenset[str]:
     """Return the Envoy clusters that any of the gateway's routes, listeners or JWT providers may use."""
     return frozenset().union(
-        *(jwks_clusters(config) for config in configs.values() if is_jwt_config(config)),
-        *(route_state.referenced_clusters for route_state in routes.values()),
+        *(jwks_clusters(config) for config in extension_configs.values() if is_jwt_config(config)),
+        *(route_state.referenced_clusters for route_state in route_states.values()),
         *(tcp_proxy_clusters(listener) for listener in listeners.values()),
     )
 

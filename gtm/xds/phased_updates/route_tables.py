@@ -55,7 +55,7 @@ class ParsedRouteConfig:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Composition:
+class ComposedVirtualHosts:
     """The virtual hosts to publish, and the names of those that cannot switch yet."""
 
     hosts: Mapping[str, ParsedVirtualHost]
@@ -63,7 +63,7 @@ class Composition:
 
 
 @lru_cache(maxsize=8)
-def read_table(resource: Resource) -> ParsedRouteConfig:
+def parse_route_config(resource: Resource) -> ParsedRouteConfig:
     """Parse a route configuration. The result is cached for all gateways of a cluster."""
     return ParsedRouteConfig(resource=resource, hosts={host.name: host for host in read_hosts(resource)})
 
@@ -93,13 +93,13 @@ def _read_part(serialised_route_config: bytes) -> tuple[VirtualHostSummary, ...]
     )
 
 
-def _read_host(body: bytes) -> ParsedVirtualHost:
-    host = route_components_pb2.VirtualHost.FromString(body)
+def _read_host(serialised_host: bytes) -> ParsedVirtualHost:
+    host = route_components_pb2.VirtualHost.FromString(serialised_host)
     listed_domains = tuple(host.domains[:])
     clusters = frozenset(clusters_of(host))
     return ParsedVirtualHost(
         name=host.name,
-        body=body,
+        body=serialised_host,
         listed_domains=listed_domains,
         domains=frozenset(listed_domains),
         clusters=clusters,
@@ -110,7 +110,9 @@ _PARTS = SizeBoundedMemo(_read_part)
 _HOSTS = SizeBoundedMemo(_read_host)
 
 
-def write_table(target: ParsedRouteConfig, hosts: Mapping[str, ParsedVirtualHost]) -> ParsedRouteConfig:
+def with_virtual_hosts(
+    target: ParsedRouteConfig, hosts: Mapping[str, ParsedVirtualHost]
+) -> ParsedRouteConfig:
     """Return the target route configuration with its virtual hosts replaced by `hosts`."""
     if hosts is target.hosts or hosts == target.hosts:
         return target
@@ -122,34 +124,42 @@ def write_table(target: ParsedRouteConfig, hosts: Mapping[str, ParsedVirtualHost
 
 
 def compose_virtual_hosts(
-    old: Mapping[str, ParsedVirtualHost],
-    new: Mapping[str, ParsedVirtualHost],
+    old_hosts: Mapping[str, ParsedVirtualHost],
+    new_hosts: Mapping[str, ParsedVirtualHost],
     *,
     is_ready: Callable[[ParsedVirtualHost], bool],
-    retained_hosts: Iterable[str] = (),
-) -> Composition:
+    retained_host_names: Iterable[str] = (),
+) -> ComposedVirtualHosts:
     """Switch each virtual host that is ready. The others keep their old version, or are omitted if new.
 
-    `retained_hosts` names removed virtual hosts that stay for now, unless another host claims one of their
-    domains. A virtual host also waits while a host that has not switched still has one of its domains.
+    `retained_host_names` names removed virtual hosts that stay for now, unless another host claims one of
+    their domains. A virtual host also waits while a host that has not switched still has one of its domains.
     """
-    if old is new:
-        return Composition(hosts=new, waiting_host_names=frozenset())
-    changed = {name for name, host in new.items() if old.get(name) is not host and old.get(name) != host}
-    switching = {name for name in changed if is_ready(new[name])}
+    if old_hosts is new_hosts:
+        return ComposedVirtualHosts(hosts=new_hosts, waiting_host_names=frozenset())
+    changed = {
+        name
+        for name, host in new_hosts.items()
+        if old_hosts.get(name) is not host and old_hosts.get(name) != host
+    }
+    switching = {name for name in changed if is_ready(new_hosts[name])}
     while True:
         domains_in_use = frozenset().union(
-            *(old[name].domains for name in changed - switching if name in old)
+            *(old_hosts[name].domains for name in changed - switching if name in old_hosts)
         )
-        blocked = {name for name in switching if new[name].domains & domains_in_use}
+        blocked = {name for name in switching if new_hosts[name].domains & domains_in_use}
         if not blocked:
             break
         switching -= blocked
-    hosts = {name: new[name] for name in new if name not in changed or name in switching}
-    hosts |= {name: old[name] for name in changed - switching if name in old}
+    hosts = {name: new_hosts[name] for name in new_hosts if name not in changed or name in switching}
+    hosts |= {name: old_hosts[name] for name in changed - switching if name in old_hosts}
     claimed = set().union(*(host.domains for host in hosts.values()))
-    hosts |= {name: old[name] for name in retained_hosts if name in old and not old[name].domains & claimed}
-    return Composition(hosts=hosts, waiting_host_names=frozenset(changed - switching))
+    hosts |= {
+        name: old_hosts[name]
+        for name in retained_host_names
+        if name in old_hosts and not old_hosts[name].domains & claimed
+    }
+    return ComposedVirtualHosts(hosts=hosts, waiting_host_names=frozenset(changed - switching))
 
 
 # While a virtual host's new version is pending or NACKed, its access policies and filters still apply.

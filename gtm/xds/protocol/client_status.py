@@ -5,9 +5,9 @@ import re
 from collections.abc import Iterable, Iterator, KeysView, Mapping
 from dataclasses import dataclass, field
 
-from gtm.xds.protocol.ordering import StreamState
+from gtm.xds.protocol.ordering import XdsStreamState
 from gtm.xds.protocol.snapshot_index import IndexedSnapshot
-from gtm.xds.protocol.subscription import NackDetails
+from gtm.xds.protocol.subscription import XdsNack
 from gtm.xds.resource import Resource
 
 MAX_MESSAGE_LENGTH = 500
@@ -22,7 +22,7 @@ _SCRIPT = re.compile(r"""(\[string )".*?(?:"(?=\]:\d)|\Z)|( near )'(?:["']|\[=*\
 _BASE64 = re.compile(r"[A-Za-z0-9+/_=-]{64,}")
 
 
-class Versions(Mapping[str, str]):
+class ResourceVersions(Mapping[str, str]):
     """A mapping from resource name to version that does not copy the resources."""
 
     __slots__ = ("_resources",)
@@ -52,35 +52,36 @@ class ClientStatus:
     """One client's status, from its newest ADS stream or its newest stream of each type.
 
     All mappings are keyed by type URL. `acked_versions_by_type` maps resource names to ACKed versions; for
-    state of the world, these are the contents of the ACKed responses. `nacks` keeps a type's last NACK until
-    its next ACK.
+    state of the world, these are the contents of the ACKed responses. `nacks_by_type` keeps a type's last
+    NACK until its next ACK.
     """
 
     connected: bool
     acked_versions_by_type: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    synced_versions: Mapping[str, str] = field(default_factory=dict)
+    synced_version_by_type: Mapping[str, str] = field(default_factory=dict)
     """The snapshot version of each fully synced type. Pending and NACKed types are omitted."""
-    nacks: Mapping[str, NackDetails] = field(default_factory=dict)
+    nacks_by_type: Mapping[str, XdsNack] = field(default_factory=dict)
 
 
 def stream_client_status(
-    state: StreamState, snapshot: IndexedSnapshot | None, *, connected: bool
+    state: XdsStreamState, snapshot: IndexedSnapshot | None, *, connected: bool
 ) -> ClientStatus:
-    subscriptions = state.subscriptions.values()
+    subscriptions = state.subscriptions_by_type.values()
     return ClientStatus(
         connected=connected,
         acked_versions_by_type={
-            subscription.type_url: Versions(subscription.accepted) for subscription in subscriptions
+            subscription.type_url: ResourceVersions(subscription.acked_resources)
+            for subscription in subscriptions
         },
-        synced_versions={
+        synced_version_by_type={
             subscription.type_url: snapshot.of(subscription.type_url).version
             for subscription in subscriptions
             if snapshot is not None and subscription.is_fully_acked(snapshot.of(subscription.type_url))
         },
-        nacks={
-            subscription.type_url: subscription.refusal
+        nacks_by_type={
+            subscription.type_url: subscription.unresolved_nack
             for subscription in subscriptions
-            if subscription.refusal is not None
+            if subscription.unresolved_nack is not None
         },
     )
 
@@ -93,15 +94,15 @@ def merge_statuses(statuses: Iterable[ClientStatus]) -> ClientStatus:
         merged = ClientStatus(
             connected=merged.connected or status.connected,
             acked_versions_by_type={**merged.acked_versions_by_type, **status.acked_versions_by_type},
-            synced_versions={**merged.synced_versions, **status.synced_versions},
-            nacks={**merged.nacks, **status.nacks},
+            synced_version_by_type={**merged.synced_version_by_type, **status.synced_version_by_type},
+            nacks_by_type={**merged.nacks_by_type, **status.nacks_by_type},
         )
     return merged
 
 
-def redact(message: str) -> str:
+def redact(nack_message: str) -> str:
     """Remove keys, certificates and inline data from a NACK message, and shorten it if it is too long."""
-    clean = _PEM.sub(_REDACTED, message)
+    clean = _PEM.sub(_REDACTED, nack_message)
     clean = _INLINE.sub(rf'\1"{_REDACTED}"', clean)
     clean = _SCRIPT.sub(rf"\1\2{_REDACTED}", clean)
     clean = _BASE64.sub(_REDACTED, clean)

@@ -17,7 +17,7 @@ from google.rpc import status_pb2
 
 from gtm.model.errors import WireError
 from gtm.model.ids import Position
-from gtm.xds.protocol.subscription import ClientKind, Variant, XdsRequest, XdsResponse
+from gtm.xds.protocol.subscription import ClientKind, ParsedXdsRequest, Variant, XdsResponse
 from gtm.xds.resource import Resource
 
 POSITION_KEY = "gtm.position"
@@ -48,15 +48,16 @@ class PeerIdentity:
 class NodeInfo:
     """The Node in a client's first request.
 
-    `position` is the position of the client's snapshot. `extensions` names the extensions built into Envoy.
+    `snapshot_position` is the position of the client's snapshot. `extensions` names the extensions built into
+    Envoy.
     """
 
     id: str
     cluster: str = ""
     metadata: Mapping[str, str] = field(default_factory=dict)
-    position: Position | None = None
+    snapshot_position: Position | None = None
     user_agent: str = ""
-    features: frozenset[str] = frozenset()
+    client_features: frozenset[str] = frozenset()
     extensions: frozenset[str] = frozenset()
 
     @property
@@ -70,7 +71,7 @@ class NodeInfo:
     def understands_ttl(self, variant: Variant) -> bool:
         """Return whether the client supports TTLs. This is always false for state of the world, where Envoy
         1.40 reads a CDS heartbeat as an empty response and crashes with SIGSEGV on an RDS heartbeat."""
-        return variant is Variant.DELTA and TTL_FEATURE in self.features
+        return variant is Variant.DELTA and TTL_FEATURE in self.client_features
 
 
 def read_node(node: Any) -> NodeInfo:
@@ -86,9 +87,9 @@ def read_node(node: Any) -> NodeInfo:
         id=node.id,
         cluster=node.cluster,
         metadata=metadata,
-        position=position,
+        snapshot_position=position,
         user_agent=node.user_agent_name,
-        features=frozenset(node.client_features),
+        client_features=frozenset(node.client_features),
         extensions=frozenset(extension.name for extension in node.extensions),
     )
 
@@ -113,8 +114,8 @@ def _raw_field(wire: bytes, field_number: int) -> bytes:
     return next((data for data in values if isinstance(data, bytes)), b"")
 
 
-def read_request(message: Any, variant: Variant, stream_type_url: str = "") -> XdsRequest:
-    """Convert a DiscoveryRequest or DeltaDiscoveryRequest to a `XdsRequest`.
+def read_request(message: Any, variant: Variant, stream_type_url: str = "") -> ParsedXdsRequest:
+    """Convert a DiscoveryRequest or DeltaDiscoveryRequest to a `ParsedXdsRequest`.
 
     A single-type stream has a `stream_type_url`, and its requests may omit the type URL. Raises WireError for
     a different type, for a missing type on an ADS stream, and for too many resource names.
@@ -125,16 +126,19 @@ def read_request(message: Any, variant: Variant, stream_type_url: str = "") -> X
     if stream_type_url and type_url != stream_type_url:
         raise WireError(f"this stream is for {stream_type_url}, not for {type_url}")
     error = message.error_detail.message if message.HasField("error_detail") else None
-    build = partial(XdsRequest, type_url=type_url, nonce=message.response_nonce, error=error)
+    build = partial(ParsedXdsRequest, type_url=type_url, nonce=message.response_nonce, nack_message=error)
     if variant is Variant.SOTW:
-        request = build(names=tuple(message.resource_names), version=message.version_info)
+        request = build(resource_names=tuple(message.resource_names), version=message.version_info)
     else:
         request = build(
-            names=tuple(message.resource_names_subscribe),
-            unsubscribe=tuple(message.resource_names_unsubscribe),
+            resource_names=tuple(message.resource_names_subscribe),
+            names_to_unsubscribe=tuple(message.resource_names_unsubscribe),
             initial_versions=dict(message.initial_resource_versions),
         )
-    if len(request.names) + len(request.unsubscribe) + len(request.initial_versions) > MAX_NAMES:
+    if (
+        len(request.resource_names) + len(request.names_to_unsubscribe) + len(request.initial_versions)
+        > MAX_NAMES
+    ):
         raise WireError(f"a request may list at most {MAX_NAMES} names")
     return request
 

@@ -20,14 +20,14 @@ import msgspec
 from msgspec.structs import replace
 
 from gtm.xds.protocol.response import build_response
-from gtm.xds.protocol.snapshot_index import IndexedSnapshot, endpoint_name
+from gtm.xds.protocol.snapshot_index import IndexedSnapshot, eds_resource_name
 from gtm.xds.protocol.subscription import (
     AckResult,
     ClientKind,
-    Subscription,
+    ParsedXdsRequest,
     Variant,
-    XdsRequest,
     XdsResponse,
+    XdsSubscription,
     apply_request,
     mark_for_resend,
 )
@@ -46,54 +46,60 @@ _REFER_TO_CLUSTERS = frozenset({LISTENER, ROUTE})
 _REFERRED_TO = frozenset({SECRET, CLUSTER, ENDPOINT})
 
 
-class StreamState(msgspec.Struct, frozen=True, kw_only=True):
+class XdsStreamState(msgspec.Struct, frozen=True, kw_only=True):
     variant: Variant
-    dialect: ClientKind = ClientKind.ENVOY
-    subscriptions: Mapping[str, Subscription] = msgspec.field(default_factory=dict)
+    client_kind: ClientKind = ClientKind.ENVOY
+    subscriptions_by_type: Mapping[str, XdsSubscription] = msgspec.field(default_factory=dict)
 
-    def with_subscription(self, subscription: Subscription) -> "StreamState":
-        return replace(self, subscriptions={**self.subscriptions, subscription.type_url: subscription})
+    def with_subscription(self, subscription: XdsSubscription) -> "XdsStreamState":
+        return replace(
+            self, subscriptions_by_type={**self.subscriptions_by_type, subscription.type_url: subscription}
+        )
 
 
-def handle_stream_request(state: StreamState, request: XdsRequest) -> tuple[StreamState, AckResult]:
+def handle_stream_request(
+    state: XdsStreamState, request: ParsedXdsRequest
+) -> tuple[XdsStreamState, AckResult]:
     if request.type_url == ASSIGNMENT:
-        for earlier in state.subscriptions.values():
+        for earlier in state.subscriptions_by_type.values():
             if earlier.type_url == ASSIGNMENT:
                 continue
-            if any(response.nonce == request.nonce for response in earlier.in_flight):
+            if any(response.nonce == request.nonce for response in earlier.unacked_responses):
                 # This response came with the marker (`closing_marker`). Agents NACK only whole assignments.
-                ack = XdsRequest(type_url=earlier.type_url, nonce=request.nonce)
+                ack = ParsedXdsRequest(type_url=earlier.type_url, nonce=request.nonce)
                 state, _ = handle_stream_request(state, ack)
-    existing = state.subscriptions.get(request.type_url)
-    subscription, ack_result = apply_request(existing, request, state.variant, state.dialect)
-    clusters = state.subscriptions.get(CLUSTER)
+    existing = state.subscriptions_by_type.get(request.type_url)
+    subscription, ack_result = apply_request(existing, request, state.variant, state.client_kind)
+    clusters = state.subscriptions_by_type.get(CLUSTER)
     if existing is None and request.type_url == ENDPOINT and clusters is not None:
         # Clusters already sent on this stream need their endpoints. Those known only by version do not.
-        sent = (cluster for cluster in clusters.told.values() if cluster.body)
+        sent = (cluster for cluster in clusters.sent_resources.values() if cluster.body)
         subscription = mark_for_resend(
-            subscription, [name for cluster in sent if (name := endpoint_name(cluster))]
+            subscription, [name for cluster in sent if (name := eds_resource_name(cluster))]
         )
     return state.with_subscription(subscription), ack_result
 
 
-def may_need_response(state: StreamState, snapshot: IndexedSnapshot) -> bool:
+def may_need_response(state: XdsStreamState, snapshot: IndexedSnapshot) -> bool:
     """Return whether `next_response` may have work now or soon. After most requests it has none."""
-    return any(_is_behind(subscription, snapshot) for subscription in state.subscriptions.values())
+    return any(_is_behind(subscription, snapshot) for subscription in state.subscriptions_by_type.values())
 
 
-def _is_behind(subscription: Subscription, snapshot: IndexedSnapshot) -> bool:
-    return not (subscription.answered and subscription.is_fully_sent(snapshot.of(subscription.type_url)))
+def _is_behind(subscription: XdsSubscription, snapshot: IndexedSnapshot) -> bool:
+    return not (
+        subscription.is_first_response_done and subscription.is_fully_sent(snapshot.of(subscription.type_url))
+    )
 
 
 def next_response(
-    state: StreamState, snapshot: IndexedSnapshot, nonce: str
-) -> tuple[StreamState, XdsResponse | None]:
+    state: XdsStreamState, snapshot: IndexedSnapshot, nonce: str
+) -> tuple[XdsStreamState, XdsResponse | None]:
     """Return the next response, if any. Call it repeatedly with the latest snapshot until there is none."""
     made_progress = True
     while made_progress:
         made_progress = False
-        for type_url in _order(state):
-            before = state.subscriptions[type_url]
+        for type_url in _type_send_order(state):
+            before = state.subscriptions_by_type[type_url]
             if not _is_behind(before, snapshot) or not _may_send(state, snapshot, type_url):
                 continue
             after, response = build_response(
@@ -104,17 +110,17 @@ def next_response(
             if response is not None:
                 return _resend_endpoints(state, before, response), response
             # A type that turned out to be in sync without a response may unblock an earlier type.
-            made_progress |= (after.seen, after.owed, after.recheck) != (
-                before.seen,
-                before.owed,
-                before.recheck,
+            made_progress |= (after.last_compared_serial, after.names_to_resend, after.deferred_names) != (
+                before.last_compared_serial,
+                before.names_to_resend,
+                before.deferred_names,
             )
     return state, None
 
 
 def closing_marker(
-    state: StreamState, snapshot: IndexedSnapshot, last_response: XdsResponse
-) -> tuple[StreamState, XdsResponse | None]:
+    state: XdsStreamState, snapshot: IndexedSnapshot, last_response: XdsResponse
+) -> tuple[XdsStreamState, XdsResponse | None]:
     """Return the marker if nothing else is due after the response, so that both share one message and nonce.
 
     Messages account for most of a manager's cost per change. Removed names carry no type URL, so a response
@@ -129,13 +135,13 @@ def closing_marker(
     return (after, marker) if can_join else (state, None)
 
 
-def _order(state: StreamState) -> list[str]:
-    known = [type_url for type_url in PUSH_ORDER if type_url in state.subscriptions]
-    return known + [type_url for type_url in state.subscriptions if type_url not in PUSH_ORDER]
+def _type_send_order(state: XdsStreamState) -> list[str]:
+    known = [type_url for type_url in PUSH_ORDER if type_url in state.subscriptions_by_type]
+    return known + [type_url for type_url in state.subscriptions_by_type if type_url not in PUSH_ORDER]
 
 
-def _may_send(state: StreamState, snapshot: IndexedSnapshot, type_url: str) -> bool:
-    configs = state.subscriptions.get(EXTENSION_CONFIG)
+def _may_send(state: XdsStreamState, snapshot: IndexedSnapshot, type_url: str) -> bool:
+    configs = state.subscriptions_by_type.get(EXTENSION_CONFIG)
     if (
         type_url == ROUTE
         and configs is not None
@@ -147,40 +153,47 @@ def _may_send(state: StreamState, snapshot: IndexedSnapshot, type_url: str) -> b
     if type_url == ASSIGNMENT:
         others = (
             subscription
-            for subscription in state.subscriptions.values()
+            for subscription in state.subscriptions_by_type.values()
             if subscription.type_url != ASSIGNMENT
         )
         return all(subscription.is_fully_sent(snapshot.of(subscription.type_url)) for subscription in others)
     return True
 
 
-def _lacks_clusters(state: StreamState, snapshot: IndexedSnapshot) -> bool:
-    clusters = state.subscriptions.get(CLUSTER)
+def _lacks_clusters(state: XdsStreamState, snapshot: IndexedSnapshot) -> bool:
+    clusters = state.subscriptions_by_type.get(CLUSTER)
     return clusters is not None and clusters.has_unsent_updates(snapshot.of(CLUSTER))
 
 
-def _may_remove(state: StreamState, snapshot: IndexedSnapshot, type_url: str) -> bool:
+def _may_remove(state: XdsStreamState, snapshot: IndexedSnapshot, type_url: str) -> bool:
     if type_url not in _REFERRED_TO:
         return True
     if type_url == ENDPOINT and _lacks_clusters(state, snapshot):
         # Avoid a deadlock: routes wait for clusters, and the CDS ACK may wait for this response.
         return True
-    referring = (state.subscriptions.get(referring_type) for referring_type in _REFER_TO_CLUSTERS)
+    referring = (state.subscriptions_by_type.get(referring_type) for referring_type in _REFER_TO_CLUSTERS)
     return all(
         subscription is None or subscription.is_done(snapshot.of(subscription.type_url))
         for subscription in referring
     )
 
 
-def _resend_endpoints(state: StreamState, before: Subscription, response: XdsResponse) -> StreamState:
+def _resend_endpoints(
+    state: XdsStreamState, before: XdsSubscription, response: XdsResponse
+) -> XdsStreamState:
     """Resend the endpoints of changed clusters. Envoy needs them to finish warming, even if unchanged."""
-    endpoints = state.subscriptions.get(ENDPOINT)
-    if response.type_url != CLUSTER or endpoints is None or not endpoints.named:
+    endpoints = state.subscriptions_by_type.get(ENDPOINT)
+    if response.type_url != CLUSTER or endpoints is None or not endpoints.subscribed_names:
         return state
     changed = [
         cluster
         for cluster in response.resources
-        if cluster.name not in before.told or before.told[cluster.name].version != cluster.version
+        if cluster.name not in before.sent_resources
+        or before.sent_resources[cluster.name].version != cluster.version
     ]
-    names = [name for cluster in changed if (name := endpoint_name(cluster)) and name in endpoints.named]
+    names = [
+        name
+        for cluster in changed
+        if (name := eds_resource_name(cluster)) and name in endpoints.subscribed_names
+    ]
     return state.with_subscription(mark_for_resend(endpoints, names))

@@ -12,16 +12,18 @@ from msgspec.structs import replace
 
 from gtm.xds.protocol.ack_timeout import mark_response_pending
 from gtm.xds.protocol.snapshot_index import IndexedSnapshot, TypeIndex
-from gtm.xds.protocol.subscription import ClientKind, Subscription, Variant, XdsResponse
+from gtm.xds.protocol.subscription import ClientKind, Variant, XdsResponse, XdsSubscription
 from gtm.xds.resource import ENDPOINT, EXTENSION_CONFIG, Resource, digest_of, make_resource
 
 
 def build_response(
-    subscription: Subscription, snapshot: IndexedSnapshot, *, nonce: str, allow_removals: bool = True
-) -> tuple[Subscription, XdsResponse | None]:
+    subscription: XdsSubscription, snapshot: IndexedSnapshot, *, nonce: str, allow_removals: bool = True
+) -> tuple[XdsSubscription, XdsResponse | None]:
     """Build the response that is due, if any. If `allow_removals` is false, removals are deferred."""
     index = snapshot.of(subscription.type_url)
-    if subscription.is_waiting_for_ack or (subscription.answered and subscription.is_fully_sent(index)):
+    if subscription.is_waiting_for_ack or (
+        subscription.is_first_response_done and subscription.is_fully_sent(index)
+    ):
         return subscription, None
     if subscription.sends_full_state:
         return _respond_with_full_state(subscription, index, nonce, allow_removals)
@@ -29,14 +31,18 @@ def build_response(
 
 
 def _respond_with_changes(
-    subscription: Subscription, snapshot: IndexedSnapshot, index: TypeIndex, nonce: str, allow_removals: bool
-) -> tuple[Subscription, XdsResponse | None]:
+    subscription: XdsSubscription,
+    snapshot: IndexedSnapshot,
+    index: TypeIndex,
+    nonce: str,
+    allow_removals: bool,
+) -> tuple[XdsSubscription, XdsResponse | None]:
     updates: dict[str, Resource] = {}
     removed: set[str] = set()
     deferred: set[str] = set()
     for name in subscription.candidates(index):
-        last_sent, latest = subscription.told.get(name), index.resources.get(name)
-        must_send = name in subscription.owed
+        last_sent, latest = subscription.sent_resources.get(name), index.resources.get(name)
+        must_send = name in subscription.names_to_resend
         if latest is not None:
             if subscription.needs_sending(name, latest):
                 updates[name] = latest
@@ -46,7 +52,7 @@ def _respond_with_changes(
             elif must_send or last_sent is not None:
                 removed.add(name)
         elif must_send and _is_awaited_orphan(subscription, name, snapshot):
-            if allow_removals or name not in subscription.inherited:
+            if allow_removals or name not in subscription.initial_resource_names:
                 updates[name] = make_resource(
                     ENDPOINT, name, endpoint_pb2.ClusterLoadAssignment(cluster_name=name)
                 )
@@ -55,17 +61,17 @@ def _respond_with_changes(
         else:
             removed.add(name)
     # Envoy applies extension configs until one fails, and its NACK may not say which.
-    batch_size = 1 if subscription.type_url == EXTENSION_CONFIG else subscription.batch
+    batch_size = 1 if subscription.type_url == EXTENSION_CONFIG else subscription.bisection_batch_size
     if batch_size and len(updates) > batch_size:
         later = list(updates)[batch_size:]
         deferred |= set(later)
         updates = {name: resource for name, resource in updates.items() if name not in later}
-    sent = dict(subscription.told)
+    sent = dict(subscription.sent_resources)
     for name in removed:
         sent.pop(name, None)
     sent.update(updates)
     is_delta = subscription.variant is Variant.DELTA
-    is_first_wildcard = subscription.wildcard and not subscription.answered
+    is_first_wildcard = subscription.is_wildcard and not subscription.is_first_response_done
     response = None
     if updates or (removed and is_delta) or is_first_wildcard:
         response = XdsResponse(
@@ -79,28 +85,32 @@ def _respond_with_changes(
 
 
 def _respond_with_full_state(
-    subscription: Subscription, index: TypeIndex, nonce: str, allow_removals: bool
-) -> tuple[Subscription, XdsResponse | None]:
+    subscription: XdsSubscription, index: TypeIndex, nonce: str, allow_removals: bool
+) -> tuple[XdsSubscription, XdsResponse | None]:
     """Build a full-state CDS or LDS response, which still lists resources whose removal is deferred."""
-    sent = subscription.told
-    if not subscription.answered and subscription.wildcard and subscription.claimed == index.version:
-        synced = replace(subscription, accepted=index.resources, answered=True)
+    sent = subscription.sent_resources
+    if (
+        not subscription.is_first_response_done
+        and subscription.is_wildcard
+        and subscription.initial_version == index.version
+    ):
+        synced = replace(subscription, acked_resources=index.resources, is_first_response_done=True)
         return _record_sent(synced, index, None, index.resources, frozenset()), None
     wanted = {name: resource for name, resource in index.resources.items() if subscription.wants(name)}
     for name in [name for name, resource in wanted.items() if subscription.is_quarantined(resource)]:
         # A NACKed resource keeps its last ACKed version, or is omitted if it has none.
         wanted.pop(name)
-        if name in subscription.accepted:
-            wanted[name] = subscription.accepted[name]
+        if name in subscription.acked_resources:
+            wanted[name] = subscription.acked_resources[name]
     removed = {name: resource for name, resource in sent.items() if name not in wanted}
     has_updates = any(
-        name in subscription.owed or name not in sent or sent[name].version != resource.version
+        name in subscription.names_to_resend or name not in sent or sent[name].version != resource.version
         for name, resource in wanted.items()
     )
     # A client that sends a version has resources, so it needs a response even if all were removed.
-    may_hold_removed = allow_removals and subscription.claimed != ""
-    needs_first_response = not subscription.answered and (
-        subscription.wildcard or bool(wanted) or may_hold_removed
+    may_hold_removed = allow_removals and subscription.initial_version != ""
+    needs_first_response = not subscription.is_first_response_done and (
+        subscription.is_wildcard or bool(wanted) or may_hold_removed
     )
     if not (has_updates or needs_first_response or (removed and allow_removals)):
         return _record_sent(subscription, index, None, sent, frozenset(removed)), None
@@ -116,42 +126,52 @@ def _respond_with_full_state(
 
 
 def _record_sent(
-    subscription: Subscription,
+    subscription: XdsSubscription,
     index: TypeIndex,
     response: XdsResponse | None,
-    sent: Mapping[str, Resource],
+    sent_resources: Mapping[str, Resource],
     deferred_names: frozenset[str],
-) -> Subscription:
+) -> XdsSubscription:
     # Fully synced streams share the snapshot's mapping, so 500 streams need only one copy.
-    shared = index.resources if len(sent) == len(index.resources) and sent == index.resources else sent
+    shared = (
+        index.resources
+        if len(sent_resources) == len(index.resources) and sent_resources == index.resources
+        else sent_resources
+    )
     updated = replace(
         subscription,
-        told=shared,
-        seen=index.serial,
-        owed=subscription.owed & deferred_names,
-        recheck=deferred_names,
+        sent_resources=shared,
+        last_compared_serial=index.serial,
+        names_to_resend=subscription.names_to_resend & deferred_names,
+        deferred_names=deferred_names,
     )
-    if subscription.quarantine:
+    if subscription.quarantined_versions:
         updated = _release_quarantine(updated, index)
     if response is None:
         return updated
-    return mark_response_pending(replace(updated, answered=True), response)
+    return mark_response_pending(replace(updated, is_first_response_done=True), response)
 
 
-def _release_quarantine(subscription: Subscription, index: TypeIndex) -> Subscription:
+def _release_quarantine(subscription: XdsSubscription, index: TypeIndex) -> XdsSubscription:
     """Release the quarantined resources that have since been changed or removed."""
     remaining = {
         name: resource.version
-        for name in subscription.quarantine
+        for name in subscription.quarantined_versions
         if (resource := index.resources.get(name)) is not None and subscription.is_quarantined(resource)
     }
-    return replace(subscription, quarantine=remaining, refusal=subscription.refusal if remaining else None)
+    return replace(
+        subscription,
+        quarantined_versions=remaining,
+        unresolved_nack=subscription.unresolved_nack if remaining else None,
+    )
 
 
-def _is_awaited_orphan(subscription: Subscription, resource_name: str, snapshot: IndexedSnapshot) -> bool:
+def _is_awaited_orphan(subscription: XdsSubscription, resource_name: str, snapshot: IndexedSnapshot) -> bool:
     """Return whether the client would keep waiting for the endpoints of a removed cluster.
 
     Other clients need no response (xDS, "Knowing When a Requested Resource Does Not Exist").
     """
-    client_waits = subscription.dialect is ClientKind.ENVOY or resource_name in subscription.inherited
+    client_waits = (
+        subscription.client_kind is ClientKind.ENVOY or resource_name in subscription.initial_resource_names
+    )
     return client_waits and subscription.type_url == ENDPOINT and resource_name not in snapshot.endpoint_names

@@ -44,20 +44,20 @@ class IndexedSnapshot:
     """A snapshot with the change history of each type."""
 
     position: Position
-    types: Mapping[str, TypeIndex]
+    index_by_type: Mapping[str, TypeIndex]
 
     def of(self, type_url: str) -> TypeIndex:
         """Return the resources of one type. The result is empty if the snapshot has none."""
-        return self.types.get(type_url, _EMPTY_INDEX)
+        return self.index_by_type.get(type_url, _EMPTY_INDEX)
 
     @cached_property
     def endpoint_names(self) -> frozenset[str]:
         """The EDS resource names of all clusters in the snapshot."""
         clusters = self.of(CLUSTER).resources.values()
-        return frozenset(name for cluster in clusters if (name := endpoint_name(cluster)))
+        return frozenset(name for cluster in clusters if (name := eds_resource_name(cluster)))
 
 
-def endpoint_name(cluster: Resource) -> str | None:
+def eds_resource_name(cluster: Resource) -> str | None:
     """Return an Envoy cluster's EDS resource name, or None if the cluster does not use EDS."""
     message = cluster_pb2.Cluster.FromString(cluster.body)
     if message.type != cluster_pb2.Cluster.EDS:
@@ -67,10 +67,10 @@ def endpoint_name(cluster: Resource) -> str | None:
 
 def index_snapshot(previous: IndexedSnapshot | None, snapshot: XdsSnapshot) -> IndexedSnapshot:
     """Index a snapshot as the successor of `previous`. Unchanged types keep their `TypeIndex` object."""
-    before: Mapping[str, TypeIndex] = previous.types if previous else {}
+    before: Mapping[str, TypeIndex] = previous.index_by_type if previous else {}
     return IndexedSnapshot(
         position=snapshot.position,
-        types={
+        index_by_type={
             type_url: _index_type(before.get(type_url, _EMPTY_INDEX), snapshot, type_url)
             for type_url in {*before, *snapshot.resources}
         },

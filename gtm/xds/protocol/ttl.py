@@ -8,28 +8,28 @@ gtm.xds.server.stream schedules heartbeats, and gtm.xds.protocol.messages detect
 from collections.abc import Iterator
 
 from gtm.xds.protocol.ack_timeout import mark_response_pending
-from gtm.xds.protocol.ordering import StreamState
-from gtm.xds.protocol.subscription import Subscription, XdsResponse
+from gtm.xds.protocol.ordering import XdsStreamState
+from gtm.xds.protocol.subscription import XdsResponse, XdsSubscription
 from gtm.xds.resource import Resource
 
 HEARTBEATS_PER_TTL = 3
 """Heartbeats per TTL. Two can be late before the client drops a resource."""
 
 
-def shortest_ttl_s(state: StreamState) -> float | None:
+def shortest_ttl_s(state: XdsStreamState) -> float | None:
     """Return the shortest TTL among the client's resources, or None if no resource has a TTL."""
     resources = (
         resource
-        for subscription in state.subscriptions.values()
+        for subscription in state.subscriptions_by_type.values()
         for resource in _resources_with_ttl(subscription)
     )
     return min((resource.ttl_s for resource in resources if resource.ttl_s is not None), default=None)
 
 
-def has_ttl_in_flight(state: StreamState, type_url: str) -> bool:
+def has_ttl_in_flight(state: XdsStreamState, type_url: str) -> bool:
     """Return whether an in-flight response of this type starts a TTL once the client accepts it."""
-    subscription = state.subscriptions.get(type_url)
-    sent = subscription.in_flight if subscription is not None else ()
+    subscription = state.subscriptions_by_type.get(type_url)
+    sent = subscription.unacked_responses if subscription is not None else ()
     return any(
         resource.ttl_s is not None
         for response in sent
@@ -38,9 +38,9 @@ def has_ttl_in_flight(state: StreamState, type_url: str) -> bool:
     )
 
 
-def heartbeat(state: StreamState, type_url: str, nonce: str) -> tuple[StreamState, XdsResponse | None]:
+def heartbeat(state: XdsStreamState, type_url: str, nonce: str) -> tuple[XdsStreamState, XdsResponse | None]:
     """Build the heartbeat for one type. It is None if no resource has a TTL or an ACK is awaited."""
-    subscription = state.subscriptions[type_url]
+    subscription = state.subscriptions_by_type[type_url]
     expiring = tuple(_resources_with_ttl(subscription))
     if not expiring or subscription.is_waiting_for_ack:
         return state, None
@@ -48,8 +48,8 @@ def heartbeat(state: StreamState, type_url: str, nonce: str) -> tuple[StreamStat
     return state.with_subscription(mark_response_pending(subscription, response)), response
 
 
-def _resources_with_ttl(subscription: Subscription) -> Iterator[Resource]:
+def _resources_with_ttl(subscription: XdsSubscription) -> Iterator[Resource]:
     """Yield the ACKed resources that have a TTL and have not been replaced or removed since."""
-    for name, resource in subscription.accepted.items():
-        if resource.ttl_s is not None and subscription.told.get(name) == resource:
+    for name, resource in subscription.acked_resources.items():
+        if resource.ttl_s is not None and subscription.sent_resources.get(name) == resource:
             yield resource

@@ -34,7 +34,7 @@ class Partner:
     """A Federation and its trust bundle in PEM format."""
 
     document: Federation
-    trust_bundle: str
+    trust_bundle_pem: str
 
     @property
     def name(self) -> str:
@@ -59,12 +59,14 @@ class Partner:
         )
 
 
-def read_partners(documents: Iterable[Federation], trust_bundles: Mapping[str, str]) -> tuple[Partner, ...]:
+def read_partners(
+    documents: Iterable[Federation], pem_by_trust_domain: Mapping[str, str]
+) -> tuple[Partner, ...]:
     """Return the Federations whose trust bundle is known. The others cannot be authenticated."""
     return tuple(
-        Partner(document=document, trust_bundle=trust_bundles[document.spec.trust_domain])
+        Partner(document=document, trust_bundle_pem=pem_by_trust_domain[document.spec.trust_domain])
         for document in documents
-        if document.spec.trust_domain in trust_bundles
+        if document.spec.trust_domain in pem_by_trust_domain
     )
 
 
@@ -72,13 +74,18 @@ def partner_validators(partners: Iterable[Partner]) -> list[Resource]:
     """Build the validation contexts for each partner's inbound callers and outbound gateways."""
     validators = []
     for partner in partners:
-        trust_bundles, outbound = {partner.trust_domain: partner.trust_bundle}, partner.document.spec.outbound
+        trust_bundles, outbound = (
+            {partner.trust_domain: partner.trust_bundle_pem},
+            partner.document.spec.outbound,
+        )
         if partner.callers:
             validators.append(
-                secrets.validator(names.caller_trust(partner.name), trust_bundles, partner.callers)
+                secrets.validator(
+                    names.partner_caller_trust_secret(partner.name), trust_bundles, partner.callers
+                )
             )
         if outbound is not None:
-            validator_name = names.partner_trust(partner.name)
+            validator_name = names.partner_gateway_trust_secret(partner.name)
             validators.append(secrets.validator(validator_name, trust_bundles, [outbound.spiffe_id]))
     return validators
 
@@ -107,11 +114,16 @@ def egress_hosts(
     ]
 
 
-def _host(partner: Partner, host: str, remote: RemoteServicePart) -> route_components_pb2.VirtualHost:
-    routes = [_partner_route(partner, remote, port) for port in (*dict.fromkeys(remote.further_ports), 0)]
+def _host(
+    partner: Partner, domain: str, remote_service: RemoteServicePart
+) -> route_components_pb2.VirtualHost:
+    routes = [
+        _partner_route(partner, remote_service, port)
+        for port in (*dict.fromkeys(remote_service.further_ports), 0)
+    ]
     virtual_host = route_components_pb2.VirtualHost(
-        name=host,
-        domains=[host],
+        name=domain,
+        domains=[domain],
         routes=[virtual_hosts.loop_guard(), *routes],
         response_headers_to_remove=MARKERS,
         response_headers_to_add=[
@@ -122,14 +134,16 @@ def _host(partner: Partner, host: str, remote: RemoteServicePart) -> route_compo
     return virtual_host
 
 
-def _partner_route(partner: Partner, remote: RemoteServicePart, port: int) -> route_components_pb2.Route:
+def _partner_route(
+    partner: Partner, remote_service: RemoteServicePart, port: int
+) -> route_components_pb2.Route:
     """Build the route for requests that name an additional `port`, or the default route if `port` is 0."""
     route = route_components_pb2.Route(
         name=f"partner {port}" if port else "partner",
         match=route_components_pb2.RouteMatch(prefix="/"),
         route=route_components_pb2.RouteAction(
             cluster=names.partner_cluster(partner.name),
-            host_rewrite_literal=remote.authority,
+            host_rewrite_literal=remote_service.authority,
             timeout=seconds(15.0),
             retry_policy=_retry(),
         ),
@@ -162,7 +176,9 @@ def _partner_cluster(partner: Partner, outbound: OutboundPart, server_name: str)
     # ALPN selects HTTP/2 if the partner offers it, and HTTP/1.1 otherwise.
     keepalive = protocol_pb2.KeepaliveSettings(interval=seconds(5.0), timeout=seconds(2.0))
     options.auto_config.http2_protocol_options.connection_keepalive.CopyFrom(keepalive)
-    http_limits.size_windows(options.auto_config.http2_protocol_options, http_limits.RESPONSE_WINDOW)
+    http_limits.set_flow_control_windows(
+        options.auto_config.http2_protocol_options, http_limits.RESPONSE_WINDOW
+    )
     http_limits.bound_cancellations(options)
     options.common_http_protocol_options.max_connection_duration.CopyFrom(
         seconds(partner.document.spec.reconnect)
@@ -175,7 +191,7 @@ def _partner_cluster(partner: Partner, outbound: OutboundPart, server_name: str)
         respect_dns_ttl=True,
         per_connection_buffer_limit_bytes=uint32(http_limits.CONNECTION_BUFFER_BYTES),
         transport_socket=transport_socket.partner_upstream_socket(
-            names.partner_trust(partner.name), server_name
+            names.partner_gateway_trust_secret(partner.name), server_name
         ),
         circuit_breakers=default_circuit_breakers(),
         outlier_detection=outlier_detection(),

@@ -236,19 +236,19 @@ def port_listener(port: int) -> str:
     return f"{_PORT}{port}"
 
 
-def port_of(listener: str) -> int:
+def port_of(listener_name: str) -> int:
     """Return the port of a dedicated listener, or 0 for any other listener."""
-    port = listener.removeprefix(_PORT)
-    return int(port) if port != listener and port.isdecimal() else 0
+    port = listener_name.removeprefix(_PORT)
+    return int(port) if port != listener_name and port.isdecimal() else 0
 
 
 def is_local_cluster(name: str) -> bool:
     return name.endswith(_LOCAL)
 
 
-def is_service_virtual_host(host: str) -> bool:
+def is_service_virtual_host(virtual_host_name: str) -> bool:
     """Return whether a virtual host belongs to a service. Those added by patches have no slash."""
-    return "/" in host
+    return "/" in virtual_host_name
 
 
 def subset_of(envoy_cluster_name: str) -> str:
@@ -264,12 +264,12 @@ def collector_cluster(collector: Collector, *, http2: bool) -> str:
     return f"telemetry-{'grpc' if http2 else 'http'}|{collector.host}:{collector.port}"
 
 
-def clients_statistic(locality: str) -> str:
+def locality_virtual_cluster(client_locality: str) -> str:
     """Return the name of the virtual cluster that counts a client locality's requests."""
-    return f"{locality}{_CLIENTS}"
+    return f"{client_locality}{_CLIENTS}"
 
 
-def clients_locality(virtual_cluster_name: str) -> str:
+def locality_of_virtual_cluster(virtual_cluster_name: str) -> str:
     """Return the client locality that a virtual cluster counts, or '' for any other name."""
     return virtual_cluster_name.removesuffix(_CLIENTS) if virtual_cluster_name.endswith(_CLIENTS) else ""
 
@@ -288,23 +288,23 @@ def service_of(cluster_or_host_name: str) -> ServiceKey:
     return ServiceKey.parse(head.partition(_AT)[0])
 
 
-def peer_trust(cluster: ClusterName) -> str:
+def peer_trust_secret(cluster: ClusterName) -> str:
     """Return the name of the validation context that accepts only one cluster's gateways."""
     return f"trust:{cluster}"
 
 
-def caller_trust(partner: str) -> str:
+def partner_caller_trust_secret(partner_name: str) -> str:
     """Return the name of the validation context that accepts only one partner's callers."""
-    return f"trust:partner:{partner}:callers"
+    return f"trust:partner:{partner_name}:callers"
 
 
-def partner_trust(partner: str) -> str:
+def partner_gateway_trust_secret(partner_name: str) -> str:
     """Return the name of the validation context that accepts only one partner's gateways."""
-    return f"trust:partner:{partner}:gateways"
+    return f"trust:partner:{partner_name}:gateways"
 
 
-def partner_cluster(partner: str) -> str:
-    return f"{partner}{_PARTNER}"
+def partner_cluster(partner_name: str) -> str:
+    return f"{partner_name}{_PARTNER}"
 
 
 def gateway_host(cluster: ClusterName) -> str:

@@ -26,7 +26,7 @@ def set_external_endpoints(
     subset_labels: Mapping[str, str],
     default_sni: str,
     tls: ClientTlsPart | None,
-    protocols: transport_socket.Protocols,
+    alpn_protocols: transport_socket.Protocols,
 ) -> None:
     """Replace EDS with the endpoints that match `subset_labels`.
 
@@ -42,7 +42,9 @@ def set_external_endpoints(
         effective_tls = (
             tls if tls.sni or default_sni.startswith("*") else tls.model_copy(update={"sni": default_sni})
         )
-        cluster.transport_socket.CopyFrom(transport_socket.endpoint_upstream_socket(effective_tls, protocols))
+        cluster.transport_socket.CopyFrom(
+            transport_socket.endpoint_upstream_socket(effective_tls, alpn_protocols)
+        )
     if external_endpoints.forwarded_port:
         wildcard_hosts.make_forward_proxy(cluster)
         return

@@ -39,36 +39,38 @@ def start_sessions(route: parts.Route, session: Session) -> None:
     """Make a route return the session's cookie or header, and mark the route for `add_pinned_routes`."""
     if session.is_cookie:
         name, action = "set-cookie", _Append.APPEND_IF_EXISTS_OR_ADD
-        mark = {"header": "cookie", "cookie": session.name}
+        mark = {"header": "cookie", "cookie": session.cookie_or_header_name}
     else:
-        name, action = session.name, _Append.OVERWRITE_IF_EXISTS_OR_ADD
-        mark = {"header": session.name, "cookie": ""}
+        name, action = session.cookie_or_header_name, _Append.OVERWRITE_IF_EXISTS_OR_ADD
+        mark = {"header": session.cookie_or_header_name, "cookie": ""}
     value = f"%UPSTREAM_METADATA({_METADATA}:{_metadata_key(session)})%"
     route.response_headers_to_add.append(route_actions.header_value_option(name, value, action))
     route.metadata.filter_metadata[_METADATA].update(mark)
 
 
-def add_pinned_routes(host: parts.VirtualHost, clusters: Sequence[ClusterName]) -> None:
+def add_pinned_routes(host: parts.VirtualHost, session_clusters: Sequence[ClusterName]) -> None:
     """Put a copy for each cluster before every marked route. Call this last, so that the copies get all of
     the route's policies."""
-    if not clusters:
+    if not session_clusters:
         return
-    routes = [variant for route in host.routes for variant in _pinned_route_variants(route, clusters)]
+    routes = [variant for route in host.routes for variant in _pinned_route_variants(route, session_clusters)]
     del host.routes[:]
     host.routes.extend(routes)
     # Istio's metrics look up their destination labels here, by the name of the request's Envoy cluster.
     labels = host.metadata.filter_metadata
     for name in [key for key in labels if names.egress_service(key)]:
-        for cluster in clusters:
+        for cluster in session_clusters:
             labels[names.pinned_cluster(name, cluster)].CopyFrom(labels[name])
 
 
-def _pinned_route_variants(route: parts.Route, clusters: Sequence[ClusterName]) -> Iterator[parts.Route]:
+def _pinned_route_variants(
+    route: parts.Route, session_clusters: Sequence[ClusterName]
+) -> Iterator[parts.Route]:
     if _METADATA in route.metadata.filter_metadata:
         mark = route.metadata.filter_metadata[_METADATA]
         header, cookie = mark["header"], mark["cookie"]
         del route.metadata.filter_metadata[_METADATA]
-        for cluster in clusters:
+        for cluster in session_clusters:
             value = TextMatch("exact", cluster)
             if cookie:
                 value = TextMatch("regex", rf"(?:.*[;,])?\s*{re.escape(cookie)}={cluster}\s*(?:[;,].*)?")
@@ -76,14 +78,14 @@ def _pinned_route_variants(route: parts.Route, clusters: Sequence[ClusterName]) 
     yield route
 
 
-def _pinned_route(original: parts.Route, match: FieldMatch, cluster: ClusterName) -> parts.Route:
-    def pinned(name: str) -> str:
-        is_external = names.is_service_entry_host(names.service_of(name))
-        return name if is_external else names.pinned_cluster(name, cluster)
+def _pinned_route(original: parts.Route, session_match: FieldMatch, cluster: ClusterName) -> parts.Route:
+    def pinned(envoy_cluster_name: str) -> str:
+        is_external = names.is_service_entry_host(names.service_of(envoy_cluster_name))
+        return envoy_cluster_name if is_external else names.pinned_cluster(envoy_cluster_name, cluster)
 
     route = parts.Route()
     route.CopyFrom(original)
-    route.match.headers.append(route_actions.header_matcher(match))
+    route.match.headers.append(route_actions.header_matcher(session_match))
     if route.route.cluster:
         route.route.cluster = pinned(route.route.cluster)
     for weighted_cluster in route.route.weighted_clusters.clusters:
@@ -91,12 +93,12 @@ def _pinned_route(original: parts.Route, match: FieldMatch, cluster: ClusterName
     return route
 
 
-def pinned_clusters(egress: Resource, clusters: Sequence[ClusterName]) -> Iterator[Resource]:
+def pinned_clusters(egress_cluster: Resource, session_clusters: Sequence[ClusterName]) -> Iterator[Resource]:
     """Yield the pinned copies of an egress Envoy cluster. They share its statistics."""
-    message = cluster_pb2.Cluster.FromString(egress.body)
-    message.alt_stat_name = message.alt_stat_name or egress.name
-    for cluster in clusters:
-        message.name = names.pinned_cluster(egress.name, cluster)
+    message = cluster_pb2.Cluster.FromString(egress_cluster.body)
+    message.alt_stat_name = message.alt_stat_name or egress_cluster.name
+    for cluster in session_clusters:
+        message.name = names.pinned_cluster(egress_cluster.name, cluster)
         yield make_resource(CLUSTER, message.name, message)
 
 
@@ -112,14 +114,14 @@ def clusters_keeping_sessions(route: Route | None) -> set[ClusterName]:
 
 
 def session_assignments(
-    assignment: Resource,
+    load_assignment: Resource,
     service: Service,
     local_cluster: ClusterName,
     clusters_with_sessions: Collection[ClusterName],
 ) -> Iterator[Resource]:
     """Yield the load assignment for new sessions, and then its pinned copies."""
     for pinned in ("", *service.session_persistence.clusters):
-        message = endpoint_pb2.ClusterLoadAssignment.FromString(assignment.body)
+        message = endpoint_pb2.ClusterLoadAssignment.FromString(load_assignment.body)
         for group in message.endpoints:
             cluster = (
                 local_cluster if group.locality.zone == names.LOCAL_ZONE else group.locality.sub_zone[1:]
@@ -134,7 +136,7 @@ def session_assignments(
         for group in message.endpoints:
             group.priority = levels.index(group.priority)
         if pinned:
-            message.cluster_name = names.pinned_cluster(assignment.name, pinned)
+            message.cluster_name = names.pinned_cluster(load_assignment.name, pinned)
         yield make_resource(ENDPOINT, message.cluster_name, message)
 
 
@@ -151,10 +153,10 @@ def _add_session_values(
 
 
 def _set_cookie(session: Session, cluster: ClusterName) -> str:
-    attributes = [f"{session.name}={cluster}", f"Path={session.path}", "HttpOnly"]
+    attributes = [f"{session.cookie_or_header_name}={cluster}", f"Path={session.cookie_path}", "HttpOnly"]
     if session.max_age_s:
         attributes.append(f"Max-Age={session.max_age_s}")
-    if session.name.lower().startswith(("__secure-", "__host-")):
+    if session.cookie_or_header_name.lower().startswith(("__secure-", "__host-")):
         attributes.append("Secure")  # browsers reject these names without it
     return "; ".join(attributes)
 

@@ -32,9 +32,9 @@ def add_session_persistence(
     return {**services, **changed}
 
 
-def _sessions_by_destination(groups: tuple[HostRules, ...]) -> dict[ServiceKey, set[Session]]:
+def _sessions_by_destination(host_rules: tuple[HostRules, ...]) -> dict[ServiceKey, set[Session]]:
     sessions: dict[ServiceKey, set[Session]] = {}
-    for rule in (rule for group in groups for rule in group.rules):
+    for rule in (rule for group in host_rules for rule in group.rules):
         for destination in rule.destinations:
             if rule.session is not None and destination.service is not None:
                 sessions.setdefault(destination.service, set()).add(rule.session)

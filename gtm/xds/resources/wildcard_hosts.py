@@ -75,9 +75,11 @@ def restrict_rule(rule: Rule, service: Service, port: Port, *, is_egress: bool) 
     )
 
 
-def _dns_cache(cluster: str) -> dns_cache_pb2.DnsCacheConfig:
+def _dns_cache(envoy_cluster_name: str) -> dns_cache_pb2.DnsCacheConfig:
     return dns_cache_pb2.DnsCacheConfig(
-        name=cluster, dns_lookup_family=cluster_pb2.Cluster.V4_PREFERRED, max_hosts=uint32(MAX_NAMES)
+        name=envoy_cluster_name,
+        dns_lookup_family=cluster_pb2.Cluster.V4_PREFERRED,
+        max_hosts=uint32(MAX_NAMES),
     )
 
 

@@ -16,7 +16,7 @@ from gtm.model.ids import Position
 from gtm.waiting import cancel_and_wait
 from gtm.xds.protocol.client_status import redact
 from gtm.xds.protocol.messages import SERVING_KEY, read_request
-from gtm.xds.protocol.subscription import NackDetails, Variant, XdsResponse
+from gtm.xds.protocol.subscription import Variant, XdsNack, XdsResponse
 from gtm.xds.resource import ASSIGNMENT, Resource, XdsSnapshot, changed_resources, removed_names
 from gtm.xds.server.response_cache import XdsResponseCache
 from gtm.xds.server.snapshot_cache import SnapshotCache, SnapshotWatch
@@ -38,7 +38,7 @@ class AssignmentStream:
         watch: SnapshotWatch,
         *,
         position_to_serve: Callable[[], Position | None],
-        on_nack: Callable[[NackDetails, str], None],
+        on_nack: Callable[[XdsNack, str], None],
         on_sent: Callable[[XdsResponse, float], None],
         on_ack_or_nack: Callable[[str, float], None],
         response_cache: XdsResponseCache,
@@ -108,8 +108,11 @@ class AssignmentStream:
             self._subscribed_types = list(self._agent_resources)
             self._watch.wake.set()
             return
-        if request.error is not None:
-            self._on_nack(NackDetails(message=redact(request.error), version="", resources={}), type_url)
+        if request.nack_message is not None:
+            self._on_nack(
+                XdsNack(message=redact(request.nack_message), version="", rejected_version_by_name={}),
+                type_url,
+            )
         if request.nonce and self._unacked_since_s is not None:
             if self._waits_for_ack:
                 self._watch.wake.set()

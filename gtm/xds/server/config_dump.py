@@ -12,9 +12,9 @@ from envoy.config.endpoint.v3 import endpoint_pb2
 from envoy.config.listener.v3 import listener_pb2
 from google.protobuf import json_format
 
-from gtm.xds.protocol.ordering import StreamState
+from gtm.xds.protocol.ordering import XdsStreamState
 from gtm.xds.protocol.snapshot_index import IndexedSnapshot, TypeIndex
-from gtm.xds.protocol.subscription import Subscription
+from gtm.xds.protocol.subscription import XdsSubscription
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, Resource
 from gtm.xds.resources.cluster.endpoints import real_address
 
@@ -49,29 +49,29 @@ class DumpedResource:
     """A resource in Envoy's config dump.
 
     EDS resources have no version there, so `priority_address_pairs` lists their (priority, host:port) pairs
-    instead. `listener` is the content of a listener.
+    instead. `listener_json` is the content of a listener.
     """
 
     version: str = ""
     warming: bool = False
     priority_address_pairs: frozenset[tuple[int, str]] = frozenset()
-    listener: _Json | None = field(default=None, repr=False, hash=False)
+    listener_json: _Json | None = field(default=None, repr=False, hash=False)
 
 
-def resource_statuses(state: StreamState, snapshot: IndexedSnapshot | None) -> Iterator[ResourceStatus]:
+def resource_statuses(state: XdsStreamState, snapshot: IndexedSnapshot | None) -> Iterator[ResourceStatus]:
     """Yield the status of each resource that the stream requested or was sent, sorted by type and name."""
-    for type_url, subscription in sorted(state.subscriptions.items()):
+    for type_url, subscription in sorted(state.subscriptions_by_type.items()):
         index = snapshot.of(type_url) if snapshot else TypeIndex()
         wanted = {name for name in index.resources if subscription.wants(name)}
-        for name in sorted(wanted | subscription.told.keys() | subscription.named):
-            yield _row(subscription, name, index.resources.get(name))
+        for name in sorted(wanted | subscription.sent_resources.keys() | subscription.subscribed_names):
+            yield _resource_status(subscription, name, index.resources.get(name))
 
 
-def mark_rejected_rows(
-    rows: Iterable[ResourceStatus], nack_messages: Mapping[tuple[str, str], str]
+def mark_rejected_statuses(
+    statuses: Iterable[ResourceStatus], nack_messages: Mapping[tuple[str, str], str]
 ) -> Iterator[ResourceStatus]:
     """Mark the rows with a NACK message as errors, even though the client has ACKed a reverted version."""
-    for row in rows:
+    for row in statuses:
         nack_message = nack_messages.get((row.type_url, row.name))
         yield (
             row
@@ -80,10 +80,19 @@ def mark_rejected_rows(
         )
 
 
-def _row(subscription: Subscription, resource_name: str, newest: Resource | None) -> ResourceStatus:
-    sent, accepted = subscription.told.get(resource_name), subscription.accepted.get(resource_name)
-    nack = subscription.refusal
-    is_nacked = nack is not None and sent is not None and nack.resources.get(resource_name) == sent.version
+def _resource_status(
+    subscription: XdsSubscription, resource_name: str, newest: Resource | None
+) -> ResourceStatus:
+    sent, accepted = (
+        subscription.sent_resources.get(resource_name),
+        subscription.acked_resources.get(resource_name),
+    )
+    nack = subscription.unresolved_nack
+    is_nacked = (
+        nack is not None
+        and sent is not None
+        and nack.rejected_version_by_name.get(resource_name) == sent.version
+    )
     is_quarantined = newest is not None and subscription.is_quarantined(newest)
     if is_nacked or is_quarantined:
         state = ERROR
@@ -142,12 +151,12 @@ def _entries(section: _Json, plural_type: str) -> Iterator[tuple[bool, _Json]]:
 
 def _dumped_resource(entry: _Json, warming: bool) -> DumpedResource:
     return DumpedResource(
-        version=entry.get("version_info", ""), warming=warming, listener=entry.get("listener")
+        version=entry.get("version_info", ""), warming=warming, listener_json=entry.get("listener")
     )
 
 
-def _addresses(localities: Iterable[_Json]) -> Iterator[tuple[int, str]]:
-    for locality in localities:
+def _addresses(locality_lb_endpoints: Iterable[_Json]) -> Iterator[tuple[int, str]]:
+    for locality in locality_lb_endpoints:
         for endpoint in locality.get("lb_endpoints", ()):
             address = endpoint["endpoint"]["address"]
             socket = address.get("socket_address", {})
@@ -157,31 +166,33 @@ def _addresses(localities: Iterable[_Json]) -> Iterator[tuple[int, str]]:
             yield locality.get("priority", 0), internal.get("endpoint_id", text)
 
 
-def describe_difference(row: ResourceStatus, dumped: DumpedResource | None) -> str:
+def describe_difference(status: ResourceStatus, dumped: DumpedResource | None) -> str:
     """Describe how the client's resource differs from the desired one. Return "" if they match."""
     if dumped is None:
-        return "" if row.sync_state == ABSENT or not row.latest_version else "is missing"
-    if not row.latest_version:
+        return "" if status.sync_state == ABSENT or not status.latest_version else "is missing"
+    if not status.latest_version:
         return "should have been removed"
     if dumped.warming:
         return "is warming: it waits for endpoints or secrets"
-    if row.type_url == ENDPOINT:
-        return _endpoints_difference(row, dumped)
-    if _content_hash(dumped.version) == _content_hash(row.latest_version) or _is_wanted_listener(row, dumped):
+    if status.type_url == ENDPOINT:
+        return _endpoints_difference(status, dumped)
+    if _content_hash(dumped.version) == _content_hash(status.latest_version) or _is_wanted_listener(
+        status, dumped
+    ):
         return ""
-    return f"has version {dumped.version or 'none'}, expected {row.latest_version}"
+    return f"has version {dumped.version or 'none'}, expected {status.latest_version}"
 
 
-def _is_wanted_listener(row: ResourceStatus, dumped: DumpedResource) -> bool:
+def _is_wanted_listener(status: ResourceStatus, dumped: DumpedResource) -> bool:
     """Compare a listener by content. When only its filter chains change, Envoy updates it in place and keeps
     the old version (`ListenerImpl::newListenerWithFilterChain`). The caller has imported the dump's types."""
-    if dumped.listener is None or row.body is None or row.sent_version != row.latest_version:
+    if dumped.listener_json is None or status.body is None or status.sent_version != status.latest_version:
         return False
     try:
         loaded = json_format.ParseDict(
-            dict(dumped.listener), listener_pb2.Listener(), ignore_unknown_fields=True
+            dict(dumped.listener_json), listener_pb2.Listener(), ignore_unknown_fields=True
         )
-        sent = listener_pb2.Listener.FromString(row.body)
+        sent = listener_pb2.Listener.FromString(status.body)
         return bool(json_format.MessageToDict(loaded) == json_format.MessageToDict(sent))
     except (json_format.Error, TypeError):
         return False  # One of the two has an extension whose type is unknown here.
@@ -193,8 +204,8 @@ def _content_hash(version: str) -> str:
     return version.partition(".")[0]
 
 
-def _endpoints_difference(row: ResourceStatus, dumped: DumpedResource) -> str:
-    assignment = endpoint_pb2.ClusterLoadAssignment.FromString(row.body or b"")
+def _endpoints_difference(status: ResourceStatus, dumped: DumpedResource) -> str:
+    assignment = endpoint_pb2.ClusterLoadAssignment.FromString(status.body or b"")
     sent = {
         (locality.priority, real_address(endpoint))
         for locality in assignment.endpoints

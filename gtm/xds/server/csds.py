@@ -86,28 +86,28 @@ class ClientStatusService:
             await context.write(await self.FetchClientStatus(request, context))
 
 
-def _node_id_predicate(matcher: _Untyped) -> Callable[[str], bool]:
+def _node_id_predicate(node_matcher: _Untyped) -> Callable[[str], bool]:
     """Convert a NodeMatcher to a predicate. Raises ValueError unless it is a plain match on the node ID."""
-    kind = matcher.node_id.WhichOneof("match_pattern")
+    kind = node_matcher.node_id.WhichOneof("match_pattern")
     tests: Mapping[str | None, Callable[[str, str], bool]] = {
         "exact": str.__eq__,
         "prefix": str.startswith,
         "suffix": str.endswith,
         "contains": str.__contains__,
     }
-    if kind not in tests or matcher.node_metadatas:
+    if kind not in tests or node_matcher.node_metadatas:
         raise ValueError(
             "node matchers support only exact, prefix, suffix and contains matches on the node ID"
         )
-    fold = str.lower if matcher.node_id.ignore_case and kind != "contains" else str
-    test, text = tests[kind], fold(getattr(matcher.node_id, kind))
+    fold = str.lower if node_matcher.node_id.ignore_case and kind != "contains" else str
+    test, text = tests[kind], fold(getattr(node_matcher.node_id, kind))
     return lambda node_id: bool(test(fold(node_id), text))
 
 
-def _client_config(node_id: str, rows: Iterable[ResourceStatus], *, omit_contents: bool) -> _Untyped:
+def _client_config(node_id: str, statuses: Iterable[ResourceStatus], *, omit_contents: bool) -> _Untyped:
     config = csds_pb2.ClientConfig()
     config.node.id = node_id
-    for row in rows:
+    for row in statuses:
         entry = config.generic_xds_configs.add(
             type_url=row.type_url,
             name=row.name,
@@ -123,10 +123,10 @@ def _client_config(node_id: str, rows: Iterable[ResourceStatus], *, omit_content
     return config
 
 
-def read_rows(config: _Untyped) -> Iterator[ResourceStatus]:
+def read_resource_statuses(client_config: _Untyped) -> Iterator[ResourceStatus]:
     """Convert a ClientConfig back to rows. This is the inverse of `_client_config`."""
     states = {status: state for state, status in _CONFIG_STATUS.items() if state != ABSENT}
-    for entry in config.generic_xds_configs:
+    for entry in client_config.generic_xds_configs:
         absent = entry.client_status == config_dump_shared_pb2.DOES_NOT_EXIST
         has_error = entry.HasField("error_state")
         yield ResourceStatus(
@@ -140,7 +140,7 @@ def read_rows(config: _Untyped) -> Iterator[ResourceStatus]:
         )
 
 
-async def fetch_rows(
+async def fetch_resource_statuses(
     agent_address: str, identity: IdentityFiles, node_id: str
 ) -> list[ResourceStatus] | None:
     """Fetch a gateway's status from the agent at `host:port` or `unix:/path`; None if it is not connected.
@@ -165,5 +165,5 @@ async def fetch_rows(
             ) from error
     for config in response.config:
         if config.node.id == node_id:
-            return list(read_rows(config))
+            return list(read_resource_statuses(config))
     return None

@@ -24,7 +24,7 @@ from gtm.model.errors import ListenError, WireError
 from gtm.model.ids import Position
 from gtm.xds.protocol.client_status import ClientStatus, merge_statuses
 from gtm.xds.protocol.messages import PUSH_FEATURE, NodeInfo, PeerIdentity, parse_request, read_node
-from gtm.xds.protocol.subscription import NackDetails, Variant, XdsResponse
+from gtm.xds.protocol.subscription import Variant, XdsNack, XdsResponse
 from gtm.xds.rate_limiter import AdmissionRate
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, PUSH_ORDER, ROUTE, RUNTIME, SECRET
 from gtm.xds.server.assignment_stream import AssignmentStream
@@ -91,7 +91,7 @@ async def _stream(serve: Serve, stream_type_url: str, variant: Variant, _request
 
 
 def _service(
-    name: str, method_suffix: str, handler: Callable[..., Awaitable[None]]
+    grpc_service_name: str, method_suffix: str, handler: Callable[..., Awaitable[None]]
 ) -> grpc.GenericRpcHandler:
     sotw = grpc.stream_stream_rpc_method_handler(
         partial(handler, Variant.SOTW),
@@ -102,7 +102,7 @@ def _service(
         request_deserializer=partial(parse_request, discovery_pb2.DeltaDiscoveryRequest),
     )
     return grpc.method_handlers_generic_handler(
-        name, {f"Stream{method_suffix}": sotw, f"Delta{method_suffix}": delta}
+        grpc_service_name, {f"Stream{method_suffix}": sotw, f"Delta{method_suffix}": delta}
     )
 
 
@@ -114,7 +114,7 @@ class XdsServer:
     - `position_to_serve(view, client_position)` returns None to make the stream wait. It is called again
     after each publication.
     - `max_connection_age_s` rebalances clients across replicas. gRPC adds up to 10% of jitter either way.
-    - `admission` limits the rate of new streams.
+    - `admission_rate` limits the rate of new streams.
     - After `ack_timeout_s` without an ACK, a response is resent once.
     - Each function in `extra_services` registers another gRPC service on the same listener.
     - `control_plane_id` is sent to clients. Envoy shows it as `control_plane.identifier`.
@@ -134,7 +134,7 @@ class XdsServer:
             [str, Position | None], Position | None
         ] = lambda _view, _client_position: Position(0, 0),
         max_connection_age_s: float | None = None,
-        admission: AdmissionRate | None = None,
+        admission_rate: AdmissionRate | None = None,
         ack_timeout_s: float = ACK_TIMEOUT_S,
         extra_services: Sequence[Callable[[grpc.aio.Server], None]] = (),
         control_plane_id: str = "",
@@ -149,7 +149,7 @@ class XdsServer:
         self._view_for_peer = view_for_peer
         self._on_status = on_status
         self._position_to_serve = position_to_serve
-        self._admission = admission or AdmissionRate()
+        self._admission = admission_rate or AdmissionRate()
         self._ack_timeout_s = ack_timeout_s
         self._reserved_until_s = 0.0
         self._options = list(_OPTIONS)
@@ -209,7 +209,7 @@ class XdsServer:
     def clients(self) -> Iterator[tuple[str, list[ResourceStatus]]]:
         """Yield the node ID and resource status of each connected client, from its newest streams."""
         for (view_name, node_id), streams in self._streams.items():
-            snapshot, _ = self._snapshots.view_name(view_name)
+            snapshot, _ = self._snapshots.get_indexed(view_name)
             yield (
                 node_id,
                 [
@@ -227,7 +227,7 @@ class XdsServer:
             node = read_node(first_request.node)
             view = self._view_for_peer(await self._peer(context), node)
             await self._admit(context)
-            if self._push_assignments and PUSH_FEATURE in node.features and variant is Variant.DELTA:
+            if self._push_assignments and PUSH_FEATURE in node.client_features and variant is Variant.DELTA:
                 await self._push(context, view, node, first_request)
             else:
                 await self._stream(context, variant, stream_type_url, view, node, first_request)
@@ -257,19 +257,19 @@ class XdsServer:
         else:
             self._metrics.admissions.labels("at_once").inc()
 
-    def _record_nack(self, view: str, node: NodeInfo, nack: NackDetails, type_url: str) -> None:
-        self._metrics.nacks.labels(_label(type_url)).inc()
-        _log.warning("xds response refused", view=view, node=node.id, type=type_url, reason=nack.message)
+    def _record_nack(self, view_name: str, node: NodeInfo, nack: XdsNack, type_url: str) -> None:
+        self._metrics.nacks.labels(_type_metric_label(type_url)).inc()
+        _log.warning("xds response refused", view=view_name, node=node.id, type=type_url, reason=nack.message)
 
-    async def _push(self, context: _Untyped, view: str, node: NodeInfo, first_request: _Untyped) -> None:
+    async def _push(self, context: _Untyped, view_name: str, node: NodeInfo, first_request: _Untyped) -> None:
         task = cast("asyncio.Task[None]", asyncio.current_task())
-        watch = self._snapshots.watch(view)
+        watch = self._snapshots.watch(view_name)
         stream = AssignmentStream(
             context,
             self._snapshots,
             watch,
-            position_to_serve=lambda: self._position_to_serve(view, node.position),
-            on_nack=partial(self._record_nack, view, node),
+            position_to_serve=lambda: self._position_to_serve(view_name, node.snapshot_position),
+            on_nack=partial(self._record_nack, view_name, node),
             on_sent=self._metrics.record_sent,
             on_ack_or_nack=self._metrics.record_ack_or_nack,
             response_cache=self._response_cache,
@@ -289,18 +289,18 @@ class XdsServer:
         context: _Untyped,
         variant: Variant,
         stream_type_url: str,
-        view: str,
+        view_name: str,
         node: NodeInfo,
         first_request: _Untyped,
     ) -> None:
         task = cast("asyncio.Task[None]", asyncio.current_task())
-        watch = self._snapshots.watch(view)
-        streams = self._streams.setdefault((view, node.id), {})
+        watch = self._snapshots.watch(view_name)
+        streams = self._streams.setdefault((view_name, node.id), {})
 
         def report() -> None:
             if self._on_status is not None and stream in (newest := _newest_streams(streams)):
                 self._on_status(
-                    view, node.id, merge_statuses(newest_stream.status for newest_stream in newest)
+                    view_name, node.id, merge_statuses(newest_stream.status for newest_stream in newest)
                 )
 
         stream = XdsStream(
@@ -308,16 +308,18 @@ class XdsServer:
             variant,
             self._snapshots,
             watch,
-            name=f"{secrets.token_hex(3)}-{next(self._stream_numbers)}",
+            stream_id=f"{secrets.token_hex(3)}-{next(self._stream_numbers)}",
             node=node,
             stream_type_url=stream_type_url,
-            position_to_serve=lambda: self._position_to_serve(view, node.position),
+            position_to_serve=lambda: self._position_to_serve(view_name, node.snapshot_position),
             on_status=report,
-            on_nack=partial(self._record_nack, view, node),
+            on_nack=partial(self._record_nack, view_name, node),
             on_sent=self._metrics.record_sent,
             on_ack_or_nack=self._metrics.record_ack_or_nack,
-            on_heartbeat=lambda type_url: self._metrics.heartbeats.labels(_label(type_url)).inc(),
-            on_ack_timeout=lambda type_url: self._metrics.unanswered.labels(_label(type_url)).inc(),
+            on_heartbeat=lambda type_url: self._metrics.heartbeats.labels(_type_metric_label(type_url)).inc(),
+            on_ack_timeout=lambda type_url: self._metrics.unanswered.labels(
+                _type_metric_label(type_url)
+            ).inc(),
             response_cache=self._response_cache,
             ack_timeout_s=self._ack_timeout_s,
         )
@@ -335,21 +337,21 @@ class XdsServer:
             if was_newest and self._on_status is not None:
                 remaining = [newest_stream.status for newest_stream in _newest_streams(streams)]
                 self._on_status(
-                    view, node.id, merge_statuses(remaining or [replace(stream.status, connected=False)])
+                    view_name, node.id, merge_statuses(remaining or [replace(stream.status, connected=False)])
                 )
-            if not streams and self._streams.get((view, node.id)) is streams:
-                del self._streams[view, node.id]
+            if not streams and self._streams.get((view_name, node.id)) is streams:
+                del self._streams[view_name, node.id]
             self._stream_tasks.discard(task)
 
 
-def _newest_streams(streams: Mapping[XdsStream, str]) -> list[XdsStream]:
+def _newest_streams(type_url_by_stream: Mapping[XdsStream, str]) -> list[XdsStream]:
     """Return a client's newest open stream for each type (or for ADS), oldest first.
 
     A client briefly has two streams during a reconnect or hot restart. If the newer stream ends first, the
     older one determines the client's status again.
     """
-    newest = {type_url: stream for stream, type_url in streams.items()}
-    return [stream for stream, type_url in streams.items() if newest[type_url] is stream]
+    newest = {type_url: stream for stream, type_url in type_url_by_stream.items()}
+    return [stream for stream, type_url in type_url_by_stream.items() if newest[type_url] is stream]
 
 
 class _Metrics:
@@ -412,13 +414,13 @@ class _Metrics:
         """Return a type's labelled metrics. They are cached because a lookup costs as much as an update."""
         metrics = self._of_type.get(type_url)
         if metrics is None:
-            label = _label(type_url)
+            label = _type_metric_label(type_url)
             metrics = self.responses.labels(label), self.latency.labels(label), self.ack_latency.labels(label)
             if type_url in PUSH_ORDER:
                 self._of_type[type_url] = metrics
         return metrics
 
 
-def _label(type_url: str) -> str:
+def _type_metric_label(type_url: str) -> str:
     """Return the metric label for a type URL. Clients can send any URL, so unknown types share one label."""
     return type_url.rpartition(".")[2] if type_url in PUSH_ORDER else "other"

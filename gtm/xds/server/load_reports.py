@@ -61,7 +61,7 @@ _LISTENER_STATS = {
     "gtm.side.requests": "downstream_rq_completed",
 }
 """The statistics reported for each listener. Envoy excludes readiness probes from the request count."""
-_CLIENTS_COUNTER = f"{names.clients_statistic('')}.upstream_rq_completed"
+_CLIENTS_COUNTER = f"{names.locality_virtual_cluster('')}.upstream_rq_completed"
 _EJECTED, _EJECTIONS = "gtm.outliers.ejected", "gtm.outliers.ejections"
 _OUTLIERS = {
     _EJECTED: ".outlier_detection.ejections_active",
@@ -104,23 +104,23 @@ Json = dict[str, object]
 class AttemptCounts(NamedTuple):
     """The attempts of one class of callers at an Envoy cluster's local endpoints, in one interval.
 
-    The latency buckets have the attempts that ended without a failure, and `failed_or_4xx` counts those that
-    failed or got a 4xx. Both omit attempts that waited longer than `UNANSWERED_MS`. Those count as waiting
-    each time that they enter a latency bucket, from `UNANSWERED_BUCKET` on. `late_successes` counts those
-    that then succeeded, and `late_errors` those that then failed. `errors` and the status counts cover all
-    attempts.
+    The latency buckets have the attempts that ended without a failure, and `failed_or_4xx_count` counts those
+    that failed or got a 4xx. Both omit attempts that waited longer than `UNANSWERED_MS`. Those count as
+    waiting each time that they enter a latency bucket, from `UNANSWERED_BUCKET` on. `late_success_count`
+    counts those that then succeeded, and `late_error_count` those that then failed. `error_count` and the
+    status counts cover all attempts.
     """
 
     service: ServiceKey
     subset: str
     caller_class: str
-    errors: int
+    error_count: int
     latency_bucket_counts: Sequence[int]
-    failed_or_4xx: int = 0
+    failed_or_4xx_count: int = 0
     waiting_bucket_counts: Sequence[int] = ()
     counts_by_status: Mapping[int, int] = {}
-    late_successes: int = 0
-    late_errors: int = 0
+    late_success_count: int = 0
+    late_error_count: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -142,7 +142,7 @@ class GatewayLoad:
     attempts_interval_s: float = 0.0
 
 
-def render_sink(*, node_id: str, upstream_cluster: str, interval_s: float = INTERVAL_S) -> Json:
+def render_stats_sink(*, node_id: str, upstream_cluster: str, interval_s: float = INTERVAL_S) -> Json:
     """Return the bootstrap fields that make a gateway report its load to an Envoy cluster."""
     sink = {
         "@type": _SINK,
@@ -184,29 +184,29 @@ def render_sink(*, node_id: str, upstream_cluster: str, interval_s: float = INTE
     }
 
 
-def _listener_stat_regex(statistic: str) -> Json:
-    return {"google_re2": {}, "regex": f"http[.]({'|'.join(ListenerName)})[.]{statistic}"}
+def _listener_stat_regex(stat_name: str) -> Json:
+    return {"google_re2": {}, "regex": f"http[.]({'|'.join(ListenerName)})[.]{stat_name}"}
 
 
-def _conversion_rule(metric: str, **value_match: object) -> Json:
+def _conversion_rule(metric_name: str, **value_match: object) -> Json:
     name = {"@type": f"{_TYPES}.extensions.matching.common_inputs.stats.v3.StatFullNameMatchInput"}
     predicate = {"input": {"name": "name", "typed_config": name}, "value_match": value_match}
     return {
         "predicate": {"single_predicate": predicate},
-        "on_match": _action("ConversionAction", metric_name=metric),
+        "on_match": _action("ConversionAction", metric_name=metric_name),
     }
 
 
-def _action(kind: str, **fields: str) -> Json:
-    return {"action": {"name": kind, "typed_config": {"@type": f"{_SINK}.{kind}", **fields}}}
+def _action(action_type: str, **fields: str) -> Json:
+    return {"action": {"name": action_type, "typed_config": {"@type": f"{_SINK}.{action_type}", **fields}}}
 
 
-def read_load(message: _Untyped) -> GatewayLoad:
+def read_load(export_request: _Untyped) -> GatewayLoad:
     """Parse an ExportMetricsServiceRequest. Rates use the actual interval between Envoy's two flushes."""
     rates: dict[ServiceKey, float] = {}
     clients: dict[tuple[ServiceKey, str], float] = {}
     longest_s = 0.0
-    for metric, point in _points(message, (_OFFERED, _CLIENTS)):
+    for metric, point in _data_points(export_request, (_OFFERED, _CLIENTS)):
         tags = {tag.key: tag.value.string_value for tag in point.attributes}
         interval_s = (point.time_unix_nano - point.start_time_unix_nano) / 1e9
         if interval_s < _MIN_INTERVAL_S:
@@ -222,13 +222,13 @@ def read_load(message: _Untyped) -> GatewayLoad:
             longest_s = max(longest_s, interval_s)
             # Requests to a subset count towards its service.
             rates[service] = rates.get(service, 0.0) + rate
-    attempts, attempts_s = _read_attempts(message)
+    attempts, attempts_s = _read_attempts(export_request)
     return GatewayLoad(
         interval_s=longest_s,
         requests_per_second=rates,
         public_rps_by_locality=clients,
-        listener_traffic=_read_listener_traffic(message, sum(clients.values()) if clients else None),
-        ejected_by_service=_read_ejected(message),
+        listener_traffic=_read_listener_traffic(export_request, sum(clients.values()) if clients else None),
+        ejected_by_service=_read_ejected(export_request),
         attempts=attempts,
         attempts_interval_s=attempts_s,
     )
@@ -238,23 +238,23 @@ def read_load(message: _Untyped) -> GatewayLoad:
 class _AttemptStats:
     """The statistics of one series in a report."""
 
-    errors: int = 0
+    error_count: int = 0
     ended_bucket_counts: Sequence[int] = ()
     failed_bucket_counts: Sequence[int] = ()
-    waiting: dict[str, int] = field(default_factory=dict)
+    waiting_count_by_age_ms: dict[str, int] = field(default_factory=dict)
     counts_by_status: dict[int, int] = field(default_factory=dict)
 
-    def add_histogram(self, tags: Mapping[str, str], buckets: Sequence[int]) -> None:
+    def add_histogram(self, tags: Mapping[str, str], bucket_counts: Sequence[int]) -> None:
         if SERIES_TAG in tags:
-            self.ended_bucket_counts = list(buckets)
+            self.ended_bucket_counts = list(bucket_counts)
         else:
-            self.failed_bucket_counts = list(buckets)
+            self.failed_bucket_counts = list(bucket_counts)
 
     def add_counter(self, tags: Mapping[str, str], count: int) -> None:
         if SERIES_TAG in tags:
-            self.errors += count
+            self.error_count += count
         elif names.WAITED_TAG in tags:
-            self.waiting[tags[names.WAITED_TAG]] = count
+            self.waiting_count_by_age_ms[tags[names.WAITED_TAG]] = count
         elif status := _failure_status(tags):
             self.counts_by_status[status] = self.counts_by_status.get(status, 0) + count
 
@@ -268,13 +268,15 @@ class _AttemptStats:
             service,
             subset,
             caller_class,
-            self.errors,
+            self.error_count,
             latency,
-            failed_or_4xx=sum(self.ended_bucket_counts[:UNANSWERED_BUCKET]) - sum(latency),
-            waiting_bucket_counts=[self.waiting.get(str(age_ms), 0) for age_ms in names.WAITED_MS],
+            failed_or_4xx_count=sum(self.ended_bucket_counts[:UNANSWERED_BUCKET]) - sum(latency),
+            waiting_bucket_counts=[
+                self.waiting_count_by_age_ms.get(str(age_ms), 0) for age_ms in names.WAITED_MS
+            ],
             counts_by_status=self.counts_by_status,
-            late_successes=sum(succeeded[UNANSWERED_BUCKET:]),
-            late_errors=min(self.errors, sum(self.failed_bucket_counts[UNANSWERED_BUCKET:-1])),
+            late_success_count=sum(succeeded[UNANSWERED_BUCKET:]),
+            late_error_count=min(self.error_count, sum(self.failed_bucket_counts[UNANSWERED_BUCKET:-1])),
         )
 
 
@@ -286,11 +288,11 @@ def _failure_status(tags: Mapping[str, str]) -> int | None:
     return _GRPC_CLIENT_STATUSES.get(tags.get(names.GRPC_STATUS_TAG, ""))
 
 
-def _read_attempts(message: _Untyped) -> tuple[list[AttemptCounts], float]:
+def _read_attempts(export_request: _Untyped) -> tuple[list[AttemptCounts], float]:
     """Return the attempts and their interval. Histograms with other buckets than gtm's are ignored."""
     by_series = defaultdict[str, _AttemptStats](_AttemptStats)
     interval_s = 0.0
-    for metric, point in _points(message, (_LATENCY, _ERRORS)):
+    for metric, point in _data_points(export_request, (_LATENCY, _ERRORS)):
         if metric == _LATENCY and not (point.count and list(point.explicit_bounds) == _BOUNDS):
             continue
         interval_s = max(interval_s, (point.time_unix_nano - point.start_time_unix_nano) / 1e9)
@@ -309,10 +311,10 @@ def _read_attempts(message: _Untyped) -> tuple[list[AttemptCounts], float]:
     return attempts, interval_s
 
 
-def _read_ejected(message: _Untyped) -> dict[str, int]:
+def _read_ejected(export_request: _Untyped) -> dict[str, int]:
     """Count ejected hosts by service. Its Envoy clusters share endpoints, so the highest count is used."""
     ejected: dict[str, int] = {}
-    for metric, point in _points(message, _OUTLIERS):
+    for metric, point in _data_points(export_request, _OUTLIERS):
         cluster = next((tag.value.string_value for tag in point.attributes if tag.key == _CLUSTER_TAG), "")
         if point.as_int > 0 and names.is_service_virtual_host(cluster):
             service = cluster.partition("|")[0].partition("@")[0]
@@ -320,14 +322,14 @@ def _read_ejected(message: _Untyped) -> dict[str, int]:
     return ejected
 
 
-def _read_listener_traffic(message: _Untyped, client_rate: float | None) -> dict[str, SideTraffic]:
+def _read_listener_traffic(export_request: _Untyped, client_rps: float | None) -> dict[str, SideTraffic]:
     """Return the traffic of each listener.
 
-    If `client_rate` is known, it replaces the public request rate, which includes stray internet
+    If `client_rps` is known, it replaces the public request rate, which includes stray internet
     traffic.
     """
     values_by_listener: dict[str, dict[str, float]] = {}
-    for metric, point in _points(message, _LISTENER_STATS):
+    for metric, point in _data_points(export_request, _LISTENER_STATS):
         listener = next((tag.value.string_value for tag in point.attributes if tag.key == _LISTENER_TAG), "")
         interval_s = (point.time_unix_nano - point.start_time_unix_nano) / 1e9
         scale = 1.0 if metric != "gtm.side.requests" else 1 / max(interval_s, _MIN_INTERVAL_S)
@@ -342,24 +344,24 @@ def _read_listener_traffic(message: _Untyped, client_rate: float | None) -> dict
         if listener in set(ListenerName)
     }
     public = traffic.get(ListenerName.PUBLIC)
-    if public is not None and client_rate is not None:
-        rate = round(client_rate, 2)
+    if public is not None and client_rps is not None:
+        rate = round(client_rps, 2)
         traffic[ListenerName.PUBLIC] = msgspec.structs.replace(public, requests_per_second=rate)
     return traffic
 
 
 def _service_and_locality(tags: Mapping[str, str]) -> tuple[ServiceKey, str] | None:
-    locality = names.clients_locality(tags.get(_VIRTUAL_CLUSTER_TAG, ""))
+    locality = names.locality_of_virtual_cluster(tags.get(_VIRTUAL_CLUSTER_TAG, ""))
     try:
         return (names.service_of(tags.get(_VIRTUAL_HOST_TAG, "")), locality) if locality else None
     except ValueError:
         return None
 
 
-def _points(message: _Untyped, metric_names: Collection[str]) -> list[tuple[str, _Untyped]]:
+def _data_points(export_request: _Untyped, metric_names: Collection[str]) -> list[tuple[str, _Untyped]]:
     """Return the data points of the `metric_names` metrics, each with its metric name."""
     points: list[tuple[str, _Untyped]] = []
-    for resource in message.resource_metrics:
+    for resource in export_request.resource_metrics:
         for scope in getattr(resource, _SCOPES):
             for metric in scope.metrics:
                 if metric.name in metric_names:
@@ -368,8 +370,8 @@ def _points(message: _Untyped, metric_names: Collection[str]) -> list[tuple[str,
     return points
 
 
-def _reporter(message: _Untyped) -> str:
-    for resource in message.resource_metrics:
+def _reporting_node_id(export_request: _Untyped) -> str:
+    for resource in export_request.resource_metrics:
         for attribute in resource.resource.attributes:
             if attribute.key == _NODE:
                 return str(attribute.value.string_value)
@@ -403,13 +405,13 @@ class LoadReportService:
         )
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(_SERVICE, {"Export": export}),))
 
-    async def _export(self, message: _Untyped, context: _Untyped) -> _Untyped:
-        node = NodeInfo(id=_reporter(message))
+    async def _export(self, export_request: _Untyped, context: _Untyped) -> _Untyped:
+        node = NodeInfo(id=_reporting_node_id(export_request))
         try:
             gateway = self._identify(PeerIdentity(spiffe_ids=peer_spiffe_ids_from_grpc(context)), node)
         except PermissionError as error:
             _log.warning("load_reports_refused", node=node.id, reason=str(error))
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
         self._reports.inc()
-        self._on_load(gateway, read_load(message))
+        self._on_load(gateway, read_load(export_request))
         return metrics_service_pb2.ExportMetricsServiceResponse()

@@ -56,11 +56,11 @@ class XdsResponseCache:
             self._entries.move_to_end(key)
         return content
 
-    def _store(self, key: _Key, content: bytes) -> None:
-        if len(content) > MAX_CACHED_BYTES:
+    def _store(self, key: _Key, serialised_response: bytes) -> None:
+        if len(serialised_response) > MAX_CACHED_BYTES:
             return
-        self._entries[key] = content
-        self._size_bytes += len(content)
+        self._entries[key] = serialised_response
+        self._size_bytes += len(serialised_response)
         while len(self._entries) > MAX_CACHED_RESPONSES or self._size_bytes > MAX_CACHED_BYTES:
             _, dropped = self._entries.popitem(last=False)
             self._size_bytes -= len(dropped)

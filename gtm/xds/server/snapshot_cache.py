@@ -87,7 +87,7 @@ class SnapshotCache:
         entry = self._entries.get(view_name)
         return entry.snapshot if entry else None
 
-    def view_name(self, view_name: str) -> tuple[IndexedSnapshot | None, float]:
+    def get_indexed(self, view_name: str) -> tuple[IndexedSnapshot | None, float]:
         """Return the latest indexed snapshot and the monotonic time of its last change, in seconds."""
         entry = self._entries.get(view_name)
         if entry is None:

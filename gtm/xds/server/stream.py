@@ -17,13 +17,13 @@ from gtm.xds.protocol.ack_timeout import handle_ack_timeout, stop_waiting_for_ac
 from gtm.xds.protocol.client_status import ClientStatus, redact, stream_client_status
 from gtm.xds.protocol.messages import JOINED_FEATURE, SERVING_KEY, NodeInfo, read_request
 from gtm.xds.protocol.ordering import (
-    StreamState,
+    XdsStreamState,
     closing_marker,
     handle_stream_request,
     may_need_response,
     next_response,
 )
-from gtm.xds.protocol.subscription import AckResult, NackDetails, Subscription, Variant, XdsResponse
+from gtm.xds.protocol.subscription import AckResult, Variant, XdsNack, XdsResponse, XdsSubscription
 from gtm.xds.protocol.ttl import HEARTBEATS_PER_TTL, has_ttl_in_flight, heartbeat, shortest_ttl_s
 from gtm.xds.server.response_cache import XdsResponseCache
 from gtm.xds.server.snapshot_cache import SnapshotCache, SnapshotWatch
@@ -46,12 +46,12 @@ class XdsStream:
         snapshots: SnapshotCache,
         watch: SnapshotWatch,
         *,
-        name: str,
+        stream_id: str,
         node: NodeInfo,
         stream_type_url: str,
         position_to_serve: Callable[[], Position | None],
         on_status: Callable[[], None],
-        on_nack: Callable[[NackDetails, str], None],
+        on_nack: Callable[[XdsNack, str], None],
         on_sent: Callable[[XdsResponse, float], None],
         on_ack_or_nack: Callable[[str, float], None],
         on_heartbeat: Callable[[str], None],
@@ -63,7 +63,7 @@ class XdsStream:
         self._variant = variant
         self._snapshots = snapshots
         self._watch = watch
-        self._name = name
+        self._name = stream_id
         self._stream_type_url = stream_type_url
         self._position_to_serve = position_to_serve
         self._on_status = on_status
@@ -75,24 +75,24 @@ class XdsStream:
         self._response_cache = response_cache
         self._ack_timeout_s = ack_timeout_s
         self._with_ttl = node.understands_ttl(variant)
-        self._joins_marker = variant is Variant.DELTA and JOINED_FEATURE in node.features
+        self._joins_marker = variant is Variant.DELTA and JOINED_FEATURE in node.client_features
         self._renew_at_s: float | None = None
         self._written_at_s: dict[str, float] = {}
         self._timed_out_at_s: dict[str, float] = {}
         self._requested_at_s: dict[str, float] = {}
-        self._state = StreamState(variant=variant, dialect=node.client_kind)
+        self._state = XdsStreamState(variant=variant, client_kind=node.client_kind)
         self._response_count = 0
         self._end_reason = ""
-        self._reported_state: StreamState | None = None
+        self._reported_state: XdsStreamState | None = None
 
     @property
-    def state(self) -> StreamState:
+    def state(self) -> XdsStreamState:
         """The stream's subscriptions, with the resources that were sent and ACKed."""
         return self._state
 
     @property
     def status(self) -> ClientStatus:
-        snapshot, _ = self._snapshots.view_name(self._watch.view_name)
+        snapshot, _ = self._snapshots.get_indexed(self._watch.view_name)
         return stream_client_status(self._state, snapshot, connected=True)
 
     def end(self, reason: str) -> None:
@@ -142,12 +142,12 @@ class XdsStream:
         except TimeoutError:
             pass
 
-    def _ack_deadlines(self) -> Iterator[tuple[float, str, Callable[[Subscription], Subscription]]]:
+    def _ack_deadlines(self) -> Iterator[tuple[float, str, Callable[[XdsSubscription], XdsSubscription]]]:
         """Yield the deadline, type URL and timeout action of each wait for an ACK."""
-        snapshot, _ = self._snapshots.view_name(self._watch.view_name)
-        for type_url, subscription in self._state.subscriptions.items():
-            if subscription.in_flight and not subscription.is_unresponsive:
-                since_s = self._written_at_s[subscription.in_flight[0].nonce]
+        snapshot, _ = self._snapshots.get_indexed(self._watch.view_name)
+        for type_url, subscription in self._state.subscriptions_by_type.items():
+            if subscription.unacked_responses and not subscription.is_unresponsive:
+                since_s = self._written_at_s[subscription.unacked_responses[0].nonce]
                 yield (
                     max(since_s, self._timed_out_at_s.get(type_url, 0.0)) + self._ack_timeout_s,
                     type_url,
@@ -165,7 +165,9 @@ class XdsStream:
         for deadline_s, type_url, on_timeout in list(self._ack_deadlines()):
             if deadline_s > now_s:
                 continue
-            self._state = self._state.with_subscription(on_timeout(self._state.subscriptions[type_url]))
+            self._state = self._state.with_subscription(
+                on_timeout(self._state.subscriptions_by_type[type_url])
+            )
             if on_timeout is handle_ack_timeout:
                 self._timed_out_at_s[type_url] = self._requested_at_s[type_url] = now_s
                 self._on_ack_timeout(type_url)
@@ -179,7 +181,7 @@ class XdsStream:
             return
         if self._renew_at_s is not None and now_s >= self._renew_at_s:
             self._renew_at_s = None
-            for type_url in self._state.subscriptions:
+            for type_url in self._state.subscriptions_by_type:
                 await self._send_heartbeat(type_url)
         if self._renew_at_s is None:
             self._renew_at_s = now_s + ttl_s / HEARTBEATS_PER_TTL
@@ -191,27 +193,30 @@ class XdsStream:
             await self._send(response, self._response_cache.render(response, self._variant, with_ttl=True))
             self._on_heartbeat(type_url)
 
-    async def _read(self, message: Any) -> None:
+    async def _read(self, request_message: Any) -> None:
         """Handle requests as they arrive. Most are ACKs that need no response."""
         try:
-            while message is not grpc.aio.EOF:
-                self._handle_request(message)
-                message = await self._context.read()
+            while request_message is not grpc.aio.EOF:
+                self._handle_request(request_message)
+                request_message = await self._context.read()
         finally:
             self._watch.wake.set()
 
-    def _handle_request(self, message: Any) -> None:
-        request = read_request(message, self._variant, self._stream_type_url)
-        before = self._state.subscriptions.get(request.type_url)
+    def _handle_request(self, request_message: Any) -> None:
+        request = read_request(request_message, self._variant, self._stream_type_url)
+        before = self._state.subscriptions_by_type.get(request.type_url)
         starts_ttl = self._with_ttl and has_ttl_in_flight(self._state, request.type_url)
         self._state, ack_result = handle_stream_request(self._state, request)
-        if before is None or self._state.subscriptions[request.type_url].owed - before.owed:
+        if (
+            before is None
+            or self._state.subscriptions_by_type[request.type_url].names_to_resend - before.names_to_resend
+        ):
             self._requested_at_s[request.type_url] = time.monotonic()
         if ack_result is not AckResult.NONE:
             self._on_ack_or_nack(request.type_url, time.monotonic() - self._written_at_s[request.nonce])
         if ack_result is AckResult.NACK:
             self._record_nack(request.type_url)
-        snapshot, _ = self._snapshots.view_name(self._watch.view_name)
+        snapshot, _ = self._snapshots.get_indexed(self._watch.view_name)
         if (
             self._watch.holding_back
             or snapshot is None
@@ -223,17 +228,21 @@ class XdsStream:
             self._report()
 
     def _record_nack(self, type_url: str) -> None:
-        subscription = self._state.subscriptions[type_url]
-        nack = subscription.refusal
+        subscription = self._state.subscriptions_by_type[type_url]
+        nack = subscription.unresolved_nack
         assert nack is not None
-        redacted = NackDetails(message=redact(nack.message), version=nack.version, resources=nack.resources)
+        redacted = XdsNack(
+            message=redact(nack.message),
+            version=nack.version,
+            rejected_version_by_name=nack.rejected_version_by_name,
+        )
         self._state = self._state.with_subscription(subscription.with_nack(redacted))
         self._on_nack(redacted, type_url)
         self._report()  # report now, because the next NACK of this type replaces this one
 
     async def _accept(self) -> bool:
         """Start serving if a suitable snapshot exists, and notify the client with the initial metadata."""
-        snapshot, _ = self._snapshots.view_name(self._watch.view_name)
+        snapshot, _ = self._snapshots.get_indexed(self._watch.view_name)
         position = self._position_to_serve() if snapshot is not None else None
         if position is None:
             return False
@@ -244,7 +253,7 @@ class XdsStream:
     async def _write(self) -> None:
         """Send all due responses, building each one from the latest snapshot."""
         while True:
-            snapshot, changed_at_s = self._snapshots.view_name(self._watch.view_name)
+            snapshot, changed_at_s = self._snapshots.get_indexed(self._watch.view_name)
             if snapshot is None:
                 return
             nonce = f"{self._name}.{self._response_count + 1}"
@@ -266,18 +275,18 @@ class XdsStream:
                 due_at_s = max(changed_at_s, self._requested_at_s[sent_response.type_url])
                 self._on_sent(sent_response, self._written_at_s[nonce] - due_at_s)
 
-    async def _send(self, response: XdsResponse, wire: bytes) -> None:
+    async def _send(self, response: XdsResponse, serialised_response: bytes) -> None:
         in_flight_nonces = {
             pending.nonce
-            for subscription in self._state.subscriptions.values()
-            for pending in subscription.in_flight
+            for subscription in self._state.subscriptions_by_type.values()
+            for pending in subscription.unacked_responses
         }
         self._written_at_s = {
             nonce: at_s for nonce, at_s in self._written_at_s.items() if nonce in in_flight_nonces
         }
         # Record the time twice: the ACK can arrive before the write returns, and a write can be slow.
         self._written_at_s[response.nonce] = time.monotonic()
-        await self._context.write(wire)
+        await self._context.write(serialised_response)
         self._written_at_s[response.nonce] = time.monotonic()
 
     def _report(self) -> None:

@@ -12,7 +12,7 @@ from gtm.model.security import (
     ALWAYS,
     NEVER,
     AccessPolicy,
-    Check,
+    AttributeMatch,
     Condition,
     Not,
     RequestAttribute,
@@ -39,19 +39,19 @@ class SidecarTrust:
     mesh_trust_domains: tuple[str, ...]
     fleet_trust: WorkloadTrust
 
-    def on_caller(self, check: Check) -> Check:
+    def on_caller(self, check: AttributeMatch) -> AttributeMatch:
         """Return a check that reads the recorded caller, whose ID is in a cluster's trust domain."""
         return replace(self.fleet_trust.with_aliases(check), attribute=RequestAttribute.WORKLOAD)
 
-    def on_certificate(self, check: Check) -> Check:
+    def on_certificate(self, check: AttributeMatch) -> AttributeMatch:
         """Return a check that reads a certificate, where a mesh's domain counts as the cluster's."""
         own_domain = self.trust_domain
         aliases = [
             own_domain,
-            *(alias for alias, domains in self.fleet_trust.aliases if own_domain in domains),
+            *(alias for alias, domains in self.fleet_trust.trust_domains_by_alias if own_domain in domains),
         ]
         local = WorkloadTrust(
-            aliases=tuple((alias, (own_domain, *self.mesh_trust_domains)) for alias in aliases)
+            trust_domains_by_alias=tuple((alias, (own_domain, *self.mesh_trust_domains)) for alias in aliases)
         )
         return local.with_aliases(check)
 
@@ -60,7 +60,9 @@ def for_direct_requests(port: InboundPort, trust: SidecarTrust) -> ServiceSecuri
     """Return the policies for HTTP requests that did not pass through a gateway."""
     bound = replace_identity_checks(port.security, lambda check, _: trust.on_caller(check))
     bound = _map_policies(bound, lambda condition, _: _without_forwarded_addresses(condition))
-    anonymous = AccessPolicy("PeerAuthentication STRICT", Not(Check(RequestAttribute.WORKLOAD, "present")))
+    anonymous = AccessPolicy(
+        "PeerAuthentication STRICT", Not(AttributeMatch(RequestAttribute.WORKLOAD, "present"))
+    )
     return bound if port.accepts_plaintext else replace(bound, deny=(anonymous, *bound.deny))
 
 
@@ -77,14 +79,14 @@ def for_connections(port: InboundPort, trust: SidecarTrust) -> ServiceSecurity:
     proxied = replace_identity_checks(
         _after_gateway(port.security, trust), lambda _, is_allow_policy: NEVER if is_allow_policy else ALWAYS
     )
-    gateway = Check(RequestAttribute.IDENTITY, "exact", trust.gateway_spiffe_id)
+    gateway = AttributeMatch(RequestAttribute.IDENTITY, "exact", trust.gateway_spiffe_id)
 
     def by_peer(
-        for_gateway: tuple[AccessPolicy, ...], for_others: tuple[AccessPolicy, ...]
+        gateway_policies: tuple[AccessPolicy, ...], other_peer_policies: tuple[AccessPolicy, ...]
     ) -> tuple[AccessPolicy, ...]:
         return tuple(
             AccessPolicy(policy.name, all_of_conditions([peer, policy.condition]))
-            for peer, policies in ((gateway, for_gateway), (Not(gateway), for_others))
+            for peer, policies in ((gateway, gateway_policies), (Not(gateway), other_peer_policies))
             for policy in policies
         )
 
@@ -100,7 +102,7 @@ def _after_gateway(security: ServiceSecurity, trust: SidecarTrust) -> ServiceSec
     """
     gateway_decided = trust.fleet_trust.enforce or not needs_workload_identity(security)
 
-    def is_unknown(check: Check) -> bool:
+    def is_unknown(check: AttributeMatch) -> bool:
         if check.attribute is RequestAttribute.IDENTITY:
             return names_gateway(check)
         return check.attribute is not RequestAttribute.PATH and check.key != (":method",)
@@ -112,12 +114,14 @@ def _after_gateway(security: ServiceSecurity, trust: SidecarTrust) -> ServiceSec
 
 
 def _map_policies(
-    security: ServiceSecurity, change: Callable[[Condition, bool], Condition]
+    security: ServiceSecurity, map_condition: Callable[[Condition, bool], Condition]
 ) -> ServiceSecurity:
     """Change each policy's condition. The flag is true for ALLOW policies."""
 
     def map_all(policies: tuple[AccessPolicy, ...], *, is_allow: bool = False) -> tuple[AccessPolicy, ...]:
-        return tuple(AccessPolicy(policy.name, change(policy.condition, is_allow)) for policy in policies)
+        return tuple(
+            AccessPolicy(policy.name, map_condition(policy.condition, is_allow)) for policy in policies
+        )
 
     allow = None if security.allow is None else map_all(security.allow, is_allow=True)
     return replace(security, deny=map_all(security.deny), allow=allow, audit=map_all(security.audit))
@@ -125,7 +129,7 @@ def _map_policies(
 
 def _without_forwarded_addresses(condition: Condition) -> Condition:
     """Test the connection's address instead of X-Forwarded-For, which a direct caller can forge."""
-    if isinstance(condition, Check):
+    if isinstance(condition, AttributeMatch):
         forwarded = condition.attribute is RequestAttribute.CLIENT_ADDRESS
         return replace(condition, attribute=RequestAttribute.PEER_ADDRESS) if forwarded else condition
     if isinstance(condition, Not):

@@ -45,20 +45,20 @@ def connection_manager(
         stream_idle_timeout=seconds(0),
         internal_address_config=http_limits.no_internal_addresses(),
     )
-    http_limits.accept_forwarded(manager, http_limits.LOCAL_WINDOW)
+    http_limits.accept_forwarded_requests(manager, http_limits.LOCAL_WINDOW)
     return manager
 
 
-def manager_filter(manager: hcm_pb2.HttpConnectionManager) -> listener_components_pb2.Filter:
+def manager_filter(connection_manager: hcm_pb2.HttpConnectionManager) -> listener_components_pb2.Filter:
     name = "envoy.filters.network.http_connection_manager"
-    return listener_components_pb2.Filter(name=name, typed_config=pack(manager))
+    return listener_components_pb2.Filter(name=name, typed_config=pack(connection_manager))
 
 
-def route_to(cluster: str) -> route_components_pb2.Route:
+def route_to(envoy_cluster_name: str) -> route_components_pb2.Route:
     """Build a route for every request, without a timeout."""
     return route_components_pb2.Route(
         match=route_components_pb2.RouteMatch(prefix="/"),
-        route=route_components_pb2.RouteAction(cluster=cluster, timeout=seconds(0)),
+        route=route_components_pb2.RouteAction(cluster=envoy_cluster_name, timeout=seconds(0)),
     )
 
 
@@ -85,18 +85,18 @@ def route_configuration(name: str, routes: Iterable[route_components_pb2.Route])
 
 
 def set_upstream_protocol(
-    cluster: cluster_pb2.Cluster, http2: protocol_pb2.Http2ProtocolOptions | None
+    cluster: cluster_pb2.Cluster, http2_options: protocol_pb2.Http2ProtocolOptions | None
 ) -> None:
     """Make a cluster use HTTP/2 with these options, or HTTP/1.1 for None."""
     options = http_protocol_options_pb2.HttpProtocolOptions()
     options.common_http_protocol_options.max_headers_count.value = http_limits.MAX_HEADERS
     options.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(MAX_CONNECTION_S))
-    if http2 is None:
+    if http2_options is None:
         options.explicit_http_config.http_protocol_options.SetInParent()
     else:
-        options.explicit_http_config.http2_protocol_options.CopyFrom(http2)
+        options.explicit_http_config.http2_protocol_options.CopyFrom(http2_options)
         options.explicit_http_config.http2_protocol_options.allow_connect = True
-        http_limits.size_windows(
+        http_limits.set_flow_control_windows(
             options.explicit_http_config.http2_protocol_options, http_limits.LOCAL_WINDOW
         )
         http_limits.bound_cancellations(options)

@@ -41,17 +41,17 @@ def build_inbound(service: ServiceKey, ports: Sequence[InboundPort], trust: Side
     return pack_resources(str(service), resources)
 
 
-def pack_resources(name: str, resources: Iterable[Resource]) -> Resource:
+def pack_resources(resource_name: str, resources: Iterable[Resource]) -> Resource:
     """Pack a sidecar's resources into one resource of an assignment."""
     packed = discovery_pb2.DeltaDiscoveryResponse()
     for resource in resources:
         item = packed.resources.add(name=resource.name, version=resource.version)
         item.resource.type_url, item.resource.value = resource.type_url, resource.body
-    return make_resource(SIDECAR, name, packed)
+    return make_resource(SIDECAR, resource_name, packed)
 
 
-def unpack_resources(packed: Resource) -> list[Resource]:
-    items = discovery_pb2.DeltaDiscoveryResponse.FromString(packed.body).resources
+def unpack_resources(packed_resources: Resource) -> list[Resource]:
+    items = discovery_pb2.DeltaDiscoveryResponse.FromString(packed_resources.body).resources
     return [Resource(item.resource.type_url, item.name, item.version, item.resource.value) for item in items]
 
 
@@ -148,7 +148,9 @@ def _http_filter(
     return http.manager_filter(manager)
 
 
-def build_routes(name: str, envoy_cluster_name: str, port: InboundPort, trust: SidecarTrust) -> Resource:
+def build_routes(
+    route_config_name: str, envoy_cluster_name: str, port: InboundPort, trust: SidecarTrust
+) -> Resource:
     proxied, direct = http.route_to(envoy_cluster_name), http.route_to(envoy_cluster_name)
     peer = proxied.match.headers.add(name=PEER_HEADER)
     peer.string_match.exact = f"peer={trust.gateway_spiffe_id}"
@@ -160,4 +162,4 @@ def build_routes(name: str, envoy_cluster_name: str, port: InboundPort, trust: S
         jwt_authn_rbac.apply_security(route, security)
         route.request_headers_to_remove.append(PEER_HEADER)
         route.request_headers_to_add.append(header_value_option(WORKLOAD_HEADER, caller, _OVERWRITE))
-    return http.route_configuration(name, [proxied, direct])
+    return http.route_configuration(route_config_name, [proxied, direct])

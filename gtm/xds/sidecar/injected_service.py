@@ -54,11 +54,11 @@ def unlisted_name(service: ServiceKey, port: int, *, is_http: bool) -> str:
 
 
 def build_injected_service(
-    service: Service, policies: Sequence[InjectedPort], trust: SidecarTrust, gateway_use: GatewayUse
+    service: Service, injected_ports: Sequence[InjectedPort], trust: SidecarTrust, gateway_use: GatewayUse
 ) -> Resource:
     """Pack the resources of all ports, in the ports' order."""
-    resources = list(jwt_authn_rbac.build_jwks_clusters(policy.as_http.security for policy in policies))
-    policy_by_port = {policy.as_http.port: policy for policy in policies}
+    resources = list(jwt_authn_rbac.build_jwks_clusters(policy.as_http.security for policy in injected_ports))
+    policy_by_port = {policy.as_http.port: policy for policy in injected_ports}
     for port in service.ports:
         policy = policy_by_port.pop(port.number, None)
         if policy is None:
@@ -82,10 +82,10 @@ def _tls_modes(port: Port) -> set[str]:
     return {policy.tls.mode for policy in policies if policy.tls is not None}
 
 
-def _has_gateway_policies(service: Service, port: Port, policy: InjectedPort) -> bool:
+def _has_gateway_policies(service: Service, port: Port, injected_port: InjectedPort) -> bool:
     """Return whether a plaintext call to the local Service would skip or violate a policy."""
     return bool(
-        policy.as_http.has_policies
+        injected_port.as_http.has_policies
         or service.rate_limits.limits
         or service.http_rules
         or _tls_modes(port) - {"DISABLE"}
@@ -105,13 +105,13 @@ def _outbound_routes(service: Service, port: Port, *, may_call_directly: bool) -
 
 
 def _inbound_resources(
-    service: ServiceKey, port: Port, policy: InjectedPort, trust: SidecarTrust
+    service: ServiceKey, port: Port, injected_port: InjectedPort, trust: SidecarTrust
 ) -> Iterator[Resource]:
     name = f"inbound|{service}|{port.number}"
     tls_modes = _tls_modes(port)
     application_terminates_tls = bool(tls_modes & {"SIMPLE", "MUTUAL"})
     is_http = port.protocol == "http" and not application_terminates_tls
-    inbound_port = policy.as_http if is_http else policy.as_tcp
+    inbound_port = injected_port.as_http if is_http else injected_port.as_tcp
     return _listener_resources(name, inbound_port, trust, gateways_use_mutual_tls="ISTIO_MUTUAL" in tls_modes)
 
 

@@ -48,8 +48,8 @@ _KEEPALIVE_S = 60
 class InterceptedServices:
     """The cluster's exported Services, each with its packed resources, and the workloads' trust bundles."""
 
-    services: tuple[tuple[ClusterService, Resource], ...] = ()
-    trust: Resource | None = None
+    services_with_resources: tuple[tuple[ClusterService, Resource], ...] = ()
+    trust_secret: Resource | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,7 +57,7 @@ class _ServicePort:
     """A Kubernetes Service's port with its resources. Only HTTP ports have routes."""
 
     number: int
-    target: int | str
+    target_port: int | str
     listener: listener_pb2.Listener
     listener_dependencies: Sequence[Resource]
     outbound_routes: Resource | None
@@ -92,14 +92,14 @@ def build_interception(
         *_outbound_resources(intercepted, options.ip_families),
         *_inbound_resources(intercepted, namespace, options),
     ]
-    if intercepted.trust is not None:
-        resources.append(intercepted.trust)
+    if intercepted.trust_secret is not None:
+        resources.append(intercepted.trust_secret)
     # Several ports can use the same JWKS cluster.
     return list({(resource.type_url, resource.name): resource for resource in resources}.values())
 
 
-def _service_ports(service: ClusterService, packed: Resource) -> Iterator[_ServicePort]:
-    resources = unpack_resources(packed)
+def _service_ports(service: ClusterService, packed_resources: Resource) -> Iterator[_ServicePort]:
+    resources = unpack_resources(packed_resources)
     routes = {resource.name: resource for resource in resources if resource.type_url == ROUTE}
     jwks_clusters = [resource for resource in resources if resource.type_url == CLUSTER]
     listeners = [
@@ -120,7 +120,7 @@ def _service_ports(service: ClusterService, packed: Resource) -> Iterator[_Servi
         inbound_routes = routes.get(listener.name)
         yield _ServicePort(
             number=number,
-            target=target,
+            target_port=target,
             listener=listener,
             listener_dependencies=[inbound_routes, *jwks_clusters] if inbound_routes else [],
             outbound_routes=routes.get(outbound_name(service.key, global_port)),
@@ -140,10 +140,12 @@ def _unlisted_listener(
 
 
 @lru_cache(maxsize=4)
-def _outbound_resources(intercepted: InterceptedServices, families: tuple[str, ...]) -> tuple[Resource, ...]:
+def _outbound_resources(
+    intercepted: InterceptedServices, ip_families: tuple[str, ...]
+) -> tuple[Resource, ...]:
     """Build the outbound listener and its routes, which all of the cluster's sidecars share."""
     listener = _capture_listener("outbound-capture")
-    _set_addresses(listener, _LOOPBACK, families, OUTBOUND_CAPTURE_PORT)
+    _set_addresses(listener, _LOOPBACK, ip_families, OUTBOUND_CAPTURE_PORT)
     listener.listener_filters.add(
         name="envoy.filters.listener.original_dst", typed_config=pack(original_dst_pb2.OriginalDst())
     )
@@ -152,7 +154,7 @@ def _outbound_resources(intercepted: InterceptedServices, families: tuple[str, .
     placeholder.destination_port.value = OUTBOUND_CAPTURE_PORT
     placeholder.prefix_ranges.add(address_prefix=_LOOPBACK["ipv4"]).prefix_len.value = 32
     routes = []
-    for service, packed in intercepted.services:
+    for service, packed in intercepted.services_with_resources:
         for port in _service_ports(service, packed):
             if service.cluster_ips and port.outbound_routes is not None:
                 routes.append(port.outbound_routes)
@@ -160,8 +162,10 @@ def _outbound_resources(intercepted: InterceptedServices, families: tuple[str, .
     return (make_resource(LISTENER, listener.name, listener), *routes)
 
 
-def _http_chain(service: ClusterService, port: int, routes_name: str) -> listener_components_pb2.FilterChain:
-    manager = http.connection_manager(routes_name)
+def _http_chain(
+    service: ClusterService, port: int, route_config_name: str
+) -> listener_components_pb2.FilterChain:
+    manager = http.connection_manager(route_config_name)
     manager.stat_prefix = "intercepted"  # Separate statistics would cost memory for each service.
     chain = listener_components_pb2.FilterChain(filters=[http.manager_filter(manager)])
     chain.filter_chain_match.destination_port.value = port
@@ -198,14 +202,14 @@ def _served_ports(
     """
     labels, named_ports = options.pod_labels, options.container_ports
     ports: list[_ServicePort] = []
-    for service, packed in intercepted.services:
+    for service, packed in intercepted.services_with_resources:
         if service.key.namespace == namespace and service.selector and service.selector <= labels:
             ports.extend(_service_ports(service, packed))
     ports = [port for port in ports if port.is_listed or port.has_policies]
     ports.sort(key=lambda port: (not port.is_listed, not port.has_policies))
     served: dict[int, _ServicePort] = {}
     for port in ports:
-        number = port.target if isinstance(port.target, int) else named_ports.get(port.target)
+        number = port.target_port if isinstance(port.target_port, int) else named_ports.get(port.target_port)
         if number and number != INBOUND_CAPTURE_PORT:
             served.setdefault(number, port)
     return served
@@ -223,10 +227,14 @@ def _capture_listener(name: str) -> listener_pb2.Listener:
 
 
 def _set_addresses(
-    listener: listener_pb2.Listener, address_by_family: Mapping[str, str], families: Sequence[str], port: int
+    listener: listener_pb2.Listener,
+    address_by_family: Mapping[str, str],
+    ip_families: Sequence[str],
+    port: int,
 ) -> None:
     first, *others = (
-        address_pb2.SocketAddress(address=address_by_family[family], port_value=port) for family in families
+        address_pb2.SocketAddress(address=address_by_family[family], port_value=port)
+        for family in ip_families
     )
     listener.address.socket_address.CopyFrom(first)
     for address in others:
@@ -255,7 +263,7 @@ def _original_destination_cluster() -> Resource:
     protocols = options.use_downstream_protocol_config
     protocols.http_protocol_options.SetInParent()
     protocols.http2_protocol_options.allow_connect = True
-    http_limits.size_windows(protocols.http2_protocol_options, http_limits.LOCAL_WINDOW)
+    http_limits.set_flow_control_windows(protocols.http2_protocol_options, http_limits.LOCAL_WINDOW)
     pack_into(cluster.typed_extension_protocol_options[options.DESCRIPTOR.full_name], options)
     return make_resource(CLUSTER, cluster.name, cluster)
 

@@ -42,7 +42,7 @@ class SidecarOptions:
             raise WireError(f"intercept {self.intercept[:80]!r} must be 'ipv4', 'ipv6' or 'ipv4,ipv6'")
         if self.intercept and self.service:
             raise WireError("intercept excludes service, because the pod's labels select its services")
-        for name, number in _pairs(self.named_ports):
+        for name, number in _parse_name_value_pairs(self.named_ports):
             if not (re.fullmatch("[0-9]{1,5}", number) and 0 < int(number) <= _MAX_PORT):
                 raise WireError(f"named port {name[:80]!r} must have a number between 1 and {_MAX_PORT}")
         try:
@@ -69,11 +69,11 @@ class SidecarOptions:
 
     @property
     def pod_labels(self) -> frozenset[tuple[str, str]]:
-        return frozenset(_pairs(self.labels))
+        return frozenset(_parse_name_value_pairs(self.labels))
 
     @property
     def container_ports(self) -> dict[str, int]:
-        return {name: int(number) for name, number in _pairs(self.named_ports)}
+        return {name: int(number) for name, number in _parse_name_value_pairs(self.named_ports)}
 
     def to_metadata(self) -> dict[str, str]:
         """Return the node metadata. The options of injected sidecars are omitted unless they are set."""
@@ -85,7 +85,7 @@ class SidecarOptions:
         return cls(**{field.name: metadata[field.name] for field in fields(cls) if field.name in metadata})
 
 
-def _pairs(text: str) -> list[tuple[str, str]]:
+def _parse_name_value_pairs(text: str) -> list[tuple[str, str]]:
     """Parse `name=value,...`."""
     items = (item.partition("=") for item in text.split(",") if item)
     return [(name, value) for name, _, value in items]

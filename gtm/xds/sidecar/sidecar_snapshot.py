@@ -46,17 +46,17 @@ class LocalCluster:
     name: ClusterName
     trust_domain: str
     bundle_pem: str
-    gateway_addresses: tuple[tuple[str, int], ...]
+    egress_addresses: tuple[tuple[str, int], ...]
 
 
 def inbound_resources(
-    assignment: XdsSnapshot, namespace: str, service: str
+    assignment: XdsSnapshot, namespace: str, service_name: str
 ) -> tuple[Resource, Resource] | None:
     """Return a service's packed inbound resources and their trust bundles, if it has inbound ports.
 
     `namespace` must be that of the authenticated workload.
     """
-    packed = assignment.of(SIDECAR).get(str(ServiceKey(namespace, service)))
+    packed = assignment.of(SIDECAR).get(str(ServiceKey(namespace, service_name)))
     trust = assignment.of(SECRET).get(WORKLOAD_TRUST)
     return (packed, trust) if packed is not None and trust is not None else None
 
@@ -65,23 +65,25 @@ def build_sidecar_snapshot(
     local_cluster: LocalCluster,
     options: SidecarOptions,
     key_pair: Resource,
-    inbound: tuple[Resource, Resource] | None,
-    interception: Iterable[Resource] = (),
+    inbound_and_trust: tuple[Resource, Resource] | None,
+    interception_resources: Iterable[Resource] = (),
 ) -> XdsSnapshot:
-    """Build a sidecar's snapshot. `inbound` is the result of `inbound_resources`."""
+    """Build a sidecar's snapshot. `inbound_and_trust` is the result of `inbound_resources`."""
     resources = [key_pair, *_gateway_resources(local_cluster), _outbound_listener(*options.outbound_socket)]
-    if inbound is not None:
-        packed, trust = inbound
+    if inbound_and_trust is not None:
+        packed, trust = inbound_and_trust
         resources += [trust, *_unpack_inbound(packed, options.inbound)]
-    return make_snapshot(Position(0, 0), [*resources, *interception])
+    return make_snapshot(Position(0, 0), [*resources, *interception_resources])
 
 
-def _unpack_inbound(inbound: Resource, address: str) -> Iterator[Resource]:
-    """Yield a service's inbound resources, with the listeners bound to `address`."""
-    for resource in unpack_resources(inbound):
+def _unpack_inbound(packed_resources: Resource, bind_address: str) -> Iterator[Resource]:
+    """Yield a service's inbound resources, with the listeners bound to `bind_address`."""
+    for resource in unpack_resources(packed_resources):
         if resource.type_url == LISTENER:
             listener = listener_pb2.Listener.FromString(resource.body)
-            listener.address.CopyFrom(socket_address(address, listener.address.socket_address.port_value))
+            listener.address.CopyFrom(
+                socket_address(bind_address, listener.address.socket_address.port_value)
+            )
             yield make_resource(LISTENER, resource.name, listener)
         else:
             yield resource
@@ -100,7 +102,7 @@ def _gateway_resources(local: LocalCluster) -> tuple[Resource, ...]:
     route = http.route_to_gateways()
     endpoints = endpoint_pb2.ClusterLoadAssignment(cluster_name=http.GATEWAYS)
     group = endpoints.endpoints.add()
-    for address, port in local.gateway_addresses:
+    for address, port in local.egress_addresses:
         group.lb_endpoints.add().endpoint.address.CopyFrom(socket_address(address, port))
     identities = [gateway_id(local.trust_domain, local.name)]
     return (
@@ -111,14 +113,14 @@ def _gateway_resources(local: LocalCluster) -> tuple[Resource, ...]:
     )
 
 
-def _gateway_cluster(name: ClusterName) -> cluster_pb2.Cluster:
+def _gateway_cluster(cluster_name: ClusterName) -> cluster_pb2.Cluster:
     cluster = cluster_pb2.Cluster(
         name=http.GATEWAYS,
         type=cluster_pb2.Cluster.EDS,
         eds_cluster_config=cluster_pb2.Cluster.EdsClusterConfig(eds_config=ads_config_source()),
         connect_timeout=seconds(2),
         circuit_breakers=default_circuit_breakers(),
-        transport_socket=tls.outbound_socket(name),
+        transport_socket=tls.outbound_socket(cluster_name),
     )
     cluster.per_connection_buffer_limit_bytes.value = http_limits.CONNECTION_BUFFER_BYTES
     # Eject only unreachable gateways. A 5xx response is about a service, not about the gateway.

@@ -13,9 +13,12 @@ def missing_subset_or_port(subset: str, port: int, reports: Mapping[ClusterName,
 
 
 def unserved_message(
-    subset: str, port: int, unavailable: frozenset[ClusterName], exporters: frozenset[ClusterName]
+    subset: str,
+    port: int,
+    unavailable_clusters: frozenset[ClusterName],
+    exporting_clusters: frozenset[ClusterName],
 ) -> str:
-    if not exporters or unavailable != exporters or (subset and port):
+    if not exporting_clusters or unavailable_clusters != exporting_clusters or (subset and port):
         return ""
     if subset:
         return f"subset {subset} has no healthy endpoint in any cluster"

@@ -22,21 +22,21 @@ _shared_load_assignment = lru_cache(maxsize=1 << 12)(endpoints.load_assignment)
 
 
 def load_assignments(
-    inputs: TranslationInput,
+    translation: TranslationInput,
     cluster: ClusterName,
-    before: TranslationInput | None,
+    previous_translation: TranslationInput | None,
     previous_assignments: Named,
 ) -> Named:
     """Return the load assignments by Envoy cluster.
 
-    `previous_assignments` came from `before`, and is returned if current.
+    `previous_assignments` came from `previous_translation`, and is returned if current.
     """
-    old_peers = before.service_peers if before else {}
-    dirty = [key for key, peers in inputs.service_peers.items() if old_peers.get(key) is not peers]
-    changed = changed_load_assignments(inputs, cluster, dirty, previous_assignments)
-    if before is not None and before.catalog is not inputs.catalog:
-        keys = [*dirty, *(old_peers.keys() - inputs.service_peers.keys())]
-        if removed := _assignment_names(before, keys) - _assignment_names(inputs, keys):
+    old_peers = previous_translation.service_peers if previous_translation else {}
+    dirty = [key for key, peers in translation.service_peers.items() if old_peers.get(key) is not peers]
+    changed = changed_load_assignments(translation, cluster, dirty, previous_assignments)
+    if previous_translation is not None and previous_translation.catalog is not translation.catalog:
+        keys = [*dirty, *(old_peers.keys() - translation.service_peers.keys())]
+        if removed := _assignment_names(previous_translation, keys) - _assignment_names(translation, keys):
             return UpdatedResources(
                 {name: resource for name, resource in previous_assignments.items() if name not in removed},
                 changed,
@@ -45,7 +45,7 @@ def load_assignments(
 
 
 def changed_load_assignments(
-    inputs: TranslationInput,
+    translation: TranslationInput,
     cluster: ClusterName,
     services: Iterable[ServiceKey],
     previous_assignments: Named,
@@ -54,34 +54,34 @@ def changed_load_assignments(
     return {
         resource.name: resource
         for key in services
-        for resource in _service_assignments(inputs, cluster, key)
+        for resource in _service_assignments(translation, cluster, key)
         if previous_assignments.get(resource.name) != resource
     }
 
 
-def _assignment_names(inputs: TranslationInput, keys: Iterable[ServiceKey]) -> set[str]:
+def _assignment_names(translation: TranslationInput, keys: Iterable[ServiceKey]) -> set[str]:
     """Return the names of these services' Envoy clusters that have load assignments."""
-    services = [inputs.catalog.services[key] for key in keys if key in inputs.service_peers]
+    services = [translation.catalog.services[key] for key in keys if key in translation.service_peers]
     return {
         cluster.name
         for parts in services
         for cluster in (
             parts.egress_cluster,
             *parts.pinned_clusters,
-            *(variant.egress_cluster for variant in parts.variants),
+            *(variant.egress_cluster for variant in parts.subset_and_port_parts),
         )
     }
 
 
 def _service_assignments(
-    inputs: TranslationInput, cluster: ClusterName, key: ServiceKey
+    translation: TranslationInput, cluster: ClusterName, key: ServiceKey
 ) -> Iterable[Resource]:
     """Return a service's load assignments, with the pinned copies for its persistent sessions."""
-    assignments = _shared_assignments(inputs, cluster, key)
-    service = inputs.catalog.services[key].service
+    assignments = _shared_assignments(translation, cluster, key)
+    service = translation.catalog.services[key].service
     if not service.session_persistence.sessions:
         return assignments
-    planned = inputs.service_peers[key].planned
+    planned = translation.service_peers[key].service_plan
     route = planned.route(Source(SourceKind.CLUSTER, cluster)) if planned else None
     session_clusters = session_persistence.clusters_keeping_sessions(route)
     return (
@@ -108,9 +108,9 @@ def _shared_assignments(
 
 def _route_key(inputs: TranslationInput, cluster: ClusterName, key: ServiceKey) -> Hashable | None:
     """Return the inputs that depend on the calling cluster, or None if its route may name the caller."""
-    planned = inputs.service_peers[key].planned
+    planned = inputs.service_peers[key].service_plan
     route = planned.route(Source(SourceKind.CLUSTER, cluster)) if planned else None
-    locality = inputs.catalog.localities.get(cluster)
+    locality = inputs.catalog.locality_by_cluster.get(cluster)
     if route is None or locality is None:
         return None
     destinations = msgspec.msgpack.encode((route.targets, route.fallbacks, route.excluded))
@@ -120,24 +120,24 @@ def _route_key(inputs: TranslationInput, cluster: ClusterName, key: ServiceKey) 
 
 
 def _planned_assignments(
-    inputs: TranslationInput, cluster: ClusterName, key: ServiceKey
+    translation: TranslationInput, cluster: ClusterName, key: ServiceKey
 ) -> Iterator[Resource]:
     """Yield the load assignments of a service, its subsets and its additional ports.
 
     A cluster that lacks a subset or port gets no share in that load assignment.
     """
     localities, peers, parts = (
-        inputs.catalog.localities,
-        inputs.service_peers[key],
-        inputs.catalog.services[key],
+        translation.catalog.locality_by_cluster,
+        translation.service_peers[key],
+        translation.catalog.services[key],
     )
     all_fallbacks = bool(parts.service.session_persistence.sessions)  # a session may be pinned to any cluster
-    all_localities = serialised_localities(peers, cluster, localities, all_fallbacks=all_fallbacks)
+    all_localities = serialised_localities(peers, cluster, localities, keep_all_fallbacks=all_fallbacks)
     yield _shared_load_assignment(names.egress_cluster(key), tuple(all_localities))
-    for variant in parts.variants:
+    for variant in parts.subset_and_port_parts:
         eligible_localities = (
             serialised_localities(
-                peers, cluster, localities, variant.unavailable_clusters, all_fallbacks=all_fallbacks
+                peers, cluster, localities, variant.unavailable_clusters, keep_all_fallbacks=all_fallbacks
             )
             if variant.unavailable_clusters
             else all_localities

@@ -27,7 +27,7 @@ def patch_findings(
     return [
         Finding(
             severity=Severity.ERROR if problem.is_rejected else Severity.WARNING,
-            document=str(problem.document),
+            document=str(problem.envoy_filter_key),
             path=problem.path,
             message=problem.message,
             rule="patch-unfit",

@@ -54,18 +54,18 @@ Peers = Callable[[ClusterName, tuple[str, ...]], ClusterLocality | None]
 class ServicePeers:
     """One service's plan (None if not planned yet) and the gateway addresses of its clusters.
 
-    `peers` omits clusters that cannot be authenticated or have no gateway that other clusters can address.
-    `has_duplicate_addresses` is true if two peers report the same address.
+    `locality_by_peer` omits clusters that cannot be authenticated or have no gateway that other clusters can
+    address. `has_duplicate_addresses` is true if two peers report the same address.
     """
 
-    planned: ServicePlan | None
-    peers: Mapping[ClusterName, ClusterLocality]
+    service_plan: ServicePlan | None
+    locality_by_peer: Mapping[ClusterName, ClusterLocality]
     has_duplicate_addresses: bool = False
     routing: Routing = DEFAULT_ROUTING
 
 
 def resolve_service_peers(
-    planned: ServicePlan | None,
+    service_plan: ServicePlan | None,
     trusted_clusters: Collection[ClusterName],
     find_peer: Peers,
     routing: Routing = DEFAULT_ROUTING,
@@ -73,32 +73,43 @@ def resolve_service_peers(
     """Resolve a service's peers, for all callers. Only `trusted_clusters` can be authenticated."""
     peers = {}
     for name in trusted_clusters:
-        cluster_plan = planned.clusters.get(name) if planned is not None else None
+        cluster_plan = service_plan.clusters.get(name) if service_plan is not None else None
         peer = cluster_plan and find_peer(name, cluster_plan.ingress_gateways)
         if peer:
             peers[name] = peer
     addresses = [peer.addresses for peer in peers.values()]
     has_duplicates = len(frozenset[GatewayAddress]().union(*addresses)) < sum(map(len, addresses))
-    return ServicePeers(planned=planned, peers=peers, has_duplicate_addresses=has_duplicates, routing=routing)
+    return ServicePeers(
+        service_plan=service_plan,
+        locality_by_peer=peers,
+        has_duplicate_addresses=has_duplicates,
+        routing=routing,
+    )
 
 
 def serialised_localities(
     service_peers: ServicePeers,
     cluster: ClusterName,
-    localities: Places,
+    locality_by_cluster: Places,
     unavailable_clusters: Collection[ClusterName] = (),
     *,
-    all_fallbacks: bool = False,
+    keep_all_fallbacks: bool = False,
 ) -> Sequence[bytes]:
     """Return a service's serialised localities for callers in `cluster`, without unavailable peers."""
-    region = localities.get(cluster, Locality()).region
+    region = locality_by_cluster.get(cluster, Locality()).region
     route = (
-        service_peers.planned.route(Source(SourceKind.CLUSTER, cluster)) if service_peers.planned else None
+        service_peers.service_plan.route(Source(SourceKind.CLUSTER, cluster))
+        if service_peers.service_plan
+        else None
     )
     reachable = (
-        {name: peer for name, peer in service_peers.peers.items() if name not in unavailable_clusters}
+        {
+            name: peer
+            for name, peer in service_peers.locality_by_peer.items()
+            if name not in unavailable_clusters
+        }
         if unavailable_clusters
-        else {**service_peers.peers}
+        else {**service_peers.locality_by_peer}
     )
     reachable[cluster] = local_cluster_locality(region)
     if not _may_serve_locally(service_peers.routing, route, cluster, region):
@@ -108,9 +119,9 @@ def serialised_localities(
             [[WeightedLocality(FULL_WEIGHT, reachable[cluster])]] if cluster in reachable else []
         )
     if unavailable_clusters:
-        route = _replace_unfit_targets(route, reachable.keys() - unavailable_clusters)
-    if not all_fallbacks:
-        route = _limit_fallbacks(route, service_peers.routing, cluster, reachable, localities)
+        route = _replace_ineligible_targets(route, reachable.keys() - unavailable_clusters)
+    if not keep_all_fallbacks:
+        route = _limit_fallbacks(route, service_peers.routing, cluster, reachable, locality_by_cluster)
     serialised = (
         _priorities_fast_path(route, cluster, reachable)
         if not service_peers.has_duplicate_addresses
@@ -144,8 +155,8 @@ def _limit_fallbacks(
     route: Route,
     routing: Routing,
     cluster: ClusterName,
-    reachable: Collection[ClusterName],
-    localities: Places,
+    reachable_clusters: Collection[ClusterName],
+    locality_by_cluster: Places,
 ) -> Route:
     """Keep the local cluster and `routing.maxFallbacks` peers, in the plan's order.
 
@@ -159,13 +170,13 @@ def _limit_fallbacks(
     peers = [
         fallback
         for fallback in route.fallbacks
-        if fallback.cluster in reachable and fallback.cluster != cluster
+        if fallback.cluster in reachable_clusters and fallback.cluster != cluster
     ]
     healthy = [peer.cluster for peer in peers if peer.because.reason in HEALTHY_FALLBACK_REASONS]
     listed = [name for name in routing.order if name in healthy]
     by_region: dict[str, ClusterName] = {}
     for name in healthy:
-        by_region.setdefault(localities[name].region if name in localities else "", name)
+        by_region.setdefault(locality_by_cluster[name].region if name in locality_by_cluster else "", name)
     preferred = dict.fromkeys((*listed, *healthy[:_FIRST_FALLBACKS], *by_region.values(), *healthy))
     if len(preferred) < limit:
         preferred |= dict.fromkeys(peer.cluster for peer in peers)
@@ -173,12 +184,12 @@ def _limit_fallbacks(
     return replace(route, fallbacks=tuple([peer for peer in route.fallbacks if peer.cluster in selected]))
 
 
-def _replace_unfit_targets(route: Route, eligible: Collection[ClusterName]) -> Route:
+def _replace_ineligible_targets(route: Route, eligible_clusters: Collection[ClusterName]) -> Route:
     """Give the first fallback the share of the targets that lack a subset, if only impaired targets have it.
 
     Otherwise a cluster that keeps a trickle would get all of the subset's traffic.
     """
-    remaining = [target for target in route.targets if target.cluster in eligible]
+    remaining = [target for target in route.targets if target.cluster in eligible_clusters]
     if not remaining or any(target.because.reason is not Reason.IMPAIRED for target in remaining):
         return route
     spare_weight = 100 - sum(target.weight for target in remaining)
@@ -186,7 +197,7 @@ def _replace_unfit_targets(route: Route, eligible: Collection[ClusterName]) -> R
         (
             fallback
             for fallback in route.fallbacks
-            if fallback.cluster in eligible and fallback.because.reason is _FALLBACK
+            if fallback.cluster in eligible_clusters and fallback.because.reason is _FALLBACK
         ),
         None,
     )
@@ -201,7 +212,7 @@ def _replace_unfit_targets(route: Route, eligible: Collection[ClusterName]) -> R
 
 
 def _priorities_fast_path(
-    route: Route, cluster: ClusterName, reachable: Mapping[ClusterName, ClusterLocality]
+    route: Route, cluster: ClusterName, reachable_clusters: Mapping[ClusterName, ClusterLocality]
 ) -> list[bytes] | None:
     """A fast path for `_priorities`, for routes whose clusters are all reachable and have plain fallbacks.
 
@@ -214,36 +225,42 @@ def _priorities_fast_path(
         (target.cluster, target.weight, ShareReason(target.because.reason.value)) for target in route.targets
     ]
     try:
-        groups = [reachable[name].serialise(0, weight, reason) for name, weight, reason in targets]
-        groups += [reachable[name].as_fallback[rank] for rank, name in enumerate(names, start=1)]
+        groups = [reachable_clusters[name].serialise(0, weight, reason) for name, weight, reason in targets]
+        groups += [reachable_clusters[name].as_fallback[rank] for rank, name in enumerate(names, start=1)]
     except KeyError:
         return None
     listed = cluster in names or cluster in [name for name, _, _ in targets]
-    if not listed and cluster in reachable:
+    if not listed and cluster in reachable_clusters:
         groups.append(
-            reachable[cluster].serialise(len(names) + 1, FULL_WEIGHT, _exclusion_reason(route, cluster))
+            reachable_clusters[cluster].serialise(
+                len(names) + 1, FULL_WEIGHT, _exclusion_reason(route, cluster)
+            )
         )
     return groups
 
 
 def _priorities(
-    route: Route, cluster: ClusterName, reachable: Mapping[ClusterName, ClusterLocality]
+    route: Route, cluster: ClusterName, reachable_clusters: Mapping[ClusterName, ClusterLocality]
 ) -> Priorities:
-    local = reachable.get(cluster)
+    local = reachable_clusters.get(cluster)
     targets = [
-        WeightedLocality(target.weight, reachable[target.cluster], ShareReason(target.because.reason.value))
+        WeightedLocality(
+            target.weight, reachable_clusters[target.cluster], ShareReason(target.because.reason.value)
+        )
         for target in route.targets
-        if target.cluster in reachable
+        if target.cluster in reachable_clusters
     ]
     levels: list[Sequence[WeightedLocality]] = [targets] if targets else []
     levels += [
         (
             WeightedLocality(
-                FULL_WEIGHT, reachable[fallback.cluster], _cached_share_reason(fallback.because.reason, rank)
+                FULL_WEIGHT,
+                reachable_clusters[fallback.cluster],
+                _cached_share_reason(fallback.because.reason, rank),
             ),
         )
         for rank, fallback in enumerate(route.fallbacks, start=1)
-        if fallback.cluster in reachable
+        if fallback.cluster in reachable_clusters
     ]
     del levels[_MAX_LEVELS:]
     if local is not None and local not in [share.locality for level in levels for share in level]:
@@ -252,9 +269,9 @@ def _priorities(
 
 
 @lru_cache(maxsize=1 << 10)
-def _cached_share_reason(reason: Reason, rank: int) -> ShareReason:
+def _cached_share_reason(reason: Reason, fallback_rank: int) -> ShareReason:
     """Return a cached `ShareReason`, which all fallbacks of one rank share."""
-    return ShareReason(reason.value, rank)
+    return ShareReason(reason.value, fallback_rank)
 
 
 def gateway_addresses_by_cluster(plan: RoutingPlan) -> GatewaysByCluster:
@@ -280,12 +297,15 @@ def gateway_addresses_by_cluster(plan: RoutingPlan) -> GatewaysByCluster:
     }
 
 
-def make_peer_lookup(localities: Places, gateway_addresses: GatewaysByCluster) -> Peers:
+def make_peer_lookup(locality_by_cluster: Places, gateway_addresses: GatewaysByCluster) -> Peers:
     """Return a cached peer lookup for one plan. Most of its services use the same gateways."""
 
     @cache
     def find_peer(cluster: ClusterName, serving_gateways: tuple[str, ...]) -> ClusterLocality | None:
-        cluster_gateways, locality = gateway_addresses.get(cluster, ()), localities.get(cluster) or Locality()
+        cluster_gateways, locality = (
+            gateway_addresses.get(cluster, ()),
+            locality_by_cluster.get(cluster) or Locality(),
+        )
         gateways = tuple(
             address
             for name, addresses in cluster_gateways

@@ -18,7 +18,7 @@ from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.policy.index.visibility import (
     ClusterScope,
-    Declaration,
+    HostDeclaration,
     cluster_scope,
     entry_declarations,
     matches_host,
@@ -52,7 +52,7 @@ class Scopes:
         egress = read_egress_hosts(self.world.documents_of(Sidecar).values())
         scopes = (cluster_scope(cluster, egress) for cluster in self.world.clusters().values())
         is_private = any("~" in (document.spec.export_to or ()) for document in self.with_export_to)
-        return {scope.name: scope for scope in scopes if scope.is_restricted or is_private}
+        return {scope.cluster_name: scope for scope in scopes if scope.is_restricted or is_private}
 
     @cached_property
     def with_export_to(self) -> list[GlobalService | ServiceEntry | Rule]:
@@ -66,7 +66,7 @@ class Scopes:
         return {document.service: document for document in documents if isinstance(document, GlobalService)}
 
     @cached_property
-    def declarations(self) -> dict[ServiceKey, list[Declaration]]:
+    def declarations(self) -> dict[ServiceKey, list[HostDeclaration]]:
         entries = self.world.documents_of(ServiceEntry).values()
         external = entry_declarations(entry for entry in entries if isinstance(entry, ServiceEntry))
         return {
@@ -78,7 +78,9 @@ class Scopes:
     def used_by_patches(self) -> frozenset[ServiceKey]:
         """The services that EnvoyFilters call, such as an external authorizer."""
         values = (
-            patch.value for patch in self.catalog.shared_patches.patches.ordered if patch.value is not None
+            patch.value
+            for patch in self.catalog.shared_patches.patches.ordered_patches
+            if patch.value is not None
         )
         text = b" ".join(value.SerializeToString() for value in values)
         called_names = {name.decode() for name in _EGRESS_CLUSTER.findall(text)}
@@ -114,7 +116,7 @@ class ScopedCatalog:
             if inputs.name in all_imports.resources
             and (
                 key in self.visible_services
-                or self.scope.name in inputs.reports
+                or self.scope.cluster_name in inputs.reports
                 or (inputs.service is None and self.scope.imports_namespace(key.namespace))
             )
         }
@@ -136,7 +138,7 @@ def scope_catalog(
         return None
     if before is not None and before.scopes is scopes and before.splits is splits:
         return before
-    exported = {key for key, parts in whole.services.items() if cluster in parts.exporters}
+    exported = {key for key, parts in whole.services.items() if cluster in parts.exporting_clusters}
     visible = frozenset(
         key
         for key, declared in scopes.declarations.items()
@@ -144,7 +146,7 @@ def scope_catalog(
     )
     for_callers = _catalog_for_callers(scopes, scope, visible, before)
     public = _public_services(scopes, scope)
-    findings = whole.findings
+    findings = whole.problem_messages
     if conflict := _conflicting_service(whole, for_callers):
         reason = f"it would change the protocol or session persistence of {conflict}"
         for_callers = whole
@@ -181,7 +183,7 @@ def scope_catalog(
             shared = parts if key in for_clients else _with_egress_clusters(parts, caller_parts)
             services[key] = replace(shared, hosts=hosts, tcp_listeners=tcp_listeners)
     return ScopedCatalog(
-        catalog=replace(_with_services(whole, services), findings=findings),
+        catalog=replace(_with_services(whole, services), problem_messages=findings),
         scope=scope,
         visible_services=visible,
         catalog_for_callers=for_callers,
@@ -208,7 +210,7 @@ def _public_services(scopes: Scopes, scope: ClusterScope) -> set[ServiceKey]:
     """Return the services that stay on the public listener. Sidecars and `exportTo` do not affect clients."""
     services = scopes.catalog.services
     # gtm does not answer DNS for hosts that no service owns, so their clients may arrive anywhere.
-    public = {key for key, parts in services.items() if parts.hosts.attached}
+    public = {key for key, parts in services.items() if parts.hosts.attached_hosts}
     with_hosts = {key: hosts for key, parts in services.items() if (hosts := parts.service.hosts.public)}
     for key in with_hosts:
         spec = scopes.documents[key].spec
@@ -217,7 +219,10 @@ def _public_services(scopes: Scopes, scope: ClusterScope) -> set[ServiceKey]:
             *spec.routing.weights,
             *(target.cluster for target in spec.targets or ()),
         )
-        if scope.imports_namespace(key.namespace) or scope.name in {*services[key].exporters, *named}:
+        if scope.imports_namespace(key.namespace) or scope.cluster_name in {
+            *services[key].exporting_clusters,
+            *named,
+        }:
             public.add(key)
     # Otherwise a wildcard would route a missing host's clients to the wrong service.
     served = (
@@ -238,16 +243,16 @@ def _destinations(service: Service) -> Iterator[ServiceKey]:
 
 
 def _scoped_virtual_hosts(
-    hosts: VirtualHosts, for_callers: VirtualHosts | None, *, is_public: bool
+    hosts: VirtualHosts, hosts_for_callers: VirtualHosts | None, *, is_public: bool
 ) -> VirtualHosts:
-    egress = for_callers.egress if for_callers else b""
+    egress = hosts_for_callers.egress if hosts_for_callers else b""
     return replace(hosts, egress=egress, public=hosts.public if is_public else b"")
 
 
 def _scoped_tcp_listeners(
-    listener: TcpListenerParts, for_callers: TcpListenerParts | None, *, is_public: bool
+    listener: TcpListenerParts, listener_for_callers: TcpListenerParts | None, *, is_public: bool
 ) -> TcpListenerParts:
-    caller_parts = for_callers or TcpListenerParts()
+    caller_parts = listener_for_callers or TcpListenerParts()
     if is_public:
         return replace(listener, egress_chains=caller_parts.egress_chains)
     return replace(
@@ -258,19 +263,24 @@ def _scoped_tcp_listeners(
     )
 
 
-def _with_egress_clusters(parts: ServiceParts, source: ServiceParts) -> ServiceParts:
-    if source is parts:
+def _with_egress_clusters(parts: ServiceParts, egress_source: ServiceParts) -> ServiceParts:
+    if egress_source is parts:
         return parts
-    egress = {variant.egress_cluster.name: variant.egress_cluster for variant in source.variants}
+    egress = {
+        variant.egress_cluster.name: variant.egress_cluster for variant in egress_source.subset_and_port_parts
+    }
     variants = tuple(
         replace(variant, egress_cluster=egress.get(variant.egress_cluster.name, variant.egress_cluster))
-        for variant in parts.variants
+        for variant in parts.subset_and_port_parts
     )
-    return replace(parts, egress_cluster=source.egress_cluster, variants=variants)
+    return replace(parts, egress_cluster=egress_source.egress_cluster, subset_and_port_parts=variants)
 
 
 def _catalog_for_callers(
-    scopes: Scopes, scope: ClusterScope, visible: Collection[ServiceKey], before: ScopedCatalog | None
+    scopes: Scopes,
+    scope: ClusterScope,
+    visible_services: Collection[ServiceKey],
+    before: ScopedCatalog | None,
 ) -> Catalog:
     """Return the catalog without the rules that `exportTo` hides from the cluster's callers."""
     rules = (rule for rule in scopes.with_export_to if isinstance(rule, Rule) and scope.hides_rule(rule))
@@ -278,10 +288,12 @@ def _catalog_for_callers(
     unused = {
         name
         for key, declared in scopes.declarations.items()
-        if key not in visible
+        if key not in visible_services
         for name in (str(key), *declared[0].hosts)
     }
-    used = {target for key in visible for target in _destinations(scopes.catalog.services[key].service)}
+    used = {
+        target for key in visible_services for target in _destinations(scopes.catalog.services[key].service)
+    }
     unused -= {name for key in used for name in (str(key), *scopes.declarations[key][0].hosts)}
     hidden = {rule.key: rule for rule in rules if not unused.issuperset(_hosts(rule))}
     if not hidden:
@@ -297,12 +309,12 @@ def _catalog_for_callers(
     return scopes.catalogs_by_hidden_rules[keys]
 
 
-def _conflicting_service(whole: Catalog, for_callers: Catalog) -> ServiceKey | None:
+def _conflicting_service(full_catalog: Catalog, catalog_for_callers: Catalog) -> ServiceKey | None:
     """Return a service that would need other listeners or pinned clusters without the hidden rules."""
-    if for_callers is whole:
+    if catalog_for_callers is full_catalog:
         return None
-    for key, parts in whole.services.items():
-        caller_parts = for_callers.services[key]
+    for key, parts in full_catalog.services.items():
+        caller_parts = catalog_for_callers.services[key]
         has_other_listeners = len(caller_parts.tcp_listeners) != len(parts.tcp_listeners)
         if has_other_listeners or len(caller_parts.pinned_clusters) > len(parts.pinned_clusters):
             return key
@@ -315,10 +327,10 @@ def _hosts(rule: Rule) -> list[str]:
     return [host if "." in host else f"{rule.metadata.namespace}/{host}" for host in hosts]
 
 
-def _without_rules(world: World, hidden: Mapping[DocumentKey, Rule]) -> World:
+def _without_rules(world: World, hidden_rules: Mapping[DocumentKey, Rule]) -> World:
     """Remove the rules. A DestinationRule keeps its subsets, because other resources refer to them."""
     documents = world.documents
-    for key, rule in hidden.items():
+    for key, rule in hidden_rules.items():
         if isinstance(rule, VirtualService):
             documents = documents.delete(key)
             continue

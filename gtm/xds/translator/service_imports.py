@@ -48,7 +48,7 @@ class Imports:
     inputs: Mapping[ServiceKey, _ImportInputs] = field(default_factory=dict)
     services: Mapping[ServiceKey, Service] = field(default_factory=dict)
     reports: Mapping[ServiceKey, object] = field(default_factory=dict)
-    endpoints: Mapping[ServiceKey, object] = field(default_factory=dict)
+    endpoint_shards: Mapping[ServiceKey, object] = field(default_factory=dict)
 
 
 def next_imports(
@@ -57,7 +57,7 @@ def next_imports(
     declared_clusters: frozenset[ClusterName],
     lost_clusters: frozenset[ClusterName],
     before: Imports,
-    forbids: Callable[[ServiceKey, ClusterName], bool] = lambda *_: False,
+    is_cluster_forbidden: Callable[[ServiceKey, ClusterName], bool] = lambda *_: False,
 ) -> Imports:
     """Merge the clusters' exports into imports, reusing those in `before` whose inputs are unchanged.
 
@@ -71,14 +71,14 @@ def next_imports(
     inputs_by_service: dict[ServiceKey, _ImportInputs] = {}
     resources: dict[str, Resource] = {}
     keys: Iterable[ServiceKey] = world.services
-    if same_clusters and services is before.services and world.endpoints is before.endpoints:
+    if same_clusters and services is before.services and world.endpoints is before.endpoint_shards:
         changed = changed_keys(world.services, before.reports)
         if all(key in world.services for key in changed):
             keys, inputs_by_service, resources = changed, dict(before.inputs), dict(before.resources)
     for key in keys:
         reports = world.services[key]
         shards, service = world.endpoints.get(key, _NO_SHARDS), services.get(key)
-        forbidden = frozenset(cluster for cluster in reports if forbids(key, cluster))
+        forbidden = frozenset(cluster for cluster in reports if is_cluster_forbidden(key, cluster))
         inputs = before.inputs.get(key)
         resource = before.resources.get(inputs.name) if inputs else None
         if (
@@ -107,7 +107,7 @@ def next_imports(
         inputs=inputs_by_service,
         services=services,
         reports=world.services,
-        endpoints=world.endpoints,
+        endpoint_shards=world.endpoints,
     )
 
 

@@ -71,9 +71,10 @@ class ServiceParts:
     """The parts of one service that are the same in every assignment.
 
     - `name`: the service key as text. `declared_service`: the IR derived from the documents alone.
-    - `peers`: the exporters that can be authenticated, sorted.
+    - `trusted_exporters`: the exporters that can be authenticated, sorted.
     - `egress_cluster`, `local_cluster`: the Envoy clusters for all peers and for local endpoints only.
-    - `tcp_listeners`: the non-HTTP entry points, by port. `variants`: the subsets and additional ports.
+    - `tcp_listeners`: the non-HTTP entry points, by port. `subset_and_port_parts`: the subsets and additional
+      ports.
     - `jwt_policies`, `public_jwt_policies`: the JWT settings for its ports and for its public clients.
     - `patches`: the patches already applied to these parts. `patch_results`: their results.
     - `pinned_clusters`: the copies of the egress Envoy clusters that serve persistent sessions.
@@ -82,15 +83,15 @@ class ServiceParts:
     name: str
     declared_service: Service
     service: Service
-    exporters: frozenset[ClusterName]
-    peers: tuple[ClusterName, ...]
+    exporting_clusters: frozenset[ClusterName]
+    trusted_exporters: tuple[ClusterName, ...]
     egress_cluster: Resource
     local_cluster: Resource
     hosts: VirtualHosts
     jwt_policies: tuple[ServiceSecurity, ...]
     public_jwt_policies: tuple[ServiceSecurity, ...]
     tcp_listeners: tuple[TcpListenerParts, ...] = ()
-    variants: tuple[SubsetOrPortParts, ...] = ()
+    subset_and_port_parts: tuple[SubsetOrPortParts, ...] = ()
     patches: tuple[Patch, ...] = ()
     patch_results: PatchResults = field(default_factory=PatchResults)
     pinned_clusters: tuple[Resource, ...] = ()
@@ -100,9 +101,11 @@ class ServiceParts:
 class Catalog:
     """The configuration that all assignments share. `services` is ordered.
 
-    - `secrets`: the TLS validation contexts, by name.
-    - `gateway_ids`: the identities that an ingress accepts. `partners`: the trusted federation partners.
-    - `findings`: problems in documents. `unserved_findings`: subsets and ports that no cluster serves.
+    - `trust_secrets`: the TLS validation contexts, by name.
+    - `gateway_spiffe_ids`: the identities that an ingress accepts. `partners`: the trusted federation
+      partners.
+    - `problem_messages`: problems in documents. `unserved_findings`: subsets and ports that no cluster
+      serves.
     - `client_localities`: the client localities that public listeners distinguish.
     - `shared_patches`: the EnvoyFilter patches that apply to all services.
     - `patch_problems`: the skipped patches.
@@ -111,12 +114,12 @@ class Catalog:
     """
 
     services: Mapping[ServiceKey, ServiceParts]
-    localities: Mapping[ClusterName, Locality]
+    locality_by_cluster: Mapping[ClusterName, Locality]
     trust_bundles: GatewayTrustBundles
-    secrets: Mapping[str, Resource]
-    gateway_ids: tuple[str, ...]
+    trust_secrets: Mapping[str, Resource]
+    gateway_spiffe_ids: tuple[str, ...]
     partners: tuple[Partner, ...]
-    findings: tuple[str, ...]
+    problem_messages: tuple[str, ...]
     client_localities: CountedLocalities
     unserved_findings: tuple[str, ...]
     shared_patches: SharedPatches
@@ -132,20 +135,23 @@ class Catalog:
     def forbids(self, service: ServiceKey, cluster: ClusterName) -> bool:
         """Return whether a service's policy forbids a cluster for all callers."""
         policy = self.routing[service].policy if service in self.routing else None
-        return policy is not None and policy.forbids(cluster, self.localities.get(cluster, Locality()).region)
+        return policy is not None and policy.forbids(
+            cluster, self.locality_by_cluster.get(cluster, Locality()).region
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class CatalogInputs:
     """The inputs of a catalog. The maps from the state are compared by identity, and the rest by value.
 
-    `trust` omits the time at which each bundle was last confirmed, which does not affect the catalog.
+    `trust_bundle_by_domain` omits the time at which each bundle was last confirmed, which does not affect the
+    catalog.
     """
 
     documents: Map[DocumentKey, Document]
     creation_revisions: Map[DocumentKey, int]
-    bundles: Map[str, str]
-    trust: Mapping[str, str]
+    trust_bundle_by_cluster: Map[str, str]
+    trust_bundle_by_domain: Mapping[str, str]
     gateway_count: int
     dns_only_clusters: frozenset[ClusterName] = frozenset()
 
@@ -165,8 +171,8 @@ def read_catalog(
     inputs = CatalogInputs(
         documents=world.documents,
         creation_revisions=world.created,
-        bundles=world.bundles,
-        trust={domain: strip_fetch_metadata(text) for domain, text in world.trust.items()},
+        trust_bundle_by_cluster=world.bundles,
+        trust_bundle_by_domain={domain: strip_fetch_metadata(text) for domain, text in world.trust.items()},
         gateway_count=gateways.count,
         dns_only_clusters=gateways.dns_only_clusters,
     )
@@ -199,15 +205,15 @@ def _rebuild_catalog(
     inputs: CatalogInputs,
     client_ranges: ClientAddressRanges | None,
     before: Catalog | None,
-    changed: set[ServiceKey],
+    changed_services: set[ServiceKey],
 ) -> Catalog:
-    """Rebuild the catalog. `changed` lists the services whose exports differ from `before`."""
+    """Rebuild the catalog. `changed_services` lists the services whose exports differ from `before`."""
     memo, bundles = before.memo.next_generation() if before else Memo(), read_gateway_trust_bundles(world)
     partners = read_partners(world.federations(), bundles.partner_pem_by_domain)
     clients = read_client_localities(
         world.client_map(), client_ranges, before.client_localities if before else None
     )
-    ir_services, conflicts = translate_services(world, clients.localities, memo)
+    ir_services, conflicts = translate_services(world, clients.locality_names, memo)
     untrusted = [
         name
         for name in world.clusters()
@@ -219,20 +225,20 @@ def _rebuild_catalog(
     patches = read_patches(world, memo)
     plugins = read_wasm_plugins(world, memo)
     services = _build_all_service_parts(
-        map(plugins.close_passthrough, ir_services), patches, world, bundles, before, changed
+        map(plugins.close_passthrough, ir_services), patches, world, bundles, before, changed_services
     )
     jwt_policies = [security for parts in services.values() for security in parts.jwt_policies]
     public_jwt = [security for parts in services.values() for security in parts.public_jwt_policies]
     shared = patch_shared_resources(patches, ir_services, jwt_policies, public_jwt, memo)
     return Catalog(
         services=services,
-        localities={name: _locality_of(document) for name, document in world.clusters().items()},
+        locality_by_cluster={name: _locality_of(document) for name, document in world.clusters().items()},
         trust_bundles=bundles,
-        secrets=memo.call("", _validators, bundles, partners),
-        gateway_ids=bundles.gateway_spiffe_ids,
+        trust_secrets=memo.call("", _validation_contexts, bundles, partners),
+        gateway_spiffe_ids=bundles.gateway_spiffe_ids,
         partners=partners,
-        findings=(
-            *bundles.findings,
+        problem_messages=(
+            *bundles.problem_messages,
             *conflicts,
             *trust_findings,
             *([clients.disabled_reason] if clients.disabled_reason else []),
@@ -257,18 +263,18 @@ def _build_all_service_parts(
     world: World,
     trust_bundles: GatewayTrustBundles,
     before: Catalog | None,
-    changed: set[ServiceKey],
+    changed_services: set[ServiceKey],
 ) -> dict[ServiceKey, ServiceParts]:
     known: Mapping[ServiceKey, ServiceParts] = before.services if before else {}
-    if before is not None and before.gateway_ids != trust_bundles.gateway_spiffe_ids:
-        changed = set(known)
+    if before is not None and before.gateway_spiffe_ids != trust_bundles.gateway_spiffe_ids:
+        changed_services = set(known)
         known = {key: parts for key, parts in known.items() if parts.service.is_http_only}
     services = {}
     for service in ir_services:
         parts = known.get(key := service.key)
         if (
             parts is None
-            or key in changed
+            or key in changed_services
             or (parts.declared_service, parts.patches) != (service, patches.of(key))
         ):
             parts = _build_service_parts(service, patches, world, trust_bundles, parts)
@@ -280,30 +286,33 @@ def _unserved_findings(services: Mapping[ServiceKey, ServiceParts]) -> tuple[str
     return tuple(
         f"{key}: {message}"
         for key, parts in services.items()
-        if parts.variants
+        if parts.subset_and_port_parts
         for message in _unserved_messages(parts)
     )
 
 
 def _patch_problems(
-    shared: SharedPatches, services: Mapping[ServiceKey, ServiceParts]
+    shared_patches: SharedPatches, services: Mapping[ServiceKey, ServiceParts]
 ) -> tuple[PatchProblem, ...]:
     return patch_problems(
-        shared.patches, [shared.results, *(parts.patch_results for parts in services.values())]
+        shared_patches.patches,
+        [shared_patches.results, *(parts.patch_results for parts in services.values())],
     )
 
 
-def _same_inputs(before: Catalog, inputs: CatalogInputs, ranges: ClientAddressRanges | None) -> bool:
+def _same_inputs(before: Catalog, inputs: CatalogInputs, client_ranges: ClientAddressRanges | None) -> bool:
     """Return whether documents, bundles and the gateway count are unchanged. Exporters are not compared."""
     old = before.inputs
-    same = before.client_localities.client_ranges is ranges and old.gateway_count == inputs.gateway_count
+    same = (
+        before.client_localities.client_ranges is client_ranges and old.gateway_count == inputs.gateway_count
+    )
     return (
         same
-        and old.trust == inputs.trust
+        and old.trust_bundle_by_domain == inputs.trust_bundle_by_domain
         and old.dns_only_clusters == inputs.dns_only_clusters
         and old.documents is inputs.documents
         and old.creation_revisions is inputs.creation_revisions
-        and old.bundles is inputs.bundles
+        and old.trust_bundle_by_cluster is inputs.trust_bundle_by_cluster
     )
 
 
@@ -316,25 +325,25 @@ def _read_telemetry(world: World, services: Iterable[Service]) -> FleetTelemetry
 
 def _unserved_messages(parts: ServiceParts) -> Iterator[str]:
     """Yield a message for each subset or port of the service that no cluster has."""
-    for variant in parts.variants:
+    for variant in parts.subset_and_port_parts:
         if message := unserved_message(
-            variant.subset, variant.port, variant.unavailable_clusters, parts.exporters
+            variant.subset, variant.port, variant.unavailable_clusters, parts.exporting_clusters
         ):
             yield message
 
 
 def _services_with_changed_exports(
-    before: Catalog, previous: Reports, current: Reports
+    before: Catalog, previous_reports: Reports, current_reports: Reports
 ) -> Iterator[ServiceKey]:
     """Yield the known services whose exporters, subsets or ports have changed."""
-    candidates = changed_keys(current, previous) if previous else before.services
+    candidates = changed_keys(current_reports, previous_reports) if previous_reports else before.services
     for key in candidates:
-        parts, reports = before.services.get(key), current.get(key)
+        parts, reports = before.services.get(key), current_reports.get(key)
         if parts is not None and (
-            parts.exporters != frozenset(reports or ())
+            parts.exporting_clusters != frozenset(reports or ())
             or any(
                 variant.unavailable_clusters != clusters_without(variant.subset, variant.port, reports or {})
-                for variant in parts.variants
+                for variant in parts.subset_and_port_parts
             )
             or parts.service.has_multi_port_endpoints != _has_several_ports(parts.service, reports or {})
         ):
@@ -367,10 +376,13 @@ def _build_service_parts(
     }
     own_patches = patches.of(service.key)
     if before is not None and before.service == service and before.patches == own_patches:
-        same = before.exporters == exporters and before.peers == peers
+        same = before.exporting_clusters == exporters and before.trusted_exporters == peers
         if (
             same
-            and {(variant.subset, variant.port): variant.unavailable_clusters for variant in before.variants}
+            and {
+                (variant.subset, variant.port): variant.unavailable_clusters
+                for variant in before.subset_and_port_parts
+            }
             == unavailable
         ):
             return before
@@ -384,8 +396,8 @@ def _build_service_parts(
         name=str(service.key),
         declared_service=declared_service,
         service=service,
-        exporters=exporters,
-        peers=peers,
+        exporting_clusters=exporters,
+        trusted_exporters=peers,
         egress_cluster=egress,
         local_cluster=local,
         hosts=hosts,
@@ -398,14 +410,14 @@ def _build_service_parts(
             for port in service.ports
             if port.proxies_connections
         ),
-        variants=tuple(_build_variants(service, peers, unavailable)),
+        subset_and_port_parts=tuple(_build_variants(service, peers, unavailable)),
     )
     parts = _apply_patches(parts, own_patches, patches.targets[service.key]) if own_patches else parts
     return _with_pinned_clusters(parts) if service.session_persistence.sessions else parts
 
 
 def _with_pinned_clusters(parts: ServiceParts) -> ServiceParts:
-    originals = (parts.egress_cluster, *(variant.egress_cluster for variant in parts.variants))
+    originals = (parts.egress_cluster, *(variant.egress_cluster for variant in parts.subset_and_port_parts))
     fleet = parts.service.session_persistence.clusters
     pinned = (copy for cluster in originals for copy in session_persistence.pinned_clusters(cluster, fleet))
     return replace(parts, pinned_clusters=tuple(pinned))
@@ -414,10 +426,10 @@ def _with_pinned_clusters(parts: ServiceParts) -> ServiceParts:
 def _build_variants(
     service: Service,
     peers: tuple[ClusterName, ...],
-    unavailable: Mapping[tuple[str, int], frozenset[ClusterName]],
+    unavailable_by_subset_port: Mapping[tuple[str, int], frozenset[ClusterName]],
 ) -> Iterator[SubsetOrPortParts]:
     ports = {port.id: port for port in service.ports}
-    for (subset, port_id), unavailable_clusters in unavailable.items():
+    for (subset, port_id), unavailable_clusters in unavailable_by_subset_port.items():
         egress, local = clusters.build_egress_and_local_clusters(service, ports[port_id], peers, subset)
         yield SubsetOrPortParts(
             subset=subset,
@@ -441,10 +453,10 @@ def _apply_patches(parts: ServiceParts, patches: tuple[Patch, ...], target: Patc
     results = PatchResults()
 
     def patched_cluster(resource: Resource, port: int = 0) -> Resource:
-        return patch_cluster(resource, target.for_port(port or target.port), patches, results)
+        return patch_cluster(resource, target.for_port(port or target.first_port), patches, results)
 
     # All ports share the virtual hosts, so a patch for only an additional port cannot apply to them.
-    first_port = target.for_port(target.port)
+    first_port = target.for_port(target.first_port)
     on_hosts = tuple(patch for patch in patches if patch.covers(first_port))
 
     return replace(
@@ -452,13 +464,13 @@ def _apply_patches(parts: ServiceParts, patches: tuple[Patch, ...], target: Patc
         egress_cluster=patched_cluster(parts.egress_cluster),
         local_cluster=patched_cluster(parts.local_cluster),
         hosts=patch_virtual_hosts(parts.hosts, first_port, on_hosts, results),
-        variants=tuple(
+        subset_and_port_parts=tuple(
             replace(
                 variant,
                 egress_cluster=patched_cluster(variant.egress_cluster, variant.port),
                 local_cluster=patched_cluster(variant.local_cluster, variant.port),
             )
-            for variant in parts.variants
+            for variant in parts.subset_and_port_parts
         ),
         patches=patches,
         patch_results=results,
@@ -470,10 +482,12 @@ def _locality_of(document: Cluster) -> Locality:
     return Locality(locality.region, locality.zone, locality.sub_zone)
 
 
-def _validators(trust_bundles: GatewayTrustBundles, partners: Iterable[Partner]) -> dict[str, Resource]:
+def _validation_contexts(
+    trust_bundles: GatewayTrustBundles, partners: Iterable[Partner]
+) -> dict[str, Resource]:
     validators = [
         secrets.validator(
-            names.peer_trust(name),
+            names.peer_trust_secret(name),
             {domain: trust_bundles.fleet_pem_by_domain[domain]},
             [names.gateway_id(domain, name)],
         )

@@ -32,7 +32,7 @@ from gtm.xds.sidecar.injected_service import GatewayUse, build_injected_service
 class FleetSidecars:
     """The inbound ports of all services that have any, and the fleet's identity settings."""
 
-    ports: Mapping[ServiceKey, tuple[InboundPort, ...]]
+    inbound_ports: Mapping[ServiceKey, tuple[InboundPort, ...]]
     identity: WorkloadIdentity
     trust: WorkloadTrust
     injected_ports: Mapping[ServiceKey, tuple[InjectedPort, ...]] = field(default_factory=dict)
@@ -41,7 +41,7 @@ class FleetSidecars:
         self,
         cluster: ClusterName,
         trust_domain: str,
-        exported: Iterable[tuple[Service, GatewayUse]],
+        exported_services: Iterable[tuple[Service, GatewayUse]],
         memo: Memo,
     ) -> dict[str, Resource]:
         """Build the sidecar resources of a cluster's exported services, by name."""
@@ -54,10 +54,10 @@ class FleetSidecars:
             fleet_trust=self.trust,
         )
         resources = []
-        for service, gateway_use in exported:
+        for service, gateway_use in exported_services:
             key = service.key
-            if key in self.ports:
-                resources.append(memo.call(key, build_inbound, key, self.ports[key], trust))
+            if key in self.inbound_ports:
+                resources.append(memo.call(key, build_inbound, key, self.inbound_ports[key], trust))
             # Without a mesh, the gateways would reject the sidecars' certificates.
             if trust.mesh_trust_domains and (ports := self.injected_ports.get(key)):
                 resources.append(memo.call(key, build_injected_service, service, ports, trust, gateway_use))

@@ -99,7 +99,7 @@ def _build_split_hosts(catalog: Catalog, parts: ServiceParts, weights: Weights) 
     if not parts.patches:
         return hosts
     target = catalog.shared_patches.patches.targets[service.key]
-    first_port = target.for_port(target.port)
+    first_port = target.for_port(target.first_port)
     patches = [patch for patch in parts.patches if patch.covers(first_port)]
     return patch_virtual_hosts(hosts, first_port, patches, PatchResults())
 

@@ -31,7 +31,7 @@ class TranslationInput:
     """The input for building assignments: one plan and the configuration that all clusters share.
 
     An entry of `service_peers` stays the same object while its shares are unchanged for all callers.
-    `drained` lists the clusters that an operator has fully drained.
+    `drained_clusters` lists the clusters that an operator has fully drained.
     """
 
     catalog: Catalog
@@ -39,12 +39,12 @@ class TranslationInput:
     plan: RoutingPlan
     gateway_addresses: GatewaysByCluster
     service_peers: Mapping[ServiceKey, ServicePeers]
-    drained: frozenset[ClusterName]
+    drained_clusters: frozenset[ClusterName]
     imports: Imports
     splits: SubsetSplits | None = None
     scopes: Scopes | None = None
     gateway_summary: GatewaySummary | None = None
-    identity_marker: object = field(default_factory=object, init=False)
+    cache_key: object = field(default_factory=object, init=False)
     """Identifies this input without keeping its plan alive."""
     assignments_by_route: dict[Hashable, tuple[Resource, ...]] = field(default_factory=dict, init=False)
     """A cache of the load assignments that clusters with the same route share."""
@@ -55,9 +55,9 @@ class TranslationInput:
 
         The result is computed once for all clusters whose assignments were built from `before`.
         """
-        if before.identity_marker not in self._replanned:
-            self._replanned[before.identity_marker] = _replanned_services(before, self)
-        return self._replanned[before.identity_marker]
+        if before.cache_key not in self._replanned:
+            self._replanned[before.cache_key] = _replanned_services(before, self)
+        return self._replanned[before.cache_key]
 
 
 def _replanned_services(before: TranslationInput, after: TranslationInput) -> list[ServiceKey] | None:
@@ -69,9 +69,12 @@ def _replanned_services(before: TranslationInput, after: TranslationInput) -> li
 
 def _same_routes(before: ServicePeers, after: ServicePeers) -> bool:
     """Most reports change a service's endpoint counts, but neither its routes nor its peers."""
-    if before.planned is None or after.planned is None:
+    if before.service_plan is None or after.service_plan is None:
         return False
-    return before.peers == after.peers and before.planned.routes == after.planned.routes
+    return (
+        before.locality_by_peer == after.locality_by_peer
+        and before.service_plan.routes == after.service_plan.routes
+    )
 
 
 def _same_config(before: TranslationInput, after: TranslationInput) -> bool:
@@ -80,7 +83,7 @@ def _same_config(before: TranslationInput, after: TranslationInput) -> bool:
         before.catalog is after.catalog
         and before.scopes is after.scopes
         and before.splits is after.splits
-        and before.drained == after.drained
+        and before.drained_clusters == after.drained_clusters
         and before.imports.resources is after.imports.resources
         # A scoped cluster gets the imports of the services that it reports, even if they are hidden from it.
         and all(
@@ -117,7 +120,7 @@ def prepare_translation(
         gateway_addresses=gateways,
         gateway_summary=summary,
         service_peers=_resolve_peers(catalog, plan, gateways, before),
-        drained=fully_drained_clusters(world, plan.plan_time),
+        drained_clusters=fully_drained_clusters(world, plan.plan_time),
         splits=read_subset_splits(catalog, plan, before.splits if before else None),
         scopes=before.scopes if before and before.catalog is catalog else Scopes(world, catalog),
         imports=next_imports(
@@ -125,7 +128,7 @@ def prepare_translation(
             before.imports.services
             if before and before.catalog is catalog
             else {key: parts.service for key, parts in catalog.services.items()},
-            frozenset(catalog.localities),
+            frozenset(catalog.locality_by_cluster),
             frozenset(name for name, verdict in plan.clusters.items() if verdict.liveness is Liveness.LOST),
             before.imports if before else Imports(),
             catalog.forbids,
@@ -137,7 +140,11 @@ def _resolve_peers(
     catalog: Catalog, plan: RoutingPlan, gateway_addresses: GatewaysByCluster, before: TranslationInput | None
 ) -> dict[ServiceKey, ServicePeers]:
     """Resolve each service's peers, reusing the results in `before` whose inputs are unchanged."""
-    reusable = before if before is not None and before.catalog.localities == catalog.localities else None
+    reusable = (
+        before
+        if before is not None and before.catalog.locality_by_cluster == catalog.locality_by_cluster
+        else None
+    )
     old, known = (reusable.service_peers, reusable.catalog.services) if reusable is not None else ({}, {})
     moved: set[ClusterName] = set()
     if reusable is not None and reusable.gateway_addresses is not gateway_addresses:
@@ -146,7 +153,7 @@ def _resolve_peers(
             for name in {*reusable.gateway_addresses, *gateway_addresses}
             if reusable.gateway_addresses.get(name) != gateway_addresses.get(name)
         }
-    peers, find_peer = {}, make_peer_lookup(catalog.localities, gateway_addresses)
+    peers, find_peer = {}, make_peer_lookup(catalog.locality_by_cluster, gateway_addresses)
     keys: Iterable[ServiceKey] = catalog.services
     if reusable is not None and reusable.catalog is catalog and not moved:
         peers, keys = dict(old), map(ServiceKey.parse, changed_keys(plan.services, reusable.plan.services))
@@ -158,13 +165,13 @@ def _resolve_peers(
         routing = catalog.routing.get(key, DEFAULT_ROUTING)
         if (
             previous is None
-            or previous.planned is not planned
+            or previous.service_plan is not planned
             or known.get(key) is not parts
             or (previous.routing is not routing and previous.routing != routing)
-            or (moved and not moved.isdisjoint(parts.peers))
+            or (moved and not moved.isdisjoint(parts.trusted_exporters))
         ):
             previous = None
-        peers[key] = previous or resolve_service_peers(planned, parts.peers, find_peer, routing)
+        peers[key] = previous or resolve_service_peers(planned, parts.trusted_exporters, find_peer, routing)
     return peers
 
 
@@ -173,9 +180,9 @@ def clusters_that_lost_a_target(before: TranslationInput, after: TranslationInpu
     sources = set()
     for key in changed_keys(after.service_peers, before.service_peers):
         old, new = before.service_peers.get(key), after.service_peers.get(key)
-        if old is None or new is None or old.planned is None or new.planned is None:
+        if old is None or new is None or old.service_plan is None or new.service_plan is None:
             continue
-        for old_route, new_route in zip(old.planned.routes, new.planned.routes, strict=False):
+        for old_route, new_route in zip(old.service_plan.routes, new.service_plan.routes, strict=False):
             if old_route.targets is new_route.targets or old_route.source != new_route.source:
                 continue
             if {target.cluster for target in old_route.targets} - {

@@ -70,7 +70,9 @@ class WasmPlugins:
 
     def close_passthrough(self, service: Service) -> Service:
         """Deny TLS passthrough to the HTTP ports of a service, if it would bypass a fail-closed plugin."""
-        if not service.ports[0].tls_passthrough or not _fail_closed(self.by_service.get(service.key, _NONE)):
+        if not service.ports[0].tls_passthrough or not _fail_closed_plugins(
+            self.by_service.get(service.key, _NONE)
+        ):
             return service
         deny_all = ServiceSecurity(allow=())
         return service.with_ports(
@@ -80,10 +82,10 @@ class WasmPlugins:
             for port in service.ports
         )
 
-    def of_cluster(self, name: str) -> _Plugins:
+    def of_cluster(self, envoy_cluster_name: str) -> _Plugins:
         """Return the plugins of the service that an Envoy cluster belongs to."""
         try:
-            return self.by_service.get(names.service_of(name), _NONE)
+            return self.by_service.get(names.service_of(envoy_cluster_name), _NONE)
         except ValueError:
             return _NONE
 
@@ -154,7 +156,7 @@ def _settings(document: WasmPlugin) -> PluginSettings:
     )
 
 
-def _fail_closed(plugins: Iterable[PluginSettings]) -> _Plugins:
+def _fail_closed_plugins(plugins: Iterable[PluginSettings]) -> _Plugins:
     return frozenset(plugin for plugin in plugins if not plugin.fails_open)
 
 
@@ -171,26 +173,26 @@ def _add_filters(resource: Resource, plugins: WasmPlugins) -> Resource:
                 manager.http_filters.insert(_end_of_phase(manager, phase), placeholder)
         for _, plugin in plugins.ordered_with_phase:
             if plugin in scoped and not plugin.fails_open:
-                manager.http_filters.insert(len(manager.http_filters) - 1, wasm.build_guard(plugin))
+                manager.http_filters.insert(len(manager.http_filters) - 1, wasm.build_bypass_blocker(plugin))
         network_filter.typed_config.CopyFrom(pack(manager))
     return make_resource(LISTENER, resource.name, message)
 
 
-def _serves_own_gateways(manager: HttpConnectionManager) -> bool:
+def _serves_own_gateways(connection_manager: HttpConnectionManager) -> bool:
     """Return whether an ingress filter chain admits only the fleet's gateways."""
-    return any(http_filter.name == CALLERS_FILTER for http_filter in manager.http_filters)
+    return any(http_filter.name == CALLERS_FILTER for http_filter in connection_manager.http_filters)
 
 
-def _end_of_phase(manager: HttpConnectionManager, phase: str) -> int:
+def _end_of_phase(connection_manager: HttpConnectionManager, phase: str) -> int:
     """Return the index at which a phase ends. The last phases end before the router."""
     access = (ACCESS_FILTER, *(http_filter.name for http_filter in rbac_rewrites.build_rewrite_filters()))
     following = {"AUTHN": (JWT_FILTER, *access), "AUTHZ": access}.get(phase, ())
     positions = (
         index
-        for index, http_filter in enumerate(manager.http_filters)
+        for index, http_filter in enumerate(connection_manager.http_filters)
         if http_filter.name.startswith(following)
     )
-    return next(positions, len(manager.http_filters) - 1)
+    return next(positions, len(connection_manager.http_filters) - 1)
 
 
 def _enable_in_part(plugins: WasmPlugins, always_enabled: _Plugins, serialised_route_config: bytes) -> bytes:
@@ -215,7 +217,7 @@ def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always_enabled: _Pl
     _set_filter_configs(host, shared, _NONE)
     if shared:
         return True
-    guarded = _fail_closed(all_needed)
+    guarded = _fail_closed_plugins(all_needed)
     for route in host.routes:
         enabled = []
         for name, target in _route_targets(route):
@@ -225,7 +227,8 @@ def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always_enabled: _Pl
         mirrors = route.route.request_mirror_policies
         for index in reversed(range(len(mirrors))):
             if not all(
-                _fail_closed(needed.get(mirrors[index].cluster, _NONE)) <= active for active in enabled
+                _fail_closed_plugins(needed.get(mirrors[index].cluster, _NONE)) <= active
+                for active in enabled
             ):
                 del mirrors[index]
     return True
@@ -238,9 +241,9 @@ def _route_targets(route: Route) -> list[tuple[str, rbac_rewrites.RouteTarget]]:
 
 
 def _set_filter_configs(
-    target: VirtualHost | rbac_rewrites.RouteTarget, enabled: _Plugins, skipped: _Plugins
+    target: VirtualHost | rbac_rewrites.RouteTarget, enabled_plugins: _Plugins, skipped_plugins: _Plugins
 ) -> None:
-    for plugin in enabled:
+    for plugin in enabled_plugins:
         target.typed_per_filter_config[plugin.name].CopyFrom(pack(FilterConfig(config={})))
-    for plugin in skipped:
+    for plugin in skipped_plugins:
         target.typed_per_filter_config[plugin.guard_name].CopyFrom(pack(HTTPFault()))

@@ -225,11 +225,11 @@ class Stage:
             trust_domain=domain,
             locality=Locality("eu"),
             agent_address=self.xds,
-            identity=spire or identity,
+            identity_source=spire or identity,
             admin_address=admin,
             secrets_directory=secrets,
-            load_reports=REPORTS_LOAD,
-            public_sds=self.public_sds,
+            send_load_reports=REPORTS_LOAD,
+            public_sds_socket=self.public_sds,
         )
         if old:
             document = json.loads(bootstrap)

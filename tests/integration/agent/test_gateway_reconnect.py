@@ -23,9 +23,9 @@ async def test_a_gateway_does_not_back_off_for_long_while_its_agent_is_down(tmp_
         trust_domain=cluster_trust_domain("eu"),
         locality=Locality("eu"),
         agent_address=f"127.0.0.1:{free_port()}",
-        identity=make_pki(tmp_path / "pki", ["eu"]).agent_folder("eu") / "gateway",
+        identity_source=make_pki(tmp_path / "pki", ["eu"]).agent_folder("eu") / "gateway",
         admin_address=admin,
-        load_reports=False,
+        send_load_reports=False,
     )
     envoy = await Envoy.start(tmp_path / "envoy", bootstrap, admin)
 

@@ -101,7 +101,7 @@ async def exported(registry: CollectorRegistry) -> AsyncIterator[int]:
 def asked(query: str) -> DesiredService:
     spec = ProbeSpec(
         kind=ProbeKind.PROMETHEUS,
-        target=query,
+        path_service_or_query=query,
         query_bounds=Bounds(at_most=0.05),
         interval_s=0.1,
         timeout_s=5.0,

@@ -102,7 +102,7 @@ class World:
                     line.split(" DS ")[1].strip() for line in self.parent().splitlines() if " DS " in line
                 ]
                 if (
-                    shown == [sorted(wanted[zone].dnskey) for zone in ("corp", "shop.corp")]
+                    shown == [sorted(wanted[zone].dnskey_rdatas) for zone in ("corp", "shop.corp")]
                     and text == written
                 ):
                     return

@@ -46,7 +46,7 @@ from gtm.xds.nack.recovery import (
     rejected_virtual_hosts,
     revert_rejected,
 )
-from gtm.xds.phased_updates.phases import PhaseState, Served, advance_rollout, services_served
+from gtm.xds.phased_updates.phases import AckedServices, PhaseState, advance_rollout, services_served
 from gtm.xds.protocol.messages import NodeInfo
 from gtm.xds.server.grpc_server import ClientStatus, XdsServer
 from gtm.xds.server.load_reports import GatewayLoad, LoadReportService
@@ -108,7 +108,7 @@ class Site:
         self.metrics = f"{self.address}:{free_port(self.address)}"
         for side in ("egress", "ingress", "public"):
             self.ports[side] = free_port(self.address)
-        self.bound = LocalGateway(name=f"{self.name}-1", address=self.address, **port_fields(self.ports))
+        self.bound = LocalGateway(name=f"{self.name}-1", bind_address=self.address, **port_fields(self.ports))
         self.server = self._new_server()
 
     @property
@@ -156,11 +156,11 @@ class Site:
             trust_domain=cluster_trust_domain(self.name),
             locality=Locality(f"{self.name}-region"),
             agent_address=f"{self.address}:{self.xds_port}",
-            identity=self.pki.gateway(self.name).directory,
+            identity_source=self.pki.gateway(self.name).directory,
             admin_address=self.admin,
             secrets_directory=self.folder / "secrets",
             metrics_address=self.metrics,
-            load_reports=REPORTS_LOAD,
+            send_load_reports=REPORTS_LOAD,
             memory_limit_bytes=self.memory_limit_bytes,
         )
         if self.old_bootstrap:  # as release 0.1.0 wrote it
@@ -192,7 +192,7 @@ class Site:
         assert self.fleet is not None
         self.publish(self.fleet)
 
-    def served(self) -> Served:
+    def served(self) -> AckedServices:
         """What the gateway has acknowledged to serve."""
         return services_served(self.state, self.status.acked_versions_by_type)
 
@@ -221,14 +221,14 @@ class Site:
         self.status = status
         if self.state.published is not None:
             self.memory = record_acks_and_nacks(self.memory, self.state.published, status)
-        self.refusals += [refusal.message for refusal in status.nacks.values()]
+        self.refusals += [refusal.message for refusal in status.nacks_by_type.values()]
         if status.connected:
             self._step()
 
     def _bind(self) -> LocalGateway:
         return replace(
             self.bound,
-            address=self.bind_address or self.address,
+            bind_address=self.bind_address or self.address,
             http3=self.public_keys is not None,
             allows_drill_faults=self.allows_drill_faults,
             **port_fields(self.ports),
@@ -240,7 +240,7 @@ class Site:
                 LocalEndpoint(
                     address=backend.address,
                     port=backend.port,
-                    target_ports=self.further.get(backend.name, {}),
+                    target_by_service_port=self.further.get(backend.name, {}),
                     locality=Locality(f"{self.name}-region", "ab"[index % 2]),
                     labels=self.labels.get(backend.name, {}),
                     health=EndpointHealth.UNHEALTHY

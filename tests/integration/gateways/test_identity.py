@@ -246,7 +246,7 @@ async def test_no_request_nor_probe_fails_while_leaves_intermediates_and_roots_a
                 enough = len(found) + 20
                 await eventually(partial(_has, found, enough), "more answers")
     assert set(answers) == {200}
-    assert [probe.reason for probe in probes if not probe.ok] == []
+    assert [probe.failure_reason for probe in probes if not probe.ok] == []
     wanted = load_pem_chain(own.gateway("us").svid_path.read_bytes())[0].serial_number
     assert await shown(us, own.gateway("eu")) == wanted
 

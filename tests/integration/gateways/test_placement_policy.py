@@ -50,8 +50,8 @@ async def test_a_forbidden_cluster_rejects_a_peer_that_has_older_routes(mesh, se
     assert await responses(session, mesh.sites["us"]) == {(200, "eu")}
     eu = mesh.sites["eu"]
     eu.publish(replace(mesh.fleet, services=(restricted({"forbiddenClusters": ["eu"]}),)))
-    long_ago = {host: since - WITHDRAWAL_HOLD_S for host, since in eu.state.withdrawn_since_s.items()}
-    eu.state = replace(eu.state, withdrawn_since_s=long_ago)
+    long_ago = {host: since - WITHDRAWAL_HOLD_S for host, since in eu.state.withdrawn_at_s_by_host.items()}
+    eu.state = replace(eu.state, withdrawn_at_s_by_host=long_ago)
     eu.refresh()
     await mesh.settle()
     assert await responses(session, mesh.sites["us"]) == {(404, "")}

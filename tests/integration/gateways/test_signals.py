@@ -10,7 +10,7 @@ import grpc
 import pytest
 
 from gtm.model.signals import CallerClass, latency_quantile_ms, merge_latency
-from gtm.xds.gateway.attempt_stats import counts_attempts
+from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.resources.names import READY_PATH
 from tests.integration.gateways.mesh import apply, ask, running_mesh
 from tests.support.envoy import eventually
@@ -62,7 +62,7 @@ def counted(site):
     attempts, errors = Counter(), Counter()
     for each in (each for load in site.loads for each in load.attempts):
         attempts[each.service.name, each.subset, each.caller_class] += (
-            sum(each.latency_bucket_counts) + each.failed_or_4xx + each.waiting_bucket_counts[0]
+            sum(each.latency_bucket_counts) + each.failed_or_4xx_count + each.waiting_bucket_counts[0]
         )
         errors[each.service.name, each.subset, each.caller_class] += each.errors
     return {series: (count, errors[series]) for series, count in attempts.items()}
@@ -187,7 +187,7 @@ async def test_each_attempt_counts_once_in_the_cluster_that_served_it(tmp_path, 
     routes = {str(each.service): to_eu for each in SERVICES}
     async with running_mesh(tmp_path, pki, ["eu", "us"], SERVICES, routes, backends=1) as mesh:
         eu, us = mesh.sites.values()
-        if not counts_attempts(eu.extensions):
+        if not can_count_attempts(eu.extensions):
             pytest.skip(not_applicable("Envoy 1.36 reports no signals"))
 
         def exact():
@@ -265,7 +265,7 @@ async def test_a_hang_counts_while_it_lasts_and_an_open_stream_does_not(tmp_path
         AsyncExitStack() as stack,
     ):
         eu = mesh.sites["eu"]
-        if not counts_attempts(eu.extensions):
+        if not can_count_attempts(eu.extensions):
             pytest.skip(not_applicable("Envoy 1.36 reports no signals"))
         backends = {key.removeprefix("s/"): servers[0] for key, servers in eu.backends.items()}
         for name, delay_s in (("hung", 3600), ("timeout", 3600), ("poll", 5), ("edge", 4.02)):
@@ -304,7 +304,7 @@ async def test_a_hang_counts_while_it_lasts_and_an_open_stream_does_not(tmp_path
         }
         assert (waiting(eu, "hung"), waiting(eu, "poll")) == ((1, 1, 1, 1), (1, 0, 0, 0))
         late = {
-            name: sum(counts.late_successes for counts in reported(eu, name)) for name in ("hung", "poll")
+            name: sum(counts.late_success_count for counts in reported(eu, name)) for name in ("hung", "poll")
         }
         assert late == {"hung": 0, "poll": 1}
         assert mesh.refusals == []

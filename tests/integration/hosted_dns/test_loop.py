@@ -48,7 +48,9 @@ class Node:
         self.world = World(documents=Map({document.key: document for document in documents}))
 
     def route_to(self, cluster):
-        self.output.publish(Cycle(world=self.world, plan=routing("web", **{cluster: 100}), digest=cluster))
+        self.output.publish(
+            Cycle(world=self.world, plan=routing("web", **{cluster: 100}), plan_digest=cluster)
+        )
 
     @property
     def state(self):
@@ -113,7 +115,7 @@ async def test_nodes_that_disagree_do_not_flap_and_the_survivor_takes_over(zone,
         with pytest.raises(ConfigError, match="node a publishes this zone"):
             await standby.output.publish_function("hosted")(dry_run=False, force=True)
 
-        active.output.publish(Cycle(world=World(), plan=routing("web"), digest="stopped"))
+        active.output.publish(Cycle(world=World(), plan=routing("web"), plan_digest="stopped"))
         await pass_time(40)
         assert zone.values("web") == answers[active]
         await pass_time(55)

@@ -157,7 +157,7 @@ class Owner:
             trust_domain=self.trust_domain,
             locality=Locality(self.cluster),
             agent_address=self.at("agent"),
-            identity=identity,
+            identity_source=identity,
             admin_address=self.at("admin"),
             secrets_directory=secrets,
         )

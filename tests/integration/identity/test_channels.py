@@ -176,7 +176,7 @@ async def busy(world: World) -> AsyncIterator[Callable[[], Awaitable[None]]]:
 
         async def reach() -> None:
             outcome = await probe.probe(10)
-            assert outcome.ok, outcome.reason
+            assert outcome.ok, outcome.failure_reason
             probe.close()  # the next one is a new handshake
 
         channels["witness-manager"] = Channel(reach)

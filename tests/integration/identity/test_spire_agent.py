@@ -120,9 +120,9 @@ async def test_a_gateway_believes_nobody_else_of_its_trust_domain(node: Node, tm
             trust_domain=cluster_trust_domain("eu"),
             locality=Locality("eu"),
             agent_address=f"127.0.0.1:{port}",
-            identity=SpireAgent(node.socket),
+            identity_source=SpireAgent(node.socket),
             admin_address=admin,
-            load_reports=REPORTS_LOAD,
+            send_load_reports=REPORTS_LOAD,
         )
         envoy = await Envoy.start(tmp_path / "envoy", bootstrap, admin)
         try:

@@ -169,7 +169,7 @@ class _LiveFleet:
             track_drain=self._track_drain,
             progress=print,
             timeout_s=api_timeout_s,
-            quiet_s=0,
+            incident_free_s=0,
         )
         options = ApplyOptions(timeout_s=120, stop_after=stop_after)
         await run_stages(await inspect_fleet(fleet, options, self.api, print))

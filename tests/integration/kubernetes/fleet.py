@@ -85,7 +85,7 @@ class Site:
             trust_domain=domain,
             locality=Locality(f"{self.name}-region"),
             agent_address=self._xds,
-            identity=identity,
+            identity_source=identity,
             admin_address=self._admin,
             secrets_directory=secrets,
         )

@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from gtm.kubernetes.client import ApiRefused
+from gtm.kubernetes.client import KubernetesApiError
 from tests.integration.kubernetes.world import Cluster
 from tests.support.kubernetes import tool
 
@@ -70,7 +70,7 @@ class Node:
 
     async def _again(self, work: Callable[[], Awaitable[None]]) -> None:
         while not self._ended.is_set():
-            with suppress(ApiRefused):  # gone, or changed meanwhile
+            with suppress(KubernetesApiError):  # gone, or changed meanwhile
                 await work()
             with suppress(TimeoutError):
                 async with asyncio.timeout(_LOOK_EVERY_S):

@@ -11,7 +11,7 @@ import pytest_asyncio
 import yaml
 
 from gtm.dns.publish.report import PublishFault
-from gtm.kubernetes.client import ApiRefused, KubernetesApi
+from gtm.kubernetes.client import KubernetesApi, KubernetesApiError
 from gtm.manager.outputs.external_dns import open_target
 from gtm.model.document import DnsPublication
 from gtm.store import codec, keys
@@ -104,7 +104,7 @@ async def installed(cluster):
             try:
                 await api.list(COLLECTION, dict)
                 await api.get(GROUP, dict)
-            except ApiRefused:
+            except KubernetesApiError:
                 return False
             return True
 

@@ -21,7 +21,7 @@ from gtm.kubernetes.client import KubernetesApi
 from gtm.model.document import DnsZone, Document, GlobalService
 from gtm.store import codec, keys
 from gtm.store.protocol import Put
-from gtm_agent.services import Balancer, DesiredService, Services
+from gtm_agent.services import DesiredService, LoadBalancerAddress, Services
 from gtm_agent.sources.kubernetes.source import KubernetesSource
 from tests.integration.kubernetes.gateway_api import GROUP, definition
 from tests.integration.kubernetes.world import AGENT, NEEDS_PLANE, Cluster
@@ -85,13 +85,13 @@ async def test_an_exported_ingress_is_followed(cluster: Cluster) -> None:
     async with following(cluster, "ingress") as history:
         await until(lambda: bool(history))
         await make_ingress(cluster, "front", HOST, {"ip": EU}, {"hostname": "lb.example.net"})
-        wanted = (Balancer(EU, 80), Balancer("lb.example.net", 80))
-        await until(lambda: (one := last(history, "front")) is not None and one.balancers == wanted)
+        wanted = (LoadBalancerAddress(EU, 80), LoadBalancerAddress("lb.example.net", 80))
+        await until(lambda: (one := last(history, "front")) is not None and one.load_balancers == wanted)
         service = last(history, "front")
         assert service
-        assert service.exposure
-        assert service.exposure.hosts == (HOST,)
-        assert service.exposure.since
+        assert service.exposed_hosts
+        assert service.exposed_hosts.hosts == (HOST,)
+        assert service.exposed_hosts.since
         assert sum(one.ready for one in service.endpoints) == 2
         await cluster.turn("web-0", ready=False)
         await until(
@@ -105,7 +105,9 @@ async def test_an_exported_ingress_is_followed(cluster: Cluster) -> None:
         await cluster.delete(f"{INGRESSES}/front")
         await until(lambda: last(history, "front") is None)
     assert all(
-        one.balancers == wanted for told in history if (one := last([told], "front")) and one.balancers
+        one.load_balancers == wanted
+        for told in history
+        if (one := last([told], "front")) and one.load_balancers
     )
 
 
@@ -137,16 +139,19 @@ async def test_kinds_that_are_not_installed_are_taken_up_when_they_come(cluster:
         await until(lambda: last(history, "shop") is not None)
         service = last(history, "shop")
         assert service
-        assert service.balancers == (), "nobody says yet where it is"
+        assert service.load_balancers == (), "nobody says yet where it is"
         place = {"status": {"addresses": [{"type": "IPAddress", "value": EU}]}}
         await cluster.patch(f"{GATEWAY_API}/gateways/edge/status", place)
         await until(
-            lambda: (one := last(history, "shop")) is not None and one.balancers == (Balancer(EU, 443),)
+            lambda: (
+                (one := last(history, "shop")) is not None
+                and one.load_balancers == (LoadBalancerAddress(EU, 443),)
+            )
         )
         service = last(history, "shop")
         assert service
-        assert service.exposure
-        assert service.exposure.hosts == (HOST,)
+        assert service.exposed_hosts
+        assert service.exposed_hosts.hosts == (HOST,)
 
 
 async def make_load_balancer(cluster: Cluster, name: str) -> None:
@@ -164,8 +169,8 @@ async def annotate(cluster: Cluster, path: str, address: str | None) -> None:
     await cluster.patch(path, {"metadata": {"annotations": {"gtm.internal/address": address}}})
 
 
-async def until_published(history: list[Services], name: str, *wanted: Balancer) -> None:
-    await until(lambda: (one := last(history, name)) is not None and one.balancers == wanted)
+async def until_published(history: list[Services], name: str, *wanted: LoadBalancerAddress) -> None:
+    await until(lambda: (one := last(history, name)) is not None and one.load_balancers == wanted)
 
 
 async def until_warned(cluster: Cluster, kind: str, name: str, text: str) -> None:
@@ -186,10 +191,10 @@ async def test_a_load_balancer_service_is_published_only_after_opting_in(cluster
         await until_published(history, "sql")
         places = [{"ip": EU}, {"ip": "2001:db8::1"}, {"hostname": "lb.example.net"}]
         await cluster.patch(f"{SERVICES}/sql/status", {"status": {"loadBalancer": {"ingress": places}}})
-        wanted = [Balancer(host, 5432) for host in (EU, "2001:db8::1", "lb.example.net")]
+        wanted = [LoadBalancerAddress(host, 5432) for host in (EU, "2001:db8::1", "lb.example.net")]
         await until_published(history, "sql", *wanted)
         await annotate(cluster, f"{SERVICES}/sql", US)
-        await until_published(history, "sql", Balancer(US, 5432))
+        await until_published(history, "sql", LoadBalancerAddress(US, 5432))
         await until_warned(cluster, "Service", "sql", "add `service` to `hosts`")
         await annotate(cluster, f"{SERVICES}/sql", "203.0.113.300")
         await until_warned(cluster, "Service", "sql", "'203.0.113.300' is not an IP address")
@@ -197,7 +202,7 @@ async def test_a_load_balancer_service_is_published_only_after_opting_in(cluster
         await until_published(history, "sql", *wanted)
         await cluster.delete(f"{SERVICES}/sql")
         await until(lambda: last(history, "sql") is None)
-    assert {one.balancers for told in control if (one := last([told], "sql"))} == {None}
+    assert {one.load_balancers for told in control if (one := last([told], "sql"))} == {None}
 
 
 async def test_an_invalid_address_is_reported_on_the_ingress_or_gateway(cluster: Cluster) -> None:
@@ -224,10 +229,10 @@ async def test_an_invalid_address_is_reported_on_the_ingress_or_gateway(cluster:
             ("Gateway", f"{GATEWAY_API}/gateways", "nat"),
         ):
             await annotate(cluster, f"{path}/{name}", US)
-            await until_published(history, name, Balancer(US, 80))
+            await until_published(history, name, LoadBalancerAddress(US, 80))
             await annotate(cluster, f"{path}/{name}", f"{US}:80")
             await until_warned(cluster, kind, name, "write no port")
-            await until_published(history, name, Balancer(US, 80))
+            await until_published(history, name, LoadBalancerAddress(US, 80))
             await cluster.delete(f"{path}/{name}")
         await cluster.delete(f"{GATEWAY_API}/httproutes/nat")
 

@@ -13,7 +13,7 @@ import pytest
 from immutables import Map
 from prometheus_client import CollectorRegistry
 
-from gtm.kubernetes.client import NOT_FOUND, ApiRefused, KubernetesApi
+from gtm.kubernetes.client import NOT_FOUND, KubernetesApi, KubernetesApiError
 from gtm.kubernetes.informer import InformerMetrics
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import GlobalService
@@ -31,7 +31,7 @@ from gtm.model.world import World
 from gtm.xds.resource import XdsSnapshot
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.kubernetes.import_controller import Importer
-from gtm_agent.kubernetes.service_import import covers
+from gtm_agent.kubernetes.service_import import contains_desired
 from tests.integration.kubernetes.world import AGENT, NEEDS_PLANE, Cluster
 from tests.support.gateway_world import cluster_document, gateway, service_document
 from tests.support.waiting import until, until_answered
@@ -109,7 +109,7 @@ class Consumer:
         }[kind]
         try:
             return await self._cluster.api.get(f"{base}/namespaces/shop/{kind}/{name}", dict)
-        except ApiRefused as error:
+        except KubernetesApiError as error:
             if error.code != NOT_FOUND:
                 raise
             return None
@@ -121,7 +121,7 @@ class Consumer:
         async def so() -> bool:
             nonlocal found
             found = await self.get(kind, name)
-            return found is not None and covers(found, wanted)
+            return found is not None and contains_desired(found, wanted)
 
         try:
             await until_answered(so)
@@ -246,7 +246,7 @@ async def test_callers_reach_an_import_by_one_address_that_leads_to_their_gatewa
         root = await eu.until("serviceimports", "db", told)
         assert isinstance(root["metadata"], dict)
         part = await eu.until("endpointslices", "gtm-db-us-ipv4-0", {"addressType": "IPv4"})
-        assert covers(
+        assert contains_desired(
             part["metadata"],
             {
                 "labels": {
@@ -273,9 +273,11 @@ async def test_callers_reach_an_import_by_one_address_that_leads_to_their_gatewa
         )
         held = await eu.get("endpointslices", "gtm-db-us-ipv4-0")
         assert held, "no gateway is ready: the last one stays"
-        assert covers(held, {"endpoints": [{"addresses": ["10.244.8.3"]}]})
+        assert contains_desired(held, {"endpoints": [{"addresses": ["10.244.8.3"]}]})
         again = await eu.until("services", "gtm-db", {})
-        assert covers(again, {"spec": {"clusterIP": address}}), "consistent for the life of the import"
+        assert contains_desired(again, {"spec": {"clusterIP": address}}), (
+            "consistent for the life of the import"
+        )
 
 
 async def test_endpoints_of_a_headless_import_are_told_by_source_cluster(cluster: Cluster) -> None:
@@ -301,7 +303,7 @@ async def test_endpoints_of_a_headless_import_are_told_by_source_cluster(cluster
         eu.importer.set_assignment(assignment(3, {"eu": Export(since=OLD, ports=(HTTP,))}))
         await eu.until("serviceimports", "db", {"spec": {"type": "ClusterSetIP", "ports": [HTTP_PORT]}})
         service = await eu.until("services", "gtm-db", {"spec": {"ports": [HTTP_PORT]}})
-        assert not covers(service, {"spec": {"clusterIP": "None"}})
+        assert not contains_desired(service, {"spec": {"clusterIP": "None"}})
 
 
 async def test_what_an_earlier_run_wrote_stays_until_a_manager_says_that_it_is_gone(cluster: Cluster) -> None:
@@ -332,7 +334,7 @@ async def test_an_import_that_somebody_else_made_is_left_alone(cluster: Cluster)
     async with consumer(cluster) as eu:
         eu.importer.set_assignment(assignment(1, {"us": Export(since=OLD, ports=(HTTP,))}))
         await until(lambda: eu.metric("gtm_import_writes_total", "refused") == 1)
-        assert covers(await eu.get("serviceimports", "db"), {"spec": theirs["spec"]})
+        assert contains_desired(await eu.get("serviceimports", "db"), {"spec": theirs["spec"]})
         eu.importer.set_assignment(assignment(2, {}))
         await eu.until_gone(("services", "gtm-db"))
         assert await eu.get("serviceimports", "db")

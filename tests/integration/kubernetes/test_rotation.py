@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from prometheus_client import CollectorRegistry
 
-from gtm.kubernetes.client import UNREACHABLE, ApiRefused, KubernetesApi
+from gtm.kubernetes.client import UNREACHABLE, KubernetesApi, KubernetesApiError
 from gtm.model.errors import GtmError
 from gtm.model.ids import ServiceKey
 from gtm.sync.kubernetes_client import ClusterObjects, open_cluster
@@ -231,9 +231,9 @@ async def test_objects_are_created_updated_listed_and_deleted(server, tmp_path):
         first = await api.create(collection, dict, {"metadata": {"name": "web", "labels": {"app": "web"}}})
         await api.update(f"{collection}/web", dict, first | {"data": {"a": "1"}})
         last = await api.patch(f"{collection}/web", dict, {"data": {"b": "2"}})
-        items, _ = await api.list(collection, dict, selector="app=web")
+        items, _ = await api.list(collection, dict, label_selector="app=web")
         assert [item["data"] for item in items] == [{"a": "1", "b": "2"}]
-        with pytest.raises(ApiRefused, match="HTTP 409"):
+        with pytest.raises(KubernetesApiError, match="HTTP 409"):
             await api.delete(f"{collection}/web", resource_version=first["metadata"]["resourceVersion"])
         assert await api.delete(f"{collection}/web", resource_version=last["metadata"]["resourceVersion"])
         assert not await api.delete(f"{collection}/web")

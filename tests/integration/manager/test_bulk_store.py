@@ -141,7 +141,7 @@ async def test_overrides_during_every_transaction_neither_wait_nor_stop_the_chan
         sizes.add(len((await world_of.now()).documents))
         if drains.left:
             drains.left -= 1
-            await transactions.record(store, world, ANN, "drain", {})
+            await transactions.write_audit_record(store, world, ANN, "drain", {})
 
     await transactions.apply_documents(Intercepted(store, before), world, services(400), ANN)
     assert sizes == {0, 400}

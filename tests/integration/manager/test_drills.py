@@ -24,7 +24,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.api.client import ApiClient
 from gtm.api.drill_client import ApiControl
-from gtm.drill.probes import NoLab
+from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.records import DRILL_TTL_S, STOP
 from gtm.drill.report.result import EXIT_CODES, Outcome, Report
 from gtm.drill.runner import STABLE_FOR_S, Runner
@@ -64,7 +64,7 @@ class Drills:
     async def run(self, more: str = SHORT, method: str = DRAIN) -> Report:
         text = f"title: rehearsal\nmethod: [{method}]\n{more}\n"
         control = ApiControl(self.client, {"text": text, "reason": "test"})
-        return await Runner(control, NoLab(), None, print).run(read_scenario(text).spec)
+        return await Runner(control, NoLabFaultInjector(), None, print).run(read_scenario(text).spec)
 
     async def shares(self) -> dict[str, int]:
         rows = await self.client.get("services")

@@ -35,7 +35,7 @@ async def costs(etcd, store):
     watch = audit_watch(store)
     operations = {
         "start": start,
-        "change": lambda: transactions.record(store, World(), ANN, "note", {}),
+        "change": lambda: transactions.write_audit_record(store, World(), ANN, "note", {}),
         "page": lambda: AuditLog(StoreOwner(store)).audit(make_mocked_request("GET", "/audit?limit=20")),
         "first check": watch.check,
         "catch up": lambda: catch_up(watch),

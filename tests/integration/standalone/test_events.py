@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from gtm.api.http.responses import errors
+from gtm.api.http.responses import error_middleware
 from gtm.standalone.discovery import Instance, announce
 from tests.support.checked_servers import OK, Site
 from tests.support.command import Command
@@ -73,7 +73,7 @@ async def test_the_timeline_of_gtm_up_survives_kill_9(tmp_path):
 
 async def test_a_manager_without_the_route_is_called_too_old(tmp_path):
     state_dir = str(tmp_path.resolve())
-    async with TestServer(web.Application(middlewares=[errors])) as older:
+    async with TestServer(web.Application(middlewares=[error_middleware])) as older:
         api = f"127.0.0.1:{older.port}"
         async with await announce(Instance(file="", state_dir=state_dir, api=api, dns=(), token="unused")):
             result = await Command(tmp_path, GTM_STATE_DIR=state_dir)("events")

@@ -108,7 +108,7 @@ class Harness:
             on_status=self.statuses,
             registry=self.registry,
             position_to_serve=self.serving,
-            admission=self.admission,
+            admission_rate=self.admission,
             ack_timeout_s=self.patience_s,
             control_plane_id="test",
             **self._options,

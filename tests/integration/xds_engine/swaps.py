@@ -51,7 +51,7 @@ class OnePush:
     async def settled(self) -> None:
         def holds(status: object) -> bool:
             newest = self._harness.board.get(VIEW)
-            held = self._harness.statuses.latest[NODE].synced_versions
+            held = self._harness.statuses.latest[NODE].synced_version_by_type
             return newest is not None and all(held.get(t) == newest.version(t) for t in newest.resources)
 
         await self._harness.statuses.until(NODE, holds)

@@ -135,14 +135,16 @@ async def test_an_unchanged_assignment_is_not_sent_to_a_holder_of_it() -> None:
         manager.board.publish(VIEW, assignment(5, a="1"))
         async with following(client, holder):
             await eventually(lambda: client.status.connected, "the manager serves")
-            await manager.statuses.until("eu", lambda status: len(status.synced_versions) == len(PUSH_ORDER))
+            await manager.statuses.until(
+                "eu", lambda status: len(status.synced_version_by_type) == len(PUSH_ORDER)
+            )
             # Only types that the holder has nothing of have a first answer, which is empty.
             held_types = [type_url for type_url, named in held.resources.items() if named]
             answered = len(PUSH_ORDER) - len(held_types)
             assert manager.total("gtm_xds_server_push_seconds_count") == answered
             manager.board.publish(VIEW, assignment(6, a="1", b="1"))
             assert set((await holder.until(at(6))).of(CLUSTER)) == {"a", "b"}
-        assert manager.seen[0][1].position == Position(1, 1)
+        assert manager.seen[0][1].snapshot_position == Position(1, 1)
 
 
 async def test_an_older_assignment_is_dropped_and_the_next_manager_asked() -> None:
@@ -230,12 +232,12 @@ async def test_an_assignment_that_the_holder_refuses_is_shown_to_the_manager() -
         manager.board.publish(VIEW, assignment(1, a="1"))
         holder = Holder(refuse=True)
         async with following(new_client(manager.target), holder):
-            status = await manager.statuses.until("eu", lambda status: bool(status.nacks))
-            assert status.nacks[ASSIGNMENT].message == "a certificate chain that can't be read"
+            status = await manager.statuses.until("eu", lambda status: bool(status.nacks_by_type))
+            assert status.nacks_by_type[ASSIGNMENT].message == "a certificate chain that can't be read"
             holder.refuse = False
             manager.board.publish(VIEW, assignment(2, a="2"))
             await holder.until(at(2))
-            await manager.statuses.until("eu", lambda status: not status.nacks)
+            await manager.statuses.until("eu", lambda status: not status.nacks_by_type)
 
 
 @pytest.mark.parametrize("refuse", [False, True])
@@ -244,14 +246,14 @@ async def test_resources_sent_with_the_marker_are_acked_or_nacked_with_it(refuse
         holder = Holder()
         manager.board.publish(VIEW, assignment(1, a="1"))
         async with following(new_client(manager.target), holder):
-            await manager.statuses.until("eu", lambda status: ASSIGNMENT in status.synced_versions)
+            await manager.statuses.until("eu", lambda status: ASSIGNMENT in status.synced_version_by_type)
             holder.refuse = refuse
             manager.board.publish(VIEW, assignment(2, a="2"))
             status = await manager.statuses.until(
                 "eu", lambda it: it.acked_versions_by_type[ENDPOINT] == {"a": "2"}
             )
-            assert list(status.nacks) == ([ASSIGNMENT] if refuse else [])
-            assert (ASSIGNMENT in status.synced_versions) is not refuse
+            assert list(status.nacks_by_type) == ([ASSIGNMENT] if refuse else [])
+            assert (ASSIGNMENT in status.synced_version_by_type) is not refuse
 
 
 async def test_changes_in_quick_succession_are_taken_whole() -> None:

@@ -47,7 +47,7 @@ async def test_a_client_whose_connection_became_too_old_comes_back_and_is_sent_n
             # The third connection shows that the second has had its whole life to send something.
             await eventually(lambda: len(manager.seen) >= 3, "the client came back twice")
             assert time.monotonic() - began_s >= 2 * 0.9 * AGE_S
-            assert manager.seen[-1][1].position == held.position == Position(1, 1)
+            assert manager.seen[-1][1].snapshot_position == held.position == Position(1, 1)
             assert [
                 manager.metric(RESPONSES, type=name) for name in ("Cluster", "ClusterLoadAssignment")
             ] == [1, 1]

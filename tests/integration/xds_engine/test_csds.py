@@ -23,7 +23,7 @@ from gtm.xds.server.config_dump import (
     describe_difference,
     parse_config_dump,
 )
-from gtm.xds.server.csds import ClientStatusService, read_rows
+from gtm.xds.server.csds import ClientStatusService, read_resource_statuses
 from gtm.xds.server.grpc_server import XdsServer
 from tests.integration.xds_engine.config import cluster, endpoints, listener, route, snapshot
 from tests.integration.xds_engine.harness import VIEW, Harness, backend
@@ -82,10 +82,10 @@ async def test_client_status_shows_acked_nacked_and_pending_resources() -> None:
             await stream.nack(await stream.receive(), "bad has no virtual host")
             await stream.ack(await stream.receive())
             await harness.statuses.until(
-                "n1", lambda s: ROUTE in s.nacks and "good" in s.acked_versions_by_type[ROUTE]
+                "n1", lambda s: ROUTE in s.nacks_by_type and "good" in s.acked_versions_by_type[ROUTE]
             )
             (config,) = (await fetch(harness.target)).config
-            rows = {row.name: row for row in read_rows(config)}
+            rows = {row.name: row for row in read_resource_statuses(config)}
             assert {name: row.sync_state for name, row in rows.items()} == {
                 "key": SYNCED,
                 "absent": ABSENT,
@@ -99,7 +99,7 @@ async def test_client_status_shows_acked_nacked_and_pending_resources() -> None:
             harness.board.publish(VIEW, make_snapshot(Position(1, 2), [key, *parts]))
             await stream.receive()
             (config,) = (await fetch(harness.target, exact="n1", streamed=True)).config
-            assert {row.name: row.sync_state for row in read_rows(config)}["good"] == STALE
+            assert {row.name: row.sync_state for row in read_resource_statuses(config)}["good"] == STALE
             for matcher, found in (
                 ({"exact": "another"}, 0),
                 ({"prefix": "n"}, 1),
@@ -137,7 +137,7 @@ async def test_envoys_config_dump_is_compared_with_the_resources_sent(tmp_path: 
             good = [cluster("c1"), endpoints("c1", one), listener("web", free_port(), "web")]
             harness.board.publish(VIEW, snapshot(1, *good, route("web", "c1")))
             wanted = {CLUSTER, ENDPOINT, LISTENER, ROUTE}
-            await harness.statuses.until("gw", lambda status: status.synced_versions.keys() >= wanted)
+            await harness.statuses.until("gw", lambda status: status.synced_version_by_type.keys() >= wanted)
 
             async def differences() -> dict[str, str]:
                 held = parse_config_dump(await proxy.admin("/config_dump?include_eds"))
@@ -170,7 +170,7 @@ async def test_envoys_config_dump_is_compared_with_the_resources_sent(tmp_path: 
 
             bad = cluster("c1", type="STATIC", healthChecks=[{}])
             harness.board.publish(VIEW, snapshot(3, bad, *good[1:], route("web", "c1")))
-            await harness.statuses.until("gw", lambda status: CLUSTER in status.nacks)
+            await harness.statuses.until("gw", lambda status: CLUSTER in status.nacks_by_type)
             found = await differences()
             assert found.keys() == {"Cluster"}
             assert found["Cluster"] == f"has version {good[0].version}, expected {bad.version}"

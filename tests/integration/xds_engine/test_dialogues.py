@@ -11,7 +11,7 @@ from envoy.config.cluster.v3 import cluster_pb2
 from google.rpc import status_pb2
 
 from gtm.model.ids import Position
-from gtm.xds.protocol.subscription import Variant, XdsRequest
+from gtm.xds.protocol.subscription import ParsedXdsRequest, Variant
 from gtm.xds.resource import CLUSTER, SECRET, Resource, make_snapshot
 from tests.integration.xds_engine.harness import DEADLINE_S, VIEW, Harness, running
 from tests.support.effort import tries
@@ -105,18 +105,18 @@ class Wanderer:
         await self._send(stream, self.model.take(response.nonce, version, versions, removed))
         return True
 
-    async def _send(self, stream: RawStream, request: XdsRequest | None) -> None:
+    async def _send(self, stream: RawStream, request: ParsedXdsRequest | None) -> None:
         if request is None:
             return
         fields: dict[str, Any] = {"response_nonce": request.nonce}
-        if request.error is not None:
-            fields["error_detail"] = status_pb2.Status(code=3, message=request.error)
+        if request.nack_message is not None:
+            fields["error_detail"] = status_pb2.Status(code=3, message=request.nack_message)
         if self._delta:
-            fields["resource_names_unsubscribe"] = request.unsubscribe
+            fields["resource_names_unsubscribe"] = request.names_to_unsubscribe
             fields["initial_resource_versions"] = request.initial_versions
         else:
             fields["version_info"] = request.version
-        await stream.send(request.type_url, request.names, **fields)
+        await stream.send(request.type_url, request.resource_names, **fields)
 
 
 async def _hear(stream: RawStream, unread: asyncio.Queue[Any]) -> None:

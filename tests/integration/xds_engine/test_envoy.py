@@ -34,7 +34,9 @@ def _holds(harness: Harness, *types: str) -> Callable[[ClientStatus], bool]:
     def check(status: ClientStatus) -> bool:
         newest = harness.board.get(VIEW)
         assert newest is not None
-        return status.connected and all(status.synced_versions.get(t) == newest.version(t) for t in types)
+        return status.connected and all(
+            status.synced_version_by_type.get(t) == newest.version(t) for t in types
+        )
 
     return check
 
@@ -84,7 +86,7 @@ async def test_swap_under_requests(tmp_path: Path, delta: bool) -> None:
         clusters = await proxy.stats("cluster_manager.")
         assert clusters["cluster_manager.warming_clusters"] == 0
         assert await proxy.text("control_plane.identifier") == "test"
-        assert (await harness.statuses.until("gw", lambda _: True)).nacks == {}
+        assert (await harness.statuses.until("gw", lambda _: True)).nacks_by_type == {}
 
 
 @both
@@ -135,16 +137,16 @@ async def test_a_refusal_is_shown_and_cleared(tmp_path: Path, delta: bool) -> No
 
         bad = cluster("bad", type="STATIC", healthChecks=[{}])
         harness.board.publish(VIEW, snapshot(2, *good, bad))
-        status = await harness.statuses.until("gw", lambda s: CLUSTER in s.nacks)
-        assert "HealthCheck" in status.nacks[CLUSTER].message
-        assert status.nacks[CLUSTER].resources.get("bad") == bad.version
+        status = await harness.statuses.until("gw", lambda s: CLUSTER in s.nacks_by_type)
+        assert "HealthCheck" in status.nacks_by_type[CLUSTER].message
+        assert status.nacks_by_type[CLUSTER].rejected_version_by_name.get("bad") == bad.version
         assert "bad" not in status.acked_versions_by_type[CLUSTER]
-        assert CLUSTER not in status.synced_versions
+        assert CLUSTER not in status.synced_version_by_type
         assert await get(http, port) == (200, "one")
 
         harness.board.publish(VIEW, snapshot(3, *good))
         status = await harness.statuses.until("gw", _holds(harness, *ALL))
-        assert status.nacks == {}
+        assert status.nacks_by_type == {}
         assert harness.metric("gtm_xds_server_nacks_total", type="Cluster") == 1
 
 

@@ -173,8 +173,8 @@ async def test_a_grpc_client_calls_follows_endpoint_changes_and_nacks_invalid_re
             source = {"path": "/nowhere"}
             bad = cluster("c1", source=source)
             harness.board.publish(VIEW, snapshot(3, *front, *others, bad, endpoints("c1", two)))
-            status = await harness.statuses.until("caller", lambda status: CLUSTER in status.nacks)
-            assert set(status.nacks[CLUSTER].resources) == {"c1"}
+            status = await harness.statuses.until("caller", lambda status: CLUSTER in status.nacks_by_type)
+            assert set(status.nacks_by_type[CLUSTER].rejected_version_by_name) == {"c1"}
             assert await client.call() == "two"
 
             harness.board.publish(
@@ -182,7 +182,7 @@ async def test_a_grpc_client_calls_follows_endpoint_changes_and_nacks_invalid_re
                 snapshot(4, *front, *others, cluster("c1", connect_timeout="3s"), endpoints("c1", one)),
             )
             assert set(await client.until("one")) <= {"two"}
-            await harness.statuses.until("caller", lambda status: status.nacks == {})
+            await harness.statuses.until("caller", lambda status: status.nacks_by_type == {})
 
             # Another server with newer state at the same address.
             await harness.server.stop()

@@ -37,7 +37,7 @@ async def test_point_36_delta_a_lifetime_is_renewed_and_ends_with_the_server(tmp
         await until_answered(http, port, "one")
         await eventually(lambda: harness.metric(BEATS, type="Cluster") >= 5, "more than a lifetime passes")
         assert await get(http, port) == (200, "one")
-        status = await harness.statuses.until("gw", lambda status: CLUSTER in status.synced_versions)
+        status = await harness.statuses.until("gw", lambda status: CLUSTER in status.synced_version_by_type)
         assert status.acked_versions_by_type[CLUSTER] == {"c1": mortal.version}
         sent = harness.metric("gtm_xds_server_responses_total", type="Cluster")
         assert sent == 1, "a heartbeat is no change"

@@ -25,7 +25,7 @@ from gtm.model.report import SideTraffic
 from gtm.xds.resources import names
 from gtm.xds.resources.route import client_locality
 from gtm.xds.server.grpc_server import NodeInfo, PeerIdentity, XdsServer
-from gtm.xds.server.load_reports import GatewayLoad, LoadReportService, render_sink
+from gtm.xds.server.load_reports import GatewayLoad, LoadReportService, render_stats_sink
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from tests.support.envoy import Backend, Envoy, eventually
 from tests.support.mmdb import write_mmdb
@@ -195,7 +195,7 @@ def _bootstrap(
     document = {
         "node": {"id": "gw-1", "cluster": "eu"},
         "admin": {"address": _socket(admin)},
-        **render_sink(node_id="gw-1", upstream_cluster="agent", interval_s=INTERVAL_S),
+        **render_stats_sink(node_id="gw-1", upstream_cluster="agent", interval_s=INTERVAL_S),
         "static_resources": {"clusters": [*clusters, upstream], "listeners": listeners},
     }
     return json.dumps(document)

@@ -41,7 +41,7 @@ async def test_point_01_the_node_is_remembered_from_the_first_request(delta: boo
             await stream.send(ROUTE, ["r"])
             await harness.statuses.until("n1", lambda status: ROUTE in status.acked_versions_by_type)
         (peer, node) = harness.seen[0]
-        assert (node.id, node.position, node.metadata["rack"]) == ("n1", Position(1, 2), "r7")
+        assert (node.id, node.snapshot_position, node.metadata["rack"]) == ("n1", Position(1, 2), "r7")
         assert peer.spiffe_ids == ()
         assert len(harness.seen) == 1
 
@@ -125,13 +125,16 @@ async def test_point_10_a_refusal_is_not_answered_by_the_same(delta: bool) -> No
         harness.board.publish(VIEW, secrets(1, a="1"))
         await stream.send(SECRET, ["a"])
         await stream.nack(await stream.receive(), "no good", [] if delta else ["a"])
-        status = await harness.statuses.until("test", lambda status: bool(status.nacks))
-        assert (status.nacks[SECRET].message, dict(status.nacks[SECRET].resources)) == ("no good", {"a": "1"})
+        status = await harness.statuses.until("test", lambda status: bool(status.nacks_by_type))
+        assert (
+            status.nacks_by_type[SECRET].message,
+            dict(status.nacks_by_type[SECRET].rejected_version_by_name),
+        ) == ("no good", {"a": "1"})
         harness.board.publish(VIEW, secrets(2, a="1", unrelated="1"))
         harness.board.publish(VIEW, secrets(3, a="2", unrelated="1"))
         second = await stream.receive()
         await stream.ack(second, [] if delta else ["a"])
-        status = await harness.statuses.until("test", lambda status: not status.nacks)
+        status = await harness.statuses.until("test", lambda status: not status.nacks_by_type)
         assert status.acked_versions_by_type[SECRET] == {"a": "2"}
         assert harness.metric("gtm_xds_server_nacks_total", type="Secret") == 1
         assert harness.metric("gtm_xds_server_responses_total", type="Secret") == 2
@@ -143,8 +146,8 @@ async def test_point_38_a_refusal_that_quotes_a_key_is_shown_without_it() -> Non
         await stream.send(SECRET, ["a"])
         text = "bad: -----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----" + " and so on" * 100
         await stream.nack(await stream.receive(), text)
-        status = await harness.statuses.until("test", lambda status: bool(status.nacks))
-        message = status.nacks[SECRET].message
+        status = await harness.statuses.until("test", lambda status: bool(status.nacks_by_type))
+        message = status.nacks_by_type[SECRET].message
         assert message.startswith("bad: [redacted]")
         assert "c2VjcmV0" not in message
         assert len(message) == 500
@@ -158,7 +161,7 @@ async def test_point_30_a_whole_push_goes_in_order(delta: bool) -> None:
             await stream.send(type_url, ["x"])
             if delta:
                 await stream.ack(await stream.receive())
-        await harness.statuses.until("test", lambda status: len(status.synced_versions) == 5)
+        await harness.statuses.until("test", lambda status: len(status.synced_version_by_type) == 5)
         resources = [Resource(t, "x", "1", b"") for t in (CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET)]
         harness.board.publish(VIEW, make_snapshot(Position(1, 2), resources))
         order: list[str] = []
@@ -292,7 +295,7 @@ async def test_point_43_a_client_that_never_acks_still_gets_the_latest_state(del
             newer = await stream.receive()
             assert len(newer.resources) == 1
         await stream.ack(newer, [] if delta else ["a", "b"])
-        await harness.statuses.until("test", lambda status: SECRET in status.synced_versions)
+        await harness.statuses.until("test", lambda status: SECRET in status.synced_version_by_type)
         assert harness.metric("gtm_xds_server_responses_total", type="Secret") == 4
         assert harness.metric("gtm_xds_server_unanswered_total", type="Secret") == 2
 

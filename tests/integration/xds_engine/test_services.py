@@ -124,7 +124,7 @@ async def test_an_envoy_takes_all_types_over_streams_of_their_own(tmp_path: Path
         harness.board.publish(VIEW, snapshot(2, *standing, endpoints("c", two)))
         await until_answered(http, port, "two")
         wanted = {CLUSTER, ENDPOINT, LISTENER, ROUTE, RUNTIME}
-        await harness.statuses.until("gw", lambda status: status.synced_versions.keys() >= wanted)
+        await harness.statuses.until("gw", lambda status: status.synced_version_by_type.keys() >= wanted)
         runtime = await proxy.admin("/runtime?format=json")
         assert runtime["entries"]["gtm.answer"]["final_value"] == "42"
         assert harness.metric("gtm_xds_server_streams", variant="delta" if delta else "sotw") == 5

@@ -109,7 +109,7 @@ def test_rows_have_the_form_that_is_written(
 
 def test_every_code_is_described() -> None:
     source = Path(responses.__file__).read_text()
-    codes = set(re.findall(r'failure\((\d+), "([a-z-]+)"', source))
+    codes = set(re.findall(r'error_response\(\s*(\d+), "([a-z-]+)"', source))
     codes |= {(status, code) for status, code in re.findall(r'(\d+): "([a-z-]+)"', source)}
     written = set(re.findall(r"^\| (\d+) \| `([a-z-]+)` \|", PAGE, re.MULTILINE))
     assert written == codes

@@ -8,7 +8,7 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from gtm.api import deprecated
 from gtm.api.handlers.changes import actor_of
-from gtm.api.http.responses import errors
+from gtm.api.http.responses import error_middleware
 from gtm.api.http.route import ApiRoute, add_routes
 from gtm.api.roles import Caller, Proof, Role
 from gtm.api.routes import ROUTES
@@ -18,7 +18,9 @@ from tests.unit.api.test_reference import Nobody
 
 def test_writes_need_the_operator_role_except_these():
     usual = {"GET": Role.VIEWER, "POST": Role.OPERATOR, "DELETE": Role.OPERATOR}
-    assert {(r.method, r.path): r.role for r in ROUTES if r.role is not usual[r.method]} == {
+    assert {
+        (r.method, r.path): r.required_role for r in ROUTES if r.required_role is not usual[r.method]
+    } == {
         ("POST", "whatif"): Role.VIEWER,
         ("POST", "analyze"): Role.VIEWER,
         ("POST", "drills/forecast"): Role.VIEWER,
@@ -33,7 +35,9 @@ def test_every_handler_above_viewer_checks_the_role():
     checks = ("actor_of(request", "self._apply, request", "self._spec_and_actor(request")
     for route in ROUTES:
         source = inspect.getsource(route.handler)
-        assert any(check in source for check in checks) == (route.role is not Role.VIEWER), route.path
+        assert any(check in source for check in checks) == (route.required_role is not Role.VIEWER), (
+            route.path
+        )
 
 
 async def write(request):
@@ -41,8 +45,8 @@ async def write(request):
 
 
 async def test_the_declared_role_is_enforced_and_an_undeclared_route_needs_admin():
-    operator = Caller(name="o", role=Role.OPERATOR, proof=Proof.BEARER)
-    application = web.Application(middlewares=[errors, FixedCallerGate(operator).admit])
+    operator = Caller(name="o", role=Role.OPERATOR, auth_method=Proof.BEARER)
+    application = web.Application(middlewares=[error_middleware, FixedCallerGate(operator).admit])
     routes = [ApiRoute("POST", role.value, write, role, str) for role in (Role.OPERATOR, Role.ADMIN)]
     add_routes(application.router, routes, [])
     application.router.add_post("/api/v1/undeclared", write)

@@ -12,8 +12,8 @@ from gtm.control.timeline.events import (
     MAX_BYTES,
     MAX_EVENTS,
     MAX_STEPS,
-    Draft,
     EventKind,
+    TimelineUpdate,
     newest_first,
 )
 from gtm.control.timeline.recorder import TimelineRecorder
@@ -61,7 +61,7 @@ class Managers:
         await self.store.commit([], audit_log.next_records(await audit_store.read_head(self.store), body))
 
     async def events(self):
-        events = (await TimelineReader(self.store).read()).events.values()
+        events = (await TimelineReader(self.store).read()).events_by_id.values()
         return sorted((event.public() for event in events), key=lambda event: event.started_s)
 
     async def summaries(self):
@@ -259,7 +259,7 @@ async def test_a_manager_with_an_older_state_records_nothing(managers):
 @pytest.mark.parametrize("text_length", [1, 500])
 async def test_many_applies_stay_within_the_limits_and_leave_the_failover(managers, text_length):
     await managers.see(FAILED)
-    draft = Draft({}, 2000, 2000)
+    draft = TimelineUpdate({}, 2000, 2000)
     for number in range(MAX_EVENTS + 20 if text_length == 1 else 120):
         steps = [f"{step} {'x' * text_length}" for step in range(1 if text_length == 1 else MAX_STEPS)]
         draft.save(draft.event(str(number), EventKind.APPLY, 2000), 2000 + number, steps)
@@ -277,7 +277,7 @@ async def test_many_applies_stay_within_the_limits_and_leave_the_failover(manage
 
 
 def test_the_timeline_needs_the_role_of_every_source_that_it_quotes():
-    roles = {route.path: route.role for route in ROUTES if route.method == "GET"}
+    roles = {route.path: route.required_role for route in ROUTES if route.method == "GET"}
     assert all(
         roles["timeline"].includes(roles[path]) for path in ("audit", "drills", "rollouts", "overrides")
     )
@@ -306,5 +306,5 @@ async def test_a_relapse_is_listed_above_the_events_before_it(managers):
     await managers.see(HEALTHY.evolve(clock=2020))
     await managers.audit("apply", documents=["DnsZone/shop"])
     await fail(2040)
-    failover, apply = newest_first((await TimelineReader(managers.store).read()).events.values())
+    failover, apply = newest_first((await TimelineReader(managers.store).read()).events_by_id.values())
     assert (failover.kind, texts(apply)) == ("failover", ["DnsZone/shop was written"])

@@ -10,7 +10,7 @@ import pytest
 from gtm.dns.protocol.name import InvalidNameError, name_from_text, name_to_text
 from gtm.dns.supervisor.standalone import read_zones
 from gtm.dns.zone import ZoneError, parse_zone, zone_from_document
-from gtm.dns.zone_files import includes_from
+from gtm.dns.zone_files import make_include_reader
 from gtm.model.document import DnsZone
 from tests.support.dns import ZONE
 
@@ -301,7 +301,7 @@ def test_include_keeps_origin_and_owner_and_stays_in_the_folder(tmp_path: Path) 
     (folder / "loop").write_text("$INCLUDE loop\n")
     (tmp_path / "secret").write_text("a A 192.0.2.9\n")
     (folder / "link").symlink_to(tmp_path / "secret")
-    read = includes_from(folder)
+    read = make_include_reader(folder)
     with pytest.raises(ZoneError) as caught:
         parse_zone(BASE + "own A 192.0.2.1\n$INCLUDE more sub\n TXT after\n", "e.test", include=read)
     assert caught.value.faults == ("e.test. more line 4: WHAT is not a record type",)

@@ -6,7 +6,7 @@ from immutables import Map
 
 from gtm.drill.forecast import forecast
 from gtm.drill.manager_api import ManagerStatus, unexplained_alerts
-from gtm.drill.safety_checks import check_drill, check_fresh, check_returned, unknown_names
+from gtm.drill.safety_checks import check_drill, check_fresh, check_returned, unknown_name_errors
 from gtm.drill.scenarios.parser import read_scenario
 from gtm.model.document import DrillPlanSpec
 from gtm.model.ledger import OutOfRotation, ServiceLedger
@@ -49,11 +49,11 @@ def test_overload_faults_forecast_an_unchanged_split(fleet, fault):
     found = forecast(fleet.world, spec, is_lab=True)
     assert found.shares
     assert found.moved.percent == 0
-    assert unknown_names(fleet.world, spec) == refusals(fleet.world, spec) == []
+    assert unknown_name_errors(fleet.world, spec) == refusals(fleet.world, spec) == []
 
 
 def test_the_source_of_a_load_must_exist(fleet):
-    errors = unknown_names(fleet.world, scenario("load, requestsPerSecond: 5, source: moon"))
+    errors = unknown_name_errors(fleet.world, scenario("load, requestsPerSecond: 5, source: moon"))
     assert "moon: there is no such cluster" in errors[0]
 
 
@@ -140,7 +140,7 @@ def test_old_data_and_unknown_names_are_refused() -> None:
     assert "us: its ingress and public listener is out of rotation" in "".join(
         check_fresh(fleet.world, fleet.plan)
     )
-    told = unknown_names(fleet.world, scenario("drain, cluster: uss, service: shop/wbe"))
+    told = unknown_name_errors(fleet.world, scenario("drain, cluster: uss, service: shop/wbe"))
     assert "did you mean us?" in told[0]
     assert "there is no such service" in told[1]
 
@@ -159,7 +159,9 @@ def test_a_cluster_cut_off_is_lost_and_a_cut_link_moves_calls_over_it(fleet: Scr
         ("cluster:us", "eu"),
     }
     assert all(each.after == 0 for each in link.changes.shares if each.after < each.before)
-    assert unknown_names(fleet.world, scenario("cut, cluster: eu, peer: uz"))[0].startswith("method: uz: ")
+    assert unknown_name_errors(fleet.world, scenario("cut, cluster: eu, peer: uz"))[0].startswith(
+        "method: uz: "
+    )
 
 
 def test_a_drill_causes_alarms_of_what_it_touches_only() -> None:

@@ -35,7 +35,7 @@ def test_a_gap_before_now_keeps_the_time_of_day():
 def test_one_value_gives_a_forecast_without_an_interval():
     found = predict(Series(7, np.array([40.0])), np.array([8, 7 + WEEK]))
     assert found.expected.tolist() == [40, 40]
-    assert np.isnan(found.high).all()
+    assert np.isnan(found.upper_bound).all()
 
 
 @pytest.mark.parametrize("seed", range(24))
@@ -47,8 +47,8 @@ def test_any_series_gives_finite_ordered_values(seed):
     found = predict(Series(0, values), np.arange(length - 1, length + WEEK, 7))
     assert np.isfinite(found.expected).all()
     assert (found.expected >= 0).all()
-    assert not (found.low > found.expected).any()
-    assert not (found.high < found.expected).any()
+    assert not (found.lower_bound > found.expected).any()
+    assert not (found.upper_bound < found.expected).any()
 
 
 def test_resampling_averages_duplicates_fills_long_steps_and_keeps_gaps():

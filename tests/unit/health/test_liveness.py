@@ -7,7 +7,7 @@ from immutables import Map
 from gtm.health.liveness import (
     ClockAdvance,
     ClockWatch,
-    SilenceWatch,
+    HeartbeatLossWatch,
     agreed_wall_time,
     caught_up_plan_time,
     liveness,
@@ -39,13 +39,15 @@ def world(
     )
 
 
-def quiet(watch: SilenceWatch, now: World, start: int, seconds: int, connected: bool = True) -> list[int]:
+def quiet(
+    watch: HeartbeatLossWatch, now: World, start: int, seconds: int, connected: bool = True
+) -> list[int]:
     """Seconds at which the watch proposed something."""
     return [s for s in range(start, start + seconds) if watch.observe(now, float(s), connected)]
 
 
 def test_fifteen_seconds_without_a_new_value_are_silence() -> None:
-    watch = SilenceWatch()
+    watch = HeartbeatLossWatch()
     assert quiet(watch, world(7, beat=3), 0, 16) == [15]
     (write,) = watch.observe(world(7, beat=3), 16.0)
     assert write.record == ClusterLedger(silent=HeartbeatLoss(at=100.0, rounds={"a": 7}))
@@ -53,21 +55,21 @@ def test_fifteen_seconds_without_a_new_value_are_silence() -> None:
 
 
 def test_a_missing_heartbeat_is_silence_too_and_its_absence_is_compared() -> None:
-    watch = SilenceWatch()
+    watch = HeartbeatLossWatch()
     assert quiet(watch, world(None), 0, 16) == [15]
     (write,) = watch.observe(world(None), 16.0)
     assert write.compares == ((LEDGER, 0), (BEAT, 0))
 
 
 def test_a_new_value_starts_anew() -> None:
-    watch = SilenceWatch()
+    watch = HeartbeatLossWatch()
     assert not quiet(watch, world(1), 0, 15)
     assert not quiet(watch, world(2), 15, 15)
     assert quiet(watch, world(2), 30, 1) == [30]
 
 
 def test_time_without_a_connection_does_not_count() -> None:
-    watch = SilenceWatch()
+    watch = HeartbeatLossWatch()
     assert not quiet(watch, world(1), 0, 10)
     assert not quiet(watch, world(1), 10, 600, connected=False)
     assert not quiet(watch, world(1), 610, 6)
@@ -75,7 +77,7 @@ def test_time_without_a_connection_does_not_count() -> None:
 
 
 def test_a_planner_that_stood_still_does_not_blame_the_others() -> None:
-    watch = SilenceWatch()
+    watch = HeartbeatLossWatch()
     assert not watch.observe(world(1), 0.0)
     assert not watch.observe(world(1), 3600.0)
 
@@ -84,7 +86,7 @@ def test_a_value_put_after_the_ledger_ends_silence_and_loss() -> None:
     silent = ClusterLedger(
         silent=HeartbeatLoss(at=9.0), lost=Withdrawal(at=9.0), sides={"public": Withdrawal(at=9.0)}
     )
-    watch = SilenceWatch()
+    watch = HeartbeatLossWatch()
     assert not watch.observe(world(1, silent, beat=3, ledger=5), 0.0)
     (write,) = watch.observe(world(2, silent, beat=6, ledger=5), 1.0)
     assert write.record == ClusterLedger(sides={"public": Withdrawal(at=9.0)})
@@ -93,7 +95,7 @@ def test_a_value_put_after_the_ledger_ends_silence_and_loss() -> None:
 
 def test_undeclared_witnesses_are_not_watched() -> None:
     now = World(heartbeats=Map({"ghost": Heartbeat(instance="i", sequence=1)}))
-    assert not quiet(SilenceWatch(), now, 0, 40)
+    assert not quiet(HeartbeatLossWatch(), now, 0, 40)
 
 
 @pytest.mark.parametrize(
@@ -144,7 +146,7 @@ def test_five_seconds_at_most_and_nothing_for_an_outage() -> None:
     assert watch.observe(clock(50.0, 3), 60.0) == ClockAdvance(plan_time=55.0, mod_revision=3)
     watch = ClockWatch()
     watch.observe(clock(50.0, 3), 0.0)
-    assert watch.observe(clock(50.0, 3), 600.0, connected=False) is None
+    assert watch.observe(clock(50.0, 3), 600.0, is_etcd_connected=False) is None
     assert watch.observe(clock(50.0, 3), 601.0) is None
     assert watch.observe(clock(50.0, 3), 602.0) == ClockAdvance(plan_time=51.0, mod_revision=3)
 

@@ -18,12 +18,12 @@ def test_only_drills_end_without_the_store_and_only_once_they_are_over() -> None
     expiry = OfflineExpiry()
     overrides = {"drill-1": override(130.0), "drill-2": override(190.0), "drain-eu": override(130.0)}
     world = World(clock=100.0, overrides=Map(overrides))
-    assert expiry.observe(world, 1000.0, connected=True) is None
-    assert expiry.observe(world, 1050.0, connected=False) is None
-    assert expiry.observe(world, 1079.0, connected=False) is None
-    after = expiry.observe(world, 1080.0, connected=False)
+    assert expiry.observe(world, 1000.0, is_etcd_connected=True) is None
+    assert expiry.observe(world, 1050.0, is_etcd_connected=False) is None
+    assert expiry.observe(world, 1079.0, is_etcd_connected=False) is None
+    after = expiry.observe(world, 1080.0, is_etcd_connected=False)
     assert after is not None
     assert set(after.overrides) == {"drill-2", "drain-eu"}
-    assert expiry.observe(after, 1081.0, connected=False) is None
-    assert expiry.observe(world, 1082.0, connected=True) is None
-    assert expiry.observe(world, 1083.0, connected=False) is None
+    assert expiry.observe(after, 1081.0, is_etcd_connected=False) is None
+    assert expiry.observe(world, 1082.0, is_etcd_connected=True) is None
+    assert expiry.observe(world, 1083.0, is_etcd_connected=False) is None

@@ -5,7 +5,7 @@ import pytest
 from immutables import Map
 
 from gtm.health.fleet import view_fleet
-from gtm.health.quorum import Tally, counted_witnesses, electorate, probed_by, probers, tally
+from gtm.health.quorum import Tally, clusters_probed_by, counted_witnesses, electorate, probers, tally
 from gtm.health.withdrawal import cluster_writes
 from gtm.model.document import Witness, WitnessSpec
 from gtm.model.document_base import Metadata
@@ -193,7 +193,7 @@ def test_above_fifteen_witnesses_fifteen_probe_each_cluster_evenly_over_regions(
     for witness in probers(everyone, "c00", "c00"):
         by_region[witness.region] = by_region.get(witness.region, 0) + 1
         assert witness.site != "c00"
-        assert "c00" in probed_by(now, witness.name)
+        assert "c00" in clusters_probed_by(now, witness.name)
     assert by_region == {"r0": 5, "r1": 5, "r2": 5}
     assert len({probers(everyone, f"c{i:02}", f"c{i:02}") for i in range(40)}) > 30
 
@@ -209,7 +209,7 @@ def test_who_probes_a_cluster_is_the_same_in_every_release() -> None:
 
 def test_below_sixteen_witnesses_everybody_probes_all_other_sites() -> None:
     now = world(SIX_TWO_TWO)
-    assert probed_by(now, "u0") == tuple(sorted(SIX_TWO_TWO.keys() - {"u0"}))
+    assert clusters_probed_by(now, "u0") == tuple(sorted(SIX_TWO_TWO.keys() - {"u0"}))
 
 
 def test_a_tie_of_valid_votes_ends_a_withdrawal() -> None:
@@ -226,4 +226,4 @@ def test_a_tie_of_valid_votes_ends_a_withdrawal() -> None:
 
 def test_votes_of_nobody_make_no_quorum() -> None:
     empty = electorate(World())
-    assert not tally(empty, (), lambda _: False, is_cluster_stale=False, silence=None).has_quorum
+    assert not tally(empty, (), lambda _: False, is_cluster_stale=False, heartbeat_loss=None).has_quorum

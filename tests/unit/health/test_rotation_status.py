@@ -52,7 +52,10 @@ def reason(found: RotationStatus) -> Reason | None:
 
 
 def test_fresh_and_healthy_is_in_on_every_access() -> None:
-    assert all(standing(access) == RotationStatus(is_in_rotation=True, addressable=True) for access in Access)
+    assert all(
+        standing(access) == RotationStatus(is_in_rotation=True, is_usable_when_all_down=True)
+        for access in Access
+    )
 
 
 @pytest.mark.parametrize(
@@ -95,9 +98,17 @@ def test_silence_alone_however_long_moves_nothing() -> None:
 def test_the_report_is_obeyed(silent: HeartbeatLoss | None) -> None:
     ledger = ClusterLedger(silent=silent)
     sick = standing(Access.PUBLIC, found=report("a", total=4, healthy=0), ledger=ledger)
-    assert (sick.is_in_rotation, sick.addressable, reason(sick)) == (False, True, Reason.NO_HEALTHY)
+    assert (sick.is_in_rotation, sick.is_usable_when_all_down, reason(sick)) == (
+        False,
+        True,
+        Reason.NO_HEALTHY,
+    )
     empty = standing(Access.PUBLIC, found=report("a", total=0, healthy=0), ledger=ledger)
-    assert (empty.is_in_rotation, empty.addressable, reason(empty)) == (False, False, Reason.NO_ENDPOINTS)
+    assert (empty.is_in_rotation, empty.is_usable_when_all_down, reason(empty)) == (
+        False,
+        False,
+        Reason.NO_ENDPOINTS,
+    )
 
 
 def test_degraded_endpoints_keep_a_cluster_in() -> None:
@@ -150,7 +161,11 @@ def test_force_down_is_out_for_everybody_even_itself() -> None:
     wanted = ActiveOverrides(force_down=FORCE, force_up=FORCE)
     for access in Access:
         found = standing(access, wanted=wanted)
-        assert (found.is_in_rotation, found.addressable, reason(found)) == (False, False, Reason.FORCED_DOWN)
+        assert (found.is_in_rotation, found.is_usable_when_all_down, reason(found)) == (
+            False,
+            False,
+            Reason.FORCED_DOWN,
+        )
 
 
 def test_intent_knows_expiry_scope_and_the_latest() -> None:

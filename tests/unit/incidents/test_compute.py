@@ -20,7 +20,7 @@ from gtm.incidents.figures import TrafficSplit
 from gtm.incidents.resources import routing_findings
 from gtm.incidents.rollouts import ROLLBACK_SHOWN_S
 from gtm.incidents.rotation import FAILBACK_OVERRIDE_S
-from gtm.incidents.wording import FILE_REJECTED, alert_text, where_traffic_goes
+from gtm.incidents.wording import FILE_REJECTED, alert_text, describe_traffic_split
 from gtm.model.document import Routing
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
@@ -297,9 +297,9 @@ def test_a_service_that_is_scaled_to_zero_blocks_no_drill_but_a_new_failure_abor
     drain, empty, failing = scenario("drain, cluster: eu"), status(0), status(4)
     accepted = empty.accepted_incidents(drain, is_lab=True)
     assert empty.blocking_alerts(accepted) == []
-    assert unexplained_alerts(empty, drain, is_lab=True, accepted=accepted) == []
+    assert unexplained_alerts(empty, drain, is_lab=True, accepted_incidents=accepted) == []
     assert unexplained_alerts(empty, drain, is_lab=True)
-    assert unexplained_alerts(failing, drain, is_lab=True, accepted=accepted)
+    assert unexplained_alerts(failing, drain, is_lab=True, accepted_incidents=accepted)
     assert failing.accepted_incidents(drain, is_lab=True) == []
 
 
@@ -397,5 +397,5 @@ def test_the_shares_in_a_sentence_total_100():
             return dict.fromkeys(("ap", "eu", "us"), 1 / 3)
 
     world = worlds.world(Routing())
-    text = where_traffic_goes(Thirds(world, compute_plan(world)[0]), ["shop/web"])
+    text = describe_traffic_split(Thirds(world, compute_plan(world)[0]), ["shop/web"])
     assert sum(int(word) for word in text.split() if word.isdigit()) == 100

@@ -127,7 +127,7 @@ def test_the_cert_manager_example_supplies_every_required_secret():
 
 def test_the_spire_example_leaves_only_the_control_plane_to_the_installer():
     fleet = load_fleet_file(EXAMPLES / "spire/fleet.yaml")
-    assert [domain.owner for domain in managed_trust_domains(fleet, {})] == ["control"]
+    assert [domain.cluster_or_control for domain in managed_trust_domains(fleet, {})] == ["control"]
 
 
 class SlowFleet(MemorySecrets):

@@ -10,7 +10,7 @@ from gtm.installer.installation import ApplyOptions, Installation, Stage, plan_w
 from gtm.installer.plan import check_helm_ownership, describe_plan, desired_values, plan_changes
 from gtm.installer.releases import AGENT, MANAGER, InstalledRelease
 from gtm.installer.resources import cluster_resource, fleet_resources, obsolete_witnesses, zone_resource
-from gtm.installer.state import ClusterState, FleetRecord, Member
+from gtm.installer.state import ClusterState, FleetMember, FleetRecord
 from gtm.installer.upgrade import etcd_peers_to_await
 from gtm.installer.values import release_values
 from gtm.installer.workloads import is_rolled_out, pod_problems, superseded_pods
@@ -30,9 +30,9 @@ def states_of(names, *, installed, has_record=True, **fields):
     """Return the states of the clusters `names`, after a fleet of the clusters `installed` was applied."""
     fleet = fleet_of(installed, **fields)
     members = tuple(
-        Member(name=name, region=name, uid=name, addresses=ADDRESSES[name]) for name in installed.split()
+        FleetMember(name=name, region=name, uid=name, addresses=ADDRESSES[name]) for name in installed.split()
     )
-    states = {name: ClusterState(uid=name, addresses=ADDRESSES[name]) for name in HOSTS}
+    states = {name: ClusterState(kube_system_uid=name, addresses=ADDRESSES[name]) for name in HOSTS}
     for spec in fleet.clusters:
         if has_record:
             states[spec.name].record = FleetRecord(domain="gtm.test", cluster=spec.name, members=members)
@@ -56,7 +56,7 @@ def test_an_unchanged_file_changes_nothing():
 
 def test_an_added_member_joins_and_restarts_no_other_member():
     fleet, states = fleet_of("eu us ap"), states_of("eu us ap", installed="eu us")
-    assert plan_changes(fleet, states).joining_etcd == ("ap",)
+    assert plan_changes(fleet, states).clusters_joining_etcd == ("ap",)
     etcd = desired_values(fleet, fleet.clusters[0], states, ADDRESSES)[MANAGER]["etcd"]
     assert etcd["member"] == states["eu"].releases[MANAGER].values["etcd"]["member"]
     assert etcd["endpoints"] == ["ap.lb.test:2379", "192.0.2.1:2379", "[2001:db8::2]:2379"]
@@ -65,9 +65,9 @@ def test_an_added_member_joins_and_restarts_no_other_member():
 def test_a_missing_founder_joins_only_if_the_fleet_is_live():
     fleet, states = fleet_of("eu us"), states_of("eu us", installed="eu us")
     states["us"].releases.clear()
-    assert plan_changes(fleet, states).joining_etcd == ("us",)
+    assert plan_changes(fleet, states).clusters_joining_etcd == ("us",)
     del states["eu"].releases[AGENT]
-    assert plan_changes(fleet, states).joining_etcd == ()
+    assert plan_changes(fleet, states).clusters_joining_etcd == ()
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_a_removal_that_breaks_the_quorum_is_rejected(installed, names, forgotte
 @pytest.mark.parametrize(("names", "forgotten"), [("eu us", ""), ("eu us", "ap"), ("eu", "")])
 def test_one_member_can_be_removed(names, forgotten):
     plan = plan_changes(fleet_of(names), states_of(names, installed=f"{names} ap"), forgotten.split())
-    assert [member.name for member in plan.removed] == ["ap"]
+    assert [member.name for member in plan.removed_members] == ["ap"]
 
 
 def test_wrong_contexts_are_rejected():
@@ -90,7 +90,7 @@ def test_wrong_contexts_are_rejected():
     with pytest.raises(ConfigError, match=r"cluster eu: .* installation us\.gtm\.test"):
         plan_changes(fleet_of("eu us ap"), {**states, "eu": states["us"], "us": states["eu"]})
     with pytest.raises(ConfigError, match=r"cluster eu: .* another Kubernetes cluster"):
-        plan_changes(fleet_of("eu us ap"), {**states, "eu": ClusterState(uid="other")})
+        plan_changes(fleet_of("eu us ap"), {**states, "eu": ClusterState(kube_system_uid="other")})
 
 
 def test_an_existing_etcd_keeps_an_endpoint_in_each_change():
@@ -235,14 +235,14 @@ def test_helm_values_that_agree_with_the_file_and_the_installation_are_accepted(
         "agent": {"etcd": etcd},
     }
     fleet = fleet_of("eu", values=values)
-    assert plan_changes(fleet, {"eu": ClusterState(uid="eu")}).added == ("eu",)
+    assert plan_changes(fleet, {"eu": ClusterState(kube_system_uid="eu")}).added_clusters == ("eu",)
     assert described(fleet, states_of("eu", installed="eu", values=values)) == ["eu: up to date"]
 
 
 @pytest.mark.parametrize("release", [MANAGER, AGENT])
 def test_workloads_that_helm_did_not_install_are_rejected(release):
     states = states_of("eu us", installed="eu")
-    states["eu"].workload_instances = frozenset({MANAGER.name, AGENT.name})
+    states["eu"].workload_release_names = frozenset({MANAGER.name, AGENT.name})
     check_helm_ownership(states)
     states["eu"].releases[release] = InstalledRelease(values={"onlyServices": True})
     with pytest.raises(GuardRefused, match=r"cluster eu: .*--stop-after identities"):
@@ -253,7 +253,7 @@ def live_installation(**flags):
     fleet, states = fleet_of("eu us ap"), states_of("eu us ap", installed="eu us ap")
     options, plan = ApplyOptions(timeout_s=0, **flags), plan_changes(fleet, states)
     return Installation(
-        fleet=fleet, options=options, api=None, progress=print, plan=plan, states=states, removals=[]
+        fleet=fleet, options=options, api=None, progress=print, plan=plan, states=states, pending_removals=[]
     )
 
 

@@ -12,7 +12,7 @@ import yaml
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from gtm.kubernetes.client import ApiRefused, KubernetesApi
+from gtm.kubernetes.client import KubernetesApi, KubernetesApiError
 from gtm.kubernetes.connection import Connections
 from gtm.kubernetes.kubeconfig import Credential, CredentialsError, ExecConfig, Server
 from gtm.kubernetes.plugins import CachedPlugin, run_exec_plugin
@@ -93,10 +93,10 @@ def test_a_valid_credential_stays_in_use_while_its_renewal_hangs():
         assert len(runs) == 1
         await advance(900)
         began = loop.time()
-        assert (await plugin.get()).authorization == "token 1"
+        assert (await plugin.get()).authorization_header == "token 1"
         assert loop.time() == began
         await advance(200)
-        assert (await plugin.get()).authorization == "token 3"
+        assert (await plugin.get()).authorization_header == "token 3"
 
     run_in_virtual_time(scenario())
 
@@ -145,7 +145,7 @@ def test_files_are_reloaded_without_an_error(tmp_path):
         await connections.access()
         kubeconfig(tmp_path, {"token": "two"})
         await advance(11)
-        assert (await connections.access())[1].authorization == "Bearer two"
+        assert (await connections.access())[1].authorization_header == "Bearer two"
 
     run_in_virtual_time(scenario())
 
@@ -175,6 +175,6 @@ async def test_retry_after_reaches_the_caller(tmp_path, status, expected):
         RawTestServer(respond) as server,
         KubernetesApi(kubeconfig(tmp_path, {}, str(server.make_url("/")))) as api,
     ):
-        with pytest.raises(ApiRefused) as caught:
+        with pytest.raises(KubernetesApiError) as caught:
             await api.get("/api", dict)
     assert caught.value.retry_after_s == expected

@@ -13,7 +13,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
-from gtm.kubernetes.client import NOT_FOUND, ApiRefused, Decoded, KubernetesApi
+from gtm.kubernetes.client import NOT_FOUND, Decoded, KubernetesApi, KubernetesApiError
 from gtm.kubernetes.informer import Informer, InformerMetrics, InformerState, WatchedResource
 from gtm.kubernetes.objects import Object, ObjectChange
 from tests.support.waiting import until
@@ -36,14 +36,16 @@ class Api(KubernetesApi):
         return msgspec.json.decode(msgspec.json.encode(listed), type=response_type)
 
     @asynccontextmanager
-    async def watch(self, path: str, accept: str, timeout_s: float) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def watch(
+        self, path: str, accept_header: str, timeout_s: float
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
         served = self._find(path)
         await until(lambda: self.served != served)
         yield _nothing()
 
     def _find(self, path: str) -> str:
         if not self.served or f"/{self.served}/" not in path:
-            raise ApiRefused(NOT_FOUND, "the server could not find the requested resource")
+            raise KubernetesApiError(NOT_FOUND, "the server could not find the requested resource")
         return self.served
 
 
@@ -101,13 +103,15 @@ async def test_100_000_failures_keep_the_delay_bounded_and_log_once():
 
 
 async def test_retry_after_lengthens_the_delay():
-    assert await delays_of(Failing(ApiRefused(429, "", 7.0), ApiRefused(503, "", 9.0)), 2) == [7, 9]
+    assert await delays_of(
+        Failing(KubernetesApiError(429, "", 7.0), KubernetesApiError(503, "", 9.0)), 2
+    ) == [7, 9]
 
 
 async def test_an_optional_kind_is_polled_rarely_and_quietly():
     with capture_logs() as entries:
         delays = await delays_of(
-            Failing(ApiRefused(NOT_FOUND, "")), 4, may_be_absent=True, missing_crd_poll_s=60
+            Failing(KubernetesApiError(NOT_FOUND, "")), 4, may_be_absent=True, missing_crd_poll_s=60
         )
     assert delays[1::2] == [60, 60]
     assert not entries

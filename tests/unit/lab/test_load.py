@@ -10,7 +10,14 @@ from dnslib import DNSRecord
 
 from gtm.federation.ca.authority import Authority
 from gtm.lab.backend import Backend, Behavior
-from gtm.lab.load import FIRST_ATTEMPT_TIMEOUT_S, Client, EgressCaller, Load, LoadConfig, Request
+from gtm.lab.load import (
+    FIRST_ATTEMPT_TIMEOUT_S,
+    EgressCaller,
+    ExternalClient,
+    LoadConfig,
+    LoadGenerator,
+    Request,
+)
 from gtm.waiting import cancel_and_wait
 from tests.support.ports import free_port
 
@@ -27,7 +34,7 @@ from tests.support.ports import free_port
 )
 def test_only_a_backends_own_words_count_as_an_answer(body: bytes, good: bool) -> None:
     request = Request(at=1.0, kind="egress", source="eu", target="web.shop.global")
-    assert Load.note_backend(request, body) is good
+    assert LoadGenerator.note_backend(request, body) is good
     assert bool(request.cluster) is good
 
 
@@ -38,7 +45,9 @@ async def first_record(tmp_path, **sources):
     empty = {"callers": (), "clients": (), "nameservers": (), "dns_hosts": (), "dns_per_second": 0}
     config = LoadConfig(**empty | sources, ca_file=str(ca_file), records="", max_pending=1)
     lines = asyncio.Queue()
-    running = asyncio.create_task(Load(config, SimpleNamespace(write=lines.put_nowait, flush=int)).run())
+    running = asyncio.create_task(
+        LoadGenerator(config, SimpleNamespace(write=lines.put_nowait, flush=int)).run()
+    )
     try:
         while (record := msgspec.json.decode(await lines.get(), type=Request)).kind == "dropped":
             pass
@@ -69,7 +78,7 @@ async def test_a_lost_query_is_repeated(tmp_path):
     listen = asyncio.get_running_loop().create_datagram_endpoint
     transport, _ = await listen(Server, local_addr=("127.0.0.1", 0))
     server = f"127.0.0.1:{transport.get_extra_info('sockname')[1]}"
-    client = Client(source="eu", address="127.0.0.1", host="web.test", ports={}, per_second=0.001)
+    client = ExternalClient(source="eu", address="127.0.0.1", host="web.test", ports={}, per_second=0.001)
     record = await first_record(
         tmp_path, clients=(client,), nameservers=(server,), dns_hosts=("web.test",), dns_per_second=20
     )

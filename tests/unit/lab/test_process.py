@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from gtm.lab.context import Context, process_start_time
+from gtm.lab.context import LabContext, process_start_time
 from gtm.lab.kept_logs import copy_logs
 from gtm.lab.lab import Lab, LabStartError
 from gtm.lab.process import ProcessSpec, ProcessTable
@@ -48,7 +48,7 @@ async def test_only_exits_that_the_lab_did_not_cause_are_reported(tmp_path):
 async def test_lab_status_shows_a_process_that_died(tmp_path):
     progress = asyncio.Queue()
     lab = Lab(tmp_path, progress.put_nowait)
-    context = Context((), (), "", owner_pid=os.getpid(), owner_started=process_start_time(os.getpid()))
+    context = LabContext((), (), "", owner_pid=os.getpid(), owner_started=process_start_time(os.getpid()))
     (tmp_path / "context.json").write_bytes(msgspec.json.encode(context))
     await lab.processes.start(shell(tmp_path, "eu-a", "exit 3"))
     summary = await progress.get()

@@ -33,7 +33,7 @@ def test_no_two_processes_listen_on_one_address(topology: Topology) -> None:
         for backend in (*cluster.backends, *cluster.replacement_backends):
             taken += [f"{address}:{backend.port}" for address in backend.addresses]
         taken += [cluster.agent_xds_address, cluster.agent_api_address]
-    for member in topology.etcd:
+    for member in topology.etcd_members:
         taken += [f"{member.address}:{member.client_port}", f"{member.address}:{member.peer_port}"]
     for node in (*topology.managers, *topology.dns_nodes):
         taken += [
@@ -47,7 +47,7 @@ def test_no_two_processes_listen_on_one_address(topology: Topology) -> None:
 
 def test_any_one_site_may_be_lost(topology: Topology) -> None:
     sites = {cluster.name for cluster in topology.clusters}
-    assert Counter(member.site for member in topology.etcd) == dict.fromkeys(sites, 1)
+    assert Counter(member.site for member in topology.etcd_members) == dict.fromkeys(sites, 1)
     for role in (topology.managers, topology.dns_nodes):
         assert len({node.site for node in role}) == len(role) >= 2
 
@@ -87,7 +87,7 @@ def test_every_host_lies_in_the_zone(topology: Topology) -> None:
 @pytest.mark.parametrize("replaced", [False, True])
 def test_services_are_what_the_agent_reads(topology: Topology, replaced: bool) -> None:
     for cluster in topology.clusters:
-        content = yaml.safe_load(render_services(cluster, use_replacements=replaced))
+        content = yaml.safe_load(render_services(cluster, use_replacement_backends=replaced))
         services = StaticServices.model_validate(content).services
         assert [service.name for service in services] == ["web", "checkout"]
         chosen = cluster.replacement_backends if replaced else cluster.backends

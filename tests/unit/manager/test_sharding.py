@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry
 from rich.console import Console
 
 from gtm.cli.commands.inspect.status import gateways_table
-from gtm.manager.outputs.sharding import Shard, withheld_elsewhere
+from gtm.manager.outputs.sharding import Shard, withheld_assignment_messages
 from gtm.manager.outputs.xds import (
     KEEP_AFTER_DISCONNECT_S,
     AssignmentOutput,
@@ -44,7 +44,10 @@ def with_managers(world, *names):
 
 def shards(*managers, standby=0):
     world = with_managers(World(), *managers)
-    return {name: Shard(manager=name, standby_count=standby).clusters(world, NAMES) for name in managers}
+    return {
+        name: Shard(manager_name=name, max_standby_clusters=standby).clusters(world, NAMES)
+        for name in managers
+    }
 
 
 @pytest.fixture(scope="module")
@@ -84,18 +87,20 @@ def test_the_standby_set_is_bounded_and_holds_clusters_that_the_manager_would_ta
 
 def test_dns_nodes_and_agents_get_no_shard():
     others = Map({"dns-1": replace(BEAT, roles=("dns",)), "eu": Heartbeat(instance="i", sequence=1)})
-    assert Shard(manager="m1", standby_count=0).clusters(World(heartbeats=others), NAMES) == set(NAMES)
+    assert Shard(manager_name="m1", max_standby_clusters=0).clusters(World(heartbeats=others), NAMES) == set(
+        NAMES
+    )
 
 
 def test_every_manager_reports_an_assignment_that_one_withholds():
     world = World(heartbeats=Map({"m2": replace(BEAT, withheld_assignments=("eu", "us"))}))
-    (message,) = withheld_elsewhere(world, local_clusters={"us"})
+    (message,) = withheld_assignment_messages(world, local_clusters={"us"})
     assert "assignment of eu is withheld" in message
     assert "m2" in message
 
 
 async def test_a_manager_builds_its_shard_and_follows_the_other_managers_coming_and_going(world):
-    shard, both = Shard(manager="m1", standby_count=1), with_managers(world, "m1", "m2")
+    shard, both = Shard(manager_name="m1", max_standby_clusters=1), with_managers(world, "m1", "m2")
     cycle = next_cycle(Cycle(), both)
     async with building(shard=shard) as (output, _, publish):
         for state in (both, with_managers(world, "m1"), both):
@@ -107,7 +112,7 @@ async def test_a_manager_builds_its_shard_and_follows_the_other_managers_coming_
 async def test_a_guest_is_built_on_demand_kept_current_and_forgotten_a_while_after_it_leaves(world):
     world, skipped = with_managers(world, "m1", "m2"), []
     options = {
-        "shard": Shard(manager="m1", standby_count=0),
+        "shard": Shard(manager_name="m1", max_standby_clusters=0),
         "clock": lambda: time.monotonic() + sum(skipped),
     }
     async with building(**options) as (output, board, publish):
@@ -138,7 +143,11 @@ async def test_a_takeover_of_many_agents_does_not_hold_up_a_failover_for_the_oth
         return build_assignment(edition, cluster, before)
 
     options = {"build": first_builds_are_slow, "clock": lambda: time.monotonic() + sum(skipped)}
-    async with building(shard=Shard(manager="m1", standby_count=0), **options) as (output, board, publish):
+    async with building(shard=Shard(manager_name="m1", max_standby_clusters=0), **options) as (
+        output,
+        board,
+        publish,
+    ):
         await publish(cycle := next_cycle(Cycle(), world))
         served, guests = min(output.digests), world.clusters().keys() - output.digests.keys()
         assert len(guests) > 3

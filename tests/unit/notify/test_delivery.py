@@ -133,7 +133,7 @@ async def sending(store, client, pause, senders=None):
     registry = CollectorRegistry()
     election = Election(store, "notify-ops", "manager", leading_gauge(registry))
     outcomes = Counter("outcomes", "", ["destination", "result"], registry=registry)
-    sender = Sender(store, "ops", client, election, outcomes, Backoff(1, 60, jitter=0, sleep=pause))
+    sender = Sender(store, "ops", client, election, outcomes, Backoff(1, 60, jitter_fraction=0, sleep=pause))
     if senders is not None:
         senders.append(sender)
     task = asyncio.create_task(sender.run())
@@ -206,7 +206,9 @@ async def test_rejected_messages_are_set_aside_once_a_later_one_is_accepted(tmp_
     assert receiver.ids() == ["msg_1"] * 3 + ["msg_2"] * 3 + ["msg_3", "msg_4"]
     assert registry.get_sample_value("outcomes_total", {"destination": "ops", "result": "set_aside"}) == 2
     settings = NotificationSettings(destinations=[destination(tmp_path, receiver.url)])
-    notifier = Notifier(store, settings, LOOPBACK, CollectorRegistry(), make_election=str, is_connected=bool)
+    notifier = Notifier(
+        store, settings, LOOPBACK, CollectorRegistry(), make_election=str, is_store_connected=bool
+    )
     await notifier._check_cursors()
     (alert,) = notifier.faults
     assert "ops kept rejecting a notification of type test.1 (status 422). Set aside: 2." in alert

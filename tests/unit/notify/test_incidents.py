@@ -163,7 +163,9 @@ async def test_an_override_is_no_failover_and_no_recovery(fleet, reason):
 
 @pytest.mark.parametrize("ending", ["fixed", "died", "restarted"])
 async def test_a_fault_that_one_manager_sees_stays_open_while_that_manager_sees_it(fleet, ending):
-    (fault,) = compute_incidents(HEALTHY, fleet.plan, ProcessFacts(name="w-b", errors=["the disk is full"]))
+    (fault,) = compute_incidents(
+        HEALTHY, fleet.plan, ProcessFacts(process_name="w-b", errors=["the disk is full"])
+    )
     fleet.extra["w-b"] = [fault]
     assert outline(await fleet.run(300)) == [(OPENED, [fault.id], [])]
     fleet.extra["w-b"], heartbeats = [], HEALTHY.heartbeats

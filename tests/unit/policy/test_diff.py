@@ -30,7 +30,7 @@ def test_nothing_changed() -> None:
 def test_added_and_removed() -> None:
     other = read(BASE.replace("name: web", "name: api"))
     changes = diff(read(BASE), other)
-    assert [(change.verb, change.document.name) for change in changes] == [
+    assert [(change.change_type, change.document.name) for change in changes] == [
         (ChangeType.ADDED, "api"),
         (ChangeType.REMOVED, "web"),
     ]
@@ -43,7 +43,7 @@ def test_changed_fields_are_listed_by_path() -> None:
     )
     changed = changed.replace("strategy: weighted", "strategy: weighted, failback: {after: 10m}")
     [change] = diff(read(BASE), read(changed))
-    assert change.verb is ChangeType.CHANGED
+    assert change.change_type is ChangeType.CHANGED
     assert [str(field) for field in change.fields] == [
         "spec.ports[http]: {name: http, port: 80, protocol: HTTP} -> absent",
         "spec.ports[admin].port: 81 -> 82",

@@ -22,12 +22,14 @@ START = datetime(2030, 1, 1, tzinfo=UTC)
 SITES = ("eu", "us")
 CLUSTERS = (*SITES, "ap")
 SITE_KINDS = ("manager", "dns", "etcd", "operator", "root")
-MANAGER_JOB = RenewalSettings(ca_secret="gtm-ca", identity_secrets=SITE_KINDS, manager_secret="manager")
+MANAGER_JOB = RenewalSettings(
+    ca_secret_name="gtm-ca", identity_secret_names=SITE_KINDS, manager_secret_name="manager"
+)
 AGENT_JOB = RenewalSettings(
-    ca_secret="edge-ca",
-    identity_secrets=("cluster-agent", "gateway"),
-    agent_secret="agent",
-    control_ca_secret="edge-control-ca",
+    ca_secret_name="edge-ca",
+    identity_secret_names=("cluster-agent", "gateway"),
+    agent_secret_name="agent",
+    control_ca_secret_name="edge-control-ca",
 )
 
 
@@ -60,7 +62,7 @@ class Fleet:
             self.install_control_ca(cluster)
             cluster_ca = CaSecret.create(f"{cluster}.test", START)
             secrets["edge-ca"] = cluster_ca.to_data()
-            for kind in AGENT_JOB.identity_secrets:
+            for kind in AGENT_JOB.identity_secret_names:
                 secrets[kind] = IdentitySecret.issue(cluster_ca, kind, cluster, START).to_data()
             for kind in ("agent", *SITE_KINDS) if cluster in SITES else ("agent",):
                 addresses = ["192.0.2.1"] if kind == "etcd" else []

@@ -17,7 +17,7 @@ from gtm.federation.ca.operations import init_trust_domain, issue_identity
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.errors import WireError
 from gtm.model.ids import DocumentKey
-from gtm.renewal.agent_request import accept_response, build_request, exchange_key, sign_request
+from gtm.renewal.agent_request import accept_response, build_signing_request, exchange_key, sign_request
 from gtm.renewal.ca_secret import CaSecret, RotationStage
 from gtm.renewal.identity_secret import IdentitySecret
 from gtm.store import keys
@@ -125,7 +125,13 @@ async def test_a_cluster_without_the_control_key_cannot_issue_control_identities
 
 @pytest.mark.parametrize(
     "value",
-    [b"", b"\xff", b"[]", b'{"request": "x"}', build_request(ec.generate_private_key(ec.SECP384R1()))],
+    [
+        b"",
+        b"\xff",
+        b"[]",
+        b'{"request": "x"}',
+        build_signing_request(ec.generate_private_key(ec.SECP384R1())),
+    ],
     ids=["empty", "binary", "list", "not-pem", "other-curve"],
 )
 async def test_an_invalid_request_does_not_affect_other_clusters(fleet: Fleet, value: bytes) -> None:
@@ -142,7 +148,7 @@ async def test_an_agent_accepts_only_the_certificate_that_it_requested(fleet: Fl
     identity = fleet.identity("ap", "agent")
     response = sign_request(
         "eu" if wrong == "cluster" else "ap",
-        build_request(identity.key if wrong == "key" else identity.pending_key),
+        build_signing_request(identity.key if wrong == "key" else identity.pending_key),
         CaSecret.create("control.test", START) if wrong == "ca" else fleet.control_ca,
         START if wrong == "time" else fleet.now,
         DAY,

@@ -16,7 +16,7 @@ class Clock:
         self.delays.append(seconds)
 
     def backoff(self):
-        return Backoff(1, 4, jitter=0, sleep=self.advance, clock=lambda: sum(self.delays))
+        return Backoff(1, 4, jitter_fraction=0, sleep=self.advance, clock=lambda: sum(self.delays))
 
 
 def failing(*errors):
@@ -50,7 +50,7 @@ async def test_a_call_is_retried_until_it_succeeds_and_honours_retry_after():
     assert (clock.delays, backoff.failures) == ([1, 30, 4], 0)
 
 
-@pytest.mark.parametrize("limit", [{"attempts": 3}, {"timeout_s": 6.9}])
+@pytest.mark.parametrize("limit", [{"max_attempts": 3}, {"timeout_s": 6.9}])
 async def test_the_last_error_is_raised_at_the_limit_without_a_last_delay(limit):
     clock = Clock()
     with pytest.raises(OSError, match="third"):

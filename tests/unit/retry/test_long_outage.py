@@ -171,7 +171,7 @@ def etcd_store(request_timeout_s=5.0):
 async def etcd_request(outage):
     pool = etcd_store(request_timeout_s=1e9)._pool
     pool._attempt = outage.raising(channel._AttemptFailed, channel.EtcdErrorClass.NOT_EXECUTED, "refused")
-    await pool.request("Range", None, repeatable=True)
+    await pool.request("Range", None, is_idempotent=True)
 
 
 @scenario(cap_s=2)
@@ -221,7 +221,7 @@ async def kubernetes_pod_label(outage):
     api = SimpleNamespace(patch=outage.raising(ConnectionRefusedError))
     await leader_election.LeaseElection(
         api, ServiceKey("gtm", "agent"), "a", "pod", CollectorRegistry()
-    )._label("true")
+    )._set_pod_label("true")
 
 
 @scenario(cap_s=importer.RETRY_DELAY_S)
@@ -233,7 +233,7 @@ async def kubernetes_import_controller(outage):
 
     controller = importer.Importer(None, tuple, print, informer.InformerMetrics(registry), registry)
     controller._imports, controller._write_service = {}, write_service
-    controller._touch([ServiceKey("shop", "web")])
+    controller._mark_dirty([ServiceKey("shop", "web")])
     await controller._reconcile_forever()
 
 

@@ -193,13 +193,17 @@ def test_demand_may_be_supposed_where_none_is_reported() -> None:
 
 
 def test_losses_are_singles_and_pairs() -> None:
-    assert failure_combinations(["a", "b", "c"], singles=True, pairs=False) == [("a",), ("b",), ("c",)]
-    assert failure_combinations(["a", "b", "c"], singles=False, pairs=True) == [
+    assert failure_combinations(["a", "b", "c"], include_singles=True, include_pairs=False) == [
+        ("a",),
+        ("b",),
+        ("c",),
+    ]
+    assert failure_combinations(["a", "b", "c"], include_singles=False, include_pairs=True) == [
         ("a", "b"),
         ("a", "c"),
         ("b", "c"),
     ]
-    assert failure_combinations(["a"], singles=True, pairs=True) == [("a",)]
+    assert failure_combinations(["a"], include_singles=True, include_pairs=True) == [("a",)]
 
 
 # What binds, what comes next, what gateways do alone

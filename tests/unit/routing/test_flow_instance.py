@@ -35,13 +35,13 @@ def instance(rng: random.Random, load: float) -> FlowInstance:
     widths = [[limit, limit // 4, limit // 2, UNLIMITED if rng.random() < 0.7 else 0] for limit in limits]
     kept = np.array([[rng.randint(0, each) for _ in range(clusters)] for each in supply])
     return FlowInstance(
-        supply=np.array(supply),
-        cost=cost,
+        supply_by_source=np.array(supply),
+        arc_costs=cost,
         soft_caps=easy if rng.random() < 0.5 else None,
         over_cap_cost=OVER // 4,
         settled_flows=kept if rng.random() < 0.3 else None,
         settled_discount=10,
-        step_widths=np.array(widths),
+        cost_step_capacities=np.array(widths),
         step_costs=(0, dear, 2 * dear, 3 * dear),
         unserved_cost=10 * dear,
     )
@@ -49,20 +49,24 @@ def instance(rng: random.Random, load: float) -> FlowInstance:
 
 def optimum(found: FlowInstance) -> float:
     """The least cost there is, by linear programming."""
-    sources, clusters = found.cost.shape
-    total = int(found.supply.sum())
-    easy = found.soft_caps if found.soft_caps is not None else np.full(found.cost.shape, total)
-    kept = found.settled_flows if found.settled_flows is not None else np.zeros(found.cost.shape)
+    sources, clusters = found.arc_costs.shape
+    total = int(found.supply_by_source.sum())
+    easy = found.soft_caps if found.soft_caps is not None else np.full(found.arc_costs.shape, total)
+    kept = found.settled_flows if found.settled_flows is not None else np.zeros(found.arc_costs.shape)
     extra = (-found.settled_discount, 0, found.over_cap_cost)
     pairs = [
-        (i, j, b) for i in range(sources) for j in range(clusters) if found.cost[i, j] >= 0 for b in (0, 1, 2)
+        (i, j, b)
+        for i in range(sources)
+        for j in range(clusters)
+        if found.arc_costs[i, j] >= 0
+        for b in (0, 1, 2)
     ]
     outs = [
         (j, width, unit)
-        for j, widths in enumerate(found.step_widths.tolist())
+        for j, widths in enumerate(found.cost_step_capacities.tolist())
         for width, unit in zip(widths, found.step_costs, strict=True)
     ]
-    unit_costs = [found.cost[i, j] + extra[b] for i, j, b in pairs]
+    unit_costs = [found.arc_costs[i, j] + extra[b] for i, j, b in pairs]
     unit_costs += [unit for _, _, unit in outs] + [found.unserved_cost] * sources
     bounds = (
         [(0, _width(min(total, easy[i, j]), kept[i, j], total)[b]) for i, j, b in pairs]
@@ -77,7 +81,7 @@ def optimum(found: FlowInstance) -> float:
         rows[sources + j, column] = -1
     for i in range(sources):
         rows[i, len(pairs) + len(outs) + i] = 1
-    wanted = [*found.supply.tolist(), *[0] * clusters]
+    wanted = [*found.supply_by_source.tolist(), *[0] * clusters]
     result = linprog(unit_costs, A_eq=rows, b_eq=wanted, bounds=bounds, method="highs")
     assert result.success
     return float(result.fun)
@@ -91,9 +95,9 @@ def _width(easy: float, kept: float, total: int) -> tuple[float, float, float]:
 def of(supply: list[int], cost: list[list[int]], limits: list[int], *, more: int = UNLIMITED) -> FlowInstance:
     """Clusters with a limit, and `more` beyond it for a price."""
     return FlowInstance(
-        supply=np.array(supply),
-        cost=np.array(cost),
-        step_widths=np.array([[limit, more] for limit in limits]),
+        supply_by_source=np.array(supply),
+        arc_costs=np.array(cost),
+        cost_step_capacities=np.array([[limit, more] for limit in limits]),
         step_costs=(0, OVER),
         unserved_cost=10 * OVER,
     )
@@ -106,8 +110,8 @@ def test_flows_are_optimal(load: float) -> None:
         found = instance(rng, load)
         flows = solve_flow_in_python(found)
         assert (flows >= 0).all()
-        assert (flows.sum(axis=1) <= found.supply).all()
-        assert (flows[found.cost < 0] == 0).all()
+        assert (flows.sum(axis=1) <= found.supply_by_source).all()
+        assert (flows[found.arc_costs < 0] == 0).all()
         assert total_cost(found, flows) == pytest.approx(optimum(found), rel=1e-9)
 
 
@@ -146,5 +150,5 @@ def test_between_equals_flows_stay_where_they_were() -> None:
     kept = np.array([[30, 60, 10]])
     assert solve_flow(replace(found, settled_flows=kept, settled_discount=1)).tolist() == kept.tolist()
     assert solve_flow(
-        replace(found, cost=np.array([[5, 5, 2]]), settled_flows=kept, settled_discount=1)
+        replace(found, arc_costs=np.array([[5, 5, 2]]), settled_flows=kept, settled_discount=1)
     ).tolist() == [[0, 0, 100]]

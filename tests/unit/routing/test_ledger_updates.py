@@ -9,7 +9,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, OutOfRotation, ServiceLedger, Withdrawal
 from gtm.model.override import Action
 from gtm.routing.compute import compute_plan
-from gtm.routing.simulation.scenarios import apply_facts, settle_ledgers
+from gtm.routing.simulation.scenarios import apply_ledger_writes, settle_ledgers
 from gtm.routing.timing.flap_damping import decayed_penalty, penalty_after_failure, reuse_at
 from gtm.routing.timing.ramp import StepRamp, resume_ramp
 from tests.support.fleet_records import WEB, report
@@ -57,7 +57,7 @@ def test_a_return_takes_no_share_until_it_is_recorded_and_then_ramps() -> None:
     now = world(service_ledgers=facts(out=LOST))
     assert shares(now) == {"us": 100}
     assert reasons(now)["eu"] == "return-unrecorded"
-    recorded = apply_facts(now, compute_plan(now)[1])
+    recorded = apply_ledger_writes(now, compute_plan(now)[1])
     assert recorded.service_ledgers[WEB] == ServiceLedger(returned=dict.fromkeys(LOST, NOW))
     assert shares(recorded) == {"us": 90, "eu": 10}
     assert reasons(recorded)["eu"] == "ramping"
@@ -174,7 +174,7 @@ def test_a_write_whose_evidence_changed_is_not_applied() -> None:
     now = world(healthy={"eu": 0, "us": 10, "ap": 10})
     writes = compute_plan(now)[1]
     moved = now.evolve(revisions=Map({"ledger/eu": 9}))
-    assert apply_facts(moved, writes) is moved
+    assert apply_ledger_writes(moved, writes) is moved
 
 
 # staircases

@@ -5,7 +5,7 @@ from itertools import permutations
 
 import pytest
 
-from gtm.health.target_quorum import after_restart
+from gtm.health.target_quorum import with_provisional_passes
 from gtm.model.override import Action
 from gtm.model.vote import AddressVote, TargetVotes
 from gtm.routing.compute import compute_plan
@@ -72,7 +72,7 @@ def test_failing_open_keeps_the_weights():
 def test_the_ttl_is_short_until_the_first_checks_have_ended():
     world = two_sites()
     assert ttl_s(world) == ttl_s(voted(world, results(passing=[NYC]))) == 20
-    assert ttl_s(voted(world, after_restart(results()))) == 20
+    assert ttl_s(voted(world, with_provisional_passes(results()))) == 20
     assert ttl_s(voted(world, results())) == ttl_s(voted(world, results(FRA1))) == 60
 
 

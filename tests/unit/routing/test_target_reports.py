@@ -23,7 +23,7 @@ from tests.unit.routing.test_targets import AT_NYC, BOTH, PORTS, with_agent
 
 def without(world, *lost):
     found = after_loss(world, replan(None, world), lost)
-    return answers_of(found.plan.services[str(WEB)]), " ".join(found.undetected_warnings)
+    return answers_of(found.plan.services[str(WEB)]), " ".join(found.undetected_loss_warnings)
 
 
 @pytest.mark.parametrize("sites", [["up"], ["fra", "nyc"], ["fra", "nyc", "ams"]])
@@ -75,7 +75,7 @@ def test_whatif_and_doctor_while_etcd_is_unreachable(mode, answer):
     world = world.evolve(heartbeats=world.heartbeats.set("w-a", old))
     found = after_loss(world, replan(None, world), ["fra"], is_connected=False)
     assert answers_of(found.plan.services[str(WEB)]) == answer
-    assert ("etcd is unreachable" in " ".join(found.undetected_warnings)) == (mode == "hold")
+    assert ("etcd is unreachable" in " ".join(found.undetected_loss_warnings)) == (mode == "hold")
     risks = doctor.find_risks(
         doctor.DoctorInput(world=world, now_s=2000, heartbeat_s=1, etcd_connected=False)
     )
@@ -145,7 +145,9 @@ def test_drills(fault):
     written = {"title": "t", "steady-state-hypothesis": {"title": "t", "probes": [probe]}, "method": method}
     spec, world = DrillPlanSpec.model_validate(written | {"guards": {"maxMoved": 1}}), fleet()
     expected = forecast(world, spec)
-    refusals = safety_checks.unknown_names(world, spec) + safety_checks.check_drill(world, spec, expected)
+    refusals = safety_checks.unknown_name_errors(world, spec) + safety_checks.check_drill(
+        world, spec, expected
+    )
     if fault == "freeze":
         assert refusals == ["fra has no agent, so only the faults drain and withdraw apply to it"]
     else:

@@ -336,6 +336,8 @@ def test_local_results_apply_to_the_gateways_of_agents():
 
     failed, passed = {"fra": frozenset({f"gw-{FRA1}"})}, {"nyc": frozenset({f"gw-{NYC}"})}
     checking = world({"withoutQuorum": "localChecks"})
-    assert local(checking, failed_gateways=failed, passed_gateways=passed) == {"nyc": (100, f"gw-{NYC}")}
-    assert local(checking, failed_gateways=failed) is None
-    assert local(world({}), failed_gateways=failed, passed_gateways=passed) is None
+    assert local(checking, failed_gateways_by_cluster=failed, passed_gateways_by_cluster=passed) == {
+        "nyc": (100, f"gw-{NYC}")
+    }
+    assert local(checking, failed_gateways_by_cluster=failed) is None
+    assert local(world({}), failed_gateways_by_cluster=failed, passed_gateways_by_cluster=passed) is None

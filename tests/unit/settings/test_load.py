@@ -100,7 +100,10 @@ identity: [1]
 def test_the_environment_wins_over_the_file_and_flags_over_both(tmp_path: Path) -> None:
     environment = {"GTM_DNS__WORKERS": "3", "GTM_ETCD__ENDPOINTS": "[127.0.0.1:1, '[::1]:2']", "PATH": "x"}
     loaded = load_with_origins(
-        ManagerSettings, written(tmp_path, MANAGER), environment, flags={"name": "m9", "log.level": None}
+        ManagerSettings,
+        written(tmp_path, MANAGER),
+        environment,
+        flag_values_by_path={"name": "m9", "log.level": None},
     )
     assert loaded.settings.name == "m9"
     assert loaded.settings.dns is not None

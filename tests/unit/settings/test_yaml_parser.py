@@ -82,7 +82,7 @@ LAUGHS = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n" + "".join(
 def test_hostile_text_is_refused_with_a_reason(text: str, reason: str) -> None:
     _, faults = read_text(text)
     assert reason in faults[0].reason
-    assert faults[0].remedy
+    assert faults[0].fix_hint
 
 
 def test_reading_goes_on_after_a_fault() -> None:

@@ -124,7 +124,9 @@ def test_the_default_port_skips_one_in_use_and_is_kept_across_restarts(tmp_path)
 
 
 def test_a_privileged_port_names_the_capability():
-    assert "CAP_NET_BIND_SERVICE" in ports._explain(OSError(errno.EACCES, "Permission denied"), 53)
+    assert "CAP_NET_BIND_SERVICE" in ports._describe_bind_error(
+        OSError(errno.EACCES, "Permission denied"), 53
+    )
 
 
 def test_system_resolvers(path):

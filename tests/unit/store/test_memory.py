@@ -35,4 +35,4 @@ async def test_replaced_content_is_listed_as_a_regression() -> None:
         listing = await anext(items)
     assert isinstance(listing, Listing)
     assert (listing.entries, listing.revision, listing.cluster_id) == (other.entries, 50, 2)
-    assert listing.regressed
+    assert listing.history_regressed

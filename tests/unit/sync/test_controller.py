@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 
 from gtm.api.client import ApiClient
 from gtm.sync.controller import SyncController
-from gtm.sync.kubernetes_client import ClusterObjects, ClusterRefused, Listed, Place
+from gtm.sync.kubernetes_client import ClusterObjects, ClusterRefused, ObjectListing, Place
 from tests.support.waiting import until
 
 Tree = dict[str, Any]
@@ -21,7 +21,7 @@ class Cluster(ClusterObjects):
     def __init__(self) -> None:
         self.told: list[str] = []
 
-    async def list(self, place: Place, selector: str) -> Listed | None:
+    async def list(self, place: Place, selector: str) -> ObjectListing | None:
         kinds = {
             "globalservices": [
                 _object("cart", {"ports": [{"name": "http", "port": 80}]}),
@@ -29,7 +29,7 @@ class Cluster(ClusterObjects):
             ],
             "virtualservices": [_object("web", {"hosts": 3})],
         }
-        return Listed(kinds[place[2]], "1") if place[2] in kinds else None
+        return ObjectListing(kinds[place[2]], "1") if place[2] in kinds else None
 
     async def changes(self, place: Place, selector: str, revision: str) -> AsyncIterator[Tree]:
         await asyncio.Event().wait()

@@ -58,7 +58,7 @@ def test_two_sources_report_a_conflict_and_neither_wins() -> None:
     others = [by_hand(service(port=81)), *stored(service("cart"), source="us")]
     found = compare([service(), service("cart")], others, "eu", KINDS)
     assert (found.to_write, found.to_delete) == ({}, ())
-    assert {verdict.reason for verdict in found.results.values()} == {"Conflict"}
+    assert {verdict.reason_code for verdict in found.results.values()} == {"Conflict"}
     messages = [verdict.message for verdict in found.results.values()]
     assert "applied directly" in messages[0]
     assert "synced from cluster us" in messages[1]
@@ -73,7 +73,7 @@ def test_a_document_may_move_into_the_cluster(tree: Tree) -> None:
 def test_a_faulty_object_leaves_its_document_as_it_was() -> None:
     found = compare([service(port=70000)], stored(service()), "eu", KINDS)
     assert (found.to_write, found.to_delete) == ({}, ())
-    assert found.results[WEB].reason == "Invalid"
+    assert found.results[WEB].reason_code == "Invalid"
     assert "70000" in found.results[WEB].message or "65535" in found.results[WEB].message
 
 

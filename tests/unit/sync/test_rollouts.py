@@ -6,7 +6,7 @@ import pytest
 
 from gtm.control.views.rollouts import RolloutRow
 from gtm.sync.reconcile import IN_EFFECT
-from gtm.sync.rollouts import START, competing, pending_trigger, render_rollout_status
+from gtm.sync.rollouts import START, conflicting_rollouts, pending_trigger, render_rollout_status
 
 
 def rollout(token, name="web-v2", service="web", status=None):
@@ -19,7 +19,7 @@ def run(phase, trigger):
 
 
 def status_of(tree, row, refusal="", now="then"):
-    return render_rollout_status(tree, IN_EFFECT, row, start_error=refusal, findings=(), now=now)
+    return render_rollout_status(tree, IN_EFFECT, row, start_error=refusal, findings=(), now_timestamp=now)
 
 
 @pytest.mark.parametrize(
@@ -51,4 +51,4 @@ def test_a_rejected_start_does_not_show_the_previous_success():
 
 def test_pending_rollouts_of_one_service_compete():
     pending = [rollout("a"), rollout("b", "web-v3"), rollout("c", "cart-v2", "cart")]
-    assert competing(pending) == {"shop/web-v2", "shop/web-v3"}
+    assert conflicting_rollouts(pending) == {"shop/web-v2", "shop/web-v3"}

@@ -22,7 +22,7 @@ def _restored() -> Iterator[None]:
 
 
 def test_json_lines(capsys: pytest.CaptureFixture[str]) -> None:
-    configure_logging("info", json=True)
+    configure_logging("info", use_json=True)
     structlog.get_logger().info("plan_changed", revision=17, password="hunter2", key_file="/x")
     line = json.loads(capsys.readouterr().err)
     assert line["event"] == "plan_changed"
@@ -42,7 +42,7 @@ def test_key_value_lines(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_libraries_log_in_the_same_form(capsys: pytest.CaptureFixture[str]) -> None:
-    configure_logging("debug", json=True)
+    configure_logging("debug", use_json=True)
     logging.getLogger("some.library").warning("careful %s", "now")
     line = json.loads(capsys.readouterr().err)
     assert (line["event"], line["level"]) == ("careful now", "warning")

@@ -29,7 +29,12 @@ from tests.unit.witness.worlds import cluster, gateway, puts, witness
 
 CONTROL = "control.test"
 QUICK = WitnessTiming(
-    probe_interval_s=0.1, probe_timeout_s=1.0, fall=2, rise=2, lease_ttl_s=15, heartbeat_interval_s=0.3
+    probe_interval_s=0.1,
+    probe_timeout_s=1.0,
+    unhealthy_threshold=2,
+    healthy_threshold=2,
+    lease_ttl_s=15,
+    heartbeat_interval_s=0.3,
 )
 
 
@@ -160,7 +165,7 @@ async def test_a_witness_without_file_descriptors_keeps_its_vote_and_says_why(si
     async with running(store, site.agent()) as (loop, _):
         await until(store, SIGHT, sees(None, True))
         with no_file_descriptors():
-            last_round = loop.heartbeat_lease.round + QUICK.fall + 1
+            last_round = loop.heartbeat_lease.round + QUICK.unhealthy_threshold + 1
             await until(store, BEAT, lambda beat: beat.round > last_round)
             assert loop.vantages()["us"].gateways["us-1"].public
             assert loop.check_error == "gateway us-1 of us: out of file descriptors"

@@ -42,7 +42,7 @@ async def test_a_probe_that_cannot_run_has_no_result():
 async def test_a_dns_node_keeps_its_own_results():
     saved = {"eu": {"up": AddressVote(True), "down": AddressVote(False, "HTTP 503")}}
     state = world([cluster("eu")], {"eu": [gateway(name, 0, free_port()) for name in saved["eu"]]})
-    probes = LocalGatewayProbes("dns", WitnessTiming(fall=1), saved)
+    probes = LocalGatewayProbes("dns", WitnessTiming(unhealthy_threshold=1), saved)
     with no_file_descriptors():
         await probes.probe(state, ["eu"])
     assert probes.results == saved
@@ -63,4 +63,4 @@ async def test_a_stalled_process_does_not_use_up_the_timeout():
             cluster="us", gateway="gw", listener=Side.PUBLIC, address="127.0.0.1", port=port
         )
         result = (await Prober(None, 2).probe([target]))[target]
-    assert (result.ok, result.reason) == (True, "")
+    assert (result.ok, result.failure_reason) == (True, "")

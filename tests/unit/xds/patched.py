@@ -56,7 +56,7 @@ def built(fleet: Fleet, *documents: Document) -> AssembledAssignment:
 
 
 def told(assembly: AssembledAssignment) -> list[str]:
-    return [finding for finding in assembly.findings if finding.startswith("EnvoyFilter/")]
+    return [finding for finding in assembly.problem_messages if finding.startswith("EnvoyFilter/")]
 
 
 def listener(found: XdsSnapshot, side: str = "public") -> listener_pb2.Listener:

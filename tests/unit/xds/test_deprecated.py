@@ -50,7 +50,7 @@ def test_a_policy_keeps_its_released_fields_and_properties():
 def test_the_released_fields_of_service_parts_hold_policies():
     world = world_of("multi-port")
     catalog = read_catalog(world)
-    policy = deprecated.read_policies(world, catalog.client_localities.localities)[0][0]
+    policy = deprecated.read_policies(world, catalog.client_localities.locality_names)[0][0]
     parts = catalog.services[policy.service]
     assert parts.written == policy
     assert (parts.policy.domains, parts.policy.numbered, policy.numbered) == (policy.domains, True, False)

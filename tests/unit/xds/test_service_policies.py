@@ -31,7 +31,7 @@ def policies_of(text: str) -> tuple[dict[str, Service], list[Document]]:
 
 
 def guests_of(policy: Service) -> dict[str, route_components_pb2.VirtualHost]:
-    read = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(policy).attached)
+    read = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(policy).attached_hosts)
     return {host.domains[0]: host for host in read.virtual_hosts}
 
 

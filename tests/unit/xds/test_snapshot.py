@@ -144,7 +144,7 @@ def test_a_peer_without_bundle_is_left_out_everywhere(fleet: Fleet, bundles: dic
     built = assemble_assignment(prepare_translation(poorer.world(), poorer.plan()), "eu")
     assert levels(built.snapshot) == [(0, "@local", 60, []), (1, "@ap", 100, ["10.0.3.1"])]
     assert "trust:us" not in built.snapshot.of(SECRET)
-    assert any(finding.startswith("us: excluded from all routes") for finding in built.findings)
+    assert any(finding.startswith("us: excluded from all routes") for finding in built.problem_messages)
     assert check_snapshot(built.snapshot) == []
 
 
@@ -166,7 +166,7 @@ def test_without_any_bundle_there_is_no_ingress_and_never_an_empty_validator(fle
     assert set(built.snapshot.of(LISTENER)) == {"egress", "public"}
     assert not built.snapshot.of(SECRET)
     assert check_snapshot(built.snapshot) == []
-    assert any("no ingress" in finding for finding in built.findings)
+    assert any("no ingress" in finding for finding in built.problem_messages)
 
 
 def test_ingress_serves_the_clusters_reported_services_regardless_of_the_plan(fleet: Fleet) -> None:
@@ -199,7 +199,7 @@ def test_a_host_claimed_twice_costs_only_the_later_claim(fleet: Fleet) -> None:
         "zeta.shop.svc.clusterset.local",
         "zeta.example.com",
     ]
-    assert sum("shop/zeta" in finding for finding in built.findings) == 3
+    assert sum("shop/zeta" in finding for finding in built.problem_messages) == 3
     assert check_snapshot(built.snapshot) == []
 
 

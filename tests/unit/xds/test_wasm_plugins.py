@@ -10,7 +10,7 @@ from gtm.model.syntax.module_url import parse_module_url
 from gtm.model.world import World
 from gtm.policy.analysis.rules import analyze
 from gtm.policy.load import load_documents
-from gtm.xds.phased_updates.route_tables import read_table, with_current_policies
+from gtm.xds.phased_updates.route_tables import parse_route_config, with_current_policies
 from gtm.xds.resources.route.virtual_hosts import build_egress_routes, build_public_routes
 from gtm.xds.translator.shared_resources import read_catalog
 from tests.support.gateway_world import service_document
@@ -45,7 +45,7 @@ def catalog_of(text):
 def host_of(text, name, build=build_egress_routes):
     catalog = catalog_of(text)
     resource = build([each.hosts for each in catalog.services.values()], "eu")
-    return read_table(catalog.plugins.enable_in_routes(resource)).hosts[name]
+    return parse_route_config(catalog.plugins.enable_in_routes(resource)).hosts[name]
 
 
 @pytest.mark.parametrize(

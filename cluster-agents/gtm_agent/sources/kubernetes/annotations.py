@@ -56,7 +56,7 @@ class ExportOptions:
 
     port: PortSpec
     probe: ProbeSpec | None = None
-    signals: SignalQueries | None = None
+    signal_queries: SignalQueries | None = None
 
 
 def read_export_options(
@@ -68,7 +68,7 @@ def read_export_options(
         return None, (reason,)
     port, port_error = _port(service, previous)
     probe, probe_error = read_probe(service, previous.probe if previous else None)
-    signals, signals_error = read_signals(service, previous.signals if previous else None)
+    signals, signals_error = read_signals(service, previous.signal_queries if previous else None)
     return ExportOptions(port, probe, signals), tuple(filter(None, (port_error, probe_error, signals_error)))
 
 

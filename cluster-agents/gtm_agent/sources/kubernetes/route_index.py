@@ -18,7 +18,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.report import Exposure, ServicePort
 from gtm_agent.kubernetes.events import EventSubject
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
-from gtm_agent.services import Balancer, ProbeSpec
+from gtm_agent.services import LoadBalancerAddress, ProbeSpec
 from gtm_agent.signal_settings import SignalQueries
 from gtm_agent.sources.kubernetes.annotations import (
     ADDRESS,
@@ -51,35 +51,35 @@ ObjectError = tuple[EventSubject, str]
 class _RouteEntry:
     """A parsed object.
 
-    `export_label` is its own or its Gateway's; `has_own_export_label` reflects only its own.
+    `export_label_value` is its own or its Gateway's; `has_own_export_label` reflects only its own.
     """
 
     service: ServiceKey
     uid: str
     creation_timestamp: str
-    parsed: ParsedRoute
+    parsed_route: ParsedRoute
     probe: ProbeSpec | None
-    export_label: bool | None
+    export_label_value: bool | None
     has_own_export_label: bool
     errors: tuple[str, ...]
     address_errors: tuple[ObjectError, ...] = ()
-    signals: SignalQueries | None = None
+    signal_queries: SignalQueries | None = None
 
-    def is_exported(self, by_service_export: bool) -> bool:
+    def is_exported(self, has_service_export: bool) -> bool:
         """Return whether the object is exported. A label overrides a ServiceExport."""
-        return by_service_export if self.export_label is None else self.export_label
+        return has_service_export if self.export_label_value is None else self.export_label_value
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExportedHosts:
     """The combined hosts, load balancers and backends of a GlobalService's exported objects."""
 
-    exposure: Exposure
-    balancers: tuple[Balancer, ...]
+    exposed_hosts: Exposure
+    load_balancers: tuple[LoadBalancerAddress, ...]
     backends: tuple[BackendServiceRef, ...]
     port: ServicePort
     probe: ProbeSpec | None
-    signals: SignalQueries | None = None
+    signal_queries: SignalQueries | None = None
 
 
 class RouteIndex:
@@ -117,9 +117,9 @@ class RouteIndex:
             if not changed.isdisjoint(parents_of(route)):
                 self._read_route(object_key, route)
 
-    def update_routes(self, kind: str, changes: Iterable[ObjectChange[KubeRoute]]) -> None:
+    def update_routes(self, object_kind: str, changes: Iterable[ObjectChange[KubeRoute]]) -> None:
         for change in changes:
-            object_key = (kind, change.key)
+            object_key = (object_kind, change.key)
             if change.object is None:
                 self._routes.pop(object_key, None)
                 self._put(object_key, None, None, None)
@@ -132,31 +132,37 @@ class RouteIndex:
         touched, self._touched = self._touched, set()
         return touched
 
-    def services_using(self, backend: ServiceKey) -> Iterable[ServiceKey]:
+    def services_using(self, backend_service: ServiceKey) -> Iterable[ServiceKey]:
         """Return the GlobalServices that use a Service as a backend."""
-        return self._services_by_backend.get(backend, {}).values()
+        return self._services_by_backend.get(backend_service, {}).values()
 
     def exported_hosts(self, key: ServiceKey, *, has_service_export: bool) -> ExportedHosts | None:
         """Combine a GlobalService's objects. `has_service_export` means that a ServiceExport has its name."""
         entries = [
             entry
             for entry in self._entries_by_service.get(key, {}).values()
-            if entry.is_exported(has_service_export) and entry.parsed.hosts and entry.parsed.backends
+            if entry.is_exported(has_service_export)
+            and entry.parsed_route.hosts
+            and entry.parsed_route.backends
         ]
         if not entries:
             return None
-        entries.sort(key=lambda entry: (entry.creation_timestamp, entry.parsed.hosts))
-        has_tls = any(entry.parsed.has_tls for entry in entries)
+        entries.sort(key=lambda entry: (entry.creation_timestamp, entry.parsed_route.hosts))
+        has_tls = any(entry.parsed_route.has_tls for entry in entries)
         return ExportedHosts(
-            exposure=Exposure(
+            exposed_hosts=Exposure(
                 since=entries[0].creation_timestamp,
-                hosts=tuple(sorted({host for entry in entries for host in entry.parsed.hosts})),
+                hosts=tuple(sorted({host for entry in entries for host in entry.parsed_route.hosts})),
             ),
-            balancers=tuple(sorted({balancer for entry in entries for balancer in entry.parsed.balancers})),
-            backends=tuple(dict.fromkeys(backend for entry in entries for backend in entry.parsed.backends)),
+            load_balancers=tuple(
+                sorted({balancer for entry in entries for balancer in entry.parsed_route.load_balancers})
+            ),
+            backends=tuple(
+                dict.fromkeys(backend for entry in entries for backend in entry.parsed_route.backends)
+            ),
             port=ServicePort(name="https" if has_tls else "http", port=HTTPS if has_tls else HTTP),
             probe=next((entry.probe for entry in entries if entry.probe), None),
-            signals=next((entry.signals for entry in entries if entry.signals), None),
+            signal_queries=next((entry.signal_queries for entry in entries if entry.signal_queries), None),
         )
 
     def error_messages(self, key: ServiceKey, *, has_service_export: bool = False) -> tuple[str, ...]:
@@ -201,30 +207,30 @@ class RouteIndex:
         self,
         object_key: RouteObjectKey,
         kube_object: Object | None,
-        parsed: ParsedRoute | None,
-        gateway_label: bool | None,
+        parsed_route: ParsedRoute | None,
+        gateway_export_label: bool | None,
         address_errors: tuple[ObjectError, ...] = (),
     ) -> None:
         before = self._entries.pop(object_key, None)
         if before is not None:
             self._touched.add(before.service)
             self._entries_by_service[before.service].pop(object_key)
-            for backend in before.parsed.backends:
+            for backend in before.parsed_route.backends:
                 self._services_by_backend[backend.service].pop(object_key, None)
-        if kube_object is None or parsed is None:
+        if kube_object is None or parsed_route is None:
             return
         own_label = _export_label(kube_object)
-        export_label = gateway_label if own_label is None else own_label
-        after = _build_entry(object_key, kube_object, parsed, before, export_label)
+        export_label = gateway_export_label if own_label is None else own_label
+        after = _build_entry(object_key, kube_object, parsed_route, before, export_label)
         self._entries[object_key] = after = replace(after, address_errors=address_errors)
         self._entries_by_service.setdefault(after.service, {})[object_key] = after
         self._touched.add(after.service)
-        for backend in parsed.backends:
+        for backend in parsed_route.backends:
             self._services_by_backend.setdefault(backend.service, {})[object_key] = after.service
 
 
-def _address_errors(kind: str, kube_object: Object) -> tuple[ObjectError, ...]:
-    subject = EventSubject(kind, kube_object.metadata.key, kube_object.metadata.uid)
+def _address_errors(object_kind: str, kube_object: Object) -> tuple[ObjectError, ...]:
+    subject = EventSubject(object_kind, kube_object.metadata.key, kube_object.metadata.uid)
     return tuple((subject, message) for message in address_errors(kube_object))
 
 
@@ -240,22 +246,22 @@ def _export_label(kube_object: Object | None) -> bool | None:
     return None if value is None else value == "true"
 
 
-def _missing_host_or_backend(parsed: ParsedRoute) -> Iterator[str]:
+def _missing_host_or_backend(parsed_route: ParsedRoute) -> Iterator[str]:
     """Yield the reason why a valid object serves nothing."""
-    if not (parsed.hosts and parsed.backends):
-        yield f"has no {'Service behind it' if parsed.hosts else 'host'}, so it isn't exported"
+    if not (parsed_route.hosts and parsed_route.backends):
+        yield f"has no {'Service behind it' if parsed_route.hosts else 'host'}, so it isn't exported"
 
 
 def _build_entry(
     object_key: RouteObjectKey,
     kube_object: Object,
-    parsed: ParsedRoute,
+    parsed_route: ParsedRoute,
     before: _RouteEntry | None,
-    export_label: bool | None,
+    export_label_value: bool | None,
 ) -> _RouteEntry:
     """Build an object's entry. Previous values replace an empty status or an invalid annotation."""
     key = object_key[1]
-    errors = [*parsed.errors, *_missing_host_or_backend(parsed)]
+    errors = [*parsed_route.errors, *_missing_host_or_backend(parsed_route)]
     name = (kube_object.metadata.annotations or {}).get(SERVICE, key.name)
     if not re.match(LABEL, name):
         error = f"{name[:70]!r} isn't a DNS label (RFC 1123); name the GlobalService"
@@ -263,19 +269,19 @@ def _build_entry(
         if before:
             name = before.service.name
         else:
-            parsed = replace(parsed, hosts=())
-    if not parsed.balancers and before is not None:
-        parsed = replace(parsed, balancers=before.parsed.balancers)
+            parsed_route = replace(parsed_route, hosts=())
+    if not parsed_route.load_balancers and before is not None:
+        parsed_route = replace(parsed_route, load_balancers=before.parsed_route.load_balancers)
     probe, error = read_probe(kube_object, before.probe if before else None)
-    signals, signals_error = read_signals(kube_object, before.signals if before else None)
+    signals, signals_error = read_signals(kube_object, before.signal_queries if before else None)
     return _RouteEntry(
         service=ServiceKey(key.namespace, name),
         uid=kube_object.metadata.uid,
         creation_timestamp=kube_object.metadata.creation_timestamp,
-        parsed=parsed,
+        parsed_route=parsed_route,
         probe=probe,
-        signals=signals,
-        export_label=export_label,
+        signal_queries=signals,
+        export_label_value=export_label_value,
         has_own_export_label=_export_label(kube_object) is True,
         errors=(*errors, *filter(None, (error, signals_error))),
     )

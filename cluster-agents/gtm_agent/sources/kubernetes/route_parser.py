@@ -19,13 +19,13 @@ from gtm.model.ids import ServiceKey
 from gtm_agent.kubernetes.ingress_types import (
     Ingress,
     IngressBackend,
-    IngressPlace,
+    IngressLoadBalancerAddress,
     KubeGateway,
     KubeRoute,
     Listener,
     ParentRef,
 )
-from gtm_agent.services import Balancer
+from gtm_agent.services import LoadBalancerAddress
 from gtm_agent.sources.kubernetes.annotations import published_addresses
 
 HTTP, HTTPS = 80, 443
@@ -47,7 +47,7 @@ class ParsedRoute:
     """The hosts, load balancers and backends of one object."""
 
     hosts: tuple[str, ...]
-    balancers: tuple[Balancer, ...]
+    load_balancers: tuple[LoadBalancerAddress, ...]
     backends: tuple[BackendServiceRef, ...]
     has_tls: bool
     errors: tuple[str, ...] = ()
@@ -66,12 +66,16 @@ def read_ingress(ingress: Ingress) -> ParsedRoute:
     hosts, errors = _valid_hosts(declared_hosts)
     has_tls = bool(spec.tls)
     balancers = {
-        Balancer(address, _port(load_balancer, has_tls))
-        for load_balancer in ingress.status.load_balancer.ingress or (IngressPlace(),)
+        LoadBalancerAddress(address, _port(load_balancer, has_tls))
+        for load_balancer in ingress.status.load_balancer.ingress or (IngressLoadBalancerAddress(),)
         for address in published_addresses(ingress, [load_balancer.ip or load_balancer.hostname])
     }
     return ParsedRoute(
-        hosts=hosts, balancers=tuple(sorted(balancers)), backends=backends, has_tls=has_tls, errors=errors
+        hosts=hosts,
+        load_balancers=tuple(sorted(balancers)),
+        backends=backends,
+        has_tls=has_tls,
+        errors=errors,
     )
 
 
@@ -87,7 +91,7 @@ def _backend_services(namespace: str, backends: Iterable[IngressBackend]) -> tup
     return tuple(services)
 
 
-def _port(load_balancer: IngressPlace, has_tls: bool) -> int:
+def _port(load_balancer: IngressLoadBalancerAddress, has_tls: bool) -> int:
     """Return the standard HTTP or HTTPS port, unless the status lists only other ports."""
     standard_port = HTTPS if has_tls else HTTP
     listed_ports = [
@@ -100,7 +104,7 @@ def read_route(route: KubeRoute, gateways: Gateways) -> ParsedRoute:
     """Parse a route, ignoring the Gateways that rejected it."""
     spec, namespace = route.spec, route.metadata.namespace
     declared_hosts: list[str] = []
-    balancers: set[Balancer] = set()
+    balancers: set[LoadBalancerAddress] = set()
     has_tls = False
     for parent in spec.parent_refs or ():
         gateway = gateways.get(ServiceKey(parent.namespace or namespace, parent.name))
@@ -116,7 +120,7 @@ def read_route(route: KubeRoute, gateways: Gateways) -> ParsedRoute:
             best = max(matching, key=lambda listener: _USES_TLS[listener.protocol])
             has_tls = has_tls or _USES_TLS[best.protocol]
             addresses = published_addresses(gateway, _addresses(gateway))
-            balancers |= {Balancer(address, best.port) for address in addresses}
+            balancers |= {LoadBalancerAddress(address, best.port) for address in addresses}
     backends = {
         BackendServiceRef(ServiceKey(ref.namespace or namespace, ref.name), ref.port or 0): None
         for rule in spec.rules or ()
@@ -126,7 +130,7 @@ def read_route(route: KubeRoute, gateways: Gateways) -> ParsedRoute:
     valid_hosts, errors = _valid_hosts(declared_hosts)
     return ParsedRoute(
         hosts=valid_hosts,
-        balancers=tuple(sorted(balancers)),
+        load_balancers=tuple(sorted(balancers)),
         backends=tuple(backends),
         has_tls=has_tls,
         errors=errors,
@@ -144,12 +148,12 @@ def _is_rejected(route: KubeRoute, parent: ParentRef) -> bool:
     return any(
         condition.type == "Accepted" and condition.status == "False"
         for parent_status in route.status.parents or ()
-        if _is_same(route, parent_status.parent_ref, parent)
+        if _is_same_parent(route, parent_status.parent_ref, parent)
         for condition in parent_status.conditions
     )
 
 
-def _is_same(route: KubeRoute, first: ParentRef, second: ParentRef) -> bool:
+def _is_same_parent(route: KubeRoute, first: ParentRef, second: ParentRef) -> bool:
     """Compare two parent references. Some controllers fill in an omitted namespace."""
     route_namespace = route.metadata.namespace
     return (first.namespace or route_namespace, first.name, first.section_name, first.port) == (
@@ -173,22 +177,22 @@ def _addresses(gateway: KubeGateway) -> Iterator[str]:
             yield address.value
 
 
-def _intersect_hosts(hosts: Sequence[str], listener_host: str) -> Iterator[str]:
+def _intersect_hosts(route_hosts: Sequence[str], listener_host: str) -> Iterator[str]:
     """Yield the hosts that match both a route and a listener. An empty string matches every host."""
-    if not hosts or not listener_host:
-        if hosts:
-            yield from hosts
+    if not route_hosts or not listener_host:
+        if route_hosts:
+            yield from route_hosts
         elif listener_host:
             yield listener_host
         return
-    for host in hosts:
-        if _covers(listener_host, host):
+    for host in route_hosts:
+        if _matches_host(listener_host, host):
             yield host
-        elif _covers(host, listener_host):
+        elif _matches_host(host, listener_host):
             yield listener_host
 
 
-def _covers(pattern: str, host: str) -> bool:
+def _matches_host(pattern: str, host: str) -> bool:
     return pattern == host or (pattern.startswith("*.") and host.endswith(pattern.removeprefix("*")))
 
 

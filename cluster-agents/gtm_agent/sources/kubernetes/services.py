@@ -26,12 +26,12 @@ from gtm_agent.kubernetes.core_types import EndpointSlice, Service, SliceEndpoin
 from gtm_agent.kubernetes.events import EventSubject
 from gtm_agent.kubernetes.service_export import (
     Condition,
-    ExportedMetadata,
     ServiceExport,
+    ValidatedExportMetadata,
     export_conditions,
     exported_metadata,
 )
-from gtm_agent.services import Balancer, DesiredEndpoint, DesiredService, Services
+from gtm_agent.services import DesiredEndpoint, DesiredService, LoadBalancerAddress, Services
 from gtm_agent.sources.kubernetes.annotations import (
     ADDRESS,
     ExportOptions,
@@ -137,7 +137,7 @@ class Inventory:
             key for key in {*before, *conflicts} if before.get(key) != conflicts.get(key)
         )
 
-    def pending_export_conditions(self, now: str) -> dict[ServiceKey, tuple[Condition, ...]]:
+    def pending_export_conditions(self, now_timestamp: str) -> dict[ServiceKey, tuple[Condition, ...]]:
         """Return the new conditions of each outdated ServiceExport, as of the last `services` call."""
         pending = {}
         for key in self._outdated_exports & self._exports.keys():
@@ -148,7 +148,7 @@ class Inventory:
                 is_exported=exported,
                 errors=self.errors.get(key, ()),
                 conflicts=self._conflicts.get(key),
-                now=now,
+                now_timestamp=now_timestamp,
             )
             if conditions is not None:
                 pending[key] = conditions
@@ -219,7 +219,7 @@ class Inventory:
         backing_services = [ServiceKey.parse(name) for name in self._desired[key].backing_services]
         return any(
             endpoint.node_name in self._changed_nodes
-            or _pod(backing.namespace, endpoint) in self._changed_pods
+            or _pod_key(backing.namespace, endpoint) in self._changed_pods
             for backing in backing_services or [key]
             for endpoint_slice in self._slices.get(backing, {}).values()
             for endpoint in endpoint_slice.endpoints or ()
@@ -239,15 +239,20 @@ class Inventory:
         if hosted is None:
             return service
         if service is not None:
-            signals = service.signals or hosted.signals
-            return replace(service, balancers=hosted.balancers, exposure=hosted.exposure, signals=signals)
+            signals = service.signal_queries or hosted.signal_queries
+            return replace(
+                service,
+                load_balancers=hosted.load_balancers,
+                exposed_hosts=hosted.exposed_hosts,
+                signal_queries=signals,
+            )
         return self._read_hosted(key, hosted)
 
-    def _read_hosted(self, key: ServiceKey, hosted: ExportedHosts) -> DesiredService | None:
+    def _read_hosted(self, key: ServiceKey, exported_hosts: ExportedHosts) -> DesiredService | None:
         """Build a client-only service from all the backend Services of its hosts."""
         backends = {
             str(backend.service): backend
-            for backend in hosted.backends
+            for backend in exported_hosts.backends
             if not self._is_external(backend.service)
         }
         if not backends:
@@ -256,16 +261,16 @@ class Inventory:
             return None
         return DesiredService(
             key=key,
-            ports=(hosted.port,),
+            ports=(exported_hosts.port,),
             endpoints=tuple(
                 replace(endpoint, backing_service=name)
                 for name, backend in backends.items()
                 for endpoint in self._endpoints(backend)
             ),
-            probe=hosted.probe,
-            signals=hosted.signals,
-            balancers=hosted.balancers,
-            exposure=hosted.exposure,
+            probe=exported_hosts.probe,
+            signal_queries=exported_hosts.signal_queries,
+            load_balancers=exported_hosts.load_balancers,
+            exposed_hosts=exported_hosts.exposed_hosts,
             backing_services=tuple(backends),
         )
 
@@ -281,7 +286,9 @@ class Inventory:
         port = next((port for port in service.spec.ports if backend.port in (port.port, port.name)), None)
         if port is None:
             return ()
-        slices = _of_family(service, self._slices.get(backend.service, {}).values(), all_families=False)
+        slices = _slices_of_ip_family(
+            service, self._slices.get(backend.service, {}).values(), keep_all_ip_families=False
+        )
         return _endpoints(backend.service.namespace, [port.name], slices, self._nodes, self._pods)
 
     def _read_service(self, key: ServiceKey) -> DesiredService | None:
@@ -295,11 +302,15 @@ class Inventory:
         export = self._exports.get(key)
         metadata = exported_metadata(export)
         _set_or_remove(self._export_options, key, options)
-        _set_or_remove(self.errors, key, (*errors, *metadata.faults, *self._address_errors(service)) or None)
+        _set_or_remove(
+            self.errors, key, (*errors, *metadata.validation_errors, *self._address_errors(service)) or None
+        )
         if options is None:
             return None
         headless = service.spec.cluster_ip == _HEADLESS
-        slices = list(_of_family(service, self._slices.get(key, {}).values(), all_families=headless))
+        slices = list(
+            _slices_of_ip_family(service, self._slices.get(key, {}).values(), keep_all_ip_families=headless)
+        )
         others = [port for port in service.spec.ports if port.protocol == "TCP" and port != options.port]
         ports = (options.port, *others)
         return DesiredService(
@@ -314,10 +325,10 @@ class Inventory:
                 key.namespace, [port.name for port in ports], slices, self._nodes, self._pods
             ),
             probe=options.probe,
-            signals=options.signals,
+            signal_queries=options.signal_queries,
             headless=headless,
             export=_export(service, export, metadata),
-            balancers=_load_balancers(service, options.port.port) if self._service_addresses else None,
+            load_balancers=_load_balancers(service, options.port.port) if self._service_addresses else None,
         )
 
     def _address_errors(self, service: Service) -> tuple[str, ...]:
@@ -341,7 +352,7 @@ def _cluster_service(service: Service, options: ExportOptions) -> ClusterService
     )
 
 
-def _load_balancers(service: Service, port: int) -> tuple[Balancer, ...] | None:
+def _load_balancers(service: Service, port: int) -> tuple[LoadBalancerAddress, ...] | None:
     """Return a Service's load balancers: () while they are pending, and None if it will have none."""
     if service.spec.type != "LoadBalancer" and not has_address_annotation(service):
         return None
@@ -349,10 +360,12 @@ def _load_balancers(service: Service, port: int) -> tuple[Balancer, ...] | None:
         ingress_point.ip or ingress_point.hostname
         for ingress_point in service.status.load_balancer.ingress or ()
     )
-    return tuple(sorted({Balancer(address, port) for address in published_addresses(service, status)}))
+    return tuple(
+        sorted({LoadBalancerAddress(address, port) for address in published_addresses(service, status)})
+    )
 
 
-def _export(service: Service, export: ServiceExport | None, metadata: ExportedMetadata) -> Export:
+def _export(service: Service, export: ServiceExport | None, metadata: ValidatedExportMetadata) -> Export:
     """Describe the export with all its ports, including those that gateways cannot carry."""
     origin = export or service
     return Export(
@@ -384,10 +397,10 @@ def _set_or_remove(mapping: dict[ServiceKey, T], key: ServiceKey, value: T | Non
         mapping[key] = value
 
 
-def _of_family(
-    service: Service, slices: Iterable[EndpointSlice], *, all_families: bool
+def _slices_of_ip_family(
+    service: Service, slices: Iterable[EndpointSlice], *, keep_all_ip_families: bool
 ) -> Iterator[EndpointSlice]:
-    """Select the slices of one IP family, because a dual-stack Service lists each pod twice. `all_families`
+    """Select one IP family, because a dual-stack Service lists each pod twice. `keep_all_ip_families`
     keeps both, for a headless Service.
     """
     listed = [
@@ -402,7 +415,7 @@ def _of_family(
     return (
         endpoint_slice
         for endpoint_slice in listed
-        if all_families or endpoint_slice.address_type == primary_family
+        if keep_all_ip_families or endpoint_slice.address_type == primary_family
     )
 
 
@@ -434,9 +447,9 @@ def _endpoints(
             desired = DesiredEndpoint(
                 address=endpoint.addresses[0],
                 port=port,
-                additional_ports=additional_ports,
+                additional_ports_by_name=additional_ports,
                 locality=_locality(endpoint, locality_by_node),
-                labels=labels_by_pod.get(_pod(namespace, endpoint), _NO_LABELS),
+                labels=labels_by_pod.get(_pod_key(namespace, endpoint), _NO_LABELS),
                 draining=terminating,
                 ready=ready or terminating,
                 hostname=endpoint.hostname or "",
@@ -455,6 +468,6 @@ def _locality(endpoint: SliceEndpoint, locality_by_node: Mapping[str, Locality])
     return node if endpoint.zone in {None, node.zone} else Locality(zone=endpoint.zone or "")
 
 
-def _pod(namespace: str, endpoint: SliceEndpoint) -> ServiceKey:
+def _pod_key(namespace: str, endpoint: SliceEndpoint) -> ServiceKey:
     target = endpoint.target_ref
     return ServiceKey(namespace, target.name if target and target.kind == "Pod" else "")

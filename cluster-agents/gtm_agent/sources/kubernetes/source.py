@@ -78,14 +78,14 @@ ROUTES = {
 class KubernetesSource:
     """Reports nothing until the API server responds, so a restarted agent keeps its stored reports.
 
-    `host_kinds` lists the kinds whose hosts and addresses are exported, as in the settings.
+    `host_resource_kinds` lists the kinds whose hosts and addresses are exported, as in the settings.
     """
 
     def __init__(
-        self, api: KubernetesApi, registry: CollectorRegistry, host_kinds: Collection[str] = ()
+        self, api: KubernetesApi, registry: CollectorRegistry, host_resource_kinds: Collection[str] = ()
     ) -> None:
         self._api = api
-        self._inventory = inventory = Inventory(publish_service_addresses="service" in host_kinds)
+        self._inventory = inventory = Inventory(publish_service_addresses="service" in host_resource_kinds)
         self.metrics = InformerMetrics(registry)
         self._exports = self._informer(EXPORTS, inventory.update_exports)
         self._informers = (
@@ -93,7 +93,7 @@ class KubernetesSource:
             self._informer(SLICES, inventory.update_slices),
             self._informer(NODES, inventory.update_nodes),
             self._exports,
-            *self._host_informers(host_kinds),
+            *self._host_informers(host_resource_kinds),
         )
         self._status_writer = ExportStatusWriter(api, inventory, lambda: self._exports.path)
         self._changed = asyncio.Event()
@@ -130,12 +130,12 @@ class KubernetesSource:
         self.want_labels()
 
     def _host_informers(
-        self, host_kinds: Collection[str]
+        self, host_resource_kinds: Collection[str]
     ) -> Iterator[Informer[Ingress] | Informer[KubeGateway] | Informer[KubeRoute]]:
         route_index = self._inventory.route_index
-        if "ingress" in host_kinds:
+        if "ingress" in host_resource_kinds:
             yield self._informer(INGRESSES, route_index.update_ingresses)
-        if "gateway" in host_kinds:
+        if "gateway" in host_resource_kinds:
             yield self._informer(GATEWAYS, route_index.update_gateways)
             for kind, resource in ROUTES.items():
                 yield self._informer(resource, partial(route_index.update_routes, kind))
@@ -162,13 +162,13 @@ class KubernetesSource:
                 if services is not None:
                     on_services(services)
 
-    async def _follow_pods(self, listed: asyncio.Event) -> None:
+    async def _follow_pods(self, pods_listed: asyncio.Event) -> None:
         await self._labels_wanted.wait()
         pods = self._informer(PODS, self._inventory.update_pods)
         async with asyncio.TaskGroup() as group:
             group.create_task(pods.run())
             await pods.listed.wait()
-            listed.set()
+            pods_listed.set()
 
     def _informer(
         self, resource: WatchedResource[Kind], apply_changes: Callable[[Iterable[ObjectChange[Kind]]], None]

@@ -17,8 +17,8 @@ from gtm.kubernetes.client import (
     MERGE,
     NOT_FOUND,
     UNREACHABLE,
-    ApiRefused,
     KubernetesApi,
+    KubernetesApiError,
     retry_after,
 )
 from gtm.kubernetes.objects import Object
@@ -83,7 +83,7 @@ class ExportStatusWriter:
             self._changed.clear()
             try:
                 retry_s = RETRY_DELAY_S if await self._write() else None
-            except (ApiRefused, *UNREACHABLE) as error:
+            except (KubernetesApiError, *UNREACHABLE) as error:
                 self._log_error(str(error) or type(error).__name__)
                 self._changed.set()
                 await backoff.wait(retry_after(error))
@@ -100,7 +100,7 @@ class ExportStatusWriter:
         ):
             try:
                 await self._api.send(method, path, Object, body, content_type=content_type)
-            except ApiRefused as error:
+            except KubernetesApiError as error:
                 if error.retry_after_s:
                     raise
                 if error.code not in {CONFLICT, NOT_FOUND}:  # already written, or deleted
@@ -115,17 +115,21 @@ class ExportStatusWriter:
                 del self._pending_events[subject]
         return rejected
 
-    def _conditions(self, now: str) -> Iterator[tuple[EventSubject | None, ErrorMessages, Write]]:
+    def _conditions(self, now_timestamp: str) -> Iterator[tuple[EventSubject | None, ErrorMessages, Write]]:
         base = self._exports_path().removesuffix("serviceexports")
-        for key, conditions in self._inventory.pending_export_conditions(now).items():
+        for key, conditions in self._inventory.pending_export_conditions(now_timestamp).items():
             status = {"status": {"conditions": msgspec.to_builtins(conditions)}}
             path = f"{base}namespaces/{key.namespace}/serviceexports/{key.name}/status"
             yield None, (), ("PATCH", path, status, MERGE)
 
-    def _events(self, now: str) -> Iterator[tuple[EventSubject | None, ErrorMessages, Write]]:
+    def _events(self, now_timestamp: str) -> Iterator[tuple[EventSubject | None, ErrorMessages, Write]]:
         for subject, messages in list(self._pending_events.items()):
             path = f"/api/v1/namespaces/{subject.key.namespace}/events"
-            yield subject, messages, ("POST", path, warning_event(subject, messages, now), "application/json")
+            yield (
+                subject,
+                messages,
+                ("POST", path, warning_event(subject, messages, now_timestamp), "application/json"),
+            )
 
     def _log_error(self, reason: str) -> None:
         """Log an error unless it repeats the previous one."""

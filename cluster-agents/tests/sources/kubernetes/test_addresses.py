@@ -55,7 +55,7 @@ def put_gateway(inventory, address=None, *, name="edge", on_route=None):
 
 def published(inventory):
     inventory.services()
-    balancers = inventory._desired[WEB].balancers
+    balancers = inventory._desired[WEB].load_balancers
     return None if balancers is None else [one.name for one in balancers]
 
 

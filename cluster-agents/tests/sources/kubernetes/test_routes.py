@@ -11,7 +11,7 @@ from gtm_agent.health.summary import evaluate_endpoints, summarize
 from gtm_agent.kubernetes.core_types import EndpointSlice, Kind, Service
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
 from gtm_agent.kubernetes.service_export import ServiceExport
-from gtm_agent.services import Balancer, DesiredService, EndpointProbeStatus, ProbeKind
+from gtm_agent.services import DesiredService, EndpointProbeStatus, LoadBalancerAddress, ProbeKind
 from gtm_agent.sources.kubernetes.services import Inventory
 
 Tree = dict[str, object]
@@ -99,8 +99,8 @@ def test_an_ingress_that_asks_for_it_is_sent_clients() -> None:
     assert told(made) is None, "never by its name alone"
     made.route_index.update_ingresses([ingress("web")])
     service = found(made)
-    assert service.exposure == Exposure(since=MADE, hosts=("shop.example.com",))
-    assert service.balancers == (Balancer("192.0.2.1", 80),)
+    assert service.exposed_hosts == Exposure(since=MADE, hosts=("shop.example.com",))
+    assert service.load_balancers == (LoadBalancerAddress("192.0.2.1", 80),)
     assert counts(service) == (1, 2)
     made.route_index.update_ingresses([ObjectChange(SHOP, None)])
     assert told(made) is None
@@ -110,7 +110,7 @@ def test_a_service_export_asks_too_unless_the_label_says_no() -> None:
     made = cluster(web=(True,))
     made.update_exports([change({"metadata": meta("shop")}, ServiceExport)])
     made.route_index.update_ingresses([ingress("web", labels=None)])
-    assert found(made).balancers
+    assert found(made).load_balancers
     ((_, conditions),) = made.pending_export_conditions("now").items()
     assert {one.type: one.status for one in conditions} == {"Valid": "True", "Ready": "True"}
     made.route_index.update_ingresses([ingress("web", labels={"gtm.internal/export": "false"})])
@@ -138,7 +138,7 @@ def test_an_exported_service_of_the_name_goes_by_its_own_endpoints() -> None:
     made.route_index.update_ingresses([ingress("shop", "api")])
     service = found(made)
     assert service.export
-    assert service.balancers == (Balancer("192.0.2.1", 80),)
+    assert service.load_balancers == (LoadBalancerAddress("192.0.2.1", 80),)
     assert counts(service) == (2, 2)
 
 
@@ -157,7 +157,7 @@ def test_an_exported_service_of_the_name_goes_by_its_own_endpoints() -> None:
 def test_load_balancers_of_an_ingress(places: list[Tree], spec: Tree, wanted: list[tuple[str, int]]) -> None:
     made = cluster(web=(True,))
     made.route_index.update_ingresses([ingress("web", places=places, **spec)])
-    assert list(found(made).balancers or ()) == [Balancer(*one) for one in wanted]
+    assert list(found(made).load_balancers or ()) == [LoadBalancerAddress(*one) for one in wanted]
 
 
 def test_a_status_that_is_empty_for_a_while_takes_nothing_away() -> None:
@@ -167,7 +167,7 @@ def test_a_status_that_is_empty_for_a_while_takes_nothing_away() -> None:
     made.route_index.update_ingresses([ingress("web", places=[])])
     assert found(made) == before
     made.route_index.update_ingresses([ingress("web", places=[{"ip": "192.0.2.9"}])])
-    assert found(made).balancers == (Balancer("192.0.2.9", 80),)
+    assert found(made).load_balancers == (LoadBalancerAddress("192.0.2.9", 80),)
 
 
 def test_several_ingresses_of_one_name_make_one_service() -> None:
@@ -182,8 +182,11 @@ def test_several_ingresses_of_one_name_make_one_service() -> None:
         ]
     )
     service = found(made)
-    assert service.exposure == Exposure(since=MADE, hosts=("api.example.com", "shop.example.com"))
-    assert service.balancers == (Balancer("192.0.2.1", 80), Balancer("192.0.2.2", 80))
+    assert service.exposed_hosts == Exposure(since=MADE, hosts=("api.example.com", "shop.example.com"))
+    assert service.load_balancers == (
+        LoadBalancerAddress("192.0.2.1", 80),
+        LoadBalancerAddress("192.0.2.2", 80),
+    )
     assert service.backing_services == ("shop/api", "shop/web")
     assert service.probe
     assert service.probe.kind is ProbeKind.HTTP
@@ -199,7 +202,7 @@ def test_a_query_of_prometheus_decides_for_all_that_is_behind() -> None:
     made.route_index.update_ingresses([ingress("web", "api", annotations={"gtm.internal/probe": query})])
     service = found(made)
     assert service.probe
-    assert (service.probe.kind, service.probe.target) == (ProbeKind.PROMETHEUS, "queue_length")
+    assert (service.probe.kind, service.probe.path_service_or_query) == (ProbeKind.PROMETHEUS, "queue_length")
     assert (service.probe.interval_s, service.probe.timeout_s) == (15, 5)
     judged = evaluate_endpoints(service, lambda _: EndpointProbeStatus(False, "query: 200 is above 100"))
     assert judged
@@ -220,7 +223,7 @@ def test_hosts_that_only_tls_names_are_the_default_backend_s() -> None:
         ]
     )
     service = found(made)
-    assert service.exposure == Exposure(since=MADE, hosts=("secure.example.com",))
+    assert service.exposed_hosts == Exposure(since=MADE, hosts=("secure.example.com",))
     assert counts(service) == (1, 1)
 
 
@@ -293,8 +296,8 @@ def test_a_gateway_that_asks_for_it_stands_for_all_its_routes() -> None:
     assert told(made) is None
     made.route_index.update_gateways([gateway(ASKED)])
     service = found(made)
-    assert service.exposure == Exposure(since=MADE, hosts=("shop.example.com",))
-    assert service.balancers == (Balancer("192.0.2.7", 8443),)
+    assert service.exposed_hosts == Exposure(since=MADE, hosts=("shop.example.com",))
+    assert service.load_balancers == (LoadBalancerAddress("192.0.2.7", 8443),)
     assert service.backing_services == ("shop/web", "shop/api")
     made.route_index.update_routes(
         "HTTPRoute", [route("shop.example.com", labels={"gtm.internal/export": "false"})]
@@ -320,8 +323,8 @@ def test_hosts_are_those_that_route_and_listener_share(
     made.route_index.update_gateways([gateway()])
     made.route_index.update_routes("HTTPRoute", [route(*hosts, labels=ASKED, section=section)])
     service = found(made)
-    assert service.exposure == Exposure(since=MADE, hosts=wanted)
-    assert service.balancers == (Balancer("192.0.2.7", port),)
+    assert service.exposed_hosts == Exposure(since=MADE, hosts=wanted)
+    assert service.load_balancers == (LoadBalancerAddress("192.0.2.7", port),)
 
 
 def test_a_refused_route_and_a_backend_without_weight_count_nothing() -> None:

@@ -106,7 +106,7 @@ def test_conditions(conditions: Tree | None, told: tuple[bool, bool] | None) -> 
 def test_the_port_of_the_slice_is_the_one_of_the_services_port() -> None:
     made = inventory(service(), part(endpoint("10.1.0.1")))
     told = web(made)
-    assert [(one.port, one.additional_ports) for one in told.endpoints] == [(8080, {"metrics": 9100})]
+    assert [(one.port, one.additional_ports_by_name) for one in told.endpoints] == [(8080, {"metrics": 9100})]
     ports = [(port.name, port.port, port.protocol) for port in told.ports]
     assert ports == [("http", 80, "HTTP"), ("metrics", 9090, "TCP")]
     made.update_services([ObjectChange(WEB, service(annotations={"gtm.internal/port": "metrics"}))])
@@ -195,7 +195,7 @@ def test_probes_are_read_and_a_slip_changes_nothing() -> None:
     made = inventory(good, part(endpoint("10.1.0.1")))
     probe = web(made).probe
     assert probe
-    assert (probe.kind, probe.target, probe.interval_s) == (ProbeKind.HTTP, "/healthz", 2.0)
+    assert (probe.kind, probe.path_service_or_query, probe.interval_s) == (ProbeKind.HTTP, "/healthz", 2.0)
     for text in ("{http: /healthz", "{htp: /}", "3", "{http: /, grpc: x}", "x" * 5000, "&a [*a, *a]"):
         made.update_services([ObjectChange(WEB, service(annotations={"gtm.internal/probe": text}))])
         assert made.services() is None, text
@@ -203,7 +203,7 @@ def test_probes_are_read_and_a_slip_changes_nothing() -> None:
         assert "the last good version stays" in made.errors[WEB][0]
     made.update_services([ObjectChange(WEB, service(annotations={"gtm.internal/port": "htpp"}))])
     assert web(made).endpoints == (
-        DesiredEndpoint(address="10.1.0.1", port=8080, additional_ports={"metrics": 9100}),
+        DesiredEndpoint(address="10.1.0.1", port=8080, additional_ports_by_name={"metrics": 9100}),
     )
     assert "known: http, metrics" in made.errors[WEB][0]
 

@@ -90,16 +90,16 @@ async def compare(
         raise typer.Exit(EXIT_FAILED)
 
 
-async def _resolve_addresses(servers: Sequence[tuple[str, int]], host: str) -> set[str]:
+async def _resolve_addresses(resolvers: Sequence[tuple[str, int]], host: str) -> set[str]:
     """Resolve a host's IPv4 and IPv6 addresses. Raises QueryFailed if no resolver responds."""
     addresses: set[str] = set()
     for rtype in ("A", "AAAA"):
-        for server in servers:
+        for server in resolvers:
             try:
                 reply = await query(server, host, rtype, recursion_desired=True)
                 break
             except QueryFailed:
-                if server == servers[-1]:
+                if server == resolvers[-1]:
                     raise
         addresses |= {record.data for record in reply.answer if record.type == rtype}
     return addresses

@@ -16,10 +16,10 @@ from gtm.dns.geo.client_map import geography_of_place
 from gtm.dns.geo.record_layouts import Place
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.table import AnswerTable, compile_table
-from gtm.dns.tools.check_zone import ZoneFinding, faults_as_findings
+from gtm.dns.tools.check_zone import ZoneFinding, errors_as_findings
 from gtm.dns.tools.trace import TraceInputs
 from gtm.dns.zone import Zone, ZoneError, parse_zone, zone_from_document
-from gtm.dns.zone_files import includes_from, zone_file_text
+from gtm.dns.zone_files import make_include_reader, zone_file_text
 from gtm.model.document import ClientMap, DnsZone, GlobalService
 from gtm.model.plan import RoutingPlan
 
@@ -50,7 +50,7 @@ async def fetch_fleet(
         try:
             zones.append(zone_from_document(document))
         except ZoneError as error:
-            errors += faults_as_findings(f"DnsZone {document.metadata.name}", error.faults)
+            errors += errors_as_findings(f"DnsZone {document.metadata.name}", error.faults)
             invalid_origins.append(document.spec.origin)
     client_maps = [
         ClientMap.model_validate(body) for body in await manager.get("documents", kind="ClientMap")
@@ -85,8 +85,8 @@ async def fetch_fleet(
 def read_zone(origin: str, path: Path) -> Zone | tuple[ZoneFinding, ...]:
     """Return the zone in a file, or the errors in it."""
     try:
-        return parse_zone(zone_file_text(path), origin, include=includes_from(path.parent))
+        return parse_zone(zone_file_text(path), origin, include=make_include_reader(path.parent))
     except ZoneError as error:
-        return faults_as_findings(str(path), error.faults)
+        return errors_as_findings(str(path), error.faults)
     except OSError as error:
-        return faults_as_findings(str(path), [f"{error.strerror}; check the path and its permissions"])
+        return errors_as_findings(str(path), [f"{error.strerror}; check the path and its permissions"])

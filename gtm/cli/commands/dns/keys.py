@@ -40,7 +40,7 @@ from gtm.dns.dnssec.key_timing import KeyPhase, ZoneKey, phase_of
 from gtm.dns.dnssec.keyfile import KeyPair, generate_key_pair, with_times
 from gtm.dns.dnssec.records import Algorithm
 from gtm.dns.protocol.name import InvalidNameError, name_from_text, name_to_text
-from gtm.dns.tools.parent_ds import ParentView, fetch_parent_ds
+from gtm.dns.tools.parent_ds import ParentDsRecords, fetch_parent_ds
 from gtm.model.errors import ConfigError
 
 ZoneArgument = Annotated[str, typer.Argument(metavar="ZONE", help="The zone's origin.")]
@@ -255,11 +255,13 @@ def ds(zone: ZoneArgument, keys: KeyDirectoryOption, output: OutputOption = Outp
         emit("{name} IN DS {key} {algorithm} {digest_type} {digest}\n".format(**row))
 
 
-async def parent_view(zone: str, servers: Sequence[str] | None, resolver: str | None) -> ParentView:
+async def parent_view(
+    zone: str, parent_servers: Sequence[str] | None, resolver: str | None
+) -> ParentDsRecords:
     """Query the parent's servers, given or found by the resolver, about a zone. Raises QueryFailed."""
     return await fetch_parent_ds(
         zone,
-        [dial_address("--parent", text).pair for text in servers or ()],
+        [dial_address("--parent", text).pair for text in parent_servers or ()],
         dial_address("--resolver", resolver).pair if resolver else None,
     )
 
@@ -314,7 +316,7 @@ def _describe_rollover(state: RolloverState) -> str:
     if state.transition is None:
         return ""
     until = f" until {_format_time(state.ends_at)}" if state.ends_at is not None else ""
-    return f"waits{until} for {state.transition.waits_for}; then {state.transition.effect}"
+    return f"waits{until} for {state.transition.exit_condition}; then {state.transition.effect}"
 
 
 def _key_row(pair: KeyPair, now: float) -> dict[str, str]:

@@ -84,7 +84,7 @@ async def query(
     servers = _dns_servers(server)
     subnet = _parse_client_subnet(client)
     responder, reply = await _first_reply(
-        servers, name, rtype, subnet, tcp=tcp, dnssec=dnssec, timeout_s=timeout
+        servers, name, rtype, subnet, use_tcp=tcp, dnssec_ok=dnssec, timeout_s=timeout
     )
     answer_trace = None
     if explain or (explain is None and subnet is not None):
@@ -146,24 +146,24 @@ async def _first_reply(
     servers: Sequence[DialAddress],
     name: str,
     rtype: str,
-    client: Subnet | None,
+    client_subnet: Subnet | None,
     *,
-    tcp: bool,
-    dnssec: bool,
+    use_tcp: bool,
+    dnssec_ok: bool,
     timeout_s: float,
 ) -> tuple[DialAddress, Reply]:
     """Return the first reply. If no server responds, exit with each server's error."""
     reasons = []
     for server in servers:
         try:
-            transport = "tcp" if tcp else "auto"
+            transport = "tcp" if use_tcp else "auto"
             return server, await ask(
                 server.pair,
                 name,
                 rtype,
-                client_subnet=client,
+                client_subnet=client_subnet,
                 transport=transport,
-                dnssec_ok=dnssec,
+                dnssec_ok=dnssec_ok,
                 timeout_s=timeout_s,
             )
         except QueryFailed as error:
@@ -213,12 +213,12 @@ async def _trace(
     )
 
 
-async def _fleet_for(manager: ApiClient, client: IPAddress) -> tuple["FleetDns", str]:
+async def _fleet_for(manager: ApiClient, client_address: IPAddress) -> tuple["FleetDns", str]:
     """Return the fleet's DNS data with the client's GeoIP location, and the error if that is unavailable."""
     from gtm.cli.commands.dns.fetch import fetch_fleet
 
     try:
-        location = await manager.get("client-location", address=str(client))
+        location = await manager.get("client-location", address=str(client_address))
     except ApiUnreachable:
         raise
     except GtmError as error:

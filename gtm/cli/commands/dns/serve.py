@@ -123,21 +123,25 @@ async def serve(
         state_dir=state_dir,
         on_ready=on_ready,
         options=options,
-        resolvers=[address.pair for address in settings.resolvers],
+        alias_resolvers=[address.pair for address in settings.resolvers],
         transfer=parse_transfer_flags(allow_transfer or (), notify or ()),
     )
 
 
-def parse_transfer_flags(allow: Sequence[str], notify: Sequence[str]) -> TransferPart | None:
+def parse_transfer_flags(allow_flags: Sequence[str], notify_flags: Sequence[str]) -> TransferPart | None:
     """Build the zone transfer rules from the flags. Raises ConfigError with every error."""
-    if not allow and not notify:
+    if not allow_flags and not notify_flags:
         return None
-    if not allow:
+    if not allow_flags:
         raise ConfigError(
             ["--notify: a notified secondary must be allowed to transfer the zone; add --allow-transfer"]
         )
-    clients = [dict(zip(("address", "key"), _split_address_and_key(text), strict=True)) for text in allow]
-    servers = [dict(zip(("server", "key"), _split_address_and_key(text), strict=True)) for text in notify]
+    clients = [
+        dict(zip(("address", "key"), _split_address_and_key(text), strict=True)) for text in allow_flags
+    ]
+    servers = [
+        dict(zip(("server", "key"), _split_address_and_key(text), strict=True)) for text in notify_flags
+    ]
     try:
         return TransferPart.model_validate({"allow": clients, "notify": servers})
     except ValidationError as error:
@@ -174,18 +178,18 @@ def zone_files(zone_flags: Sequence[str]) -> dict[str, Path]:
 
 
 def dns_settings(
-    config: Path | None, listen: Sequence[ListenAddress], workers: int | None, nsid: str | None
+    config_file: Path | None, listen: Sequence[ListenAddress], worker_count: int | None, nsid: str | None
 ) -> DnsSettings:
     """Load DNS settings as in `manager.yaml`. Flags override the file. Raises ConfigError."""
-    if config is None and not listen:
+    if config_file is None and not listen:
         listen = [ListenAddress.check(_DEFAULT_LISTEN)]
     changes: dict[str, Raw] = {
         "listen": [str(address) for address in listen] or None,
-        "workers": workers,
+        "workers": worker_count,
         "nsid": nsid,
     }
-    if config is not None:
-        return load_settings(DnsSettings, config, {}, flags=changes)
+    if config_file is not None:
+        return load_settings(DnsSettings, config_file, {}, flag_values_by_path=changes)
     overrides = {name: value for name, value in changes.items() if value is not None}
     try:
         return DnsSettings.model_validate({"workers": 1, **overrides})
@@ -193,10 +197,10 @@ def dns_settings(
         raise ConfigError([f"--{detail['loc'][0]}: {detail['msg']}" for detail in error.errors()]) from error
 
 
-def _parse_listen_addresses(flags: Sequence[str]) -> list[ListenAddress]:
+def _parse_listen_addresses(listen_flags: Sequence[str]) -> list[ListenAddress]:
     addresses = []
     errors = []
-    for text in flags:
+    for text in listen_flags:
         try:
             addresses.append(ListenAddress.check(text))
         except ValueError as error:

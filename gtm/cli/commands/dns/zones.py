@@ -246,9 +246,9 @@ def _compile_zone_files(zone_flags: Sequence[str], key_pairs: Sequence[KeyPair])
     return compile_table(zones)
 
 
-def _served_origin(table: AnswerTable, name: str) -> bytes:
-    key = parse_origin(name)
+def _served_origin(table: AnswerTable, zone_name: str) -> bytes:
+    key = parse_origin(zone_name)
     if key not in table.zones:
         known = ", ".join(name_to_text(origin).rstrip(".") or "." for origin in table.zones) or "none"
-        raise ConfigError([f"ZONE: {name} isn't served; zones: {known}"])
+        raise ConfigError([f"ZONE: {zone_name} isn't served; zones: {known}"])
     return key

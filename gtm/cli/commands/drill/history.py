@@ -100,7 +100,7 @@ async def schedule(access: ApiAccess, output: OutputOption = Output.TABLE) -> No
     async with access.connect() as client:
         drills = (await client.get("drills"))["drills"]
         plans = map(DrillPlan.model_validate, await client.get("documents", kind="DrillPlan"))
-    rows = [_scheduled(plan, plan.spec.schedule, drills) for plan in plans if plan.spec.schedule]
+    rows = [_schedule_row(plan, plan.spec.schedule, drills) for plan in plans if plan.spec.schedule]
 
     def print_table(console: Console) -> None:
         table = make_table("plan", "title", "next", "last")
@@ -112,7 +112,7 @@ async def schedule(access: ApiAccess, output: OutputOption = Output.TABLE) -> No
     show(rows, output, print_table)
 
 
-def _scheduled(plan: "DrillPlan", schedule: "SchedulePart", drills: Sequence[Row]) -> Row:
+def _schedule_row(plan: "DrillPlan", schedule: "SchedulePart", drills: Sequence[Row]) -> Row:
     """Return a plan's next run and last outcome. `drills` must be sorted newest first."""
     from gtm.drill.schedule import next_run
 
@@ -200,19 +200,19 @@ async def compare(
         raise typer.Exit(EXIT_FAILED)
 
 
-async def _fetch_report(client: ApiClient, drill: str) -> Report:
+async def _fetch_report(client: ApiClient, drill_id: str) -> Report:
     """Fetch a drill's report. Raises ConfigError if it has none."""
-    if drill == "latest":
+    if drill_id == "latest":
         rows: list[Row] = (await client.get("drills"))["drills"]
         finished = [row["id"] for row in rows if row["phase"] == "over"]
         if not finished:
             raise ConfigError(["latest: no drill has finished yet; see `gtm drill history`"])
-        drill = finished[0]
-    response = await client.get(f"drills/{quote(drill, safe='')}")
+        drill_id = finished[0]
+    response = await client.get(f"drills/{quote(drill_id, safe='')}")
     report_json = response["report"]
     state = response["state"]
     if report_json is None and not state["phase"]:
-        raise ConfigError([f"{drill}: never began: {state['events'][0]['what']}"])
+        raise ConfigError([f"{drill_id}: never began: {state['events'][0]['what']}"])
     if report_json is None:
-        raise ConfigError([f"{drill}: has no report; see `gtm drill history`"])
+        raise ConfigError([f"{drill_id}: has no report; see `gtm drill history`"])
     return msgspec.convert(report_json, type=Report)

@@ -24,7 +24,7 @@ from gtm.cli.output import (
 )
 from gtm.cli.render.forecasts import problems_of, show_impact, show_loads, show_problems, show_shares
 from gtm.cli.watch import Row
-from gtm.lab.context import Context, read_context
+from gtm.lab.context import LabContext, read_context
 from gtm.model.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -52,15 +52,20 @@ def read_file(path: Path) -> tuple[str, "ParsedScenario"]:
     return text, parsed
 
 
-def scenario_fields(scenario: str) -> Row:
+def scenario_fields(file_or_plan_name: str) -> Row:
     """Return the request fields for a scenario: a file's text or a DrillPlan's name."""
-    path = Path(scenario)
-    if scenario == "-" or path.exists() or "/" in scenario or path.suffix in {".yaml", ".yml", ".json"}:
+    path = Path(file_or_plan_name)
+    if (
+        file_or_plan_name == "-"
+        or path.exists()
+        or "/" in file_or_plan_name
+        or path.suffix in {".yaml", ".yml", ".json"}
+    ):
         return {"text": read_file(path)[0]}
-    return {"plan": scenario}
+    return {"plan": file_or_plan_name}
 
 
-def lab_of(identity_dir: Path | None) -> Context | None:
+def lab_of(identity_dir: Path | None) -> LabContext | None:
     """Return the running lab that an identity directory belongs to, or None."""
     context = read_context(identity_dir.parent.parent) if identity_dir is not None else None
     return context if context is not None and context.faults else None

@@ -38,7 +38,7 @@ from gtm.cli.output import (
 )
 from gtm.cli.terminal import TextConsole
 from gtm.cli.watch import Row
-from gtm.drill.probes import Faults, NoLab, Traffic
+from gtm.drill.probes import FaultInjector, NoLabFaultInjector, TrafficGenerator
 from gtm.drill.report.result import EXIT_CODES, Report
 from gtm.drill.runner import Runner
 from gtm.model.document import DrillPlanSpec
@@ -147,14 +147,14 @@ def _confirm(forecast: Row) -> None:
 
 async def _lab_faults_and_traffic(
     client: ApiClient, identity_dir: Path | None
-) -> tuple[Faults, Traffic | None]:
+) -> tuple[FaultInjector, TrafficGenerator | None]:
     """Return the fault injector and load generator of the identity's lab, if it belongs to one."""
     context = lab_of(identity_dir)
     if identity_dir is None or context is None:
-        return NoLab(), None
+        return NoLabFaultInjector(), None
     from gtm.lab.faults.drill_traffic import LabTraffic
     from gtm.lab.faults.injector import LabFaults
-    from gtm.lab.setup.config_files import LabFolder
+    from gtm.lab.setup.config_files import LabPaths
 
     root = identity_dir.parent.parent
     plan = await client.get("plan")
@@ -168,7 +168,7 @@ async def _lab_faults_and_traffic(
     for key in plan["services"]:
         namespace, _, name = key.partition("/")
         service_by_host[f"{name}.{namespace}.global"] = key
-    config = LabFolder(root=root, data=root).load_config
+    config = LabPaths(root=root, data_dir=root).load_config
     traffic = LabTraffic(config, service_by_host, cluster_by_address)
     return LabFaults(Path(context.faults), traffic), traffic
 

@@ -113,7 +113,7 @@ async def apply(
         stop_after=stop_after,
         wait=not no_wait,
         force=force,
-        forgotten=frozenset(forget or ()),
+        forgotten_clusters=frozenset(forget or ()),
     )
     fleet = await _with_set_flags(load_fleet_file(file), manager_set, agent_set)
     if render:
@@ -126,7 +126,7 @@ async def apply(
     installation = await _check_and_show_plan(fleet, options)
     if dry_run:
         return
-    if removed := ", ".join(member.name for member in installation.plan.removed):
+    if removed := ", ".join(member.name for member in installation.plan.removed_members):
         confirm(f"Remove {removed} from the fleet?", yes)
     if options.wait and options.changes_workloads:
         await check_image_pulls(fleet, installation.clusters, print_progress, options.timeout_s)

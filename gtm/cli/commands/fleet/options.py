@@ -19,9 +19,9 @@ def print_progress(line: str) -> None:
     emit(f"{line}\n")
 
 
-def confirm(question: str, yes: bool) -> None:
+def confirm(question: str, assume_yes: bool) -> None:
     """Return if the operator agrees or passed --yes. Raises GtmError otherwise."""
-    if yes:
+    if assume_yes:
         return
     if not sys.stdin.isatty():
         raise ConfigError([f"{question} Pass --yes to confirm. Nothing was changed."])

@@ -11,7 +11,7 @@ from gtm.cli.completion import complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, invalid_value, make_table, show
 from gtm.forecast.results import DemandForecast, ForecastPoint
-from gtm.forecast.steps import DAY, HOUR, STEP_S, utc
+from gtm.forecast.steps import DAY, HOUR, STEP_S, format_utc_minute
 from gtm.model.syntax.quantity import parse_duration
 
 ServiceArgument = Annotated[
@@ -56,7 +56,9 @@ def _print_forecast(demand: DemandForecast, horizon: str, console: Console) -> N
     points = demand.points
     now_s = demand.points[0].at
     history_length = _format_duration(demand.history_until + STEP_S - demand.history_from)
-    console.print(f"{demand.service}: {history_length} of history, until {utc(demand.history_until)}")
+    console.print(
+        f"{demand.service}: {history_length} of history, until {format_utc_minute(demand.history_until)}"
+    )
     peak = max(range(len(points)), key=lambda index: points[index].expected)
     table = make_table(
         "ahead", "time (UTC)", "expected", f"{demand.interval_percent} % interval", "main model"
@@ -68,7 +70,7 @@ def _print_forecast(demand: DemandForecast, horizon: str, console: Console) -> N
         )
         table.add_row(
             ahead,
-            utc(point.at)[5:-4],
+            format_utc_minute(point.at)[5:-4],
             f"{_format_rate(point.expected)}/s",
             _format_interval(point),
             point.model,

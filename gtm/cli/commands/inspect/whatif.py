@@ -106,8 +106,8 @@ async def whatif(
         drain or [],
         cut or [],
         each_cluster=each_cluster,
-        pairs=pairs,
-        demand=demand,
+        each_pair=pairs,
+        demand_file=demand,
         forecast_time=at,
     )
     body["within_s"] = time_limit_s = duration_s("--within", within)
@@ -115,7 +115,7 @@ async def whatif(
         if "demand" in body:
             body["demand"] = await _with_full_names(client, body["demand"])
         cluster_count = len(await client.get("clusters")) if each_cluster or pairs else 0
-        total = _count_losses(cluster_count, each_cluster=each_cluster, pairs=pairs)
+        total = _count_losses(cluster_count, each_cluster=each_cluster, each_pair=pairs)
         with _progress(total) as on_progress:
             response = await client.post(
                 "whatif", body, within_s=time_limit_s + EXTRA_TIMEOUT_S, heard=on_progress
@@ -135,44 +135,52 @@ async def whatif(
         _check_sweep(response, total, within)
 
 
-def _check_sweep(response: dict[str, Row], scenario_count: int, time_limit: str) -> None:
+def _check_sweep(forecast_by_loss: dict[str, Row], scenario_count: int, time_limit: str) -> None:
     """Exit with 1 if time ran out, or if a loss leaves a service without a target or enough capacity."""
-    if len(response) < scenario_count:
+    if len(forecast_by_loss) < scenario_count:
         message = (
-            f"{scenario_count - len(response)} of {scenario_count} losses "
+            f"{scenario_count - len(forecast_by_loss)} of {scenario_count} losses "
             f"were not simulated within {time_limit}"
         )
         fail(
             EXIT_FAILED,
             (f"{message}; the busiest clusters were simulated first. Allow more time with --within"),
         )
-    if any(changes["outcomes"] or changes["unserved"] for changes in response.values()):
+    if any(changes["outcomes"] or changes["unserved"] for changes in forecast_by_loss.values()):
         raise typer.Exit(EXIT_FAILED)
 
 
-def _count_losses(cluster_count: int, *, each_cluster: bool, pairs: bool) -> int:
+def _count_losses(cluster_count: int, *, each_cluster: bool, each_pair: bool) -> int:
     """Return the number of losses that --each and --pairs simulate."""
     total = cluster_count if each_cluster else 0
-    if pairs:
+    if each_pair:
         total += cluster_count * (cluster_count - 1) // 2
     return total
 
 
 def _build_request(
     lost_clusters: list[str],
-    drain: list[str],
+    drained_clusters: list[str],
     cut_links: list[str],
     *,
     each_cluster: bool,
-    pairs: bool,
-    demand: Path | None,
+    each_pair: bool,
+    demand_file: Path | None,
     forecast_time: str = "",
 ) -> Row:
     """Build the request body. Raises ConfigError for missing, invalid or conflicting options."""
-    if not (lost_clusters or drain or cut_links or demand or forecast_time or each_cluster or pairs):
+    if not (
+        lost_clusters
+        or drained_clusters
+        or cut_links
+        or demand_file
+        or forecast_time
+        or each_cluster
+        or each_pair
+    ):
         options = "--without CLUSTER, --drain CLUSTER, --cut CLUSTER/CLUSTER, --demand FILE, --at TIME"
         raise ConfigError([f"pass one of {options}, --each or --pairs"])
-    if (each_cluster or pairs) and (lost_clusters or drain or cut_links):
+    if (each_cluster or each_pair) and (lost_clusters or drained_clusters or cut_links):
         sweep_option = "--each" if each_cluster else "--pairs"
         raise ConfigError([f"{sweep_option}: cannot be combined with --without, --drain or --cut"])
     links = [link.split("/") for link in cut_links]
@@ -181,10 +189,16 @@ def _build_request(
     ]
     if errors:
         raise ConfigError(errors)
-    body: Row = {"without": lost_clusters, "drain": drain, "cut": links, "each": each_cluster, "pairs": pairs}
+    body: Row = {
+        "without": lost_clusters,
+        "drain": drained_clusters,
+        "cut": links,
+        "each": each_cluster,
+        "pairs": each_pair,
+    }
     if forecast_time:
         body["at"] = _parse_time(forecast_time, time.time())
-    return body if demand is None else {**body, "demand": _read_demand(demand)}
+    return body if demand_file is None else {**body, "demand": _read_demand(demand_file)}
 
 
 def _parse_time(text: str, now_s: float) -> float:
@@ -204,23 +218,23 @@ def _parse_time(text: str, now_s: float) -> float:
     return (now + (parsed - now) % timedelta(days=1) if is_daily else parsed).timestamp()
 
 
-async def _with_full_names(client: ApiClient, demand: dict[str, Row]) -> dict[str, Row]:
+async def _with_full_names(client: ApiClient, rates_by_service: dict[str, Row]) -> dict[str, Row]:
     """Add the namespace to each service that a demand file names without one."""
-    resolved = {str(await resolve_service(client, name)): rates for name, rates in demand.items()}
-    if len(resolved) < len(demand):
+    resolved = {str(await resolve_service(client, name)): rates for name, rates in rates_by_service.items()}
+    if len(resolved) < len(rates_by_service):
         raise ConfigError(["--demand: a service is listed both with and without its namespace"])
     return resolved
 
 
 @contextmanager
-def _progress(total: int) -> Iterator[Callable[[int], None]]:
+def _progress(scenario_count: int) -> Iterator[Callable[[int], None]]:
     """Show a progress bar on a terminal. Yields a function that advances it."""
     console = Console(stderr=True)
     columns = (TextColumn("simulating losses"), BarColumn(bar_width=None), MofNCompleteColumn())
     with Progress(
-        *columns, console=console, transient=True, disable=not (total and console.is_terminal)
+        *columns, console=console, transient=True, disable=not (scenario_count and console.is_terminal)
     ) as bar:
-        task = bar.add_task("", total=total)
+        task = bar.add_task("", total=scenario_count)
         yield lambda completed: bar.advance(task, completed)
 
 
@@ -234,7 +248,7 @@ def _read_demand(path: Path) -> dict[str, dict[str, float]]:
     if syntax_errors:
         raise ConfigError(
             [
-                f"--demand {path}: {syntax_error.reason} ({syntax_error.remedy})"
+                f"--demand {path}: {syntax_error.reason} ({syntax_error.fix_hint})"
                 for syntax_error in syntax_errors
             ]
         )
@@ -258,12 +272,12 @@ def _read_demand(path: Path) -> dict[str, dict[str, float]]:
     return demand
 
 
-def _print_losses(results: dict[str, Row], console: Console) -> None:
+def _print_losses(forecast_by_loss: dict[str, Row], console: Console) -> None:
     """Print one row per loss with the busiest remaining cluster, then the problems that each loss causes."""
-    has_limits = any(total["limit"] for changes in results.values() for total in changes["totals"])
+    has_limits = any(total["limit"] for changes in forecast_by_loss.values() for total in changes["totals"])
     summary = make_table("loss of", "moves", *(_BUSIEST_COLUMNS if has_limits else ()))
     problems = []
-    for name, changes in results.items():
+    for name, changes in forecast_by_loss.items():
         label = name.replace("+", " and ")
         moves = f"{changes['impact']['moved']['percent']:g} %"
         summary.add_row(label, moves, *(_busiest_cells(name, changes) if has_limits else ()))
@@ -284,11 +298,11 @@ def _print_losses(results: dict[str, Row], console: Console) -> None:
 _BUSIEST_COLUMNS = ("busiest after", "load", "limit", "unserved")
 
 
-def _busiest_cells(lost_clusters: str, changes: Row) -> tuple[str, ...]:
+def _busiest_cells(lost_clusters: str, forecast: Row) -> tuple[str, ...]:
     """Return the cells for the busiest remaining cluster and for the unserved requests."""
-    remaining = [total for total in changes["totals"] if total["cluster"] not in lost_clusters.split("+")]
+    remaining = [total for total in forecast["totals"] if total["cluster"] not in lost_clusters.split("+")]
     busiest = max(remaining, key=_utilization, default=None)
-    unserved = sum(changes["unserved"].values())
+    unserved = sum(forecast["unserved"].values())
     cells = ("-", "-", "-")
     if busiest is not None:
         cells = (busiest["cluster"], f"{busiest['after']:.0f}/s", f"{busiest['limit']:.0f}/s")

@@ -13,7 +13,7 @@ from rich.console import Console
 
 from gtm.api.auth.tokens import AccessFileWatcher
 from gtm.cli.output import Output, OutputOption, emit, show, sync_command
-from gtm.dns.ipc.state_dir import load_cookie_secrets, load_keys
+from gtm.dns.ipc.state_dir import load_cookie_secrets, load_tsig_keys
 from gtm.dns.transport.tls import Certificate
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.manager.settings import ManagerSettings
@@ -46,7 +46,7 @@ def check(file: FileArgument) -> None:
         if endpoint.identity and endpoint.identity.spire is None
     ]
     if settings.dns:
-        loaders.append(partial(load_keys, settings.dns.tsig_key_files))
+        loaders.append(partial(load_tsig_keys, settings.dns.tsig_key_files))
         if settings.dns.cookies.enabled:
             loaders.append(partial(load_cookie_secrets, settings.dns.cookies.secret_files))
         if (tls := settings.dns.tls) and not errors and (tls.listen or tls.quic or tls.https):

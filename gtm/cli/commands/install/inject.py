@@ -55,9 +55,11 @@ def _read_text(file: str) -> str:
         raise ConfigError([f"{file}: cannot be read as UTF-8 text: {error}"]) from error
 
 
-async def _fetch_template(context: str) -> SidecarTemplate:
+async def _fetch_template(kube_context: str) -> SidecarTemplate:
     arguments = ["kubectl", "get", "mutatingwebhookconfigurations"]
-    output = await run_program([*arguments, f"--context={context}", "--output=json"], " ".join(arguments))
+    output = await run_program(
+        [*arguments, f"--context={kube_context}", "--output=json"], " ".join(arguments)
+    )
     for configuration in json.loads(output)["items"]:
         if published := configuration["metadata"].get("annotations", {}).get(TEMPLATE_ANNOTATION):
             try:

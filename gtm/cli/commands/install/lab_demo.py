@@ -20,9 +20,9 @@ from gtm.cli.output import EXIT_FAILED, EXIT_USAGE, Output, fail, make_table, ma
 from gtm.lab.binaries import envoy_path
 from gtm.lab.demo import report
 from gtm.lab.demo.observer import Observer
-from gtm.lab.demo.playback import play_to_result
+from gtm.lab.demo.playback import run_step_to_result
 from gtm.lab.demo.results import DemoResult, StepResult
-from gtm.lab.demo.runner import Stage
+from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.demo.steps import CHAPTERS, TOUR, TOUR_SLACK, DemoStep
 from gtm.lab.lab import Lab, LabStartError
 from gtm.lab.setup.manifests import WEB
@@ -38,11 +38,11 @@ async def run_demo(
     json_file: Path | None,
     chapter_names: list[str] | None,
     *,
-    tour: bool = False,
+    is_tour: bool = False,
     html_file: Path | None = None,
 ) -> None:
     """Play the chosen chapters in a new lab. Exits with 1 if a step fails."""
-    chapters = _select_chapters(TOUR if tour else CHAPTERS, chapter_names)
+    chapters = _select_chapters(TOUR if is_tour else CHAPTERS, chapter_names)
     for flag, path in (("--json", json_file), ("--html", html_file)):
         if path and not may_write(path):
             fail(EXIT_USAGE, f"{flag} {path}: is not writable")
@@ -52,7 +52,7 @@ async def run_demo(
     lab = Lab(Path(tempfile.gettempdir()) / f"gtm-demo-{os.getpid()}", on_progress)
     try:
         async with lab:
-            steps, timeline = await _play_all(lab, chapters, on_progress, TOUR_SLACK if tour else 1.0)
+            steps, timeline = await _play_all(lab, chapters, on_progress, TOUR_SLACK if is_tour else 1.0)
             passed = all(step.ok for step in steps)
             logs = None if passed else await lab.keep_logs()
             on_progress("stopping the lab")
@@ -115,14 +115,14 @@ async def _play_all(
     _print(lambda console: console.print(f"\nDashboard: {dashboard_url}", soft_wrap=True))
     observer = Observer(lab.paths, lab.topology)
     observer_task = asyncio.create_task(observer.run())
-    stage = Stage(lab, observer.observations, on_progress, slack_factor=slack_factor)
+    stage = DemoRunner(lab, observer.observations, on_progress, slack_factor=slack_factor)
     steps = []
     starts = []
     try:
         for number, chapter in enumerate(chapters, start=1):
             _print(partial(_print_heading, f"Step {number} of {len(chapters)}: {chapter.name}"))
             starts.append(time.monotonic())
-            step = await play_to_result(stage, chapter, observer_task)
+            step = await run_step_to_result(stage, chapter, observer_task)
             steps.append(step)
             print_step(step)
             if not step.ok:
@@ -135,7 +135,7 @@ async def _play_all(
     return steps, report.Timeline(
         clusters=clusters,
         requests=observer.observations.requests,
-        step_starts=starts,
+        step_start_times=starts,
         ended_at=time.monotonic(),
     )
 

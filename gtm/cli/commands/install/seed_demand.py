@@ -19,7 +19,7 @@ from gtm.cli.commands.inspect.forecast import ServiceArgument
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, print_stderr, show_line
 from gtm.forecast.csv_samples import read_samples
-from gtm.forecast.steps import HISTORY_DAYS, HISTORY_STEPS, MAX_HORIZON_S, STEP_S, step_at, utc
+from gtm.forecast.steps import HISTORY_DAYS, HISTORY_STEPS, MAX_HORIZON_S, STEP_S, format_utc_minute, step_at
 from gtm.model.errors import ConfigError, GtmError
 from gtm.model.report import MAX_REQUEST_RATE
 
@@ -102,7 +102,7 @@ async def seed_demand(
     show_line(response, output, "removed the imported history" if clear else message)
 
 
-def _read_file(path: Path, column: str, timezone: str) -> _Samples:
+def _read_file(path: Path, rate_column_title: str, timezone: str) -> _Samples:
     try:
         zone = ZoneInfo(timezone)
     except (ZoneInfoNotFoundError, ValueError, OSError):
@@ -112,7 +112,7 @@ def _read_file(path: Path, column: str, timezone: str) -> _Samples:
     if len(data) > _MAX_BYTES:
         raise ConfigError([f"{path}: is larger than 64 MiB; export {HISTORY_DAYS} days in five-minute steps"])
     try:
-        return read_samples(data, rate_column_title=column, default_timezone=zone)
+        return read_samples(data, rate_column_title=rate_column_title, default_timezone=zone)
     except ConfigError as error:
         raise ConfigError([f"{path}: {message}" for message in error.faults]) from error
 
@@ -174,11 +174,13 @@ def _seed_request(samples: _Samples, *, end_now: bool) -> dict[str, object]:
         shift_s = (step_at(now_s) - step_at(last_s)) * STEP_S
         samples = [(unix_s + shift_s, rate) for unix_s, rate in samples]
     elif last_s > now_s + STEP_S:
-        raise ConfigError([f"the last time, {utc(last_s)}, is in the future; check --timezone"])
+        raise ConfigError([f"the last time, {format_utc_minute(last_s)}, is in the future; check --timezone"])
     series = resample(samples, step_at(now_s))
     if series is None or (series.last_step + 1) * STEP_S < now_s - MAX_HORIZON_S:
         fix = "Export newer data, or pass --end-now to try it anyway"
-        raise ConfigError([f"the last time, {utc(last_s)}, is not within the last 7 days. {fix}"])
+        raise ConfigError(
+            [f"the last time, {format_utc_minute(last_s)}, is not within the last 7 days. {fix}"]
+        )
     if skipped := sum(step_at(unix_s) <= step_at(now_s) - HISTORY_STEPS for unix_s, _ in samples):
         print_stderr(f"skipped {skipped} samples that are older than {HISTORY_DAYS} days")
     rates = [None if math.isnan(rate) else float(f"{rate:.5g}") for rate in series.values]

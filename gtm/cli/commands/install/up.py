@@ -84,7 +84,7 @@ def up(
         "checks.allowed_networks": [*allow_network] if allow_network else None,
         **{name: str(path.absolute()) for name, path in paths.items() if path},
     }
-    settings = load_settings(StandaloneSettings, config, os.environ, flags=flags)
+    settings = load_settings(StandaloneSettings, config, os.environ, flag_values_by_path=flags)
     configure_logging(settings.log.level, settings.log.json_lines)
     tune_interpreter_for_latency()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:

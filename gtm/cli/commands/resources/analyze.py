@@ -110,11 +110,11 @@ def _analyze_offline(text: str) -> _Analysis:
     )
 
 
-def _report(analysis: _Analysis, files: list[Path], texts: list[str], output: FindingsFormat) -> None:
+def _report(analysis: _Analysis, files: list[Path], file_contents: list[str], output: FindingsFormat) -> None:
     findings = analysis.findings
     located = []
     for finding in findings:
-        filename, line = _locate_line(files, texts, finding.line)
+        filename, line = _locate_line(files, file_contents, finding.line)
         located.append((filename, replace(finding, line=line)))
     rows = [
         {
@@ -149,13 +149,15 @@ def _report(analysis: _Analysis, files: list[Path], texts: list[str], output: Fi
         show(rows, Output(output.value), print_table)
 
 
-def _locate_line(files: list[Path], texts: list[str], line: int | None) -> tuple[str, int | None]:
+def _locate_line(
+    files: list[Path], file_contents: list[str], joined_line_number: int | None
+) -> tuple[str, int | None]:
     """Map a line of the joined text to its file and line number. Return ("", None) if there is no line."""
-    if line is None:
+    if joined_line_number is None:
         return "", None
-    for path, text in zip(files, texts, strict=True):
+    for path, text in zip(files, file_contents, strict=True):
         line_count = f"{text}{SEPARATOR}".count("\n")
-        if line <= line_count:
-            return str(path), line
-        line -= line_count
-    return str(files[-1]), line
+        if joined_line_number <= line_count:
+            return str(path), joined_line_number
+        joined_line_number -= line_count
+    return str(files[-1]), joined_line_number

@@ -35,7 +35,7 @@ from gtm.cli.output import (
     show,
     show_line,
 )
-from gtm.cli.render.forecasts import show_refusals
+from gtm.cli.render.forecasts import show_failed_checks
 from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError, GtmError
 from gtm.policy.finding import Severity
@@ -62,20 +62,22 @@ ForceOption = Annotated[
 ]
 
 
-def _validate(files: list[Path], texts: list[str]) -> set[str]:
+def _validate(files: list[Path], file_contents: list[str]) -> set[str]:
     """Return the resources' keys. Raises ConfigError with every error, prefixed by its file."""
     from gtm.policy.load import load_documents
 
     keys = []
     errors = []
-    for path, text in zip(files, texts, strict=True):
+    for path, text in zip(files, file_contents, strict=True):
         documents, findings = load_documents(text)
         keys += [document.key for document in documents]
         errors += [f"{path}: {finding}" for finding in findings if finding.severity is Severity.ERROR]
     if errors:
         raise ConfigError(errors)
     if len(set(keys)) < len(keys) or len(keys) > MAX_DOCUMENTS:
-        findings = load_documents(SEPARATOR.join(texts))[1]  # errors that only show in all files together
+        findings = load_documents(SEPARATOR.join(file_contents))[
+            1
+        ]  # errors that only show in all files together
         if errors := [str(finding) for finding in findings if finding.severity is Severity.ERROR]:
             raise ConfigError(errors)
     return {str(key) for key in keys}
@@ -183,7 +185,7 @@ def show_changes(
             console.print(shorten_change(change))
     show_related_findings(response["findings"], known_findings, resource_keys, console)
     if dry_run:
-        show_refusals(response["refused"], console)
+        show_failed_checks(response["refused"], console)
         console.print(describe_dry_run(response, past_tense_verb))
     else:
         console.print(
@@ -336,7 +338,7 @@ async def get(
             metadata = document["metadata"]
             cells = [document["kind"], metadata.get("namespace") or "-", metadata["name"]]
             if gateways:
-                cells.append("; ".join(refusals_of("/".join(cells), gateways)) or "-")
+                cells.append("; ".join(nacks_of("/".join(cells), gateways)) or "-")
             table.add_row(*cells)
         console.print(table)
 
@@ -346,7 +348,7 @@ async def get(
     show(resources[0] if name and len(resources) == 1 else resource_list, output, print_table)
 
 
-def refusals_of(resource_key: str, gateways: list[Row]) -> list[str]:
+def nacks_of(resource_key: str, gateways: list[Row]) -> list[str]:
     """Return the gateways that NACKed a resource, each with Envoy's message."""
     rejections = []
     for row in gateways:
@@ -384,11 +386,13 @@ def _parse_targets(first_argument: str, more_arguments: list[str]) -> list[tuple
     return targets
 
 
-async def _qualify(client: ApiClient, target: tuple[str, str, str], namespace: str) -> tuple[str, str, str]:
+async def _qualify(
+    client: ApiClient, resource_key: tuple[str, str, str], namespace: str
+) -> tuple[str, str, str]:
     """Fill in a missing namespace from `--namespace`, or from the only resource with that name."""
-    kind, target_namespace, name = target
+    kind, target_namespace, name = resource_key
     if not is_namespaced(kind):
-        return target
+        return resource_key
     namespace, _ = split_name(f"{target_namespace}/{name}", namespace)
     return kind, namespace or await find_namespace(client, kind, name), name
 
@@ -434,7 +438,7 @@ async def delete(
                 console.print(change)
         show_findings(response.get("findings", ()), console)
         if dry_run:
-            show_refusals(response["refused"], console)
+            show_failed_checks(response["refused"], console)
             console.print(describe_dry_run(response, "deleted"))
         else:
             console.print(f"deleted: {', '.join(response['deleted'])}")

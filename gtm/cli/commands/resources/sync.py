@@ -38,7 +38,7 @@ async def sync(
 
     Example: gtm sync --source eu --kubeconfig ~/.kube/config
     """
-    configure_logging(json=True)
+    configure_logging(use_json=True)
     async with access.connect() as managers, open_cluster(kubeconfig) as cluster:
         controller = SyncController(cluster, managers, source, f"kubectl apply in cluster {source}")
         task = asyncio.create_task(controller.run())

@@ -28,7 +28,7 @@ from gtm.cli.output import (
 from gtm.cli.render.forecasts import show_drain_advice, show_dry_run
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable
 from gtm.model.ids import Side
-from gtm.model.override import Action, names_address
+from gtm.model.override import Action, is_address_or_host_name
 from gtm.model.syntax.quantity import parse_fraction
 
 app = typer.Typer(no_args_is_help=True)
@@ -150,7 +150,7 @@ async def drain(
             response = await client.post("overrides", {**body, **options})
             show_dry_run(response | await _demand_advice(client, cluster, service, options["for_s"]), output)
             return
-        progress_class = AddressDrainProgress if names_address(cluster) else DrainProgress
+        progress_class = AddressDrainProgress if is_address_or_host_name(cluster) else DrainProgress
         progress = progress_class(client, cluster, service, quiet=output is not Output.TABLE)
         if wait:
             await progress.poll()  # DNS answers from before the drain may still be cached
@@ -167,7 +167,7 @@ async def _demand_advice(
     client: ApiClient, cluster: str, service: str, drain_duration_s: float | None
 ) -> dict[str, object]:
     """Return the demand forecast for a drain that expires. Without a forecast, the drain still succeeds."""
-    if drain_duration_s is None or names_address(cluster):
+    if drain_duration_s is None or is_address_or_host_name(cluster):
         return {}
     try:
         return {

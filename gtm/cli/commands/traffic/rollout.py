@@ -274,7 +274,7 @@ async def _rollout_path(client: ApiClient, rollout_name: str, namespace: str) ->
 async def _post_idempotent(client: ApiClient, path: str, body: Mapping[str, object]) -> Row:
     """Send a command that is safe to repeat, and repeat it if the manager dies before it responds."""
     row: Row = await Backoff(0.2, 1.0).call(
-        partial(client.post, path, body), retry_on=ResponseLost, attempts=3
+        partial(client.post, path, body), retry_on=ResponseLost, max_attempts=3
     )
     return row
 
@@ -284,7 +284,7 @@ async def _wait(
     name: str,
     namespace: str,
     output: Output,
-    limits: Mapping[str, float | None],
+    wait_limits_s: Mapping[str, float | None],
     started_run: Row | None,
 ) -> None:
     path = ""
@@ -296,9 +296,9 @@ async def _wait(
         return row
 
     on_event = (lambda line: emit(f"{line}\n")) if output is Output.TABLE else print_stderr
-    result = await RolloutWaiter(fetch, on_event, **limits).wait(started_run)
-    if result.row is not None and output is not Output.TABLE:
-        _show_result(result.row, output)
+    result = await RolloutWaiter(fetch, on_event, **wait_limits_s).wait(started_run)
+    if result.last_seen_run is not None and output is not Output.TABLE:
+        _show_result(result.last_seen_run, output)
     if result.exit_code:
         fail(result.exit_code, result.message)
 

@@ -34,22 +34,22 @@ class WaitResult:
     """The exit code, the run as last seen, and an explanation for any code but 0."""
 
     exit_code: int
-    row: Row | None
+    last_seen_run: Row | None
     message: str = ""
 
 
 class RolloutWaiter:
-    """Polls with `fetch` and passes each event and outage to a callback."""
+    """Polls with `fetch_run` and passes each event and outage to a callback."""
 
     def __init__(
         self,
-        fetch: Callable[[], Awaitable[Row]],
+        fetch_run: Callable[[], Awaitable[Row]],
         on_event: Callable[[str], object],
         *,
         timeout_s: float | None = None,
         max_pause_s: float | None = None,
     ) -> None:
-        self._fetch = fetch
+        self._fetch = fetch_run
         self._on_event = on_event
         self._timeout_s = timeout_s
         self._max_pause_s = max_pause_s

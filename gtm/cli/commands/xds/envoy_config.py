@@ -43,7 +43,7 @@ from gtm.xds.server.config_dump import (
     describe_difference,
     parse_config_dump,
 )
-from gtm.xds.server.csds import StatusUnreachable, fetch_rows
+from gtm.xds.server.csds import StatusUnreachable, fetch_resource_statuses
 
 DumpedResources = Mapping[tuple[str, str], DumpedResource]
 
@@ -83,13 +83,13 @@ async def configuration(
     Example: gtm xds config eu-gw-1 --agent 10.0.0.8:18001 --identity /etc/gtm/gateway --diff
     """
     try:
-        rows = await fetch_rows(agent, IdentityFiles(identity), node)
+        rows = await fetch_resource_statuses(agent, IdentityFiles(identity), node)
     except StatusUnreachable as error:
         raise ApiUnreachable(str(error)) from error
     if rows is None:
         raise GtmError(f"{node} isn't connected to the agent at {agent}")
     dumped = parse_config_dump(await _config_dump(admin)) if admin else None
-    import_named_types([resource.listener for resource in (dumped or {}).values()])
+    import_named_types([resource.listener_json for resource in (dumped or {}).values()])
     entries = [_resource_row(row, dumped) for row in rows]
     if dumped is not None:
         sent_keys = {(row.type_url, row.name) for row in rows}
@@ -140,8 +140,8 @@ def _resources_table(rows: list[dict[str, str]]) -> Table:
     return table
 
 
-async def _config_dump(admin: str) -> dict[str, Any]:
-    url = f"http://{dial_address('--admin', admin)}/config_dump?include_eds"
+async def _config_dump(admin_address: str) -> dict[str, Any]:
+    url = f"http://{dial_address('--admin', admin_address)}/config_dump?include_eds"
     timeout = aiohttp.ClientTimeout(total=_ADMIN_TIMEOUT_S)
     try:
         async with aiohttp.ClientSession(timeout=timeout) as session, session.get(url) as response:
@@ -278,7 +278,7 @@ def bootstrap(
             secrets_dir=secrets,
             bundle_file=bundle,
             token_file=workload_token,
-            metadata=metadata,
+            sidecar_options=metadata,
             memory_limit_bytes=_memory_limit_bytes(memory_limit),
         )
         return
@@ -292,22 +292,24 @@ def bootstrap(
             trust_domain=trust_domain,
             locality=Locality(region or _assume("--region", cluster), zone),
             agent_address=agent or _assume("--agent", _DEFAULT_AGENT),
-            identity=source,
+            identity_source=source,
             is_kubernetes_secret=mounted,
             admin_address=admin,
             secrets_directory=secrets,
-            load_reports=load_reports,
+            send_load_reports=load_reports,
             metrics_address=metrics,
-            public_sds=public_sds,
+            public_sds_socket=public_sds,
             memory_limit_bytes=_memory_limit_bytes(memory_limit),
         )
-    _write_secrets(secrets, source, cluster, trust_domain, mounted=mounted)
+    _write_secrets(secrets, source, cluster, trust_domain, is_kubernetes_secret=mounted)
     emit(text)
 
 
-def _reject_sidecar_options(bundle: Path | None, token_file: Path | None, metadata: dict[str, str]) -> None:
-    options: dict[str, object] = {"--bundle": bundle, "--workload-token": token_file}
-    options |= {f"--{name}": value for name, value in metadata.items()}
+def _reject_sidecar_options(
+    bundle_file: Path | None, token_file: Path | None, sidecar_options: dict[str, str]
+) -> None:
+    options: dict[str, object] = {"--bundle": bundle_file, "--workload-token": token_file}
+    options |= {f"--{name}": value for name, value in sidecar_options.items()}
     xds_sidecar.reject_options("requires --sidecar", options)
 
 
@@ -329,7 +331,7 @@ def _write_secrets(
     cluster: str,
     trust_domain: str,
     *,
-    mounted: bool,
+    is_kubernetes_secret: bool,
 ) -> None:
     if directory is None or isinstance(identity_source, SpireAgent):
         return
@@ -337,7 +339,7 @@ def _write_secrets(
         cluster=cluster,
         trust_domain=trust_domain,
         identity_directory=identity_source,
-        is_kubernetes_secret=mounted,
+        is_kubernetes_secret=is_kubernetes_secret,
     )
     directory.mkdir(parents=True, exist_ok=True)
     for name, content in files.items():
@@ -365,11 +367,13 @@ def _trust_domain(identity_source: Path | SpireAgent, cluster: str) -> str:
     return _assume("--trust-domain", f"{cluster}.example.com", note)
 
 
-def _identity_source(identity: Path | None, spire: Path | None, *, uses_files: bool) -> Path | SpireAgent:
+def _identity_source(
+    identity_dir: Path | None, spire_socket: Path | None, *, uses_files: bool
+) -> Path | SpireAgent:
     """Return the source of the identity. `uses_files` is true if other options refer to identity files."""
-    if spire is None:
+    if spire_socket is None:
         note = "Envoy reloads a renewed identity only with --secrets"
-        return identity or Path(_assume("--identity", _DEFAULT_IDENTITY, note))
-    if identity is not None or uses_files:
+        return identity_dir or Path(_assume("--identity", _DEFAULT_IDENTITY, note))
+    if identity_dir is not None or uses_files:
         raise ConfigError(["--spire: cannot be combined with --identity, --secrets or --mounted-secret"])
-    return SpireAgent(spire)
+    return SpireAgent(spire_socket)

@@ -55,9 +55,9 @@ OutboundOption = Annotated[
 ]
 
 
-def reject_options(reason: str, options: dict[str, object]) -> None:
+def reject_options(reason: str, value_by_flag: dict[str, object]) -> None:
     """Raise ConfigError for each of these options that has a value."""
-    if errors := [f"{name}: {reason}" for name, value in options.items() if value]:
+    if errors := [f"{name}: {reason}" for name, value in value_by_flag.items() if value]:
         raise ConfigError(errors)
 
 
@@ -71,10 +71,10 @@ def emit_sidecar_bootstrap(
     secrets_dir: Path | None,
     bundle_file: Path | None,
     token_file: Path | None,
-    metadata: dict[str, str],
+    sidecar_options: dict[str, str],
     memory_limit_bytes: int = 0,
 ) -> None:
-    """Print the bootstrap and write its SDS files. `metadata` has the options of `SidecarOptions`."""
+    """Print the bootstrap and write its SDS files. `sidecar_options` has the options of `SidecarOptions`."""
     required = {"--agent": agent_address, "--trust-domain": trust_domain, "--secrets": secrets_dir}
     required |= {"--bundle": bundle_file, "--workload-token": token_file}
     reject_options("is required with --sidecar", {name: not value for name, value in required.items()})
@@ -82,7 +82,9 @@ def emit_sidecar_bootstrap(
     assert bundle_file is not None
     assert token_file is not None
     try:
-        options = SidecarOptions.from_metadata({name: value for name, value in metadata.items() if value})
+        options = SidecarOptions.from_metadata(
+            {name: value for name, value in sidecar_options.items() if value}
+        )
     except WireError as error:
         raise ConfigError([str(error)]) from error
     with invalid_value("--agent, --admin"):

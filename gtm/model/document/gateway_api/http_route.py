@@ -308,12 +308,12 @@ class PathMatchPart(Part):
         return self
 
 
-def _validate_regex_match(kind: str, value: str, field: str = "value") -> None:
-    if kind != "RegularExpression":
+def _validate_regex_match(match_type: str, value: str, field_path: str = "value") -> None:
+    if match_type != "RegularExpression":
         return
     error = re2_error(value) if value else "is empty; write .* for anything, ^$ for nothing"
     if error is not None:
-        raise ValueError(f"{field}: the expression {error}")
+        raise ValueError(f"{field_path}: the expression {error}")
 
 
 class MethodMatchPart(Part):

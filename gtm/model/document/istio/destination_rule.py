@@ -232,7 +232,7 @@ def index_rules_by_host(
             rules,
             required_keys=lambda rule: [[rule.spec.host]],
             subject_keys=_service_index_keys,
-            matches=_is_named,
+            matches=_host_matches,
         )
     return Index(
         rules,
@@ -249,12 +249,12 @@ def rule_index_keys(rule: DestinationRule) -> list[IndexKeys]:
     return [[host] if namespace == ROOT_NAMESPACE else [host, (namespace,)]]
 
 
-def _is_named(document: GlobalService, rule: DestinationRule) -> bool:
+def _host_matches(document: GlobalService, rule: DestinationRule) -> bool:
     return host_match_rank(document, rule) is not None
 
 
 def _rule_applies(document: GlobalService, rule: DestinationRule) -> bool:
-    return _is_in_scope(document, rule) and _is_named(document, rule)
+    return _is_in_scope(document, rule) and _host_matches(document, rule)
 
 
 def _is_in_scope(document: GlobalService, rule: DestinationRule) -> bool:

@@ -50,8 +50,8 @@ def _check_unreserved_header(name: str) -> str:
     return name.lower()
 
 
-def _check_matchable_name(name: str) -> str:
-    return name if name.startswith("@") else _check_unreserved_header(name)
+def _check_matchable_name(header_name: str) -> str:
+    return header_name if header_name.startswith("@") else _check_unreserved_header(header_name)
 
 
 def claim_path(header_name: str) -> tuple[str, ...]:

@@ -18,7 +18,7 @@ MIXER_VERSION = "config.istio.io/v1alpha2"
 _QUOTA_CLAUSES = frozenset({"request.path", "request.url_path", "request.method", "request.host"})
 
 
-def _parsed(parse: Callable[[str], object]) -> Callable[[str], str]:
+def _parse_validator(parse: Callable[[str], object]) -> Callable[[str], str]:
     def check(text: str) -> str:
         parse(text)
         return text
@@ -26,8 +26,10 @@ def _parsed(parse: Callable[[str], object]) -> Callable[[str], str]:
     return check
 
 
-Expression = Annotated[str, Field(min_length=1, max_length=1024), AfterValidator(_parsed(parse_value))]
-Condition = Annotated[str, Field(max_length=1024), AfterValidator(_parsed(parse_condition))]
+Expression = Annotated[
+    str, Field(min_length=1, max_length=1024), AfterValidator(_parse_validator(parse_value))
+]
+Condition = Annotated[str, Field(max_length=1024), AfterValidator(_parse_validator(parse_condition))]
 Amount = Annotated[int, Field(ge=1, le=1_000_000_000)]
 Window = Annotated[GoDuration, Field(ge=0.05, le=86400)]
 Name = Annotated[str, Field(min_length=1, max_length=253)]

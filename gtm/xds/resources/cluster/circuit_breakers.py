@@ -30,7 +30,7 @@ def default_circuit_breakers() -> circuit_breaker_pb2.CircuitBreakers:
 def add_retry_budget(
     cluster: cluster_pb2.Cluster,
     budget: ServiceRetryBudget | None,
-    rule: EndpointPolicyPart,
+    traffic_policy: EndpointPolicyPart,
     *,
     uses_hedging: bool,
 ) -> None:
@@ -43,8 +43,8 @@ def add_retry_budget(
     high = thresholds.add()
     high.CopyFrom(thresholds[0])
     high.priority = base_pb2.HIGH
-    http = rule.connection_pool.http if rule.connection_pool is not None else None
-    if budget is not None or rule.retry_budget is None:
+    http = traffic_policy.connection_pool.http if traffic_policy.connection_pool is not None else None
+    if budget is not None or traffic_policy.retry_budget is None:
         if budget is None and http is not None and http.max_retries:
             return
         budget = budget or ServiceRetryBudget()

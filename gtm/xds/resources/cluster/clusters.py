@@ -23,7 +23,11 @@ from gtm.xds.resource import CLUSTER, Resource, make_resource, resource_from_byt
 from gtm.xds.resources import names, service_entries, wildcard_hosts
 from gtm.xds.resources.cluster import destination_rule
 from gtm.xds.resources.cluster.circuit_breakers import add_retry_budget, default_circuit_breakers
-from gtm.xds.resources.cluster.outlier_detection import count_responses, outlier_detection, tolerate_timeouts
+from gtm.xds.resources.cluster.outlier_detection import (
+    configure_error_responses,
+    outlier_detection,
+    tolerate_timeouts,
+)
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.proto import ads_config_source, pack_into, seconds, uint32
 from gtm.xds.resources.tls import transport_socket, workloads
@@ -87,8 +91,8 @@ def _build_egress_cluster(
             external_endpoints,
             labels,
             service.key.name,
-            _tls(port, subset),
-            _protocols(port, subset),
+            _upstream_tls_settings(port, subset),
+            _alpn_protocols(port, subset),
         )
         return make_resource(CLUSTER, name, cluster)
     # An HTTP request names its service. Other protocols name it in the SNI.
@@ -120,10 +124,10 @@ def _add_sidecar_socket(cluster: cluster_pb2.Cluster, service: Service, port: Po
     """Use mutual TLS to the HTTP ports of injected pods, unless a DestinationRule sets the TLS mode."""
     if service.callers.workload_trust is None or service.is_external:
         return
-    if port.protocol != "http" or _tls(port, subset) is not None:
+    if port.protocol != "http" or _upstream_tls_settings(port, subset) is not None:
         return
     ids = workloads.endpoint_id_patterns(ClientTlsPart(), service.key.namespace)
-    socket = transport_socket.workload_upstream_socket(ids, "", _protocols(port, subset))
+    socket = transport_socket.workload_upstream_socket(ids, "", _alpn_protocols(port, subset))
     _add_socket_match(cluster, names.SIDECAR_LABEL, names.LOCAL_ZONE, socket)
     cluster.transport_socket_matches[-1].match.fields[names.SIDECAR_LABEL].bool_value = True
 
@@ -132,10 +136,10 @@ def _endpoint_settings(
     service: Service, port: Port, subset: str
 ) -> tuple[ClientTlsPart | None, tuple[str, ...], tuple[str, ...]]:
     """Return the TLS settings, the ALPN protocols and, under ISTIO_MUTUAL, the endpoints' SPIFFE IDs."""
-    tls, ids = _tls(port, subset), tuple[str, ...]()
+    tls, ids = _upstream_tls_settings(port, subset), tuple[str, ...]()
     if tls is not None and tls.mode == "ISTIO_MUTUAL" and service.callers.workload_trust is not None:
         ids = workloads.endpoint_id_patterns(tls, service.key.namespace)
-    return tls, tuple(_protocols(port, subset)), ids
+    return tls, tuple(_alpn_protocols(port, subset)), ids
 
 
 def _endpoint_socket(
@@ -164,23 +168,23 @@ def _build_local_cluster(cluster: cluster_pb2.Cluster, service: Service, port: P
     name = local_cluster_name(service, port, subset)
     cluster.name = name
     _add_sidecar_socket(cluster, service, port, subset)
-    if _tls(port, subset) is not None:
+    if _upstream_tls_settings(port, subset) is not None:
         cluster.transport_socket.CopyFrom(_endpoint_socket(*_endpoint_settings(service, port, subset)))
     return make_resource(CLUSTER, name, cluster)
 
 
-def _tls(port: Port, subset: str) -> ClientTlsPart | None:
+def _upstream_tls_settings(port: Port, subset: str) -> ClientTlsPart | None:
     """Return the upstream TLS settings. TLS passthrough traffic is not encrypted a second time."""
     return port.backend.endpoint_policy(subset).tls if port.protocol != "tls" else None
 
 
 def _uses_http2(port: Port, subset: str) -> bool:
-    return port.protocol == "http" and destination_rule.speaks_http2(
+    return port.protocol == "http" and destination_rule.endpoints_use_http2(
         port.backend.endpoint_policy(subset), port.backend.use_http2
     )
 
 
-def _protocols(port: Port, subset: str) -> transport_socket.Protocols:
+def _alpn_protocols(port: Port, subset: str) -> transport_socket.Protocols:
     if port.protocol != "http":
         return ()
     return ("h2",) if _uses_http2(port, subset) else ("http/1.1",)
@@ -189,22 +193,23 @@ def _protocols(port: Port, subset: str) -> transport_socket.Protocols:
 class EndpointSelector(NamedTuple):
     """The labels and service port that select the endpoints of an Envoy cluster.
 
-    `port` is 0 if there is only one. Every endpoint serves the first port, but may lack an additional one.
+    `service_port` is 0 if there is only one. Every endpoint serves the first port, but may lack an additional
+    one.
     """
 
     labels: Mapping[str, str]
-    port: int
+    service_port: int
     is_additional_port: bool
 
 
 @lru_cache(maxsize=1 << 12)
-def endpoint_selector_of(body: bytes) -> EndpointSelector:
-    metadata = cluster_pb2.Cluster.FromString(body).metadata.filter_metadata
+def endpoint_selector_of(serialised_cluster: bytes) -> EndpointSelector:
+    metadata = cluster_pb2.Cluster.FromString(serialised_cluster).metadata.filter_metadata
     labels = metadata[names.SUBSET_METADATA].fields["labels"].struct_value.fields
     port = metadata[names.PORT_METADATA].fields
     return EndpointSelector(
         labels={key: value.string_value for key, value in labels.items()},
-        port=int(port["number"].number_value),
+        service_port=int(port["number"].number_value),
         is_additional_port=port["further"].bool_value,
     )
 
@@ -252,7 +257,7 @@ def _build_base_cluster(service: Service, port: Port, subset: str) -> cluster_pb
         destination_rule.apply_http_options(options, rule)
         if http2:
             _isolate_streams(options, rule, has_external_endpoints=is_external)
-        count_responses(cluster.outlier_detection, options, rule.outlier_detection)
+        configure_error_responses(cluster.outlier_detection, options, rule.outlier_detection)
         if port.backend.adaptive_concurrency is not None:
             settings = cluster.metadata.filter_metadata[names.CONCURRENCY_METADATA].fields["settings"]
             settings.string_value = port.backend.adaptive_concurrency.model_dump_json(exclude_none=True)
@@ -280,14 +285,14 @@ def _build_base_cluster(service: Service, port: Port, subset: str) -> cluster_pb
 
 def _isolate_streams(
     options: http_protocol_options_pb2.HttpProtocolOptions,
-    rule: EndpointPolicyPart,
+    traffic_policy: EndpointPolicyPart,
     *,
     has_external_endpoints: bool,
 ) -> None:
     """Keep a caller that stalls or cancels from harming the others on a service's HTTP/2 connections."""
     window = http_limits.RESPONSE_WINDOW if has_external_endpoints else http_limits.LOCAL_WINDOW
-    http_limits.size_windows(options.explicit_http_config.http2_protocol_options, window)
-    tcp = rule.connection_pool.tcp if rule.connection_pool is not None else None
+    http_limits.set_flow_control_windows(options.explicit_http_config.http2_protocol_options, window)
+    tcp = traffic_policy.connection_pool.tcp if traffic_policy.connection_pool is not None else None
     # A replaced connection stays open for its last stream, so long streams would use up maxConnections.
     # An external server is no gateway or sidecar, and each new connection to it costs several round trips.
     if not has_external_endpoints and not (tcp is not None and tcp.max_connections):
@@ -306,11 +311,11 @@ def _enable_tcp_keepalive(cluster: cluster_pb2.Cluster) -> None:
 
 
 def _add_socket_match(
-    cluster: cluster_pb2.Cluster, name: str, peer_label_value: str, socket: base_pb2.TransportSocket
+    cluster: cluster_pb2.Cluster, match_name: str, peer_label_value: str, socket: base_pb2.TransportSocket
 ) -> None:
     match = struct_pb2.Struct()
     match.fields[PEER_LABEL].string_value = peer_label_value
-    cluster.transport_socket_matches.add(name=name, match=match, transport_socket=socket)
+    cluster.transport_socket_matches.add(name=match_name, match=match, transport_socket=socket)
 
 
 def explicit_http_options(*, http2: bool) -> http_protocol_options_pb2.HttpProtocolOptions:

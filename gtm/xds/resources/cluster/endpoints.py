@@ -93,17 +93,19 @@ class ClusterLocality:
             )
         return serialised
 
-    def without(self, taken: Collection[GatewayAddress]) -> "ClusterLocality | None":
-        """Return the locality without the `taken` addresses, or None if no address remains."""
-        if self.addresses.isdisjoint(taken):
+    def without(self, excluded_addresses: Collection[GatewayAddress]) -> "ClusterLocality | None":
+        """Return the locality without the `excluded_addresses` addresses, or None if no address remains."""
+        if self.addresses.isdisjoint(excluded_addresses):
             return self
         remaining = endpoint_components_pb2.LocalityLbEndpoints()
         remaining.CopyFrom(self._message)
         del remaining.lb_endpoints[:]
         remaining.lb_endpoints.extend(
-            endpoint for endpoint in self._message.lb_endpoints if endpoint_address(endpoint) not in taken
+            endpoint
+            for endpoint in self._message.lb_endpoints
+            if endpoint_address(endpoint) not in excluded_addresses
         )
-        addresses = self.addresses.difference(taken)
+        addresses = self.addresses.difference(excluded_addresses)
         return ClusterLocality(remaining, addresses) if addresses else None
 
 
@@ -113,9 +115,9 @@ class _FallbackCache(dict[int, bytes]):
     def __init__(self, locality: ClusterLocality) -> None:
         self._locality = locality
 
-    def __missing__(self, rank: int) -> bytes:
-        body = self[rank] = self._locality.serialise(
-            rank, FULL_WEIGHT, ShareReason(Reason.FALLBACK.value, rank)
+    def __missing__(self, fallback_rank: int) -> bytes:
+        body = self[fallback_rank] = self._locality.serialise(
+            fallback_rank, FULL_WEIGHT, ShareReason(Reason.FALLBACK.value, fallback_rank)
         )
         return body
 
@@ -154,17 +156,21 @@ def is_valid_endpoint(address: str, port: int) -> bool:
     return is_address(address) and 0 < port < 65536
 
 
-def load_assignment(name: str, localities: Sequence[bytes]) -> Resource:
+def load_assignment(envoy_cluster_name: str, serialised_localities: Sequence[bytes]) -> Resource:
     """Build a ClusterLoadAssignment from the result of `serialise_localities`."""
-    return resource_from_bytes(ENDPOINT, name, (_serialised_cluster_name(name), *localities, _POLICY))
+    return resource_from_bytes(
+        ENDPOINT,
+        envoy_cluster_name,
+        (_serialised_cluster_name(envoy_cluster_name), *serialised_localities, _POLICY),
+    )
 
 
-def serialise_localities(priorities: Sequence[Sequence[WeightedLocality]]) -> list[bytes]:
+def serialise_localities(localities_by_priority: Sequence[Sequence[WeightedLocality]]) -> list[bytes]:
     """Serialise the localities, skipping empty priorities. Addresses must be unique; see
     `deduplicate_addresses`."""
     groups: list[bytes] = []
     level = 0
-    for shares in priorities:
+    for shares in localities_by_priority:
         previous_count = len(groups)
         for weight, locality, reason in shares:
             if weight > 0:
@@ -174,11 +180,13 @@ def serialise_localities(priorities: Sequence[Sequence[WeightedLocality]]) -> li
     return groups
 
 
-def deduplicate_addresses(priorities: Sequence[Sequence[WeightedLocality]]) -> list[list[WeightedLocality]]:
+def deduplicate_addresses(
+    localities_by_priority: Sequence[Sequence[WeightedLocality]],
+) -> list[list[WeightedLocality]]:
     """Remove repeated addresses, which Envoy would ignore, and the localities that this leaves empty."""
     seen: set[GatewayAddress] = set()
     levels = []
-    for shares in priorities:
+    for shares in localities_by_priority:
         level = []
         for share in shares:
             locality = share.locality.without(seen) if share.weight > 0 else None
@@ -189,10 +197,10 @@ def deduplicate_addresses(priorities: Sequence[Sequence[WeightedLocality]]) -> l
     return levels
 
 
-def empty_assignment(name: str) -> endpoint_pb2.ClusterLoadAssignment:
+def empty_assignment(envoy_cluster_name: str) -> endpoint_pb2.ClusterLoadAssignment:
     """Build an assignment with gtm's overprovisioning factor and no endpoints."""
     return endpoint_pb2.ClusterLoadAssignment(
-        cluster_name=name,
+        cluster_name=envoy_cluster_name,
         policy=endpoint_pb2.ClusterLoadAssignment.Policy(overprovisioning_factor=uint32(OVERPROVISIONING)),
     )
 
@@ -244,8 +252,8 @@ def locality_message(locality: Locality) -> base_pb2.Locality:
 
 
 @lru_cache(maxsize=1 << 12)
-def _serialised_cluster_name(name: str) -> bytes:
-    body: bytes = endpoint_pb2.ClusterLoadAssignment(cluster_name=name).SerializeToString()
+def _serialised_cluster_name(envoy_cluster_name: str) -> bytes:
+    body: bytes = endpoint_pb2.ClusterLoadAssignment(cluster_name=envoy_cluster_name).SerializeToString()
     return body
 
 
@@ -264,18 +272,18 @@ def endpoint_address(endpoint: endpoint_components_pb2.LbEndpoint) -> GatewayAdd
     return GatewayAddress(socket.address, socket.port_value)
 
 
-def _socket_match_metadata(peer: str) -> base_pb2.Metadata:
+def _socket_match_metadata(peer_label_value: str) -> base_pb2.Metadata:
     metadata = base_pb2.Metadata()
-    metadata.filter_metadata[SOCKET_MATCH].fields[PEER_LABEL].string_value = peer
+    metadata.filter_metadata[SOCKET_MATCH].fields[PEER_LABEL].string_value = peer_label_value
     return metadata
 
 
-def _add_reason_metadata(metadata: base_pb2.Metadata, share: ShareReason) -> None:
+def _add_reason_metadata(metadata: base_pb2.Metadata, share_reason: ShareReason) -> None:
     """Add the routing reason for access logs and spans. Envoy updates it without replacing the endpoint."""
-    if share.reason:
-        metadata.filter_metadata[REASON_METADATA].fields["reason"].string_value = share.reason
-    if share.fallback_rank:
-        metadata.filter_metadata[REASON_METADATA].fields["fallback"].number_value = share.fallback_rank
+    if share_reason.reason:
+        metadata.filter_metadata[REASON_METADATA].fields["reason"].string_value = share_reason.reason
+    if share_reason.fallback_rank:
+        metadata.filter_metadata[REASON_METADATA].fields["fallback"].number_value = share_reason.fallback_rank
 
 
 _POLICY = empty_assignment("").SerializeToString(deterministic=True)

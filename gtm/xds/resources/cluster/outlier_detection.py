@@ -45,18 +45,18 @@ def tolerate_timeouts(detection: outlier_detection_pb2.OutlierDetection) -> None
     detection.consecutive_local_origin_failure.value = _FAILURES_WITH_TIMEOUT
 
 
-def count_responses(
+def configure_error_responses(
     detection: outlier_detection_pb2.OutlierDetection,
     options: http_protocol_options_pb2.HttpProtocolOptions,
-    rule: OutlierDetectionPart | None,
+    outlier_settings: OutlierDetectionPart | None,
 ) -> None:
     """Choose the HTTP responses that count as errors.
 
     A gateway's own 503 with the unserved header is a transport failure one hop away, so it counts too.
     Envoy treats a response that fits `error_matcher` as a 500, and every other response as a 200.
     """
-    codes = rule.outlier_detection_http_error_codes if rule is not None else ()
-    counts_statuses = rule is not None and rule.counts_responses
+    codes = outlier_settings.outlier_detection_http_error_codes if outlier_settings is not None else ()
+    counts_statuses = outlier_settings is not None and outlier_settings.counts_responses
     if counts_statuses and not codes:
         return
     if not counts_statuses and options.explicit_http_config.HasField("http2_protocol_options"):
@@ -68,6 +68,8 @@ def count_responses(
         status.string_match.safe_regex.regex = "|".join(map(str, codes))
         errors = errors.or_match.rules.add()
     else:
-        detection.consecutive_5xx.value = (rule and rule.consecutive_local_origin_failures) or _FAILURES
+        detection.consecutive_5xx.value = (
+            outlier_settings and outlier_settings.consecutive_local_origin_failures
+        ) or _FAILURES
         detection.enforcing_consecutive_5xx.value = 100
     errors.http_response_headers_match.headers.add(name=UNSERVED_HEADER, present_match=True)

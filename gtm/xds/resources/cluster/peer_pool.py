@@ -37,10 +37,10 @@ class PeerPool(NamedTuple):
     @property
     def name(self) -> str:
         """The name of the HTTP/2 cluster. The peer's internal listener has that of the default pool."""
-        return f"{self.peer}{pool_variant(self.connect_timeout_s)}|peer"
+        return f"{self.peer}{pool_suffix_for_timeout(self.connect_timeout_s)}|peer"
 
 
-def pool_variant(connect_timeout_s: float) -> str:
+def pool_suffix_for_timeout(connect_timeout_s: float) -> str:
     return f"|{connect_timeout_s * 1000:.0f}ms" if connect_timeout_s > CONNECT_TIMEOUT_S else ""
 
 
@@ -68,8 +68,8 @@ def pool_resources(pool: PeerPool) -> tuple[Resource, ...]:
     )
 
 
-def _cluster(pool: PeerPool, name: str, *, http2: bool) -> Resource:
-    cluster = internal.original_destination(name)
+def _cluster(pool: PeerPool, envoy_cluster_name: str, *, http2: bool) -> Resource:
+    cluster = internal.original_destination(envoy_cluster_name)
     cluster.connect_timeout.CopyFrom(seconds(pool.connect_timeout_s))
     cluster.circuit_breakers.CopyFrom(default_circuit_breakers())
     cluster.transport_socket.CopyFrom(
@@ -83,7 +83,7 @@ def _cluster(pool: PeerPool, name: str, *, http2: bool) -> Resource:
         settings = options.auto_config.http2_protocol_options
         settings.max_concurrent_streams.value = http_limits.MAX_STREAMS
         settings.override_stream_error_on_invalid_http_message.value = True
-        http_limits.size_windows(settings, http_limits.RESPONSE_WINDOW)
+        http_limits.set_flow_control_windows(settings, http_limits.RESPONSE_WINDOW)
         settings.connection_keepalive.interval.CopyFrom(seconds(PING_INTERVAL_S))
         settings.connection_keepalive.timeout.CopyFrom(seconds(max(PING_TIMEOUT_S, pool.connect_timeout_s)))
         # Replacing connections also spreads the load over the peer's workers and replicas.
@@ -92,4 +92,4 @@ def _cluster(pool: PeerPool, name: str, *, http2: bool) -> Resource:
     else:
         options.explicit_http_config.http_protocol_options.SetInParent()
     pack_into(cluster.typed_extension_protocol_options[HTTP_OPTIONS], options)
-    return make_resource(CLUSTER, name, cluster)
+    return make_resource(CLUSTER, envoy_cluster_name, cluster)

@@ -31,18 +31,18 @@ _CONNECTION_FIELDS = (
 )
 
 
-def limiter_resources(local: cluster_pb2.Cluster) -> tuple[Resource, ...]:
+def limiter_resources(local_cluster: cluster_pb2.Cluster) -> tuple[Resource, ...]:
     """Build the internal listener and cluster that protect the endpoints of a local cluster."""
-    name = names.limiter_listener(local.name)
+    name = names.limiter_listener(local_cluster.name)
     settings = AdaptiveConcurrency.model_validate_json(
-        local.metadata.filter_metadata[names.CONCURRENCY_METADATA].fields["settings"].string_value
+        local_cluster.metadata.filter_metadata[names.CONCURRENCY_METADATA].fields["settings"].string_value
     )
     route = internal.route_to(name)
     route.response_headers_to_remove.extend(MARKERS)
     cluster = internal.original_destination(name)
-    for field in filter(local.HasField, _CONNECTION_FIELDS):
-        getattr(cluster, field).CopyFrom(getattr(local, field))
-    cluster.typed_extension_protocol_options.MergeFrom(local.typed_extension_protocol_options)
+    for field in filter(local_cluster.HasField, _CONNECTION_FIELDS):
+        getattr(cluster, field).CopyFrom(getattr(local_cluster, field))
+    cluster.typed_extension_protocol_options.MergeFrom(local_cluster.typed_extension_protocol_options)
     return internal.listener(name, [route], [_filter(settings)]), make_resource(CLUSTER, name, cluster)
 
 

@@ -24,7 +24,7 @@ def configure_route(route: route_components_pb2.Route, rule: Rule) -> None:
     config = cors_pb2.CorsPolicy(
         allow_origin_string_match=[string_match(origin) for origin in cors.origins],
         allow_methods=",".join(cors.methods),
-        allow_headers=",".join(cors.headers),
+        allow_headers=",".join(cors.allowed_headers),
         expose_headers=",".join(cors.exposed_headers),
     )
     if cors.max_age_s is not None:

@@ -44,7 +44,7 @@ class ChainContext(NamedTuple):
     """The access logs, metrics and tracer of all services."""
     ingress_chain: IngressChain | None = None
     """Which chain of the ingress listener this is. None on the other listeners."""
-    gateway_ids: tuple[str, ...] = ()
+    gateway_spiffe_ids: tuple[str, ...] = ()
     """The SPIFFE IDs of the fleet's gateways. Only the ingress listener has them."""
     client_localities: CountedLocalities = CountedLocalities()
     """The localities of clients. Only the public listener has them."""

@@ -17,8 +17,8 @@ def _build_filters(context: ChainContext) -> list[hcm_pb2.HttpFilter]:
     if clients.ip_tags:
         tagging = pack(client_locality.build_ip_tagging(clients.ip_tags))
         filters.append(hcm_pb2.HttpFilter(name="envoy.filters.http.ip_tagging", typed_config=tagging))
-    if clients.localities and context.telemetry.records(WorkloadMode.CLIENT):
-        copying = pack(client_locality.build_locality_metadata(clients.localities))
+    if clients.locality_names and context.telemetry.records(WorkloadMode.CLIENT):
+        copying = pack(client_locality.build_locality_metadata(clients.locality_names))
         filters.append(hcm_pb2.HttpFilter(name="envoy.filters.http.header_to_metadata", typed_config=copying))
     return filters
 

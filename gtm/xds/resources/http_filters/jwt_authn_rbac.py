@@ -38,7 +38,7 @@ from gtm.model.security import (
     NEVER,
     AccessPolicy,
     All,
-    Check,
+    AttributeMatch,
     Condition,
     JwtIssuer,
     Not,
@@ -125,12 +125,12 @@ def enable_jwt_filter(host: route_components_pb2.VirtualHost, security: ServiceS
         host.typed_per_filter_config[name].CopyFrom(pack(jwt_pb2.PerRouteConfig(disabled=True)))
 
 
-def with_security_of(old_host: bytes, new_host: bytes) -> bytes | None:
-    """Return the serialised virtual host `old_host` with the security policies of `new_host`.
+def with_security_of(serialised_old_host: bytes, serialised_new_host: bytes) -> bytes | None:
+    """Return the old virtual host with the security policies of the new one.
 
     Return None if their per-route policies differ, because those cannot be mapped to the former routes.
     """
-    old, new = map(route_components_pb2.VirtualHost.FromString, (old_host, new_host))
+    old, new = map(route_components_pb2.VirtualHost.FromString, (serialised_old_host, serialised_new_host))
     if _route_security_configs(old) != _route_security_configs(new):
         return None
     for name in _security_config(old):
@@ -267,18 +267,18 @@ def _provider(issuer: JwtIssuer) -> jwt_pb2.JwtProvider:
     return provider
 
 
-def _authority(url: str) -> tuple[str, int]:
-    host, _, port = url.removeprefix("https://").partition("/")[0].partition(":")
+def _host_and_port(jwks_url: str) -> tuple[str, int]:
+    host, _, port = jwks_url.removeprefix("https://").partition("/")[0].partition(":")
     return host, int(port or 443)
 
 
-def _jwks_cluster_name(url: str) -> str:
-    host, port = _authority(url)
+def _jwks_cluster_name(jwks_url: str) -> str:
+    host, port = _host_and_port(jwks_url)
     return f"keys|{host}:{port}"
 
 
-def _jwks_cluster(name: str, url: str) -> Resource:
-    host, port = _authority(url)
+def _jwks_cluster(name: str, jwks_url: str) -> Resource:
+    host, port = _host_and_port(jwks_url)
     cluster = cluster_pb2.Cluster(
         name=name,
         type=cluster_pb2.Cluster.LOGICAL_DNS,
@@ -293,22 +293,22 @@ def _jwks_cluster(name: str, url: str) -> Resource:
     return make_resource(CLUSTER, name, cluster)
 
 
-def _fill_rbac(access: rbac_pb2.RBAC | network_rbac_pb2.RBAC, security: ServiceSecurity) -> None:
+def _fill_rbac(rbac_config: rbac_pb2.RBAC | network_rbac_pb2.RBAC, security: ServiceSecurity) -> None:
     """Fill in an RBAC filter with DENY rules, then ALLOW rules. With an ALLOW policy, the default is deny."""
     rules = [(policy, _DENY) for policy in security.deny]
     rules += [(policy, _ALLOW) for policy in security.allow or ()]
     default_action = _ALLOW if security.allow is None else _DENY
-    _fill_matcher(access.matcher, rules, default_action)
+    _fill_matcher(rbac_config.matcher, rules, default_action)
     if security.audit:
         audit_rules = [(policy, _ALLOW) for policy in security.audit]
-        _fill_matcher(access.shadow_matcher, audit_rules, _DENY)
+        _fill_matcher(rbac_config.shadow_matcher, audit_rules, _DENY)
 
 
 def _fill_matcher(
-    matcher: matcher_pb2.Matcher, rules: Sequence[tuple[AccessPolicy, int]], default_action: int
+    matcher: matcher_pb2.Matcher, policy_action_pairs: Sequence[tuple[AccessPolicy, int]], default_action: int
 ) -> None:
     last = _action("nothing-fits", default_action)
-    for access, action in rules:
+    for access, action in policy_action_pairs:
         if access.condition == NEVER:
             continue
         if access.condition == ALWAYS:
@@ -322,15 +322,15 @@ def _fill_matcher(
 
 
 @lru_cache(maxsize=1 << 6)
-def _action(name: str, action: int) -> bytes:
+def _action(name: str, rbac_action: int) -> bytes:
     """Serialise an RBAC action. The cache shares it between a service's listeners."""
     on_match = matcher_pb2.Matcher.OnMatch()
-    _set_extension_config(on_match.action, name, action_pb2.Action(name=name, action=action))
+    _set_extension_config(on_match.action, name, action_pb2.Action(name=name, action=rbac_action))
     return bytes(on_match.SerializeToString())
 
 
 def _fill_predicate(predicate: matcher_pb2.Matcher.MatcherList.Predicate, condition: Condition) -> None:
-    if isinstance(condition, Check):
+    if isinstance(condition, AttributeMatch):
         predicate.MergeFromString(_single_predicate(condition))
     elif isinstance(condition, Not):
         _fill_predicate(predicate.not_matcher, condition.condition)
@@ -344,12 +344,12 @@ def _fill_predicate(predicate: matcher_pb2.Matcher.MatcherList.Predicate, condit
 
 
 @lru_cache(maxsize=1 << 8)
-def _single_predicate(check: Check) -> bytes:
+def _single_predicate(check: AttributeMatch) -> bytes:
     """Serialise the predicate for one check. The cache shares it between a service's listeners."""
-    predicate = _Predicate.FromString(_input(check.attribute, check.key))
+    predicate = _Predicate.FromString(_predicate_input(check.attribute, check.key))
     single = predicate.single_predicate
     if check.attribute in _ADDRESSES:
-        _set_extension_config(single.custom_match, "ip", _cidr(check.text))
+        _set_extension_config(single.custom_match, "ip", _cidr(check.match_value))
     elif check.attribute is RequestAttribute.CLAIM:
         _set_extension_config(single.custom_match, "claim", _claim_metadata_matcher(check))
     elif check.attribute is RequestAttribute.NEW_PATH:
@@ -358,20 +358,22 @@ def _single_predicate(check: Check) -> bytes:
         _set_extension_config(single.custom_match, "path", value)
     elif check.attribute in _CALLER_KEYS:
         value = metadata_pb2.Metadata()
-        if check.kind == "exact":
-            value.value.string_match.exact = check.text
+        if check.match_type == "exact":
+            value.value.string_match.exact = check.match_value
         else:
-            value.value.string_match.safe_regex.regex = check.text if check.kind == "regex" else ".+"
+            value.value.string_match.safe_regex.regex = (
+                check.match_value if check.match_type == "regex" else ".+"
+            )
         _set_extension_config(single.custom_match, "identity", value)
     elif check.attribute is RequestAttribute.PATH:
         _set_string_matcher(single.value_match, "regex", f"(?:{_path_regex(check)})(?:[?#].*)?")
     else:
-        _set_string_matcher(single.value_match, check.kind, check.text)
+        _set_string_matcher(single.value_match, check.match_type, check.match_value)
     return bytes(predicate.SerializeToString())
 
 
 @lru_cache(maxsize=1 << 8)
-def _input(attribute: RequestAttribute, attribute_path: tuple[str, ...]) -> bytes:
+def _predicate_input(attribute: RequestAttribute, attribute_path: tuple[str, ...]) -> bytes:
     """Serialise a partial predicate that holds only its input."""
     predicate = _Predicate()
     match_input = predicate.single_predicate.input
@@ -406,11 +408,14 @@ def _metadata_input(filter_name: str, *path: str) -> network_inputs_pb2.DynamicM
     return network_inputs_pb2.DynamicMetadataInput(filter=filter_name, path=[{"key": step} for step in path])
 
 
-def _path_regex(check: Check) -> str:
+def _path_regex(check: AttributeMatch) -> str:
     """Return a regular expression that matches the path without its query string."""
-    any_rest, text = "[^?#]*", check.text if check.kind == "regex" else re.escape(check.text)
-    before = any_rest if check.kind in {"suffix", "present"} else ""
-    return before + text + (any_rest if check.kind == "prefix" else "")
+    any_rest, text = (
+        "[^?#]*",
+        check.match_value if check.match_type == "regex" else re.escape(check.match_value),
+    )
+    before = any_rest if check.match_type in {"suffix", "present"} else ""
+    return before + text + (any_rest if check.match_type == "prefix" else "")
 
 
 def _set_extension_config(config: extension_pb2.TypedExtensionConfig, name: str, message: Message) -> None:
@@ -418,17 +423,21 @@ def _set_extension_config(config: extension_pb2.TypedExtensionConfig, name: str,
     pack_into(config.typed_config, message)
 
 
-def _set_string_matcher(matcher: xds_string_pb2.StringMatcher, match_type: str, text: str) -> None:
+def _set_string_matcher(matcher: xds_string_pb2.StringMatcher, match_type: str, pattern: str) -> None:
     if match_type in {"regex", "present"}:
         expression = matcher.safe_regex
-        expression.regex = text if match_type == "regex" else "(?s:.*)"
+        expression.regex = pattern if match_type == "regex" else "(?s:.*)"
         expression.google_re2.SetInParent()
     else:
-        setattr(matcher, match_type, text)
+        setattr(matcher, match_type, pattern)
 
 
-def _claim_metadata_matcher(check: Check) -> metadata_pb2.Metadata:
-    string_matcher = None if check.kind == "present" else string_pb2.StringMatcher(**{check.kind: check.text})
+def _claim_metadata_matcher(check: AttributeMatch) -> metadata_pb2.Metadata:
+    string_matcher = (
+        None
+        if check.match_type == "present"
+        else string_pb2.StringMatcher(**{check.match_type: check.match_value})
+    )
     return metadata_pb2.Metadata(value=_claim_value_matcher(string_matcher))
 
 
@@ -444,10 +453,10 @@ def _claim_value_matcher(string_matcher: string_pb2.StringMatcher | None) -> val
 
 
 def claim_matcher(
-    path: Sequence[str], string_matcher: string_pb2.StringMatcher | None, *, invert: bool
+    claim_path: Sequence[str], string_matcher: string_pb2.StringMatcher | None, *, invert: bool
 ) -> envoy_metadata_pb2.MetadataMatcher:
     """Build a route matcher for a claim of a verified JWT. None matches any value."""
-    steps = [envoy_metadata_pb2.MetadataMatcher.PathSegment(key=step) for step in (_PAYLOAD, *path)]
+    steps = [envoy_metadata_pb2.MetadataMatcher.PathSegment(key=step) for step in (_PAYLOAD, *claim_path)]
     return envoy_metadata_pb2.MetadataMatcher(
         filter=_METADATA, path=steps, value=_claim_value_matcher(string_matcher), invert=invert
     )

@@ -66,7 +66,9 @@ def write_config(name: str, config: JwtAuthentication) -> Resource:
 
 
 @lru_cache(maxsize=6)
-def discover_providers(listener: Resource, routes: Resource) -> tuple[Resource, Resource, list[Resource]]:
+def move_providers_to_ecds(
+    listener: Resource, route_config: Resource
+) -> tuple[Resource, Resource, list[Resource]]:
     """Return a shared listener without its JWT providers, its routes, and its extension configs."""
     names = [f"{JWT_FILTER}.{listener.name}"]
     if listener.name != ListenerName.INGRESS:
@@ -80,23 +82,23 @@ def discover_providers(listener: Resource, routes: Resource) -> tuple[Resource, 
             filters |= _replace_filters(manager, names)
             network_filter.typed_config.CopyFrom(pack(manager))
     required: dict[str, set[_Sets]] = {name: set() for name in names}
-    if _SET_PREFIX.encode() in routes.body:
-        table = RouteConfiguration.FromString(routes.body)
+    if _SET_PREFIX.encode() in route_config.body:
+        table = RouteConfiguration.FromString(route_config.body)
         for host in table.virtual_hosts:
             _configure_host(host, filters, required)
-        routes = make_resource(ROUTE, routes.name, table)
+        route_config = make_resource(ROUTE, route_config.name, table)
     configs = [
-        write_config(name, _merge_filters(required[name], filters, rerouted=name != names[0]))
+        write_config(name, _merge_filters(required[name], filters, is_reroute_filter=name != names[0]))
         for name in names
     ]
-    return make_resource(LISTENER, listener.name, message), routes, configs
+    return make_resource(LISTENER, listener.name, message), route_config, configs
 
 
 def _replace_filters(
-    manager: HttpConnectionManager, fixed_filter_names: Sequence[str]
+    connection_manager: HttpConnectionManager, fixed_filter_names: Sequence[str]
 ) -> dict[str, list[JwtAuthentication]]:
     """Put the fixed filters in place of the JWT filters, and return the configs of those."""
-    current = [http_filter.name for http_filter in manager.http_filters]
+    current = [http_filter.name for http_filter in connection_manager.http_filters]
     # Managers of 0.2.0 do not mark the position, which is before RBAC.
     position = next((i for i, name in enumerate(current) if name.startswith((JWT_FILTER, ACCESS_FILTER))), -1)
     if position < 0:
@@ -104,10 +106,14 @@ def _replace_filters(
     configs: dict[str, list[JwtAuthentication]] = {}
     for index in reversed(range(len(current))):
         if current[index].startswith(JWT_FILTER):
-            config = JwtAuthentication.FromString(manager.http_filters.pop(index).typed_config.value)
+            config = JwtAuthentication.FromString(
+                connection_manager.http_filters.pop(index).typed_config.value
+            )
             configs.setdefault(current[index], []).insert(0, config)
     idle = pack(header_mutation_pb2.HeaderMutation())
-    manager.http_filters.insert(position, HttpFilter(name=_HEADERS_FILTER, disabled=True, typed_config=idle))
+    connection_manager.http_filters.insert(
+        position, HttpFilter(name=_HEADERS_FILTER, disabled=True, typed_config=idle)
+    )
     for name in reversed(fixed_filter_names):
         reference = HttpFilter(name=name, disabled=name != fixed_filter_names[0])
         source = reference.config_discovery
@@ -115,28 +121,28 @@ def _replace_filters(
         # Without requirements, the filter rejects the routes that name one and lets the others pass.
         source.default_config.CopyFrom(pack(JwtAuthentication()))
         source.type_urls.append(source.default_config.type_url)
-        manager.http_filters.insert(position, reference)
+        connection_manager.http_filters.insert(position, reference)
     return configs
 
 
 def _config_levels(host: VirtualHost) -> Iterator[tuple[VirtualHost | RouteTarget, _Sets, _Sets]]:
     """Yield the host, its routes and their weighted clusters, each with its own and its parent's sets."""
-    on_host = _active_sets(host, frozenset())
+    on_host = _enabled_filter_names(host, frozenset())
     yield host, on_host, frozenset()
     for route in host.routes[:]:
-        on_route = _active_sets(route, on_host)
+        on_route = _enabled_filter_names(route, on_host)
         yield route, on_route, on_host
         for cluster in route.route.weighted_clusters.clusters[:]:
-            yield cluster, _active_sets(cluster, on_route), on_route
+            yield cluster, _enabled_filter_names(cluster, on_route), on_route
 
 
-def _active_sets(level: VirtualHost | RouteTarget, inherited: _Sets) -> _Sets:
+def _enabled_filter_names(host_or_route: VirtualHost | RouteTarget, inherited_filter_names: _Sets) -> _Sets:
     disabled = {
         name: PerRouteConfig.FromString(config.value).disabled
-        for name, config in level.typed_per_filter_config.items()
+        for name, config in host_or_route.typed_per_filter_config.items()
         if name.startswith(_SET_PREFIX)
     }
-    return frozenset(name for name in {*inherited, *disabled} if not disabled.get(name))
+    return frozenset(name for name in {*inherited_filter_names, *disabled} if not disabled.get(name))
 
 
 def _configure_host(
@@ -183,14 +189,14 @@ def _output_headers(provider: JwtProvider) -> list[str]:
     return [name.lower() for name in names if name]
 
 
-def _internal_header(name: str) -> str:
-    return f"x-gtm-jwt-{sha256(name.lower().encode()).hexdigest()[:16]}"
+def _internal_header(header_name: str) -> str:
+    return f"x-gtm-jwt-{sha256(header_name.lower().encode()).hexdigest()[:16]}"
 
 
-def _move_headers(names: Sequence[str]) -> header_mutation_pb2.HeaderMutationPerRoute:
+def _move_headers(header_names: Sequence[str]) -> header_mutation_pb2.HeaderMutationPerRoute:
     config = header_mutation_pb2.HeaderMutationPerRoute()
     steps = config.mutations.request_mutations
-    for name in names:
+    for name in header_names:
         steps.add(remove=name)
         option = steps.add().append
         option.header.key, option.header.value = name, f"%REQ({_internal_header(name)})%"
@@ -200,7 +206,7 @@ def _move_headers(names: Sequence[str]) -> header_mutation_pb2.HeaderMutationPer
 
 
 def _merge_filters(
-    required_filter_sets: set[_Sets], filters: _Filters, *, rerouted: bool
+    required_filter_sets: set[_Sets], filters: _Filters, *, is_reroute_filter: bool
 ) -> JwtAuthentication:
     """Build one config with these requirements. One that lacks a filter is omitted, so it fails closed."""
     merged = JwtAuthentication(bypass_cors_preflight=True)
@@ -216,8 +222,10 @@ def _merge_filters(
                 reference.provider_name += f" {name}{index}"
                 if reference.provider_name not in merged.providers:
                     merged.providers[reference.provider_name].CopyFrom(provider)
-                    _share_provider(merged.providers[reference.provider_name], rerouted=rerouted)
-                if rerouted and not provider.forward:
+                    _share_provider(
+                        merged.providers[reference.provider_name], is_reroute_filter=is_reroute_filter
+                    )
+                if is_reroute_filter and not provider.forward:
                     # Every route of the host needs this token. The first filter has verified and removed it.
                     _make_optional(reference)
         if len(requirements) == 1:
@@ -227,15 +235,15 @@ def _merge_filters(
     return merged
 
 
-def _share_provider(provider: JwtProvider, *, rerouted: bool) -> None:
+def _share_provider(provider: JwtProvider, *, is_reroute_filter: bool) -> None:
     """Adapt a provider to a filter that all services share."""
     if provider.HasField("remote_jwks"):
         # A replaced config lives until its last stream ends on a worker thread, so it must not own a
         # background fetch on the main thread.
         provider.remote_jwks.ClearField("async_fetch")
-    if rerouted:
+    if is_reroute_filter:
         provider.clear_route_cache = False
-    if rerouted and not provider.forward:
+    if is_reroute_filter and not provider.forward:
         provider.ClearField("forward_payload_header")
         provider.ClearField("claim_to_headers")
     if provider.forward_payload_header:
@@ -256,11 +264,13 @@ def _provider_references(requirement: JwtRequirement) -> list[JwtRequirement]:
     return direct + [reference for child in nested for reference in _provider_references(child)]
 
 
-def retain_requirements(target: Resource, before: Resource, is_used: Callable[[bytes], bool]) -> Resource:
-    """Return `target` with those requirements of `before` that the gateway's routes may still name."""
-    if target == before:
-        return target
-    config, old = read_config(target), read_config(before)
+def retain_requirements(
+    new_config: Resource, old_config: Resource, is_used: Callable[[bytes], bool]
+) -> Resource:
+    """Return `new_config` with the requirements of `old_config` that the gateway's routes may still name."""
+    if new_config == old_config:
+        return new_config
+    config, old = read_config(new_config), read_config(old_config)
     missing = [
         name for name in old.requirement_map if name not in config.requirement_map and is_used(name.encode())
     ]
@@ -271,7 +281,7 @@ def retain_requirements(target: Resource, before: Resource, is_used: Callable[[b
             # NACK recovery must not mistake this provider for the issuer's current one.
             reference.provider_name = _RETAINED + reference.provider_name.removeprefix(_RETAINED)
             config.providers[reference.provider_name].CopyFrom(provider)
-    return write_config(target.name, config) if missing else target
+    return write_config(new_config.name, config) if missing else new_config
 
 
 def jwks_clusters(resource: Resource) -> set[str]:

@@ -15,7 +15,7 @@ from envoy.extensions.filters.http.local_ratelimit.v3 import local_rate_limit_pb
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 from envoy.type.v3 import http_status_pb2, percent_pb2, token_bucket_pb2
 
-from gtm.model.rate_limit import ADDRESS, Limit, ServiceLimits, Side
+from gtm.model.rate_limit import ADDRESS, RateLimitRule, ServiceLimits, Side
 from gtm.model.traffic import FieldMatch
 from gtm.xds.resources.http_filters.feature import ALL_LISTENERS, HostContext, HttpFeature
 from gtm.xds.resources.proto import boolean, pack, seconds, uint32
@@ -44,7 +44,7 @@ def apply_rate_limits(host: parts.VirtualHost, limits: ServiceLimits, listener: 
     always = percent_pb2.FractionalPercent(numerator=100)
     config = local_rate_limit_pb2.LocalRateLimit(
         stat_prefix=_STAT_PREFIX,
-        status=http_status_pb2.HttpStatus(code=limits.status),
+        status=http_status_pb2.HttpStatus(code=limits.response_status),
         # Envoy requires a default bucket. No request consumes from this one.
         token_bucket=_bucket(_UNLIMITED, _UNLIMITED, 1.0),
         always_consume_default_token_bucket=boolean(False),
@@ -52,7 +52,7 @@ def apply_rate_limits(host: parts.VirtualHost, limits: ServiceLimits, listener: 
         filter_enforced=base_pb2.RuntimeFractionalPercent(default_value=always),
         response_headers_to_add=[
             route_actions.header_value_option(name, value.replace("%", "%%"))
-            for name, value in limits.headers
+            for name, value in limits.response_headers
         ],
         rate_limits=[_rate_limit(limit) for limit in applicable],
         descriptors=[descriptor for limit in by_bucket.values() for descriptor in _descriptors(limit)],
@@ -63,20 +63,20 @@ def apply_rate_limits(host: parts.VirtualHost, limits: ServiceLimits, listener: 
     host.typed_per_filter_config[LIMIT_FILTER].CopyFrom(pack(config))
 
 
-def _bucket(max_tokens: int, requests: int, interval_s: float) -> token_bucket_pb2.TokenBucket:
+def _bucket(max_tokens: int, tokens_per_fill: int, fill_interval_s: float) -> token_bucket_pb2.TokenBucket:
     return token_bucket_pb2.TokenBucket(
-        max_tokens=max_tokens, tokens_per_fill=uint32(requests), fill_interval=seconds(interval_s)
+        max_tokens=max_tokens, tokens_per_fill=uint32(tokens_per_fill), fill_interval=seconds(fill_interval_s)
     )
 
 
-def _rate_limit(limit: Limit) -> parts.RateLimit:
+def _rate_limit(limit: RateLimitRule) -> parts.RateLimit:
     rate_limit = parts.RateLimit(actions=list(_actions(limit)))
     if limit.cost != 1:
         rate_limit.hits_addend.number.value = limit.cost
     return rate_limit
 
 
-def _actions(limit: Limit) -> Iterator[parts.RateLimit.Action]:
+def _actions(limit: RateLimitRule) -> Iterator[parts.RateLimit.Action]:
     """Yield the actions that build a request's descriptor. Requests that fail a condition do not count."""
     # The entry is the same with and without `when`, so limits with one account share a bucket.
     bucket_name = limit.bucket_group or limit.name
@@ -114,7 +114,7 @@ def _header_match_action(
     )
 
 
-def _descriptors(limit: Limit) -> Iterator[ratelimit_pb2.LocalRateLimitDescriptor]:
+def _descriptors(limit: RateLimitRule) -> Iterator[ratelimit_pb2.LocalRateLimitDescriptor]:
     """Yield a descriptor for each combination of headers. An entry with no value gets a bucket per value."""
     fixed = [_Entry(key="limit", value=limit.bucket_group or limit.name)]
     fixed += [_Entry(key=f"condition-{number}", value="met") for number in range(len(limit.exemptions))]
@@ -123,7 +123,7 @@ def _descriptors(limit: Limit) -> Iterator[ratelimit_pb2.LocalRateLimitDescripto
         keys = [name or "masked_remote_address" for name in limit.bucket_keys if name not in absent]
         yield ratelimit_pb2.LocalRateLimitDescriptor(
             entries=[*fixed, *(_Entry(key=key) for key in keys)],
-            token_bucket=_bucket(limit.burst, limit.requests, limit.window_s),
+            token_bucket=_bucket(limit.burst, limit.requests_per_window, limit.window_s),
         )
 
 

@@ -82,9 +82,9 @@ def allow_only_identities(allowed_spiffe_ids: Iterable[str]) -> dict[str, Messag
     return {"matcher": matcher}
 
 
-def _action(name: str, action: int) -> extension_pb2.TypedExtensionConfig:
+def _action(name: str, rbac_action: int) -> extension_pb2.TypedExtensionConfig:
     return extension_pb2.TypedExtensionConfig(
-        name=name, typed_config=pack(action_pb2.Action(name=name, action=action))
+        name=name, typed_config=pack(action_pb2.Action(name=name, action=rbac_action))
     )
 
 
@@ -93,7 +93,7 @@ def _build_filters(context: ChainContext) -> list[hcm_pb2.HttpFilter]:
         return []  # these callers have no identity; the security feature denies them by default
     if context.ingress_chain is IngressChain.PARTNER:
         return [build_partner_filter()]
-    return [build_peer_filter(context.gateway_ids)]
+    return [build_peer_filter(context.gateway_spiffe_ids)]
 
 
 def _configure_virtual_host(host: route_components_pb2.VirtualHost, context: HostContext) -> None:

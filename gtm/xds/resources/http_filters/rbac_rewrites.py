@@ -23,7 +23,7 @@ from gtm.model.security import (
     NEVER,
     AccessPolicy,
     All,
-    Check,
+    AttributeMatch,
     Condition,
     Not,
     RequestAttribute,
@@ -46,12 +46,12 @@ class HeaderMutationStep:
     """One header mutation: a removal if `value` is None, or else a value and its Envoy append action."""
 
     value: str | None = None
-    action: int = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
+    append_action: int = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
 
     @property
     def is_constant(self) -> bool:
         """Whether the resulting header is the same for every request."""
-        overwrites = self.action == base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
+        overwrites = self.append_action == base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
         return self.value is None or (overwrites and "%" not in self.value.replace("%%", ""))
 
     @property
@@ -103,14 +103,14 @@ class RequestRewrite:
         return replace(security, deny=deny, allow=allow, audit=translate(security.audit))
 
     def _condition(self, condition: Condition) -> Condition:
-        if isinstance(condition, Check):
+        if isinstance(condition, AttributeMatch):
             return self._check(condition)
         if isinstance(condition, Not):
             return negate_condition(self._condition(condition.condition))
         operands = [self._condition(operand) for operand in condition.conditions]
         return all_of_conditions(operands) if isinstance(condition, All) else any_of_conditions(operands)
 
-    def _check(self, check: Check) -> Condition:
+    def _check(self, check: AttributeMatch) -> Condition:
         if check.attribute is RequestAttribute.PATH and self.constant_path is not None:
             return _evaluate_check(check, self.constant_path)
         if check.attribute is RequestAttribute.PATH and self.path_regex_rewrite is not None:
@@ -126,8 +126,8 @@ _DENY_UNSAFE_PATH = AccessPolicy(
     "no-sound-path",
     any_of_conditions(
         [
-            Check(RequestAttribute.NEW_PATH, "regex", _DOT_SEGMENTS),
-            negate_condition(Check(RequestAttribute.NEW_PATH, "present")),
+            AttributeMatch(RequestAttribute.NEW_PATH, "regex", _DOT_SEGMENTS),
+            negate_condition(AttributeMatch(RequestAttribute.NEW_PATH, "present")),
         ]
     ),
 )
@@ -135,18 +135,18 @@ _DENY_UNSAFE_PATH = AccessPolicy(
 UNCHANGED = RequestRewrite()
 
 
-def _evaluate_check(check: Check, value: str | None) -> Condition:
+def _evaluate_check(check: AttributeMatch, constant_value: str | None) -> Condition:
     """Evaluate a check against a constant value. None means that the header is absent."""
-    if value is None:
+    if constant_value is None:
         return NEVER
     matches = {
-        "exact": value == check.text,
-        "prefix": value.startswith(check.text),
-        "suffix": value.endswith(check.text),
+        "exact": constant_value == check.match_value,
+        "prefix": constant_value.startswith(check.match_value),
+        "suffix": constant_value.endswith(check.match_value),
         "present": True,
-        "regex": check.kind == "regex" and re.fullmatch(check.text, value) is not None,
+        "regex": check.match_type == "regex" and re.fullmatch(check.match_value, constant_value) is not None,
     }
-    return ALWAYS if matches[check.kind] else NEVER
+    return ALWAYS if matches[check.match_type] else NEVER
 
 
 def rewritten_header_name(name: str) -> str:
@@ -159,7 +159,7 @@ def request_rewrite_of(route: route_components_pb2.Route, target: RouteTarget) -
     steps: dict[str, list[HeaderMutationStep]] = {}
     levels = (route,) if target is route else (target, route)
     for level in levels:
-        for name, step in _steps(level):
+        for name, step in _header_mutation_steps(level):
             steps.setdefault(name, []).append(step)
     headers = {
         name: mutations[-1].constant_value for name, mutations in steps.items() if mutations[-1].is_constant
@@ -171,7 +171,7 @@ def request_rewrite_of(route: route_components_pb2.Route, target: RouteTarget) -
     return RequestRewrite(path, rewrite, headers, computed)
 
 
-def _steps(target: RouteTarget) -> Iterator[tuple[str, HeaderMutationStep]]:
+def _header_mutation_steps(target: RouteTarget) -> Iterator[tuple[str, HeaderMutationStep]]:
     """Yield the header mutations in Envoy's order, except those of gtm's internal headers."""
     for name in target.request_headers_to_remove:
         if not name.startswith(RESERVED_HEADER_PREFIX):
@@ -227,15 +227,17 @@ def precompute_rewrite(target: RouteTarget, rewrite: RequestRewrite) -> None:
         copy = rewritten_header_name(name)
         # Envoy sets nothing if the source header is missing, so a copy sent by the caller must be removed.
         steps.add(remove=copy)
-        steps.add().append.CopyFrom(_option(copy, f"%REQ({name})%", _OVERWRITE))
+        steps.add().append.CopyFrom(_header_value_option(copy, f"%REQ({name})%", _OVERWRITE))
         for mutation in mutations:
             if mutation.value is None:
                 steps.add(remove=copy)
             else:
-                steps.add().append.CopyFrom(_option(copy, mutation.value, mutation.action))
+                steps.add().append.CopyFrom(
+                    _header_value_option(copy, mutation.value, mutation.append_action)
+                )
         target.request_headers_to_remove.append(copy)
     if rewrite.path_regex_rewrite is not None:
-        steps.add().append.CopyFrom(_option(PATH_HEADER, "%PATH(NQ:PATH)%", _OVERWRITE))
+        steps.add().append.CopyFrom(_header_value_option(PATH_HEADER, "%PATH(NQ:PATH)%", _OVERWRITE))
         config = header_to_metadata_pb2.Config(
             request_rules=[_path_rewrite_rule(*rewrite.path_regex_rewrite)]
         )
@@ -244,14 +246,14 @@ def precompute_rewrite(target: RouteTarget, rewrite: RequestRewrite) -> None:
         target.typed_per_filter_config[COPY_FILTER].CopyFrom(pack(per_route))
 
 
-def _path_rewrite_rule(expression: str, substitution: str) -> header_to_metadata_pb2.Config.Rule:
+def _path_rewrite_rule(path_regex: str, substitution: str) -> header_to_metadata_pb2.Config.Rule:
     rule = header_to_metadata_pb2.Config.Rule(header=PATH_HEADER, remove=True)
     rule.on_header_present.metadata_namespace, rule.on_header_present.key = REWRITTEN_PATH_FILTER, PATH_KEY
     rewrite = rule.on_header_present.regex_value_rewrite
-    rewrite.pattern.regex, rewrite.substitution = expression, substitution
+    rewrite.pattern.regex, rewrite.substitution = path_regex, substitution
     return rule
 
 
-def _option(name: str, value: str, action: int) -> base_pb2.HeaderValueOption:
+def _header_value_option(name: str, value: str, append_action: int) -> base_pb2.HeaderValueOption:
     header = base_pb2.HeaderValue(key=name, value=value)
-    return base_pb2.HeaderValueOption(header=header, append_action=action, keep_empty_value=not value)
+    return base_pb2.HeaderValueOption(header=header, append_action=append_action, keep_empty_value=not value)

@@ -136,12 +136,14 @@ def outbound_security(
     return _egress_security(security, trust)
 
 
-def may_mirror(context: HostContext, mirror: ServiceKey, destinations: Collection[ServiceKey]) -> bool:
-    """Return whether a route may copy its requests for `destinations` to the service `mirror`.
+def may_mirror(
+    context: HostContext, mirror_service: ServiceKey, destinations: Collection[ServiceKey]
+) -> bool:
+    """Return whether a route may copy its requests for `destinations` to the service `mirror_service`.
 
-    Mirrored requests bypass the policies of `mirror`, so those must allow all that the route allows.
+    Mirrored requests bypass the policies of `mirror_service`, so those must allow all that the route allows.
     """
-    mirror_security = dict(context.service.destinations.mirror_security).get(mirror, _NO_SECURITY)
+    mirror_security = dict(context.service.destinations.mirror_security).get(mirror_service, _NO_SECURITY)
     route_policies = [_destination_security(context, destination) for destination in destinations]
     if context.listener is ListenerName.EGRESS:
         trust = context.service.callers.workload_trust

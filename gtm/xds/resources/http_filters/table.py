@@ -53,13 +53,13 @@ ROUTE_HOOKS: dict[ListenerName, list[RouteHook]] = {
 """For each listener, the functions that add the settings of its features to a route."""
 
 
-def configure_manager(manager: hcm_pb2.HttpConnectionManager, context: ChainContext) -> None:
+def configure_manager(connection_manager: hcm_pb2.HttpConnectionManager, context: ChainContext) -> None:
     """Add the filters and settings of the listener's features to a connection manager."""
     for feature in _FEATURES_BY_LISTENER[context.listener]:
         if feature.build_filters is not None:
-            manager.http_filters.extend(feature.build_filters(context))
+            connection_manager.http_filters.extend(feature.build_filters(context))
         if feature.configure_manager is not None:
-            feature.configure_manager(manager, context)
+            feature.configure_manager(connection_manager, context)
 
 
 def configure_virtual_host(host: route_components_pb2.VirtualHost, context: HostContext) -> None:

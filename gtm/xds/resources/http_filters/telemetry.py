@@ -8,8 +8,10 @@ from gtm.xds.resources.http_filters.feature import ALL_LISTENERS, ChainContext, 
 from gtm.xds.resources.telemetry import access_logs_metrics
 
 
-def _configure_manager(manager: hcm_pb2.HttpConnectionManager, context: ChainContext) -> None:
-    access_logs_metrics.add_listener_telemetry(manager, context.listener, context.cluster, context.telemetry)
+def _configure_manager(connection_manager: hcm_pb2.HttpConnectionManager, context: ChainContext) -> None:
+    access_logs_metrics.add_listener_telemetry(
+        connection_manager, context.listener, context.cluster, context.telemetry
+    )
 
 
 def _configure_virtual_host(host: route_components_pb2.VirtualHost, context: HostContext) -> None:

@@ -58,7 +58,7 @@ def plugin_document(filter_name: str) -> str:
     return f"WasmPlugin/{filter_name.removeprefix(PLUGIN_PREFIX)}"
 
 
-def _fault(*, allow_requests: bool) -> HTTPFault:
+def _allow_or_503_config(*, allow_requests: bool) -> HTTPFault:
     """Build a filter config that passes every request on, or responds to every request with 503."""
     fault = HTTPFault()
     if not allow_requests:
@@ -71,18 +71,20 @@ def _fault(*, allow_requests: bool) -> HTTPFault:
 
 
 def build_placeholder(plugin: PluginSettings, *, disabled: bool) -> HttpFilter:
-    fault = _fault(allow_requests=plugin.fails_open)
+    fault = _allow_or_503_config(allow_requests=plugin.fails_open)
     fault.filter_metadata[_SETTINGS] = msgspec.json.encode(plugin).decode()
     return HttpFilter(name=plugin.name, disabled=disabled, typed_config=pack(fault))
 
 
-def build_guard(plugin: PluginSettings) -> HttpFilter:
+def build_bypass_blocker(plugin: PluginSettings) -> HttpFilter:
     """Build the filter that rejects a request that skipped the plugin and then moved to one of its routes.
 
     Envoy chooses a request's filters from its first route, but filters can change the route. Routes without
     the plugin enable the guard with a config that does nothing. Routes with the plugin lack that config.
     """
-    return HttpFilter(name=plugin.guard_name, disabled=True, typed_config=pack(_fault(allow_requests=False)))
+    return HttpFilter(
+        name=plugin.guard_name, disabled=True, typed_config=pack(_allow_or_503_config(allow_requests=False))
+    )
 
 
 def resolve_placeholder(http_filter: HttpFilter) -> PluginSettings | None:
@@ -93,7 +95,7 @@ def resolve_placeholder(http_filter: HttpFilter) -> PluginSettings | None:
     plugin = msgspec.json.decode(fault.filter_metadata.fields[_SETTINGS].string_value, type=PluginSettings)
     source = http_filter.config_discovery
     source.config_source.CopyFrom(ads_config_source())
-    source.default_config.CopyFrom(pack(_fault(allow_requests=plugin.fails_open)))
+    source.default_config.CopyFrom(pack(_allow_or_503_config(allow_requests=plugin.fails_open)))
     source.type_urls.extend(pack(config).type_url for config in (Wasm(), HTTPFault()))
     return plugin
 
@@ -118,21 +120,21 @@ def build_module_config(plugin: PluginSettings, module: bytes) -> Resource:
 
 def build_fallback_config(name: str, *, allow_requests: bool) -> Resource:
     """Build the extension config of a plugin without a module. It allows requests or responds with 503."""
-    return _extension_config(name, _fault(allow_requests=allow_requests))
+    return _extension_config(name, _allow_or_503_config(allow_requests=allow_requests))
 
 
 @lru_cache(maxsize=4)
-def revert_module_config(rejected: Resource, before: Resource | None) -> Resource:
+def revert_module_config(rejected_config: Resource, last_acked: Resource | None) -> Resource:
     """Return the last ACKed module in place of a NACKed one, or else apply the plugin's `failStrategy`.
 
     The version is new, so that the result is sent. Envoy remembers a rejected extension config, and would
     reject every later listener that refers to it.
     """
-    if before is None or _module_of(before) is None:
-        module = _module_of(rejected)
+    if last_acked is None or _module_of(last_acked) is None:
+        module = _module_of(rejected_config)
         allow = module is not None and module.config.fail_open
-        before = build_fallback_config(rejected.name, allow_requests=allow)
-    return before.with_version(f"{rejected.version}.reverted")
+        last_acked = build_fallback_config(rejected_config.name, allow_requests=allow)
+    return last_acked.with_version(f"{rejected_config.version}.reverted")
 
 
 def _module_of(resource: Resource) -> Wasm | None:

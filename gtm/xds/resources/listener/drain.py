@@ -40,12 +40,12 @@ def drained_listener(listener: Resource) -> Resource:
     return make_resource(LISTENER, listener.name, message)
 
 
-def _with_drain_prefix(name: str) -> str:
-    return f"{_DRAIN_PREFIX} {name}"
+def _with_drain_prefix(chain_name: str) -> str:
+    return f"{_DRAIN_PREFIX} {chain_name}"
 
 
-def undrained_name(name: str) -> str:
-    return name.removeprefix(_with_drain_prefix(""))
+def undrained_name(chain_name: str) -> str:
+    return chain_name.removeprefix(_with_drain_prefix(""))
 
 
 @lru_cache(maxsize=1 << 10)

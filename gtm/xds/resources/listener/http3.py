@@ -21,10 +21,10 @@ ALT_SVC_MAX_AGE_S = 3600
 """How long a client may cache the Alt-Svc entry (`ma` in RFC 7838)."""
 
 
-def build_quic_listener(public: listener_pb2.Listener) -> listener_pb2.Listener:
+def build_quic_listener(public_listener: listener_pb2.Listener) -> listener_pb2.Listener:
     """Return a QUIC copy of the public TLS listener, on the same address and port over UDP."""
     quic = listener_pb2.Listener()
-    quic.CopyFrom(public)
+    quic.CopyFrom(public_listener)
     quic.name = LISTENER_NAME
     quic.address.socket_address.protocol = address_pb2.SocketAddress.UDP
     options = quic.udp_listener_config.quic_options.quic_protocol_options
@@ -42,22 +42,22 @@ def build_quic_listener(public: listener_pb2.Listener) -> listener_pb2.Listener:
         chain.transport_socket.CopyFrom(
             base_pb2.TransportSocket(name="envoy.transport_sockets.quic", typed_config=pack(socket))
         )
-        manager = _manager(chain)
+        manager = _connection_manager(chain)
         manager.codec_type = hcm_pb2.HttpConnectionManager.HTTP3
         manager.http3_protocol_options.allow_extended_connect = True
         chain.filters[-1].typed_config.CopyFrom(pack(manager))
     return quic
 
 
-def add_alt_svc_header(public: listener_pb2.Listener, port: int) -> None:
+def add_alt_svc_header(public_listener: listener_pb2.Listener, port: int) -> None:
     """Add an Alt-Svc header for this UDP port to every response (RFC 9114, 3.1.1)."""
     config = header_mutation_pb2.HeaderMutation()
     option = config.mutations.response_mutations.add().append
     option.header.key, option.header.value = "alt-svc", f'h3=":{port}"; ma={ALT_SVC_MAX_AGE_S}'
     option.append_action = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
     alt_svc_filter = hcm_pb2.HttpFilter(name="envoy.filters.http.header_mutation", typed_config=pack(config))
-    for chain in _http_chains(public):
-        manager = _manager(chain)
+    for chain in _http_chains(public_listener):
+        manager = _connection_manager(chain)
         manager.http_filters.insert(0, alt_svc_filter)
         chain.filters[-1].typed_config.CopyFrom(pack(manager))
 
@@ -68,5 +68,5 @@ def _http_chains(listener: listener_pb2.Listener) -> list[listener_components_pb
     return [chain for chain in listener.filter_chains if chain.filters[-1].typed_config.Is(descriptor)]
 
 
-def _manager(chain: listener_components_pb2.FilterChain) -> hcm_pb2.HttpConnectionManager:
+def _connection_manager(chain: listener_components_pb2.FilterChain) -> hcm_pb2.HttpConnectionManager:
     return hcm_pb2.HttpConnectionManager.FromString(chain.filters[-1].typed_config.value)

@@ -62,7 +62,7 @@ def downstream_http1_options() -> protocol_pb2.Http1ProtocolOptions:
     return options
 
 
-def size_windows(options: protocol_pb2.Http2ProtocolOptions, stream_window_bytes: int) -> None:
+def set_flow_control_windows(options: protocol_pb2.Http2ProtocolOptions, stream_window_bytes: int) -> None:
     """Set the flow-control windows of an HTTP/2 connection, so that a stalled stream blocks no other."""
     options.initial_stream_window_size.value = stream_window_bytes
     options.initial_connection_window_size.value = _CONNECTION_WINDOW
@@ -75,12 +75,12 @@ def bound_cancellations(options: http_protocol_options_pb2.HttpProtocolOptions) 
     common.max_requests_per_connection.CopyFrom(uint32(min(configured, REQUESTS_PER_CONNECTION)))
 
 
-def accept_forwarded(
-    manager: hcm_pb2.HttpConnectionManager, stream_window_bytes: int = _REQUEST_WINDOW
+def accept_forwarded_requests(
+    connection_manager: hcm_pb2.HttpConnectionManager, stream_window_bytes: int = _REQUEST_WINDOW
 ) -> None:
     """Configure a listener that receives requests from a gateway."""
-    manager.common_http_protocol_options.max_headers_count.value = MAX_HEADERS
-    manager.max_request_headers_kb.value = MAX_HEADERS_KB
-    size_windows(manager.http2_protocol_options, stream_window_bytes)
+    connection_manager.common_http_protocol_options.max_headers_count.value = MAX_HEADERS
+    connection_manager.max_request_headers_kb.value = MAX_HEADERS_KB
+    set_flow_control_windows(connection_manager.http2_protocol_options, stream_window_bytes)
     # One malformed request must not close a connection that carries other callers' requests.
-    manager.http2_protocol_options.override_stream_error_on_invalid_http_message.value = True
+    connection_manager.http2_protocol_options.override_stream_error_on_invalid_http_message.value = True

@@ -21,7 +21,7 @@ from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.cluster.clusters import PEER_LABEL
 from gtm.xds.resources.cluster.endpoints import SOCKET_MATCH
 from gtm.xds.resources.listener import http_limits
-from gtm.xds.resources.listener.local_replies import mark_failures
+from gtm.xds.resources.listener.local_replies import build_local_reply_config
 from gtm.xds.resources.names import ADDRESS_METADATA
 from gtm.xds.resources.proto import boolean, pack, seconds, uint32
 from gtm.xds.resources.tls import transport_socket
@@ -32,9 +32,9 @@ _CLEANUP_INTERVAL_S = 3600.0
 """An ORIGINAL_DST cluster forgets an address, and closes its idle connections, after this long unused."""
 
 
-def route_to(cluster: str) -> route_components_pb2.Route:
+def route_to(envoy_cluster_name: str) -> route_components_pb2.Route:
     """Build the route of an internal listener. The outer route has all the timeouts."""
-    action = route_components_pb2.RouteAction(cluster=cluster, timeout=seconds(0))
+    action = route_components_pb2.RouteAction(cluster=envoy_cluster_name, timeout=seconds(0))
     # A stream that crosses the upstream's GOAWAY was not processed; it is sent again on a new connection.
     action.retry_policy.retry_on = "refused-stream"
     action.retry_policy.num_retries.CopyFrom(uint32(2))
@@ -62,9 +62,9 @@ def listener(
         stream_idle_timeout=seconds(0),
         common_http_protocol_options=protocol_pb2.HttpProtocolOptions(idle_timeout=seconds(0)),
         internal_address_config=http_limits.no_internal_addresses(),
-        local_reply_config=mark_failures(with_details=True),
+        local_reply_config=build_local_reply_config(with_details=True),
     )
-    http_limits.accept_forwarded(manager, http_limits.LOCAL_WINDOW)
+    http_limits.accept_forwarded_requests(manager, http_limits.LOCAL_WINDOW)
     manager.route_config.validate_clusters.CopyFrom(boolean(False))
     host = manager.route_config.virtual_hosts.add(name="internal", domains=["*"], routes=routes)
     host.request_body_buffer_limit.value = http_limits.REQUEST_BODY_BUFFER_BYTES

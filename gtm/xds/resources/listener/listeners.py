@@ -25,7 +25,7 @@ from gtm.xds.resources.federation import Partner
 from gtm.xds.resources.http_filters import table
 from gtm.xds.resources.http_filters.feature import ChainContext, IngressChain
 from gtm.xds.resources.listener import http_limits
-from gtm.xds.resources.listener.local_replies import mark_failures
+from gtm.xds.resources.listener.local_replies import build_local_reply_config
 from gtm.xds.resources.names import (
     CALLER_HEADER,
     PLAINTEXT_MARK,
@@ -33,8 +33,8 @@ from gtm.xds.resources.names import (
     SOURCE_HEADER,
     SUBSET_HEADER,
     ListenerName,
-    caller_trust,
     gateway_host,
+    partner_caller_trust_secret,
 )
 from gtm.xds.resources.proto import ads_config_source, pack, seconds, uint32
 from gtm.xds.resources.route import client_locality
@@ -49,7 +49,7 @@ _Append = base_pb2.HeaderValueOption
 
 def build_ingress_listener(
     cluster: ClusterName,
-    gateway_ids: Iterable[str],
+    gateway_spiffe_ids: Iterable[str],
     jwt_policies: Sequence[ServiceSecurity],
     telemetry: FleetTelemetry,
     partners: Iterable[Partner] = (),
@@ -58,9 +58,9 @@ def build_ingress_listener(
 ) -> Resource:
     """Build the ingress listener, which requires mutual TLS and the gateway's own SNI.
 
-    Only the SPIFFE IDs in `gateway_ids` can call services, subject to each service's policy. Each partner
-    has its own SNI and filter chain, so a change to one drains no other. With `plaintext`, another filter
-    chain serves callers without a certificate, on the routes that allow them.
+    Only the SPIFFE IDs in `gateway_spiffe_ids` can call services, subject to each service's policy. Each
+    partner has its own SNI and filter chain, so a change to one drains no other. With `plaintext`, another
+    filter chain serves callers without a certificate, on the routes that allow them.
 
     An unknown SNI or a missing client certificate closes the connection. Trusted identities that are not
     gateways can reach only the readiness check.
@@ -71,7 +71,7 @@ def build_ingress_listener(
         tuple(jwt_policies),
         telemetry,
         IngressChain.GATEWAYS,
-        tuple(gateway_ids),
+        tuple(gateway_spiffe_ids),
     )
     manager = _peer_manager(context)
     listener = _listener(ListenerName.INGRESS, manager, transport_socket.ingress_downstream_socket())
@@ -81,7 +81,7 @@ def build_ingress_listener(
             partner_context = context._replace(ingress_chain=IngressChain.PARTNER)
             manager = _peer_manager(partner_context, partner.document.spec.reconnect)
             manager.stat_prefix = "partner"
-            socket = transport_socket.ingress_downstream_socket(caller_trust(partner.name))
+            socket = transport_socket.ingress_downstream_socket(partner_caller_trust_secret(partner.name))
             chain = _listener(ListenerName.INGRESS, manager, socket).filter_chains[0]
             chain.filter_chain_match.server_names.append(federated_server_name(partner.trust_domain))
             listener.filter_chains.append(chain)
@@ -95,7 +95,7 @@ def build_ingress_listener(
 
 def _plaintext_manager(context: ChainContext) -> hcm_pb2.HttpConnectionManager:
     """Build the connection manager for plaintext callers, whose identity headers are not trusted."""
-    manager = _manager(context)
+    manager = _connection_manager(context)
     manager.stat_prefix = "plaintext"
     manager.use_remote_address.value = True
     manager.normalize_path.value = True
@@ -116,7 +116,7 @@ def _plaintext_manager(context: ChainContext) -> hcm_pb2.HttpConnectionManager:
 def _peer_manager(
     context: ChainContext, max_duration_s: float = PEER_CONNECTION_S
 ) -> hcm_pb2.HttpConnectionManager:
-    manager = _manager(context)
+    manager = _connection_manager(context)
     # Path policies must see the path as the endpoint will interpret it.
     manager.normalize_path.value = True
     # Replace the caller's x-forwarded-client-cert header with the identity verified in this handshake.
@@ -125,8 +125,8 @@ def _peer_manager(
     # Certificates are verified only in handshakes, so every connection must eventually be replaced.
     manager.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(max_duration_s))
     manager.http1_safe_max_connection_duration = True
-    manager.local_reply_config.CopyFrom(mark_failures())
-    http_limits.accept_forwarded(manager)
+    manager.local_reply_config.CopyFrom(build_local_reply_config())
+    http_limits.accept_forwarded_requests(manager)
     manager.early_header_mutation_extensions.append(_service_and_caller_headers())
     return manager
 
@@ -141,7 +141,7 @@ def build_public_listener(
 
     If client localities are configured, the listener tags each request with its locality.
     """
-    manager = _manager(
+    manager = _connection_manager(
         ChainContext(
             ListenerName.PUBLIC, cluster, tuple(jwt_policies), telemetry, client_localities=client_localities
         )
@@ -156,7 +156,7 @@ def build_egress_listener(
     cluster: ClusterName, jwt_policies: Iterable[ServiceSecurity], telemetry: FleetTelemetry
 ) -> Resource:
     """Build the egress listener, which serves callers inside the cluster in plaintext."""
-    manager = _manager(ChainContext(ListenerName.EGRESS, cluster, tuple(jwt_policies), telemetry))
+    manager = _connection_manager(ChainContext(ListenerName.EGRESS, cluster, tuple(jwt_policies), telemetry))
     # Without this, /a/../admin would pass policies here that deny it at the ingress listener.
     manager.normalize_path.value = True
     manager.use_remote_address.value = True
@@ -166,10 +166,12 @@ def build_egress_listener(
 
 
 def _listener(
-    name: str, manager: hcm_pb2.HttpConnectionManager, socket: base_pb2.TransportSocket | None
+    name: str, connection_manager: hcm_pb2.HttpConnectionManager, socket: base_pb2.TransportSocket | None
 ) -> listener_pb2.Listener:
     chain = listener_components_pb2.FilterChain(transport_socket_connect_timeout=seconds(5.0))
-    chain.filters.add(name="envoy.filters.network.http_connection_manager", typed_config=pack(manager))
+    chain.filters.add(
+        name="envoy.filters.network.http_connection_manager", typed_config=pack(connection_manager)
+    )
     if socket is not None:
         chain.transport_socket.CopyFrom(socket)
     return listener_pb2.Listener(
@@ -190,7 +192,7 @@ def _listener(
     )
 
 
-def _manager(context: ChainContext) -> hcm_pb2.HttpConnectionManager:
+def _connection_manager(context: ChainContext) -> hcm_pb2.HttpConnectionManager:
     name = context.listener
     manager = hcm_pb2.HttpConnectionManager(
         stat_prefix=name,
@@ -209,7 +211,7 @@ def _manager(context: ChainContext) -> hcm_pb2.HttpConnectionManager:
         internal_address_config=http_limits.no_internal_addresses(),
     )
     window = http_limits.PUBLIC_WINDOW if name == ListenerName.PUBLIC else http_limits.LOCAL_WINDOW
-    http_limits.size_windows(manager.http2_protocol_options, window)
+    http_limits.set_flow_control_windows(manager.http2_protocol_options, window)
     table.configure_manager(manager, context)
     return manager
 

@@ -15,7 +15,7 @@ _FLAGS = {
 MARKERS = tuple(_FLAGS)
 
 
-def mark_failures(*, with_details: bool = False) -> hcm_pb2.LocalReplyConfig:
+def build_local_reply_config(*, with_details: bool = False) -> hcm_pb2.LocalReplyConfig:
     """Return the configuration that adds one of the two headers to local replies, by response flag.
 
     An internal listener has no access log, so it passes the details on to the outer listener.

@@ -31,7 +31,7 @@ def is_peer_config(resource: Resource) -> bool:
 
 
 @lru_cache(maxsize=6)
-def discover_peers(listener: Resource) -> tuple[Resource, list[Resource]]:
+def move_peer_lists_to_ecds(listener: Resource) -> tuple[Resource, list[Resource]]:
     """Return a listener without its lists of peers, and the extension configs that hold them."""
     if listener.name != ListenerName.INGRESS:
         return listener, []
@@ -51,11 +51,11 @@ def discover_peers(listener: Resource) -> tuple[Resource, list[Resource]]:
     return make_resource(LISTENER, listener.name, message), list(configs.values())
 
 
-def _move_config(inline_filter: Filter | HttpFilter, default: Message) -> Resource:
+def _move_config(inline_filter: Filter | HttpFilter, default_config: Message) -> Resource:
     """Make the filter refer to an extension config of its own name, and return that config."""
     config = TypedExtensionConfig(name=inline_filter.name, typed_config=inline_filter.typed_config)
     source = inline_filter.config_discovery
     source.config_source.CopyFrom(ads_config_source())
-    source.default_config.CopyFrom(pack(default))
+    source.default_config.CopyFrom(pack(default_config))
     source.type_urls.append(source.default_config.type_url)
     return make_resource(EXTENSION_CONFIG, config.name, config)

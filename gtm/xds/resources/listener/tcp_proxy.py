@@ -55,13 +55,18 @@ class TcpListenerParts:
     ingress_chains: bytes = b""
 
 
-def build_tcp_listeners(service: Service, port: Port, gateway_ids: Collection[str]) -> TcpListenerParts:
-    """Build a port's listener and filter chains for all clusters. `gateway_ids` are the allowed gateways."""
+def build_tcp_listeners(
+    service: Service, port: Port, gateway_spiffe_ids: Collection[str]
+) -> TcpListenerParts:
+    """Build a port's listener and filter chains for all clusters.
+
+    `gateway_spiffe_ids` are the allowed gateways.
+    """
     subsets = ("", *port.backend.subset_names)
     ingress_chains = []
     if port.protocol != "http" and port.security.connections.has_access_policies:
         ingress_chains += [
-            _authorized_ingress_chain(service, port, subset, gateway_ids) for subset in subsets
+            _authorized_ingress_chain(service, port, subset, gateway_spiffe_ids) for subset in subsets
         ]
     for subset in subsets:
         if passes_tls_through(service, port, subset):
@@ -86,10 +91,10 @@ def passes_tls_through(service: Service, port: Port, subset: str = "") -> bool:
     return port.tls_passthrough and (tls is None or tls.mode in plain_modes)
 
 
-def with_filter_chains(listener: Resource, chains: Iterable[bytes]) -> Resource:
+def with_filter_chains(listener: Resource, serialised_chains: Iterable[bytes]) -> Resource:
     """Return a shared listener with more SNI filter chains. Concatenating serialised messages merges them."""
     # Join the parts first, so that an agent that assembles the same listener computes the same version.
-    return resource_from_bytes(LISTENER, listener.name, b"".join([listener.body, *chains]))
+    return resource_from_bytes(LISTENER, listener.name, b"".join([listener.body, *serialised_chains]))
 
 
 def _serialise_chains(*chains: FilterChain) -> bytes:
@@ -114,7 +119,7 @@ def _port_listener(service: Service, port: Port) -> Resource:
 
 
 def _routing_chains(
-    service: Service, port: Port, domains: Sequence[str], *, is_public_listener: bool
+    service: Service, port: Port, sni_names: Sequence[str], *, is_public_listener: bool
 ) -> list[FilterChain]:
     """Build the filter chains for these server names ("" means no SNI), ending with the default route.
 
@@ -125,10 +130,11 @@ def _routing_chains(
     listener_rules = [
         rule
         for rule in port.tcp_routes
-        if (rule.public if is_public_listener else rule.egress) or _shares_port(service, port)
+        if (rule.on_public_listener if is_public_listener else rule.on_egress_listener)
+        or _shares_port(service, port)
     ]
     chains: list[FilterChain] = []
-    has_local_callers = not is_public_listener or domains == ("",)
+    has_local_callers = not is_public_listener or sni_names == ("",)
     for cidr in dict.fromkeys([*(cidr for rule in listener_rules for cidr in rule.destination_cidrs), ""]):
         seen: set[tuple[str, str]] = set()
         for rule in (*listener_rules, default_rule):
@@ -136,11 +142,11 @@ def _routing_chains(
                 cidr and any(_is_within(cidr, rule_cidr) for rule_cidr in rule.destination_cidrs)
             ):
                 continue
-            matched = [name for name in domains if _matches_server_name(name, rule.server_names)]
+            matched = [name for name in sni_names if _matches_server_name(name, rule.server_names)]
             new_names = [name for name in matched if seen.isdisjoint({(name, rule.source_cidr), (name, "")})]
             seen |= {(name, rule.source_cidr) for name in new_names}
             if new_names:
-                match = _match([name for name in new_names if name], cidr, rule.source_cidr)
+                match = _filter_chain_match([name for name in new_names if name], cidr, rule.source_cidr)
                 destinations = (
                     _without_closed_ports(service, rule.destinations)
                     if has_local_callers
@@ -186,7 +192,9 @@ def _matches_server_name(name: str, patterns: Sequence[str]) -> bool:
     )
 
 
-def _match(server_names: Sequence[str], destination_cidr: str, source_cidr: str) -> FilterChainMatch:
+def _filter_chain_match(
+    server_names: Sequence[str], destination_cidr: str, source_cidr: str
+) -> FilterChainMatch:
     match = FilterChainMatch(server_names=server_names, transport_protocol="tls" if server_names else "")
     for cidr, ranges in ((destination_cidr, match.prefix_ranges), (source_cidr, match.source_prefix_ranges)):
         if cidr:
@@ -213,16 +221,16 @@ def _passthrough_chain(service: Service, port: Port, subset: str) -> FilterChain
 
 
 def _authorized_ingress_chain(
-    service: Service, port: Port, subset: str, gateway_ids: Collection[str]
+    service: Service, port: Port, subset: str, gateway_spiffe_ids: Collection[str]
 ) -> FilterChain:
     """Build a dedicated version of the `arriving` filter chain for a service with authorization policies."""
     host = names.tcp_host(service.key, port.number, subset)
     checks = _rbac_filters(port, has_certificate=True)
-    return _peer_gateway_chain(host, gateway_ids, [*checks, _proxy_to_local(service, port, subset)])
+    return _peer_gateway_chain(host, gateway_spiffe_ids, [*checks, _proxy_to_local(service, port, subset)])
 
 
 @lru_cache(maxsize=2)
-def wildcard_ingress_chain(gateway_ids: tuple[str, ...]) -> bytes:
+def wildcard_ingress_chain(gateway_spiffe_ids: tuple[str, ...]) -> bytes:
     """Serialise the wildcard filter chain for peer gateways. The SNI names the local Envoy cluster.
 
     Only exported services have such a cluster. Any other name closes the connection.
@@ -235,15 +243,17 @@ def wildcard_ingress_chain(gateway_ids: tuple[str, ...]) -> bytes:
         _filter("tcp_proxy", _proxy("arriving", _BLACKHOLE_CLUSTER)),
     ]
     return (
-        _serialise_chains(_peer_gateway_chain(f"*.{names.TCP_DOMAIN}", gateway_ids, filters))
-        if gateway_ids
+        _serialise_chains(_peer_gateway_chain(f"*.{names.TCP_DOMAIN}", gateway_spiffe_ids, filters))
+        if gateway_spiffe_ids
         else b""
     )
 
 
-def _peer_gateway_chain(server_name: str, gateway_ids: Collection[str], filters: list[Filter]) -> FilterChain:
+def _peer_gateway_chain(
+    server_name: str, gateway_spiffe_ids: Collection[str], filters: list[Filter]
+) -> FilterChain:
     access = rbac_pb2.RBAC(
-        stat_prefix=peer_rbac.TCP_STAT_PREFIX, **peer_rbac.allow_only_identities(gateway_ids)
+        stat_prefix=peer_rbac.TCP_STAT_PREFIX, **peer_rbac.allow_only_identities(gateway_spiffe_ids)
     )
     return FilterChain(
         name=server_name,
@@ -328,10 +338,10 @@ def _destination_cluster(destination: Destination) -> str:
     return names.egress_cluster(destination.service, destination.subset, destination.port.number)
 
 
-def _proxy(stat_prefix: str, cluster: str) -> tcp_proxy_pb2.TcpProxy:
+def _proxy(stat_prefix: str, envoy_cluster_name: str) -> tcp_proxy_pb2.TcpProxy:
     return tcp_proxy_pb2.TcpProxy(
         stat_prefix=stat_prefix,
-        cluster=cluster,
+        cluster=envoy_cluster_name,
         max_connect_attempts=uint32(CONNECT_ATTEMPTS),
         # The backoff gives an ejection time to take effect before the next attempt.
         backoff_options=backoff_pb2.BackoffStrategy(base_interval=seconds(0.01), max_interval=seconds(0.1)),

@@ -23,7 +23,7 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import http_con
 from envoy.extensions.http.early_header_mutation.header_mutation.v3 import header_mutation_pb2 as early_pb2
 
 from gtm.model.ids import ClusterName
-from gtm.model.security import AccessPolicy, All, Check, Not, RequestAttribute, ServiceSecurity
+from gtm.model.security import AccessPolicy, All, AttributeMatch, Not, RequestAttribute, ServiceSecurity
 from gtm.xds.resource import LISTENER, ROUTE, Resource, make_resource, resource_from_bytes
 from gtm.xds.resources import names
 from gtm.xds.resources.http_filters.jwt_authn_rbac import build_network_rbac
@@ -48,8 +48,8 @@ _CONNECTION_S = 3600.0
 
 _ONE_WORKLOAD_ID = All(
     (
-        Check(RequestAttribute.IDENTITY, "regex", _DOMAIN + _PATH),
-        Not(Check(RequestAttribute.IDENTITY, "regex", f"{_DOMAIN}/gtm/.*")),
+        AttributeMatch(RequestAttribute.IDENTITY, "regex", _DOMAIN + _PATH),
+        Not(AttributeMatch(RequestAttribute.IDENTITY, "regex", f"{_DOMAIN}/gtm/.*")),
     )
 )
 
@@ -77,24 +77,24 @@ def identify_callers(listener: Resource, cluster: ClusterName, trust_domain: str
     return make_resource(LISTENER, listener.name, message)
 
 
-def forward_caller(routes: Resource, cluster: ClusterName) -> Resource:
+def forward_caller(route_config: Resource, cluster: ClusterName) -> Resource:
     """Make a route configuration send the recorded caller. Envoy applies this after the routes' changes."""
     header_config = route_pb2.RouteConfiguration(request_headers_to_remove=[WORKLOAD_HEADER])
-    if routes.name != ListenerName.PUBLIC:
+    if route_config.name != ListenerName.PUBLIC:
         header_config.request_headers_to_add.append(_from_metadata(WORKLOAD_HEADER, names.WORKLOAD_KEY))
-    if routes.name == ListenerName.EGRESS:
+    if route_config.name == ListenerName.EGRESS:
         header_config.request_headers_to_add.append(_from_metadata(SOURCE_HEADER, _CALLER_SUFFIX, cluster))
     return resource_from_bytes(
-        ROUTE, routes.name, [*routes.parts, header_config.SerializeToString(deterministic=True)]
+        ROUTE, route_config.name, [*route_config.parts, header_config.SerializeToString(deterministic=True)]
     )
 
 
 def _mutual_tls_chain(
-    filter_name: str, manager: hcm_pb2.HttpConnectionManager
+    filter_name: str, connection_manager: hcm_pb2.HttpConnectionManager
 ) -> listener_components_pb2.FilterChain:
     """Build the chain for TLS connections whose SNI names no TLS service."""
-    manager.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(_CONNECTION_S))
-    manager.http1_safe_max_connection_duration = True
+    connection_manager.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(_CONNECTION_S))
+    connection_manager.http1_safe_max_connection_duration = True
     access = build_network_rbac(ServiceSecurity(allow=(AccessPolicy("workload", _ONE_WORKLOAD_ID),)))
     access.stat_prefix = "workloads."
     chain = listener_components_pb2.FilterChain(
@@ -104,12 +104,12 @@ def _mutual_tls_chain(
     )
     chain.filter_chain_match.transport_protocol = "tls"
     chain.filters.add(name="gtm.rbac", typed_config=pack(access))
-    chain.filters.add(name=filter_name, typed_config=pack(manager))
+    chain.filters.add(name=filter_name, typed_config=pack(connection_manager))
     return chain
 
 
 def _read_certificate(
-    manager: hcm_pb2.HttpConnectionManager, cluster: ClusterName, trust_domain: str
+    connection_manager: hcm_pb2.HttpConnectionManager, cluster: ClusterName, trust_domain: str
 ) -> None:
     """Record the path of the client's SPIFFE ID under the cluster's trust domain, and the gateway's ID."""
     pattern = f"^(?:({_DOMAIN})(;){_DOMAIN}({_PATH})|{_REST})$"
@@ -122,10 +122,10 @@ def _read_certificate(
         _metadata_rule(_CALLER_SUFFIX, pattern, r"\2\3"),
         _metadata_rule(names.WORKLOAD_KEY, pattern, r"\1\3"),
     ]
-    _record_caller(manager, f"spiffe://{trust_domain};{_PEER}", rules)
+    _record_caller(connection_manager, f"spiffe://{trust_domain};{_PEER}", rules)
 
 
-def _read_source_header(manager: hcm_pb2.HttpConnectionManager) -> None:
+def _read_source_header(connection_manager: hcm_pb2.HttpConnectionManager) -> None:
     """Record the workload that a gateway vouches for, or else the peer itself if it is a workload."""
     alternatives = (
         f"[^;]*;/gtm/{_REST}",  # no gateway may vouch for one of gtm's own processes
@@ -139,16 +139,16 @@ def _read_source_header(manager: hcm_pb2.HttpConnectionManager) -> None:
         _metadata_rule(_SOURCE, f";{_REST}", "", SOURCE_HEADER),
         _metadata_rule(names.WORKLOAD_KEY, pattern, r"\1\2\3"),
     ]
-    _record_caller(manager, f"{_PEER} %REQ({SOURCE_HEADER})%", rules)
+    _record_caller(connection_manager, f"{_PEER} %REQ({SOURCE_HEADER})%", rules)
     restore = header_mutation_pb2.HeaderMutation()
     restore.mutations.request_mutations.add().append.CopyFrom(_from_metadata(SOURCE_HEADER, _SOURCE))
-    manager.http_filters.insert(
+    connection_manager.http_filters.insert(
         1, hcm_pb2.HttpFilter(name=f"{CALLER_METADATA}.source", typed_config=pack(restore))
     )
 
 
 def record_sidecar_caller(
-    manager: hcm_pb2.HttpConnectionManager, gateway_spiffe_id: str, trust_domain: str
+    connection_manager: hcm_pb2.HttpConnectionManager, gateway_spiffe_id: str, trust_domain: str
 ) -> None:
     """Record the workload that the cluster's `gateway_spiffe_id` names, or else the peer if it is a workload.
 
@@ -162,37 +162,43 @@ def record_sidecar_caller(
     )
     rule = _metadata_rule(names.WORKLOAD_KEY, f"^(?:{'|'.join(alternatives)})$", r"\1\3\2")
     peer = header_value_option(PEER_HEADER, f"peer={_PEER}", _OVERWRITE)
-    _record_caller(manager, f"{_PEER} spiffe://{trust_domain} %REQ({WORKLOAD_HEADER})%", [rule], peer)
+    _record_caller(
+        connection_manager, f"{_PEER} spiffe://{trust_domain} %REQ({WORKLOAD_HEADER})%", [rule], peer
+    )
 
 
 def _record_caller(
-    manager: hcm_pb2.HttpConnectionManager,
+    connection_manager: hcm_pb2.HttpConnectionManager,
     workload_header_value: str,
-    rules: Sequence[_Rule],
+    metadata_rules: Sequence[_Rule],
     *headers: base_pb2.HeaderValueOption,
 ) -> None:
     """Overwrite the workload header, apply the rules to it and remove it, before any filter."""
     mutation = early_pb2.HeaderMutation()
     for header in (header_value_option(WORKLOAD_HEADER, workload_header_value, _OVERWRITE), *headers):
         mutation.mutations.add().append.CopyFrom(header)
-    manager.early_header_mutation_extensions.add(
+    connection_manager.early_header_mutation_extensions.add(
         name="envoy.http.early_header_mutation.header_mutation", typed_config=pack(mutation)
     )
-    config = header_to_metadata_pb2.Config(request_rules=rules)
+    config = header_to_metadata_pb2.Config(request_rules=metadata_rules)
     config.request_rules[-1].remove = True
-    manager.http_filters.insert(0, hcm_pb2.HttpFilter(name=CALLER_METADATA, typed_config=pack(config)))
+    connection_manager.http_filters.insert(
+        0, hcm_pb2.HttpFilter(name=CALLER_METADATA, typed_config=pack(config))
+    )
 
 
-def _metadata_rule(key: str, pattern: str, substitution: str, header: str = WORKLOAD_HEADER) -> _Rule:
+def _metadata_rule(
+    metadata_key: str, pattern: str, substitution: str, header_name: str = WORKLOAD_HEADER
+) -> _Rule:
     """Build a rule that stores a rewritten header value. Envoy stores nothing if the result is empty."""
-    rule = _Rule(header=header)
+    rule = _Rule(header=header_name)
     entry = rule.on_header_present
-    entry.metadata_namespace, entry.key = CALLER_METADATA, key
+    entry.metadata_namespace, entry.key = CALLER_METADATA, metadata_key
     entry.regex_value_rewrite.pattern.regex, entry.regex_value_rewrite.substitution = pattern, substitution
     return rule
 
 
-def _from_metadata(header: str, metadata_key: str, value_prefix: str = "") -> base_pb2.HeaderValueOption:
+def _from_metadata(header_name: str, metadata_key: str, value_prefix: str = "") -> base_pb2.HeaderValueOption:
     return header_value_option(
-        header, f"{value_prefix}%DYNAMIC_METADATA({CALLER_METADATA}:{metadata_key})%", _OVERWRITE
+        header_name, f"{value_prefix}%DYNAMIC_METADATA({CALLER_METADATA}:{metadata_key})%", _OVERWRITE
     )

@@ -51,13 +51,13 @@ class ClientAddressRanges:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CountedLocalities:
-    """The client localities that gateways count separately. The last of `localities` is the default.
+    """The client localities that gateways count separately. The last of `locality_names` is the default.
 
-    `ip_tags` holds disjoint prefixes for all but the default. If `localities` is empty, `disabled_reason`
+    `ip_tags` holds disjoint prefixes for all but the default. If `locality_names` is empty, `disabled_reason`
     says why. `client_map` and `client_ranges` are the inputs.
     """
 
-    localities: tuple[str, ...] = (DEFAULT,)
+    locality_names: tuple[str, ...] = (DEFAULT,)
     ip_tags: Tags = ()
     disabled_reason: str = ""
     client_map: ClientMap | None = None
@@ -83,23 +83,25 @@ def read_client_localities(
             f"{client_map.key}: {spec.maxmind} is not loaded, so client requests count as demand "
             "of the cluster that receives them"
         )
-        return CountedLocalities(localities=(), disabled_reason=finding, client_map=client_map)
+        return CountedLocalities(locality_names=(), disabled_reason=finding, client_map=client_map)
     spans = client_ranges.by_ip_version if client_ranges is not None else _ranges_by_longest_prefix(spec)
     tags = _fit_prefix_limit(
         {family: [span for span in spans[family] if span[2] != spec.default] for family in spans}
     )
     localities = (*(name for name, _ in tags), spec.default)
     return CountedLocalities(
-        localities=localities, ip_tags=tags, client_map=client_map, client_ranges=client_ranges
+        locality_names=localities, ip_tags=tags, client_map=client_map, client_ranges=client_ranges
     )
 
 
-def _fit_prefix_limit(spans: LocalityRanges) -> Tags:
+def _fit_prefix_limit(address_ranges: LocalityRanges) -> Tags:
     """Convert ranges to prefixes by locality, rounding their boundaries until they fit the limit."""
     for coarseness in range(_COARSEST):
         # Try exact boundaries, then IPv4 /24 and IPv6 /56, and then double the block size each time.
         bits = {4: 7 + coarseness, 6: 71 + coarseness} if coarseness else {4: 0, 6: 0}
-        rounded = chain.from_iterable(_rounded(spans[family], bits[family]) for family in spans)
+        rounded = chain.from_iterable(
+            _round_ranges(address_ranges[family], bits[family]) for family in address_ranges
+        )
         # Stops reading at the limit, so an attempt that is too fine does not cost a whole pass.
         if all(
             count <= MAX_TAGGED_PREFIXES
@@ -107,13 +109,13 @@ def _fit_prefix_limit(spans: LocalityRanges) -> Tags:
         ):
             break
     locality_networks: dict[str, list[Network]] = {}
-    for family in spans:
-        for low, high, locality in _rounded(spans[family], bits[family]):
+    for family in address_ranges:
+        for low, high, locality in _round_ranges(address_ranges[family], bits[family]):
             locality_networks.setdefault(locality, []).extend(_networks(family, low, high))
     return tuple((name, tuple(networks)) for name, networks in sorted(locality_networks.items()))
 
 
-def _rounded(spans: Sequence[LocalityRange], block_size_bits: int) -> Iterator[LocalityRange]:
+def _round_ranges(address_ranges: Sequence[LocalityRange], block_size_bits: int) -> Iterator[LocalityRange]:
     """Round range boundaries to multiples of 2^bits, roughly preserving each locality's share of addresses.
 
     A range under half a block is dropped. A locality that has lost more than that gets the next whole block.
@@ -121,7 +123,7 @@ def _rounded(spans: Sequence[LocalityRange], block_size_bits: int) -> Iterator[L
     last: LocalityRange | None = None
     deficit: Counter[str] = Counter()
     size, half, next_free = 1 << block_size_bits, 1 << block_size_bits >> 1, 0
-    for low, high, locality in spans:
+    for low, high, locality in address_ranges:
         first, end = (
             max(next_free, (low + half) >> block_size_bits << block_size_bits),
             (high + 1 + half) >> block_size_bits << block_size_bits,
@@ -169,22 +171,23 @@ def build_ip_tagging(tags: Tags) -> ip_tagging_pb2.IPTagging:
     return config
 
 
-def build_locality_metadata(localities: Sequence[str]) -> header_to_metadata_pb2.Config:
+def build_locality_metadata(locality_names: Sequence[str]) -> header_to_metadata_pb2.Config:
     """Build the config that copies the locality header to metadata, where access logs can still read it."""
     config = header_to_metadata_pb2.Config()
     rule = config.request_rules.add(header=names.CLIENTS_HEADER)
     for pair in (rule.on_header_present, rule.on_header_missing):
         pair.metadata_namespace, pair.key = names.CLIENTS_HEADER, names.CLIENTS_KEY
-    rule.on_header_missing.value = localities[-1]
+    rule.on_header_missing.value = locality_names[-1]
     return config
 
 
-def virtual_clusters(localities: Sequence[str]) -> list[route_components_pb2.VirtualCluster]:
+def virtual_clusters(locality_names: Sequence[str]) -> list[route_components_pb2.VirtualCluster]:
     """Build a virtual cluster for each client locality. The last one counts all remaining requests."""
     counters = [
-        route_components_pb2.VirtualCluster(name=names.clients_statistic(name)) for name in localities
+        route_components_pb2.VirtualCluster(name=names.locality_virtual_cluster(name))
+        for name in locality_names
     ]
-    for counter, name in zip(counters[:-1], localities, strict=False):
+    for counter, name in zip(counters[:-1], locality_names, strict=False):
         counter.headers.add(name=names.CLIENTS_HEADER).string_match.exact = name
     if counters:
         counters[-1].headers.add(name=":method", present_match=True)
@@ -210,11 +213,11 @@ def _ranges_by_longest_prefix(spec: ClientMapSpec) -> LocalityRanges:
     }
 
 
-def _flatten_ranges(spans: Sequence[LocalityRange]) -> Iterator[LocalityRange]:
+def _flatten_ranges(address_ranges: Sequence[LocalityRange]) -> Iterator[LocalityRange]:
     """Flatten nested ranges, sorted by start and widest first. The innermost range wins."""
     open_spans: list[tuple[int, str]] = []
     cursor = 0
-    for low, high, locality in spans:
+    for low, high, locality in address_ranges:
         while open_spans and open_spans[-1][0] < low:
             end, inner = open_spans.pop()
             if cursor <= end:

@@ -17,14 +17,17 @@ _PROTO_ONLY = 1_000_000
 has too few entries. No request can have this many, so the scheme is trusted and the address is not."""
 
 
-def trust_hops(listener: listener_pb2.Listener, hops: int | None) -> None:
-    """Trust `hops` proxies in front of the listener. None keeps an EnvoyFilter's value, if any."""
+def trust_hops(listener: listener_pb2.Listener, trusted_hop_count: int | None) -> None:
+    """Trust `trusted_hop_count` proxies in front of the listener.
+
+    None keeps an EnvoyFilter's value, if any.
+    """
     for network_filter in (candidate for chain in listener.filter_chains for candidate in chain.filters):
         manager = hcm_pb2.HttpConnectionManager()
         if not network_filter.typed_config.Unpack(manager) or manager.original_ip_detection_extensions:
             continue
-        if hops is not None:
-            manager.xff_num_trusted_hops = hops
+        if trusted_hop_count is not None:
+            manager.xff_num_trusted_hops = trusted_hop_count
         elif manager.xff_num_trusted_hops:
             continue
         elif listener.name == ListenerName.EGRESS:
@@ -34,13 +37,13 @@ def trust_hops(listener: listener_pb2.Listener, hops: int | None) -> None:
         network_filter.typed_config.CopyFrom(pack(manager))
 
 
-def _use_first_gateways_client(manager: hcm_pb2.HttpConnectionManager) -> None:
+def _use_first_gateways_client(connection_manager: hcm_pb2.HttpConnectionManager) -> None:
     """Make an ingress apply its policies to the client address that the first gateway determined."""
     detectors = {
         "custom_header": custom_header_pb2.CustomHeaderConfig(header_name="x-envoy-external-address"),
         "xff": xff_pb2.XffConfig(skip_xff_append=boolean(True)),
     }
     for name, config in detectors.items():
-        manager.original_ip_detection_extensions.add(
+        connection_manager.original_ip_detection_extensions.add(
             name=f"envoy.http.original_ip_detection.{name}", typed_config=pack(config)
         )

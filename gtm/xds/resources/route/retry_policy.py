@@ -38,10 +38,10 @@ _RETRY_BACKOFF_S = 0.025
 _MAX_HEDGE_JITTER_S = 1.0
 
 
-def set_route_timeouts(action: RouteAction, timeout_s: float, idle_s: float) -> None:
+def set_route_timeouts(action: RouteAction, timeout_s: float, idle_timeout_s: float) -> None:
     """Set the route's request and idle timeouts."""
     set_seconds(action.timeout, timeout_s)
-    set_seconds(action.idle_timeout, idle_s)
+    set_seconds(action.idle_timeout, idle_timeout_s)
 
 
 def outbound_retry_routes(
@@ -51,7 +51,7 @@ def outbound_retry_routes(
 
     A partial route holds only the method matcher and the retry settings.
     """
-    methods = frozenset(field.text.value for field in match.headers if _is_exact_method(field))
+    methods = frozenset(field.value_match.value for field in match.headers if _is_exact_method(field))
     return _cached_retry_routes(rule.retry, timeouts.try_s(rule.timeout_s), timeouts.hedge_methods, methods)
 
 
@@ -85,13 +85,13 @@ def _routes_by_method(
     rule_methods: frozenset[str],
 ) -> Iterator[tuple[str, Route]]:
     """`rule_methods` holds the methods that the rule is limited to, if any."""
-    if retry is not None and not retry.attempts:
+    if retry is not None and not retry.max_retries:
         yield "", Route(match=RouteMatch())
         return
-    if retry is not None and (retry.conditions or retry.codes):
-        yield "", _explicit_retry_route(retry, retry.conditions, retry.codes)
+    if retry is not None and (retry.conditions or retry.status_codes):
+        yield "", _explicit_retry_route(retry, retry.conditions, retry.status_codes)
         return
-    if hedge_delay_s is None or (retry is not None and retry.per_try_s is not None):
+    if hedge_delay_s is None or (retry is not None and retry.per_try_timeout_s is not None):
         hedge_delay_s, hedged_methods = None, frozenset()
     safe = SAFE_METHODS - hedged_methods
     if hedge_delay_s is not None and _overlaps(hedged_methods, rule_methods):
@@ -117,43 +117,48 @@ def _default_retry_route(retry: Retry | None, *, is_safe_to_resend: bool) -> Rou
         route = _explicit_retry_route(
             retry, (*_NOT_SENT, *(["reset"] if is_safe_to_resend else retry.extra_conditions)), ()
         )
-        if is_safe_to_resend and not retry.per_try_s:
+        if is_safe_to_resend and not retry.per_try_timeout_s:
             route.route.ClearField("priority")  # these are the default conditions, which need no budget
         return route
-    per_try_s = retry.per_try_s if retry is not None else None
+    per_try_s = retry.per_try_timeout_s if retry is not None else None
     # Envoy treats a per-try timeout as a reset, and a timeout alone does not ask for retries.
     conditions = (*_NOT_SENT, *(["reset"] if is_safe_to_resend and not per_try_s else []))
     policy = _policy(conditions, _FAILOVER_RETRIES, _RETRY_BACKOFF_S, per_try_s)
-    return _cross_cluster_retry_route(policy, after_reset=is_safe_to_resend)
+    return _cross_cluster_retry_route(policy, retry_after_reset=is_safe_to_resend)
 
 
-def _explicit_retry_route(retry: Retry, conditions: Iterable[str], codes: tuple[int, ...]) -> Route:
-    conditions = (*conditions, *(["retriable-status-codes"] if codes else []))
-    policy = _policy(conditions, retry.attempts, retry.backoff_s or _RETRY_BACKOFF_S, retry.per_try_s)
-    policy.retriable_status_codes.extend(codes)
-    route = _cross_cluster_retry_route(
-        policy, after_reset=not {"reset", "5xx", "gateway-error"}.isdisjoint(conditions)
+def _explicit_retry_route(
+    retry: Retry, retry_on: Iterable[str], retriable_status_codes: tuple[int, ...]
+) -> Route:
+    retry_on = (*retry_on, *(["retriable-status-codes"] if retriable_status_codes else []))
+    policy = _policy(
+        retry_on, retry.max_retries, retry.backoff_s or _RETRY_BACKOFF_S, retry.per_try_timeout_s
     )
-    if not set(conditions) <= set(_NOT_SENT):
+    policy.retriable_status_codes.extend(retriable_status_codes)
+    route = _cross_cluster_retry_route(
+        policy, retry_after_reset=not {"reset", "5xx", "gateway-error"}.isdisjoint(retry_on)
+    )
+    if not set(retry_on) <= set(_NOT_SENT):
         route.route.priority = base_pb2.HIGH
     return route
 
 
-def _hedged_route(retry: Retry | None, after_s: float) -> Route:
-    """Build a route that sends a request again after `after_s` and takes the first response.
+def _hedged_route(retry: Retry | None, hedge_delay_s: float) -> Route:
+    """Build a route that sends a request again after `hedge_delay_s` and takes the first response.
 
-    The budget limits concurrent hedges, not their rate. If responses took slightly longer than `after_s`,
-    each hedge would free its slot at once and every request could be hedged. The jitter prevents that.
+    The budget limits concurrent hedges, not their rate. If responses took slightly longer than
+    `hedge_delay_s`, each hedge would free its slot at once and every request could be hedged. The jitter
+    prevents that.
     """
     route = _default_retry_route(retry, is_safe_to_resend=True)
     policy = route.route.retry_policy
     if retry is None:
         policy.num_retries.value = _HEDGES
     if retry is None or retry.backoff_s is None:
-        jitter = seconds(max(_MIN_BACKOFF_S, min(after_s / 3, _MAX_HEDGE_JITTER_S)))
+        jitter = seconds(max(_MIN_BACKOFF_S, min(hedge_delay_s / 3, _MAX_HEDGE_JITTER_S)))
         policy.retry_back_off.base_interval.CopyFrom(jitter)
         policy.retry_back_off.max_interval.CopyFrom(jitter)
-    policy.per_try_timeout.CopyFrom(seconds(after_s))
+    policy.per_try_timeout.CopyFrom(seconds(hedge_delay_s))
     route.route.hedge_policy.hedge_on_per_try_timeout = True
     route.route.priority = base_pb2.HIGH
     route.stat_prefix = HEDGED_STATS
@@ -161,19 +166,19 @@ def _hedged_route(retry: Retry | None, after_s: float) -> Route:
     return route
 
 
-def _cross_cluster_retry_route(policy: RetryPolicy, *, after_reset: bool) -> Route:
+def _cross_cluster_retry_route(policy: RetryPolicy, *, retry_after_reset: bool) -> Route:
     """Build a route whose retries go to the next priority and follow the other gateways' failure headers."""
     policy.retry_priority.name = "envoy.retry_priorities.previous_priorities"
     policy.retry_priority.typed_config.CopyFrom(
         pack(previous_priorities_config_pb2.PreviousPrioritiesConfig(update_frequency=1))
     )
-    _retry_on_headers(policy, [UNSERVED_HEADER, *([RESET_HEADER] if after_reset else [])])
+    _retry_on_headers(policy, [UNSERVED_HEADER, *([RESET_HEADER] if retry_after_reset else [])])
     return Route(route=RouteAction(retry_policy=policy))
 
 
-def _retry_on_headers(policy: RetryPolicy, headers: Iterable[str]) -> None:
+def _retry_on_headers(policy: RetryPolicy, header_names: Iterable[str]) -> None:
     policy.retry_on = ",".join(dict.fromkeys([*policy.retry_on.split(","), "retriable-headers"]))
-    for name in headers:
+    for name in header_names:
         policy.retriable_headers.add(name=name, present_match=True)
 
 
@@ -182,16 +187,20 @@ def _for_methods(route: Route, methods: Iterable[str]) -> Route:
     return route
 
 
-def _is_exact_method(field: FieldMatch) -> bool:
-    return field.name == ":method" and field.text.kind == "exact" and not field.invert
+def _is_exact_method(header_match: FieldMatch) -> bool:
+    return (
+        header_match.name == ":method"
+        and header_match.value_match.kind == "exact"
+        and not header_match.invert
+    )
 
 
 def _policy(
-    conditions: Iterable[str], retries: int, backoff_s: float, per_try_s: float | None = None
+    retry_on: Iterable[str], num_retries: int, backoff_s: float, per_try_timeout_s: float | None = None
 ) -> RetryPolicy:
     policy = RetryPolicy(
-        retry_on=",".join(dict.fromkeys(conditions)),
-        num_retries=uint32(retries),
+        retry_on=",".join(dict.fromkeys(retry_on)),
+        num_retries=uint32(num_retries),
         retry_back_off=RetryPolicy.RetryBackOff(
             base_interval=seconds(backoff_s), max_interval=seconds(backoff_s * 10)
         ),
@@ -201,6 +210,6 @@ def _policy(
     policy.retry_host_predicate.add(
         name="envoy.retry_host_predicates.previous_hosts", typed_config=previous_hosts
     )
-    if per_try_s is not None:
-        policy.per_try_timeout.CopyFrom(seconds(per_try_s))
+    if per_try_timeout_s is not None:
+        policy.per_try_timeout.CopyFrom(seconds(per_try_timeout_s))
     return policy

@@ -38,11 +38,11 @@ def fill_route_match(message: parts.RouteMatch, match: Match) -> None:
     for field in match.headers:
         message.headers.append(header_matcher(field))
     for field in match.query_params:
-        message.query_parameters.append(_query(field))
+        message.query_parameters.append(_query_parameter_matcher(field))
     for claim in match.claims:
-        matcher = None if claim.text.kind == "present" else string_match(claim.text)
+        matcher = None if claim.value_match.kind == "present" else string_match(claim.value_match)
         message.dynamic_metadata.append(
-            jwt_authn_rbac.claim_matcher(claim.path, matcher, invert=claim.invert)
+            jwt_authn_rbac.claim_matcher(claim.claim_path, matcher, invert=claim.invert)
         )
     if match.grpc_only:
         message.grpc.SetInParent()
@@ -60,23 +60,23 @@ def fill_route_match(message: parts.RouteMatch, match: Match) -> None:
 
 def header_matcher(field: FieldMatch) -> parts.HeaderMatcher:
     message = parts.HeaderMatcher(name=field.name, invert_match=field.invert)
-    if field.text.kind == "present":
+    if field.value_match.kind == "present":
         message.present_match = True
     else:
-        message.string_match.CopyFrom(string_match(field.text))
+        message.string_match.CopyFrom(string_match(field.value_match))
         # An inverted condition must also match when the header is missing.
         message.treat_missing_header_as_empty = field.invert
     return message
 
 
-def authority_matcher(expression: str) -> parts.HeaderMatcher:
-    return header_matcher(FieldMatch(":authority", TextMatch("regex", expression)))
+def authority_matcher(authority_regex: str) -> parts.HeaderMatcher:
+    return header_matcher(FieldMatch(":authority", TextMatch("regex", authority_regex)))
 
 
-def _query(field: FieldMatch) -> parts.QueryParameterMatcher:
-    if field.text.kind == "present":
+def _query_parameter_matcher(field: FieldMatch) -> parts.QueryParameterMatcher:
+    if field.value_match.kind == "present":
         return parts.QueryParameterMatcher(name=field.name, present_match=True)
-    return parts.QueryParameterMatcher(name=field.name, string_match=string_match(field.text))
+    return parts.QueryParameterMatcher(name=field.name, string_match=string_match(field.value_match))
 
 
 def string_match(text: TextMatch) -> string_pb2.StringMatcher:
@@ -185,8 +185,8 @@ def _rewrite(action: parts.RouteAction, rewrite: Rewrite) -> None:
     if rewrite.full_path is not None:
         action.regex_rewrite.pattern.regex = r"^[^?]*"
         action.regex_rewrite.substitution = rewrite.full_path.replace("\\", "\\\\")
-    if rewrite.regex is not None:
-        action.regex_rewrite.pattern.regex, action.regex_rewrite.substitution = rewrite.regex
+    if rewrite.regex_and_substitution is not None:
+        action.regex_rewrite.pattern.regex, action.regex_rewrite.substitution = rewrite.regex_and_substitution
     if rewrite.authority is not None:
         action.host_rewrite_literal = rewrite.authority
 
@@ -206,7 +206,9 @@ def redirects(redirect: Redirect) -> Iterator[tuple[list[parts.HeaderMatcher], p
 
 
 def _redirect(redirect: Redirect) -> parts.RedirectAction:
-    message = parts.RedirectAction(response_code=_CODES[redirect.code], host_redirect=redirect.authority)
+    message = parts.RedirectAction(
+        response_code=_CODES[redirect.status_code], host_redirect=redirect.authority
+    )
     if redirect.scheme:
         message.scheme_redirect = redirect.scheme
     if redirect.port is not None:
@@ -215,8 +217,10 @@ def _redirect(redirect: Redirect) -> parts.RedirectAction:
         message.path_redirect = redirect.path
     if redirect.prefix:
         message.prefix_rewrite = redirect.prefix
-    if redirect.regex is not None:
-        message.regex_rewrite.pattern.regex, message.regex_rewrite.substitution = redirect.regex
+    if redirect.regex_and_substitution is not None:
+        message.regex_rewrite.pattern.regex, message.regex_rewrite.substitution = (
+            redirect.regex_and_substitution
+        )
     return message
 
 
@@ -230,17 +234,19 @@ _CODES = {
 
 
 def change_headers(
-    message: parts.Route | parts.WeightedCluster.ClusterWeight, request: HeaderChange, response: HeaderChange
+    message: parts.Route | parts.WeightedCluster.ClusterWeight,
+    request_change: HeaderChange,
+    response_change: HeaderChange,
 ) -> None:
-    if request:
-        message.request_headers_to_add.extend(_options(request))
-        message.request_headers_to_remove.extend(request.remove)
-    if response:
-        message.response_headers_to_add.extend(_options(response))
-        message.response_headers_to_remove.extend(response.remove)
+    if request_change:
+        message.request_headers_to_add.extend(_header_value_options(request_change))
+        message.request_headers_to_remove.extend(request_change.remove)
+    if response_change:
+        message.response_headers_to_add.extend(_header_value_options(response_change))
+        message.response_headers_to_remove.extend(response_change.remove)
 
 
-def _options(change: HeaderChange) -> Iterator[base_pb2.HeaderValueOption]:
+def _header_value_options(change: HeaderChange) -> Iterator[base_pb2.HeaderValueOption]:
     for name, value in change.set:
         yield header_value_option(name, value)
     for name, value in change.add:
@@ -248,16 +254,22 @@ def _options(change: HeaderChange) -> Iterator[base_pb2.HeaderValueOption]:
 
 
 def header_value_option(
-    name: str, value: str, action: int = _Append.OVERWRITE_IF_EXISTS_OR_ADD
+    name: str, value: str, append_action: int = _Append.OVERWRITE_IF_EXISTS_OR_ADD
 ) -> base_pb2.HeaderValueOption:
     return base_pb2.HeaderValueOption(
-        header=base_pb2.HeaderValue(key=name, value=value), append_action=action, keep_empty_value=not value
+        header=base_pb2.HeaderValue(key=name, value=value),
+        append_action=append_action,
+        keep_empty_value=not value,
     )
 
 
-def parts_per_million(count: int) -> percent_pb2.FractionalPercent:
-    return percent_pb2.FractionalPercent(numerator=count, denominator=percent_pb2.FractionalPercent.MILLION)
+def parts_per_million(numerator: int) -> percent_pb2.FractionalPercent:
+    return percent_pb2.FractionalPercent(
+        numerator=numerator, denominator=percent_pb2.FractionalPercent.MILLION
+    )
 
 
-def request_fraction(count: int, total: int) -> base_pb2.RuntimeFractionalPercent:
-    return base_pb2.RuntimeFractionalPercent(default_value=parts_per_million(round(MILLION * count / total)))
+def request_fraction(numerator: int, denominator: int) -> base_pb2.RuntimeFractionalPercent:
+    return base_pb2.RuntimeFractionalPercent(
+        default_value=parts_per_million(round(MILLION * numerator / denominator))
+    )

@@ -69,13 +69,13 @@ class VirtualHosts:
     """A service's virtual hosts, which are the same in every cluster.
 
     Each is a serialised RouteConfiguration with no other fields. `public` is empty without public hosts.
-    `attached` has a virtual host for each unowned host whose rules are attached to this service.
+    `attached_hosts` has a virtual host for each unowned host whose rules are attached to this service.
     """
 
     egress: bytes
     public: bytes
     ingress: bytes
-    attached: bytes = b""
+    attached_hosts: bytes = b""
 
 
 def build_virtual_hosts(service: Service) -> VirtualHosts:
@@ -101,7 +101,7 @@ def build_virtual_hosts(service: Service) -> VirtualHosts:
         egress=serialise_host(hosts[ListenerName.EGRESS]),
         public=serialise_host(hosts[ListenerName.PUBLIC]) if service.hosts.public else b"",
         ingress=serialise_host(hosts[ListenerName.INGRESS]),
-        attached=b"".join(map(serialise_host, attached)),
+        attached_hosts=b"".join(map(serialise_host, attached)),
     )
 
 
@@ -111,7 +111,7 @@ def _attached_domains(service: Service) -> list[str]:
         return []
     with_public_rules: set[str] = set()
     for host_rules in service.ports[0].http_routes:
-        if any(match.public for rule in host_rules.rules for match in rule.matches):
+        if any(match.on_public_listener for rule in host_rules.rules for match in rule.matches):
             with_public_rules.update(host_rules.hosts)
     return [domain for domain in service.hosts.attached if domain in with_public_rules]
 
@@ -195,9 +195,11 @@ def _non_http_hosts(service: Service, port: Port) -> _Hosts:
     egress_clusters = [names.egress_cluster(service.key, subset, port.id) for subset in subsets]
     local_clusters = [local_cluster_name(service, port, subset) for subset in subsets]
 
-    def build_host(domains: tuple[str, ...], clusters: list[str]) -> route_components_pb2.VirtualHost:
+    def build_host(
+        domains: tuple[str, ...], envoy_cluster_names: list[str]
+    ) -> route_components_pb2.VirtualHost:
         host = route_components_pb2.VirtualHost(name=str(service.key), domains=domains, routes=[rejection])
-        for cluster in clusters:
+        for cluster in envoy_cluster_names:
             route = host.routes.add(name="needed")
             route.match.prefix = "/"
             route.route.cluster = cluster
@@ -211,36 +213,40 @@ def _non_http_hosts(service: Service, port: Port) -> _Hosts:
 
 
 def build_egress_routes(
-    services: Iterable[VirtualHosts], cluster: ClusterName, partner_virtual_hosts: Iterable[bytes] = ()
+    service_hosts: Iterable[VirtualHosts], cluster: ClusterName, partner_virtual_hosts: Iterable[bytes] = ()
 ) -> Resource:
     """Build the egress route configuration.
 
     `partner_virtual_hosts` holds the serialised virtual hosts of partners.
     """
-    hosts = [*(service.egress for service in services), *partner_virtual_hosts]
-    return _configuration(_outbound_configuration(ListenerName.EGRESS, cluster), hosts)
+    hosts = [*(service.egress for service in service_hosts), *partner_virtual_hosts]
+    return _assemble_route_config(_outbound_configuration(ListenerName.EGRESS, cluster), hosts)
 
 
-def build_public_routes(services: Iterable[VirtualHosts], cluster: ClusterName) -> Resource:
+def build_public_routes(service_hosts: Iterable[VirtualHosts], cluster: ClusterName) -> Resource:
     message = _outbound_configuration(ListenerName.PUBLIC, cluster)
     message.request_headers_to_remove.append(CLIENTS_HEADER)
-    services = tuple(services)
-    return _configuration(
-        message, [*(service.public for service in services), *(service.attached for service in services)]
+    service_hosts = tuple(service_hosts)
+    return _assemble_route_config(
+        message,
+        [
+            *(service.public for service in service_hosts),
+            *(service.attached_hosts for service in service_hosts),
+        ],
     )
 
 
 def build_ingress_routes(
-    services: Iterable[VirtualHosts], cluster: ClusterName, gateway_ids: Iterable[str] = ()
+    service_hosts: Iterable[VirtualHosts], cluster: ClusterName, gateway_spiffe_ids: Iterable[str] = ()
 ) -> Resource:
-    """Build the ingress route configuration, which allows the gateways with the SPIFFE IDs `gateway_ids`."""
+    """Build the ingress route configuration, which allows the gateways with these SPIFFE IDs."""
     message = _bare_configuration(ListenerName.INGRESS)
-    peer_rbac.allow_peers(message, gateway_ids)
+    peer_rbac.allow_peers(message, gateway_spiffe_ids)
     # The listener sets this header to the authority unless the first gateway has set it.
     message.vhost_header = SERVICE_HEADER
     message.request_headers_to_remove.append(CALLER_HEADER)
     message.response_headers_to_add.append(route_actions.header_value_option(CLUSTER_HEADER, cluster))
-    return _configuration(message, [service.ingress for service in services])
+    return _assemble_route_config(message, [service.ingress for service in service_hosts])
 
 
 def _outbound_configuration(name: str, cluster: ClusterName) -> route_pb2.RouteConfiguration:
@@ -267,18 +273,20 @@ def serialise_host(host: route_components_pb2.VirtualHost) -> bytes:
     return as_field(_HOSTS_FIELD, host)
 
 
-def _configuration(message: route_pb2.RouteConfiguration, hosts: list[bytes]) -> Resource:
+def _assemble_route_config(message: route_pb2.RouteConfiguration, serialised_hosts: list[bytes]) -> Resource:
     """Assemble a route configuration by concatenating serialised messages, which avoids parsing."""
     name = str(message.name)
     message.ClearField("name")
     head = route_pb2.RouteConfiguration(name=name).SerializeToString()
     rest = message.SerializeToString(deterministic=True)
-    return resource_from_bytes(ROUTE, name, [head, *hosts, rest])
+    return resource_from_bytes(ROUTE, name, [head, *serialised_hosts, rest])
 
 
-def _host(name: str, domains: tuple[str, ...], routes: bytes = b"") -> route_components_pb2.VirtualHost:
-    """Build a virtual host. `routes` is a serialised VirtualHost that holds only routes."""
-    host = route_components_pb2.VirtualHost.FromString(routes)
+def _host(
+    name: str, domains: tuple[str, ...], serialised_routes: bytes = b""
+) -> route_components_pb2.VirtualHost:
+    """Build a virtual host. `serialised_routes` is a serialised VirtualHost that holds only routes."""
+    host = route_components_pb2.VirtualHost.FromString(serialised_routes)
     host.name = name
     host.domains.extend(domains)
     host.request_body_buffer_limit.value = http_limits.REQUEST_BODY_BUFFER_BYTES
@@ -308,10 +316,10 @@ def _applicable_rules(context: HostContext, domains: tuple[str, ...]) -> _RuleGr
     return groups
 
 
-def _outbound_routes(context: HostContext, groups: _RuleGroups) -> bytes:
+def _outbound_routes(context: HostContext, rule_groups: _RuleGroups) -> bytes:
     """Serialise a partial virtual host with the routes of these rules."""
     host = route_components_pb2.VirtualHost()
-    for domains, matches in groups:
+    for domains, matches in rule_groups:
         first_index = len(host.routes)
         for rule, match in matches:
             _add_rule_routes(host, context, rule, match)
@@ -332,8 +340,8 @@ def _outbound_routes(context: HostContext, groups: _RuleGroups) -> bytes:
 
 def _applies_on_listener(match: Match, listener: ListenerName, port: int) -> bool:
     if listener is ListenerName.PUBLIC:
-        return match.public
-    return match.egress and (not match.ports or port in match.ports)
+        return match.on_public_listener
+    return match.on_egress_listener and (not match.caller_ports or port in match.caller_ports)
 
 
 def _domains_matcher(domains: list[str]) -> route_components_pb2.HeaderMatcher:

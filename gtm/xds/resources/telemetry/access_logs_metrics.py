@@ -182,22 +182,27 @@ def default_metric_labels(listener: ListenerName) -> dict[str, str]:
 
 
 def add_listener_telemetry(
-    manager: hcm_pb2.HttpConnectionManager, listener: ListenerName, cluster: str, fleet: FleetTelemetry
+    connection_manager: hcm_pb2.HttpConnectionManager,
+    listener: ListenerName,
+    cluster: str,
+    fleet_telemetry: FleetTelemetry,
 ) -> None:
     direction = LISTENER_DIRECTIONS[listener]
-    unrouted = fleet.unrouted.of(direction).enabled_records
-    records = sorted(fleet.records(direction), key=_logger_id)
+    unrouted = fleet_telemetry.unrouted.of(direction).enabled_records
+    records = sorted(fleet_telemetry.records(direction), key=_logger_id)
     for record in records:
-        entry = manager.access_log.add(filter=_filter(record, direction, unrouted=record in unrouted))
+        entry = connection_manager.access_log.add(
+            filter=_access_log_filter(record, direction, include_unrouted=record in unrouted)
+        )
         if isinstance(record, Log):
             _set_log_sink(entry, record, default_log_fields(listener))
         else:
             entry.name = "envoy.access_loggers.stats"
             entry.typed_config.CopyFrom(pack(_stats_logger_config(record, listener)))
     if any(isinstance(record, IstioMetrics) for record in records):
-        manager.access_log.append(istio_metrics.namespace_logger())
-    if fleet.tracer is not None:
-        tracing.add_tracer(manager, fleet.tracer, cluster)
+        connection_manager.access_log.append(istio_metrics.namespace_logger())
+    if fleet_telemetry.tracer is not None:
+        tracing.add_tracer(connection_manager, fleet_telemetry.tracer, cluster)
 
 
 def connection_logs(
@@ -239,11 +244,11 @@ def enable_host_telemetry(host: route_components_pb2.VirtualHost, telemetry: Lis
     tracing.set_route_sampling(host, telemetry.sampling)
 
 
-def collector_clusters(fleet: FleetTelemetry) -> Iterator[Resource]:
+def collector_clusters(fleet_telemetry: FleetTelemetry) -> Iterator[Resource]:
     """Yield an Envoy cluster for each distinct log or trace collector."""
-    wanted = {(collector, True) for collector in fleet.collectors()}
-    if fleet.tracer is not None:
-        wanted.add((fleet.tracer.collector, fleet.tracer.protocol == "otlp-grpc"))
+    wanted = {(collector, True) for collector in fleet_telemetry.collectors()}
+    if fleet_telemetry.tracer is not None:
+        wanted.add((fleet_telemetry.tracer.collector, fleet_telemetry.tracer.protocol == "otlp-grpc"))
     for collector, http2 in sorted(wanted):
         yield _build_collector_cluster(collector, http2=http2)
 
@@ -255,15 +260,17 @@ def _logger_id(record: Record) -> str:
     return f"{kind}-{hashlib.sha256(repr(record).encode()).hexdigest()[:8]}"
 
 
-def _filter(record: Record, direction: WorkloadMode, *, unrouted: bool) -> accesslog_pb2.AccessLogFilter:
+def _access_log_filter(
+    record: Record, direction: WorkloadMode, *, include_unrouted: bool
+) -> accesslog_pb2.AccessLogFilter:
     when = record.when if isinstance(record, Log) else ""
     if isinstance(record, IstioMetrics):
-        unrouted = False
+        include_unrouted = False
         if record.reporter == "destination" and direction is WorkloadMode.CLIENT:
             when = istio_metrics.REACHED_LOCAL_ENDPOINT
     selected = f"'{_logger_id(record)}' in xds.virtual_host_metadata.filter_metadata['{TELEMETRY_METADATA}']"
     enabled = cel_filter(f"{selected} && ({when})" if when else selected)
-    if not unrouted:
+    if not include_unrouted:
         return enabled
     no_route = accesslog_pb2.AccessLogFilter(
         response_flag_filter=accesslog_pb2.ResponseFlagFilter(flags=["NR"])
@@ -283,14 +290,14 @@ def cel_filter(expression: str) -> accesslog_pb2.AccessLogFilter:
 
 
 def _log_format(
-    form: Format, default_fields: Mapping[str, str]
+    log_format: Format, default_fields: Mapping[str, str]
 ) -> substitution_format_string_pb2.SubstitutionFormatString:
-    message = substitution_format_string_pb2.SubstitutionFormatString(omit_empty_values=form.omit_empty)
-    if form.text or form.plain:
-        text = form.text or " ".join(f'{name}="{value}"' for name, value in default_fields.items())
+    message = substitution_format_string_pb2.SubstitutionFormatString(omit_empty_values=log_format.omit_empty)
+    if log_format.text or log_format.plain:
+        text = log_format.text or " ".join(f'{name}="{value}"' for name, value in default_fields.items())
         message.text_format_source.inline_string = text.rstrip("\n") + "\n"
     else:
-        message.json_format.update(dict(form.labels) or default_fields)
+        message.json_format.update(dict(log_format.labels) or default_fields)
     return message
 
 
@@ -309,15 +316,15 @@ def _otlp_log_config(
     return config
 
 
-def _stats_logger_config(record: Metrics | IstioMetrics, listener: ListenerName) -> stats_pb2.Config:
-    if isinstance(record, IstioMetrics):
+def _stats_logger_config(metrics_config: Metrics | IstioMetrics, listener: ListenerName) -> stats_pb2.Config:
+    if isinstance(metrics_config, IstioMetrics):
         scope, prefix = istio_metrics.STAT_NAMESPACE, "istio_"
-        labels = istio_metrics.labels(listener, record.reporter)
+        labels = istio_metrics.labels(listener, metrics_config.reporter)
     else:
         scope, prefix, labels = "gtm", "", default_metric_labels(listener)
     # This is the only form that both Envoy 1.37 and 1.40 accept.
     config = stats_pb2.Config(stat_prefix=scope)
-    for metric in record.metrics:
+    for metric in metrics_config.metrics:
         name, value, unit = STATISTICS[metric.name]
         stat = stats_pb2.Config.Stat(name=prefix + name, tags=_tags(metric, labels))
         if value:

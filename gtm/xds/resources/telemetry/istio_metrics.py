@@ -75,10 +75,10 @@ def labels(listener: ListenerName, reporter: Reporter) -> dict[str, str]:
     return {name: known.get(name, _UNKNOWN) for name in ISTIO_LABELS}
 
 
-def _destination_label(key: str) -> str:
+def _destination_label(label_name: str) -> str:
     return (
         f"%CEL(has(xds.cluster_name) && xds.cluster_name in {_DESTINATIONS}"
-        f" ? {_DESTINATIONS}[xds.cluster_name]['{key}'] : '{_UNKNOWN}')%"
+        f" ? {_DESTINATIONS}[xds.cluster_name]['{label_name}'] : '{_UNKNOWN}')%"
     )
 
 

@@ -23,14 +23,14 @@ _MILLION = 1_000_000
 _Tag = custom_tag_pb2.CustomTag
 
 
-def add_tracer(manager: hcm_pb2.HttpConnectionManager, tracer: Tracer, cluster: str) -> None:
+def add_tracer(connection_manager: hcm_pb2.HttpConnectionManager, tracer: Tracer, cluster: str) -> None:
     """Add a tracer to a connection manager. It samples nothing unless a route sets a rate."""
     zipkin = tracer.protocol == "zipkin"
     provider = http_tracer_pb2.Tracing.Http(
         name="envoy.tracers.zipkin" if zipkin else "envoy.tracers.opentelemetry",
         typed_config=pack(_zipkin(tracer) if zipkin else _opentelemetry(tracer, cluster)),
     )
-    manager.tracing.CopyFrom(
+    connection_manager.tracing.CopyFrom(
         hcm_pb2.HttpConnectionManager.Tracing(
             provider=provider,
             client_sampling=percent_pb2.Percent(value=100),
@@ -47,7 +47,7 @@ def add_tracer(manager: hcm_pb2.HttpConnectionManager, tracer: Tracer, cluster: 
     )
     if not tracer.sample_by_request_id:
         ids = uuid_pb2.UuidRequestIdConfig(use_request_id_for_trace_sampling=boolean(False))
-        manager.request_id_extension.typed_config.CopyFrom(pack(ids))
+        connection_manager.request_id_extension.typed_config.CopyFrom(pack(ids))
 
 
 def set_route_sampling(host: route_components_pb2.VirtualHost, sampling: Sampling) -> None:
@@ -108,17 +108,24 @@ def _zipkin(tracer: Tracer) -> zipkin_pb2.ZipkinConfig:
     )
 
 
-def _endpoint_metadata_tag(tag: str, metadata: str, key: str) -> custom_tag_pb2.CustomTag:
-    custom_tag = _Tag(tag=tag)
+def _endpoint_metadata_tag(
+    tag_name: str, metadata_namespace: str, metadata_key: str
+) -> custom_tag_pb2.CustomTag:
+    custom_tag = _Tag(tag=tag_name)
     custom_tag.metadata.kind.host.SetInParent()
-    custom_tag.metadata.metadata_key.key = metadata
-    custom_tag.metadata.metadata_key.path.add(key=key)
+    custom_tag.metadata.metadata_key.key = metadata_namespace
+    custom_tag.metadata.metadata_key.path.add(key=metadata_key)
     return custom_tag
 
 
 def _tag(tag: SpanTag) -> custom_tag_pb2.CustomTag:
     if tag.kind == "literal":
-        return _Tag(tag=tag.name, literal=_Tag.Literal(value=tag.text))
+        return _Tag(tag=tag.name, literal=_Tag.Literal(value=tag.literal_or_source_name))
     if tag.kind == "environment":
-        return _Tag(tag=tag.name, environment=_Tag.Environment(name=tag.text, default_value=tag.default))
-    return _Tag(tag=tag.name, request_header=_Tag.Header(name=tag.text, default_value=tag.default))
+        return _Tag(
+            tag=tag.name,
+            environment=_Tag.Environment(name=tag.literal_or_source_name, default_value=tag.default),
+        )
+    return _Tag(
+        tag=tag.name, request_header=_Tag.Header(name=tag.literal_or_source_name, default_value=tag.default)
+    )

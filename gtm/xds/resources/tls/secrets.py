@@ -21,21 +21,23 @@ from gtm.xds.resources.names import PUBLIC_CERTIFICATE, PUBLIC_SDS
 from gtm.xds.resources.proto import pack, pack_into, seconds
 
 
-def validator(secret_name: str, trust_bundles: Mapping[str, str], identities: Sequence[str] = ()) -> Resource:
-    """Build a SPIFFE validation context from PEM bundles by trust domain, limited to `identities` if given.
+def validator(
+    secret_name: str, pem_by_trust_domain: Mapping[str, str], allowed_spiffe_ids: Sequence[str] = ()
+) -> Resource:
+    """Build a SPIFFE validation context from PEM bundles by trust domain, for the allowed IDs if given.
 
     Raise ValueError if a bundle is missing. Envoy accepts an empty validator and then closes every
     connection.
     """
-    if not trust_bundles or not all(trust_bundles.values()):
+    if not pem_by_trust_domain or not all(pem_by_trust_domain.values()):
         raise ValueError(f"validator {secret_name!r} has no trust domain, or one with an empty trust bundle")
     config = tls_spiffe_validator_config_pb2.SPIFFECertValidatorConfig()
-    for domain in sorted(trust_bundles):
-        config.trust_domains.add(name=domain).trust_bundle.inline_string = trust_bundles[domain]
+    for domain in sorted(pem_by_trust_domain):
+        config.trust_domains.add(name=domain).trust_bundle.inline_string = pem_by_trust_domain[domain]
     context = common_pb2.CertificateValidationContext()
     context.custom_validator_config.name = "envoy.tls.cert_validator.spiffe"
     pack_into(context.custom_validator_config.typed_config, config)
-    for identity in sorted(identities):
+    for identity in sorted(allowed_spiffe_ids):
         san = context.match_typed_subject_alt_names.add(san_type=common_pb2.SubjectAltNameMatcher.URI)
         san.matcher.exact = identity
     return make_resource(SECRET, secret_name, secret_pb2.Secret(name=secret_name, validation_context=context))
@@ -73,7 +75,7 @@ def is_external_sds_secret(secret: secret_pb2.SdsSecretConfig) -> bool:
     return any(server.envoy_grpc.cluster_name == PUBLIC_SDS for server in servers)
 
 
-def _external_sds_config(name: str) -> secret_pb2.SdsSecretConfig:
+def _external_sds_config(secret_name: str) -> secret_pb2.SdsSecretConfig:
     version = config_source_pb2.ApiVersion.V3
     server = config_source_pb2.ApiConfigSource(
         api_type=config_source_pb2.ApiConfigSource.GRPC, transport_api_version=version
@@ -84,4 +86,4 @@ def _external_sds_config(name: str) -> secret_pb2.SdsSecretConfig:
         resource_api_version=version,
         initial_fetch_timeout=seconds(SDS_FETCH_TIMEOUT_S),
     )
-    return secret_pb2.SdsSecretConfig(name=name, sds_config=source)
+    return secret_pb2.SdsSecretConfig(name=secret_name, sds_config=source)

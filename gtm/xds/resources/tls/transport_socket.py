@@ -22,7 +22,7 @@ from gtm.xds.resources.names import (
     PUBLIC_CERTIFICATE,
     WORKLOAD_TRUST,
     gateway_host,
-    peer_trust,
+    peer_trust_secret,
 )
 from gtm.xds.resources.proto import ads_config_source, boolean, pack, uint32
 
@@ -37,12 +37,12 @@ def peer_upstream_socket(
 
     `sni_override` overrides the SNI.
     """
-    return _mutual_upstream(peer_trust(cluster), sni_override or gateway_host(cluster), protocols)
+    return _mutual_upstream(peer_trust_secret(cluster), sni_override or gateway_host(cluster), protocols)
 
 
-def partner_upstream_socket(trust_secret: str, server_name: str) -> base_pb2.TransportSocket:
+def partner_upstream_socket(trust_secret_name: str, server_name: str) -> base_pb2.TransportSocket:
     """Build the upstream mutual TLS socket for a partner's gateways. It prefers HTTP/2."""
-    return _mutual_upstream(trust_secret, server_name, ("h2", "http/1.1"))
+    return _mutual_upstream(trust_secret_name, server_name, ("h2", "http/1.1"))
 
 
 SYSTEM_CA_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
@@ -77,17 +77,19 @@ _ISTIO_PROTOCOLS = {"h2": "istio-h2", "http/1.1": "istio-http/1.1"}
 
 
 def workload_upstream_socket(
-    id_patterns: Sequence[str], sni: str, protocols: Protocols
+    spiffe_id_patterns: Sequence[str], sni: str, protocols: Protocols
 ) -> base_pb2.TransportSocket:
-    """Build the ISTIO_MUTUAL socket. The endpoint's SPIFFE ID must match one of `id_patterns`."""
+    """Build the ISTIO_MUTUAL socket. The endpoint's SPIFFE ID must match one of `spiffe_id_patterns`."""
     # An Istio sidecar in PERMISSIVE mode terminates TLS only if the client offers one of Istio's protocols.
     offered = [*(_ISTIO_PROTOCOLS[protocol] for protocol in protocols), *protocols] or ["istio"]
     common = _allow_tls_1_2(
-        _common_tls_context(certificate_secret=GATEWAY_CERTIFICATE, trust_secret=None, protocols=offered)
+        _common_tls_context(
+            certificate_secret_name=GATEWAY_CERTIFICATE, trust_secret_name=None, alpn_protocols=offered
+        )
     )
     combined = common.combined_validation_context
     combined.validation_context_sds_secret_config.CopyFrom(_sds_secret_config(WORKLOAD_TRUST))
-    for pattern in id_patterns:
+    for pattern in spiffe_id_patterns:
         san = combined.default_validation_context.match_typed_subject_alt_names.add()
         san.san_type, san.matcher.safe_regex.regex = common_pb2.SubjectAltNameMatcher.URI, pattern
     context = tls_pb2.UpstreamTlsContext(common_tls_context=common, sni=sni, max_session_keys=uint32(0))
@@ -116,11 +118,13 @@ def rejecting_upstream_socket() -> base_pb2.TransportSocket:
     return _socket(tls_pb2.UpstreamTlsContext(common_tls_context=common))
 
 
-def ingress_downstream_socket(trust_secret: str = INGRESS_TRUST) -> base_pb2.TransportSocket:
-    """Build the ingress listener's mutual TLS socket. `trust_secret` names the validation context."""
+def ingress_downstream_socket(trust_secret_name: str = INGRESS_TRUST) -> base_pb2.TransportSocket:
+    """Build the ingress listener's mutual TLS socket. `trust_secret_name` names the validation context."""
     return _downstream(
         _common_tls_context(
-            certificate_secret=GATEWAY_CERTIFICATE, trust_secret=trust_secret, protocols=("h2", "http/1.1")
+            certificate_secret_name=GATEWAY_CERTIFICATE,
+            trust_secret_name=trust_secret_name,
+            alpn_protocols=("h2", "http/1.1"),
         ),
         require_client_certificate=True,
     )
@@ -129,7 +133,9 @@ def ingress_downstream_socket(trust_secret: str = INGRESS_TRUST) -> base_pb2.Tra
 def tcp_ingress_downstream_socket() -> base_pb2.TransportSocket:
     """Build the ingress listener's mutual TLS socket for TCP traffic. It accepts only gateways."""
     return _downstream(
-        _common_tls_context(certificate_secret=GATEWAY_CERTIFICATE, trust_secret=GATEWAY_TRUST, protocols=()),
+        _common_tls_context(
+            certificate_secret_name=GATEWAY_CERTIFICATE, trust_secret_name=GATEWAY_TRUST, alpn_protocols=()
+        ),
         require_client_certificate=True,
     )
 
@@ -145,7 +151,7 @@ CLIENT_CIPHERS = tuple(
 def public_downstream_socket() -> base_pb2.TransportSocket:
     """Build the public listener's TLS socket, which requires no client certificate."""
     common = _common_tls_context(
-        certificate_secret=PUBLIC_CERTIFICATE, trust_secret=None, protocols=("h2", "http/1.1")
+        certificate_secret_name=PUBLIC_CERTIFICATE, trust_secret_name=None, alpn_protocols=("h2", "http/1.1")
     )
     return _downstream(_allow_tls_1_2(common), require_client_certificate=False)
 
@@ -153,7 +159,9 @@ def public_downstream_socket() -> base_pb2.TransportSocket:
 def workload_downstream_socket() -> base_pb2.TransportSocket:
     """Build the egress listener's mutual TLS socket, which accepts the cluster's own workloads."""
     common = _common_tls_context(
-        certificate_secret=GATEWAY_CERTIFICATE, trust_secret=WORKLOAD_TRUST, protocols=("h2", "http/1.1")
+        certificate_secret_name=GATEWAY_CERTIFICATE,
+        trust_secret_name=WORKLOAD_TRUST,
+        alpn_protocols=("h2", "http/1.1"),
     )
     return _downstream(_allow_tls_1_2(common), require_client_certificate=True)
 
@@ -168,9 +176,11 @@ def _socket(context: tls_pb2.UpstreamTlsContext | tls_pb2.DownstreamTlsContext) 
     return base_pb2.TransportSocket(name="envoy.transport_sockets.tls", typed_config=pack(context))
 
 
-def _mutual_upstream(trust_secret: str, sni: str, protocols: Protocols) -> base_pb2.TransportSocket:
+def _mutual_upstream(trust_secret_name: str, sni: str, protocols: Protocols) -> base_pb2.TransportSocket:
     common = _common_tls_context(
-        certificate_secret=GATEWAY_CERTIFICATE, trust_secret=trust_secret, protocols=protocols
+        certificate_secret_name=GATEWAY_CERTIFICATE,
+        trust_secret_name=trust_secret_name,
+        alpn_protocols=protocols,
     )
     return _socket(tls_pb2.UpstreamTlsContext(common_tls_context=common, sni=sni, max_session_keys=uint32(0)))
 
@@ -188,18 +198,18 @@ def _downstream(
 
 
 def _common_tls_context(
-    *, certificate_secret: str, trust_secret: str | None, protocols: Sequence[str]
+    *, certificate_secret_name: str, trust_secret_name: str | None, alpn_protocols: Sequence[str]
 ) -> tls_pb2.CommonTlsContext:
     tls_1_3 = common_pb2.TlsParameters.TLSv1_3
     context = tls_pb2.CommonTlsContext(
         tls_params=common_pb2.TlsParameters(
             tls_minimum_protocol_version=tls_1_3, tls_maximum_protocol_version=tls_1_3
         ),
-        tls_certificate_sds_secret_configs=[_sds_secret_config(certificate_secret)],
-        alpn_protocols=protocols,
+        tls_certificate_sds_secret_configs=[_sds_secret_config(certificate_secret_name)],
+        alpn_protocols=alpn_protocols,
     )
-    if trust_secret is not None:
-        context.validation_context_sds_secret_config.CopyFrom(_sds_secret_config(trust_secret))
+    if trust_secret_name is not None:
+        context.validation_context_sds_secret_config.CopyFrom(_sds_secret_config(trust_secret_name))
     return context
 
 

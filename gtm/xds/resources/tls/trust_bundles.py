@@ -29,7 +29,7 @@ class GatewayTrustBundles:
     fleet_pem_by_domain: Mapping[str, str] = field(default_factory=dict)
     partner_pem_by_domain: Mapping[str, str] = field(default_factory=dict)
     trust_domains: Mapping[ClusterName, str] = field(default_factory=dict)
-    findings: tuple[str, ...] = ()
+    problem_messages: tuple[str, ...] = ()
     gateway_spiffe_ids: tuple[str, ...] = ()
     """The SPIFFE IDs of all clusters' gateways."""
 
@@ -80,7 +80,7 @@ def read_gateway_trust_bundles(world: World) -> GatewayTrustBundles:
         fleet_pem_by_domain=pem,
         partner_pem_by_domain=federated,
         trust_domains=domains,
-        findings=tuple(findings),
+        problem_messages=tuple(findings),
         gateway_spiffe_ids=gateways,
     )
 

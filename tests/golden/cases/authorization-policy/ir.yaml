@@ -9,9 +9,9 @@ shop/web:
               - attribute: HEADER
                 key:
                 - :method
-                kind: regex
-                text: (?i:POST)
+                match_type: regex
+                match_value: (?i:POST)
               - attribute: PATH
-                kind: prefix
-                text: /admin/
+                match_type: prefix
+                match_value: /admin/
             name: shop/web

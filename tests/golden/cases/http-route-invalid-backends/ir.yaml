@@ -14,12 +14,12 @@ shop/web:
           - service: null
           - service: null
           matches:
-          - egress: false
-            headers:
+          - headers:
             - name: :method
-              text:
+              value_match:
                 kind: exact
                 value: POST
+            on_egress_listener: false
             path:
               kind: segments
               value: /

@@ -10,9 +10,9 @@ shop/web:
         - destinations:
           - service: shop/web
           matches:
-          - path:
+          - on_public_listener: false
+            path:
               kind: segments
               value: /cart
-            public: false
           missing_destination_status: 500
           name: web/0

@@ -28,7 +28,7 @@ shop/web:
           matches:
           - headers:
             - name: x-test
-              text:
+              value_match:
                 kind: exact
                 value: 'yes'
           name: web/testers

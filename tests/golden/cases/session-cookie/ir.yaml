@@ -8,25 +8,25 @@ shop/web:
         - destinations:
           - service: shop/web
           matches:
-          - egress: false
-            headers:
+          - headers:
             - name: :method
-              text:
+              value_match:
                 kind: exact
                 value: POST
+            on_egress_listener: false
             path:
               kind: segments
               value: /
           missing_destination_status: 500
           name: web/0
           session:
+            cookie_or_header_name: site
             max_age_s: 3600
-            name: site
   session_persistence:
     clusters:
     - ap
     - eu
     - us
     sessions:
-    - max_age_s: 3600
-      name: site
+    - cookie_or_header_name: site
+      max_age_s: 3600

@@ -11,16 +11,16 @@ shop/web:
           - service: shop/web
           matches:
           - grpc_only: true
-            public: false
+            on_public_listener: false
           name: web/0
           session:
+            cookie_or_header_name: x-site
             is_cookie: false
-            name: x-site
   session_persistence:
     clusters:
     - ap
     - eu
     - us
     sessions:
-    - is_cookie: false
-      name: x-site
+    - cookie_or_header_name: x-site
+      is_cookie: false

@@ -1,7 +1,7 @@
 shop/web:
   callers:
     workload_trust:
-      aliases:
+      trust_domains_by_alias:
       - - cluster.local
         - - ap.cluster.gtm.internal
           - eu.cluster.gtm.internal
@@ -17,6 +17,6 @@ shop/web:
           allow:
           - condition:
               attribute: IDENTITY
-              kind: exact
-              text: spiffe://cluster.local/ns/shop/sa/orders
+              match_type: exact
+              match_value: spiffe://cluster.local/ns/shop/sa/orders
             name: shop/web

@@ -13,14 +13,14 @@ shop/web:
               value: /old
           name: web/0
           redirect:
-            code: 301
             path: /new
+            status_code: 301
         - destinations:
           - service: shop/web
           matches:
           - headers:
             - name: x-beta
-              text:
+              value_match:
                 kind: exact
                 value: '1'
             path:

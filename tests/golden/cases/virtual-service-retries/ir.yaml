@@ -12,8 +12,8 @@ shop/web:
           - service: shop/web
           name: web/0
           retry:
-            attempts: 2
             conditions:
             - 5xx
-            per_try_s: 1.0
+            max_retries: 2
+            per_try_timeout_s: 1.0
           timeout_s: 3.0

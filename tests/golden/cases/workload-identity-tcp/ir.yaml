@@ -1,7 +1,8 @@
 shop/db:
   callers:
     workload_trust:
-      aliases:
+      enforce: true
+      trust_domains_by_alias:
       - - cluster.local
         - - ap.cluster.gtm.internal
           - eu.cluster.gtm.internal
@@ -10,7 +11,6 @@ shop/db:
         - - ap.cluster.gtm.internal
           - eu.cluster.gtm.internal
           - us.cluster.gtm.internal
-      enforce: true
   destinations:
     closed_ports:
     - - shop/db
@@ -29,13 +29,14 @@ shop/db:
         allow:
         - condition:
             attribute: IDENTITY
-            kind: regex
-            text: spiffe://[^/,]+/ns/shop/sa/[^/,]+
+            match_type: regex
+            match_value: spiffe://[^/,]+/ns/shop/sa/[^/,]+
           name: shop/db
 shop/web:
   callers:
     workload_trust:
-      aliases:
+      enforce: true
+      trust_domains_by_alias:
       - - cluster.local
         - - ap.cluster.gtm.internal
           - eu.cluster.gtm.internal
@@ -44,4 +45,3 @@ shop/web:
         - - ap.cluster.gtm.internal
           - eu.cluster.gtm.internal
           - us.cluster.gtm.internal
-      enforce: true

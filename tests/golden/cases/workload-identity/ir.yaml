@@ -1,12 +1,12 @@
 shop/web:
   callers:
     workload_trust:
-      aliases:
+      enforce: true
+      trust_domains_by_alias:
       - - cluster.local
         - - ap.cluster.gtm.internal
           - eu.cluster.gtm.internal
           - us.cluster.gtm.internal
-      enforce: true
   ports:
     '[0]':
       backend:
@@ -20,10 +20,10 @@ shop/web:
           - condition:
               AnyOf:
               - attribute: IDENTITY
-                kind: exact
-                text: spiffe://cluster.local/ns/default/sa/order-service
+                match_type: exact
+                match_value: spiffe://cluster.local/ns/default/sa/order-service
               - attribute: IDENTITY
-                kind: exact
-                text: spiffe://us.cluster.gtm.internal/gtm/gateway/us
+                match_type: exact
+                match_value: spiffe://us.cluster.gtm.internal/gtm/gateway/us
             name: shop/web
           strict_mtls: true

@@ -6,7 +6,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer, make_mocked_request
 
-from gtm.api.http.responses import errors, json_response, query_choice, read_body
+from gtm.api.http.responses import error_middleware, json_response, query_choice, read_body
 from gtm.model.errors import ConfigError
 
 KINDS = ("Cluster", "GlobalService")
@@ -37,7 +37,7 @@ async def test_a_body_that_cannot_be_decoded_gets_400(body: bytes, problem: str)
     async def echo(request: web.Request) -> web.Response:
         return json_response(await read_body(request, Change))
 
-    application = web.Application(middlewares=[errors])
+    application = web.Application(middlewares=[error_middleware])
     application.router.add_post("/change", echo)
     async with TestClient(TestServer(application)) as client:
         response = await client.post("/change", data=body, headers={"Content-Type": "application/json"})

@@ -6,7 +6,7 @@ import pytest
 from immutables import Map
 from msgspec.structs import replace
 
-from gtm.cli.commands.resources.documents import refusals_of
+from gtm.cli.commands.resources.documents import nacks_of
 from gtm.control.views import fleet
 from gtm.incidents.control_plane import UNSERVED_S
 from gtm.model.document import Cluster, GlobalService
@@ -156,8 +156,8 @@ def test_a_refusal_names_the_document_that_answers_for_it(world: World) -> None:
     shown = world.evolve(gateways=Map({"eu": Map({"gw": status})}))
     assert [line for line in _alarms(shown) if name in line and "script load error" in line]
     rows = fleet.gateway_views(shown, {})
-    assert refusals_of(name, rows) == ["gw of eu: script load error"]
-    assert refusals_of("EnvoyFilter/shop/other", rows) == []
+    assert nacks_of(name, rows) == ["gw of eu: script load error"]
+    assert nacks_of("EnvoyFilter/shop/other", rows) == []
 
 
 def test_documents_are_filtered(world: World) -> None:
@@ -173,7 +173,7 @@ def test_nothing_alarms_while_all_is_well(world: World) -> None:
 
 def test_alarms_name_what_and_the_remedy(world: World) -> None:
     assert "Restore etcd" in _alarms(world, etcd_connected=False)[0]
-    assert "agents are waiting" in _alarms(World(), ready=False)[0]
+    assert "agents are waiting" in _alarms(World(), has_loaded_state=False)[0]
     held = world.evolve(held=Map({"config/cluster/_/xx": 7}))
     assert "gtm confirm" in _alarms(held)[0]
     rejected = world.evolve(rejected=Map({"clock": "clock: is not a time"}))

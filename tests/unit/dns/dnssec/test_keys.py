@@ -23,11 +23,11 @@ from gtm.dns.dnssec.key_timing import (
     KeySets,
     KeyTimes,
     ZoneKey,
-    ends_at,
     key_expiry_warning,
     key_sets,
     next_change,
     phase_of,
+    signing_ends_at,
 )
 from gtm.dns.dnssec.keyfile import KeyPair, generate_key_pair, read_pair, with_times, write_private
 from gtm.dns.dnssec.records import Algorithm, ds_rdata, key_tag
@@ -142,7 +142,7 @@ def always_validates(history: Sequence[tuple[int, KeySets]], ds: Sequence[tuple[
         for sets in cached_sets:
             for served in (now, *cached_data):
                 tags = {key.dnskey for key in served.signing_keys if key.data}
-                assert tags & set(sets.dnskey), f"{at}: no key for signatures in the DNSKEY set"
+                assert tags & set(sets.dnskey_rdatas), f"{at}: no key for signatures in the DNSKEY set"
             for _, trusted in _within(ds, at, DAY):
                 entries = {ds_rdata(b"\1a\4test\0", key.dnskey) for key in sets.signing_keys if key.entry}
                 assert trusted in entries, f"{at}: the DS leads to no signature of the DNSKEY set"
@@ -161,9 +161,9 @@ def test_a_zone_key_is_published_before_it_signs() -> None:
     keys = [*apply(keys, changes), new]
     history = list(states(keys, NOW - 20 * DAY, NOW + 20 * DAY))
     always_validates(history, [(0, keys[0].ds)])
-    assert [len(sets.dnskey) for _, sets in history] == [2, 3, 3, 2]
+    assert [len(sets.dnskey_rdatas) for _, sets in history] == [2, 3, 3, 2]
     assert [sum(key.data for key in sets.signing_keys) for _, sets in history] == [1] * 4
-    assert history[-1][1].dnskey[1] == new.dnskey
+    assert history[-1][1].dnskey_rdatas[1] == new.dnskey
     seen = [rollover_state(keys, at, is_ksk=False).stage for at, _ in history]
     assert seen == [
         RolloverStage.SPREADING,
@@ -194,7 +194,7 @@ def test_an_entry_key_waits_for_the_parent_however_long_it_takes(
     assert offered is not None
     assert not confirm_parent_ds(keys, NOW, WAITS, [frozenset([new.ds])]), "too early"
     assert rollover_state(keys, offered, is_ksk=True).stage is RolloverStage.OFFERED
-    assert key_sets(keys, offered).cds == (new.ds,)
+    assert key_sets(keys, offered).cds_rdatas == (new.ds,)
     swapped = offered + slow
     for seen in ([], [frozenset([old.ds])], [frozenset([new.ds]), frozenset([old.ds])]):
         assert not confirm_parent_ds(keys, swapped, WAITS, seen)
@@ -203,14 +203,14 @@ def test_an_entry_key_waits_for_the_parent_however_long_it_takes(
     assert rollover_state(keys, swapped, is_ksk=True).stage is RolloverStage.SETTLING
     history = list(states(keys, NOW - 20 * DAY, NOW + 90 * DAY))
     always_validates(history, [(0, old.ds), (swapped, new.ds)])
-    assert history[-1][1].dnskey[0] == new.dnskey
-    assert old.dnskey not in history[-1][1].dnskey
+    assert history[-1][1].dnskey_rdatas[0] == new.dnskey
+    assert old.dnskey not in history[-1][1].dnskey_rdatas
 
 
 def test_the_runbook_has_the_stages_as_they_are() -> None:
     text = (ROOT / "docs" / "guides" / "dnssec.md").read_text(encoding="utf-8")
     for row in STAGES.values():
-        assert f"| {row.waits_for} | {row.effect} |" in text
+        assert f"| {row.exit_condition} | {row.effect} |" in text
 
 
 def test_every_stage_leads_on_to_the_end() -> None:
@@ -252,13 +252,13 @@ def test_keys_that_have_ended_are_replaced_as_well() -> None:
 def test_forgotten_keys_are_told_early_and_go_on_signing() -> None:
     key = first_keys(True)[0]
     key = replace(key, times=replace(key.times, inactive=NOW + 30 * DAY, delete=NOW + 31 * DAY))
-    assert ends_at([key], NOW) == NOW + 30 * DAY
+    assert signing_ends_at([key], NOW) == NOW + 30 * DAY
     assert not key_expiry_warning("a.test", [key], NOW)
     assert "its keys expire at" in key_expiry_warning("a.test", [key], NOW + 17 * DAY)
     assert "still sign" in key_expiry_warning("a.test", [key], NOW + 60 * DAY)
     assert "this node has no key" in key_expiry_warning("a.test", [], NOW)
     late = key_sets([key], NOW + 60 * DAY)
-    assert late.dnskey == (key.dnskey,)
+    assert late.dnskey_rdatas == (key.dnskey,)
     assert (late.signing_keys[0].entry, late.signing_keys[0].data) == (True, True)
 
 

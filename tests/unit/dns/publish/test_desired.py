@@ -46,7 +46,7 @@ def test_the_default_locality_is_published_and_a_host_that_is_down_keeps_its_nam
     found = desired()
     assert texts(found) == {WEB: ["203.0.113.11"]}
     down = found.names[name_from_text("down.shop.example.com.")]
-    assert (down.rrsets, down.types, down.service) == ({}, (Type.A, Type.AAAA), "shop/down")
+    assert (down.rrsets, down.owned_types, down.service) == ({}, (Type.A, Type.AAAA), "shop/down")
 
 
 def test_another_locality_is_published_on_demand_one_address_of_each_cluster_in_turn() -> None:
@@ -98,7 +98,7 @@ def test_hosts_outside_the_zone_and_of_other_namespaces_are_left_out() -> None:
 def test_named_ports_are_published_as_srv() -> None:
     inputs = replace(INPUTS, services={"shop/web": ServiceDns(ports=(("http", 80),))})
     wanted = desired(inputs).names[name_from_text("_http._tcp." + WEB)]
-    assert wanted.types == (Type.SRV,)
+    assert wanted.owned_types == (Type.SRV,)
     assert wanted.rrsets[Type.SRV].rdatas == (b"\0\0\0\0\0\x50" + name_from_text(WEB),)
 
 

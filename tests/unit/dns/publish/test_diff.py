@@ -31,7 +31,7 @@ ADDRESS = Records(60, (b"\x0a\0\0\1",))
 def wanted(*addresses: int, ttl: int = 60) -> DesiredName:
     rdatas = tuple(bytes((10, 0, 0, number)) for number in addresses)
     sets = {int(Type.A): Records(ttl, rdatas)} if rdatas else {}
-    return DesiredName(rrsets=sets, types=(Type.A, Type.AAAA), service="shop/web")
+    return DesiredName(rrsets=sets, owned_types=(Type.A, Type.AAAA), service="shop/web")
 
 
 def differ(
@@ -51,7 +51,7 @@ RECORDS = st.builds(
 WANTED = st.dictionaries(
     st.sampled_from(NAMES),
     st.builds(
-        lambda sets: DesiredName(rrsets=sets, types=(int(Type.A), int(Type.AAAA))),
+        lambda sets: DesiredName(rrsets=sets, owned_types=(int(Type.A), int(Type.AAAA))),
         st.dictionaries(st.sampled_from([int(Type.A), int(Type.AAAA)]), RECORDS),
     ),
 )
@@ -68,16 +68,16 @@ def test_one_round_is_enough_and_strangers_keep_their_records(
 ) -> None:
     contents = strangers
     for want in (first, second):
-        found = differ(want, contents, force=True)
+        found = differ(want, contents, allow_mass_deletion=True)
         contents = apply(contents, found.changes)
-        again = differ(want, contents, force=True)
+        again = differ(want, contents, allow_mass_deletion=True)
         assert again.changes == ()
         assert again.foreign_names == found.foreign_names
         blocked = {foreign.name for foreign in found.foreign_names}
         for name, wish in want.items():
             if name not in blocked:
                 assert all(
-                    contents.get(name, {}).get(rtype) == wish.rrsets.get(rtype) for rtype in wish.types
+                    contents.get(name, {}).get(rtype) == wish.rrsets.get(rtype) for rtype in wish.owned_types
                 )
     for name, sets in strangers.items():
         assert sets.items() <= contents[name].items()
@@ -93,7 +93,7 @@ def test_two_owners_never_fight(
         contents = apply(contents, differ(wants[owner], contents, owner).changes)
         for name, found in registrations(contents, "_gtm").items():
             assert found.claim
-            assert held.setdefault(name, found.claim.owner) == found.claim.owner
+            assert held.setdefault(name, found.claim.owner_id) == found.claim.owner_id
     for owner, want in wants.items():
         again = differ(want, contents, owner)
         assert not again.changes
@@ -104,21 +104,28 @@ def test_what_has_no_owner_is_left_alone_unless_it_may_be_adopted() -> None:
     contents = {NAMES[0]: {int(Type.A): ADDRESS}}
     found = differ({NAMES[0]: wanted(2)}, contents)
     assert "has A records without an owner" in str(found.foreign_names[0])
-    (change,) = differ({NAMES[0]: wanted(2)}, contents, adopt=True).changes
-    assert (change.kind, change.before, change.absent_types) == (NameChangeKind.CLAIM, {Type.A: ADDRESS}, ())
+    (change,) = differ({NAMES[0]: wanted(2)}, contents, adopt_existing=True).changes
+    assert (change.kind, change.old_rrsets, change.absent_types) == (
+        NameChangeKind.CLAIM,
+        {Type.A: ADDRESS},
+        (),
+    )
     alias = {NAMES[0]: {int(Type.CNAME): Records(5, (NAMES[1],))}}
-    assert "alias" in str(differ({NAMES[0]: wanted(2)}, alias, adopt=True).foreign_names[0])
+    assert "alias" in str(differ({NAMES[0]: wanted(2)}, alias, adopt_existing=True).foreign_names[0])
 
 
 def test_owner_records_that_are_not_ours_forbid_everything() -> None:
     registry = registry_name(NAMES[0], "_gtm")
     assert registry
     for rdata, reason in (
-        (render_claim(OwnerClaim(owner="test", types=(1,), version=4)), "belongs to owner test"),
+        (
+            render_claim(OwnerClaim(owner_id="test", owned_types=(1,), write_counter=4)),
+            "belongs to owner test",
+        ),
         (b"\x05hello", "can't be read"),
     ):
         contents = {registry: {int(Type.TXT): Records(1, (rdata,))}, NAMES[0]: {int(Type.A): ADDRESS}}
-        found = differ({NAMES[0]: wanted(2)}, contents, adopt=True, force=True)
+        found = differ({NAMES[0]: wanted(2)}, contents, adopt_existing=True, allow_mass_deletion=True)
         assert not found.changes
         assert reason in str(found.foreign_names[0])
         assert differ({}, contents) == PublicationDiff(owned_count=0)
@@ -136,7 +143,7 @@ def test_what_would_empty_many_names_is_held_and_the_rest_goes_on() -> None:
     assert [change.name for change in found.changes] == [NAMES[1]]
     assert len(found.pending_deletions) == 5
     assert found.owned_count == 8
-    assert len(differ(want, contents, force=True).changes) == 6
+    assert len(differ(want, contents, allow_mass_deletion=True).changes) == 6
     few = {name: wanted(1) for name in NAMES[3:]}
     assert len(differ(few, contents).changes) == 3, "three names are never too many"
     assert is_mass_deletion(4, 10)
@@ -145,16 +152,18 @@ def test_what_would_empty_many_names_is_held_and_the_rest_goes_on() -> None:
 
 
 def test_a_claim_says_the_same_after_reading() -> None:
-    claim = OwnerClaim(owner="prod", types=(1, 28, 65280), version=7, service="s" * 63 + "/" + "w" * 63)
+    claim = OwnerClaim(
+        owner_id="prod", owned_types=(1, 28, 65280), write_counter=7, service="s" * 63 + "/" + "w" * 63
+    )
     assert parse_claim(render_claim(claim)) == claim
-    many = OwnerClaim(owner="o" * 63, types=tuple(range(60000, 60060)), version=1)
+    many = OwnerClaim(owner_id="o" * 63, owned_types=tuple(range(60000, 60060)), write_counter=1)
     assert parse_claim(render_claim(many)) == many
 
 
 @given(st.binary(max_size=300))
 def test_any_record_is_a_claim_or_none(data: bytes) -> None:
     found = parse_claim(data)
-    assert found is None or found.owner
+    assert found is None or found.owner_id
     assert parse_claim(bytes((len(data) % 256,)) + b"heritage=gtm,owner=a,version=" + data) is None or data
 
 
@@ -203,8 +212,8 @@ def test_records_are_shown_as_people_write_them() -> None:
         int(Type.SRV): Records(5, (b"\0\1\0\2\0\x50" + NAMES[2],)),
         65280: Records(5, (b"\1\2",)),
     }
-    want = {ORIGIN: DesiredName(rrsets=sets, types=tuple(sets))}
-    (line,) = proposal_of(differ(want, {}), (), written=False).changes
+    want = {ORIGIN: DesiredName(rrsets=sets, owned_types=tuple(sets))}
+    (line,) = proposal_of(differ(want, {}), (), was_written=False).changes
     assert line.after == (
         "A 60 10.0.0.1", "CNAME 5 b.e.test.", "MX 5 10 a.e.test.", 'TXT 5 "hi" "yo"',
         "SRV 5 1 2 80 c.e.test.", "TYPE65280 5 \\# 2 0102",

@@ -28,9 +28,9 @@ def actions(before, after, kind=NameChangeKind.CHANGE):
         name=WEB,
         registry_name=OWNER_RECORD,
         registry_rdatas=(),
-        claim=OwnerClaim(owner="prod", types=(Type.A,), version=2),
-        before={Type.A: before},
-        after={Type.A: after},
+        new_claim=OwnerClaim(owner_id="prod", owned_types=(Type.A,), write_counter=2),
+        old_rrsets={Type.A: before},
+        new_rrsets={Type.A: after},
     )
     return [
         f"{action} {body.get('SetIdentifier', body['Type']).partition('/')[0]}"

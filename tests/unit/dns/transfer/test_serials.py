@@ -10,7 +10,7 @@ from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.table import compile_table
 from gtm.dns.transfer.journal import Journal, serial_of
 from gtm.dns.transfer.notify import Notifier
-from gtm.dns.transfer.secondary_state import GRACE_S, Poll, SecondaryState
+from gtm.dns.transfer.secondary_state import GRACE_S, SecondaryPollResult, SecondaryState
 from gtm.dns.transfer.serials import ZoneSerials, ZoneVersion, is_after, next_serial
 from gtm.model.ids import Position
 from tests.support.dns import CLIENT_MAP, ZONE, plan, route, service
@@ -116,53 +116,62 @@ def version(serial, changes=0):
 
 
 @pytest.mark.parametrize(
-    ("poll", "problem"), [(Poll(9), "lags: it has serial 9"), (Poll(error="does not respond"), "does not")]
+    ("poll", "problem"),
+    [
+        (SecondaryPollResult(9), "lags: it has serial 9"),
+        (SecondaryPollResult(error="does not respond"), "does not"),
+    ],
 )
 def test_a_problem_is_an_alert_after_the_grace_period_and_until_it_ends(poll, problem):
     state = SecondaryState()
     for now in (0, GRACE_S - 1):
         assert state.observe(poll, version(10), now) is None
-        assert not state.problem
+        assert not state.alert_text
     state.observe(poll, version(10), GRACE_S)
-    assert state.problem.startswith(problem)
-    state.observe(Poll(10), version(10), GRACE_S + 1)
-    assert (state.problem, state.is_synced) == ("", True)
+    assert state.alert_text.startswith(problem)
+    state.observe(SecondaryPollResult(10), version(10), GRACE_S + 1)
+    assert (state.alert_text, state.is_synced) == ("", True)
 
 
 def test_a_secondary_that_trails_constant_changes_does_not_lag():
     state = SecondaryState()
     for step in range(100):
-        state.observe(Poll(9 + step), version(10 + step, step), step * 5)
-        assert not state.problem
+        state.observe(SecondaryPollResult(9 + step), version(10 + step, step), step * 5)
+        assert not state.alert_text
 
 
 def test_a_node_overtakes_once_for_each_change_and_then_adopts_the_serial():
     state = SecondaryState()
-    assert state.observe(Poll(20), version(10), 0) == 21
-    assert state.observe(Poll(22), version(21), 5) == 22
-    assert state.observe(Poll(22), version(22), 10) is None
-    assert state.observe(Poll(30), version(23, changes=1), 15) == 31
+    assert state.observe(SecondaryPollResult(20), version(10), 0) == 21
+    assert state.observe(SecondaryPollResult(22), version(21), 5) == 22
+    assert state.observe(SecondaryPollResult(22), version(22), 10) is None
+    assert state.observe(SecondaryPollResult(30), version(23, changes=1), 15) == 31
 
 
 def test_other_records_are_overtaken_and_a_lasting_conflict_is_an_alert():
     state = SecondaryState()
     for serial in (10, 12, 14):
-        assert not state.problem
-        assert state.observe(Poll(serial, differing_name="www."), version(serial), serial) == serial + 1
-        state.observe(Poll(serial + 1), version(serial + 1), serial + 1)
-    assert "keeps getting ahead" in state.problem
-    state.observe(Poll(15), version(15), 400)
-    assert not state.problem
+        assert not state.alert_text
+        assert (
+            state.observe(SecondaryPollResult(serial, differing_name="www."), version(serial), serial)
+            == serial + 1
+        )
+        state.observe(SecondaryPollResult(serial + 1), version(serial + 1), serial + 1)
+    assert "keeps getting ahead" in state.alert_text
+    state.observe(SecondaryPollResult(15), version(15), 400)
+    assert not state.alert_text
 
 
 def test_a_node_without_etcd_reports_a_secondary_that_is_ahead_but_does_not_overrule_it():
     state = SecondaryState()
     for now in (0, GRACE_S):
         assert (
-            state.observe(Poll(20, differing_name="www."), version(10), now, is_local_state_outdated=True)
+            state.observe(
+                SecondaryPollResult(20, differing_name="www."), version(10), now, is_local_state_outdated=True
+            )
             is None
         )
-    assert state.problem.startswith("is ahead: it has serial 20 and other records for www.")
+    assert state.alert_text.startswith("is ahead: it has serial 20 and other records for www.")
 
 
 @pytest.mark.parametrize(

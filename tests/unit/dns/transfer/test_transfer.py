@@ -218,7 +218,9 @@ async def test_secondaries_hear_of_changes_that_never_pause() -> None:
         heard = asyncio.ensure_future(loop.sock_recv(secondary, 4096))
         async with asyncio.timeout(60):
             for serial in count(1):
-                await notifier.published(worker_table(f"{ZONE}new TXT {serial}\n", None, serial, rules), {})
+                await notifier.on_table_published(
+                    worker_table(f"{ZONE}new TXT {serial}\n", None, serial, rules), {}
+                )
                 await asyncio.wait({heard}, timeout=0.2)
                 if heard.done():
                     break

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from gtm.drill.records import State
-from gtm.drill.report.build import DrillObservations, build_drill_report
+from gtm.drill.report.build import DrillRunObservations, build_drill_report
 from gtm.drill.report.html import page
 from gtm.drill.report.markdown_junit import markdown
 from gtm.drill.report.measurements import GatewayCounts, Sample
@@ -22,7 +22,7 @@ FREEZE = "{type: gtm, fault: pause, process: agent, cluster: eu}"
 
 def course(
     fault: str, forecast: dict[str, int], served: dict[float, str], noticed: Times
-) -> DrillObservations:
+) -> DrillRunObservations:
     """Ten calls a second; `served` says by whom, from when on. Before the drill eu served all."""
     spec = read_scenario(f"title: T\nmethod: [{{name: it, provider: {fault}}}]\nphases: [{{hold: 20s}}]").spec
     samples = []
@@ -30,7 +30,7 @@ def course(
         at = tenth / 10
         cluster = next(name for since, name in sorted(served.items(), reverse=True) if at >= since)
         samples.append(Sample(at=at, kind="call", label=LABEL, ok=True, clusters=(cluster,)))
-    return DrillObservations(
+    return DrillRunObservations(
         state=State(
             id="drill-1",
             title="T",
@@ -42,16 +42,16 @@ def course(
             forecast={"shares": {LABEL: forecast}},
         ),
         spec=spec,
-        began=90.0,
+        started_at=90.0,
         fault_at=FAULT,
-        held_until=HELD,
-        ended=ENDED,
-        before={LABEL: {"eu": 100}},
-        noticed=noticed,
-        amiss="not as it was",
+        fault_ended_at=HELD,
+        ended_at=ENDED,
+        shares_before={LABEL: {"eu": 100}},
+        observed_times=noticed,
+        restore_error="not as it was",
         samples=samples,
         events=(),
-        envoy={},
+        counts_by_gateway={},
     )
 
 
@@ -92,7 +92,7 @@ def test_a_report_has_what_an_auditor_asks_for() -> None:
     }
     state = replace(seen.state, forecast=forecast, approved_by="bob", overruled=("ap is out",))
     counted = {"us-gw-1": GatewayCounts(total=7, failed=1)}
-    report = build_drill_report(replace(seen, state=state, envoy=counted), Outcome.PASSED, "")
+    report = build_drill_report(replace(seen, state=state, counts_by_gateway=counted), Outcome.PASSED, "")
     for text in (markdown(report), page(report)):
         words = " ".join(re.sub(r"<[^>]+>|\|", " ", text).split())
         assert "by ann, approved by bob: to see" in words

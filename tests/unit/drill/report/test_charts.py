@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from gtm.drill.manager_api import ManagerStatus
-from gtm.drill.probes import NoLab
+from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.records import Event
 from gtm.drill.report.build import build_drill_report
 from gtm.drill.report.html import page
@@ -54,7 +54,7 @@ def test_a_table_explains_every_failure_in_the_chart():
 def test_one_failure_among_few_requests_is_drawn_as_one_failure():
     seen = course(DRAIN, {"us": 100}, {0: "eu"}, Times(restored=2.0))
     samples = [*seen.samples, replace(seen.samples[-1], at=130.01, ok=False)]
-    found = build_drill_report(replace(seen, samples=samples, ended=130.1), Outcome.PASSED, "")
+    found = build_drill_report(replace(seen, samples=samples, ended_at=130.1), Outcome.PASSED, "")
     assert re.findall(r"<text[^>]*>([^<]*)", re.findall(r"<svg.*?</svg>", page(found))[1])[0] == "1"
 
 
@@ -97,7 +97,7 @@ class Managers:
 async def test_a_phase_is_marked_before_it_takes_effect():
     seen = course(DRAIN, {}, {0: "eu"}, Times())
     managers = Managers(replace(seen.state, scenario=seen.spec.model_dump(mode="json", by_alias=True)))
-    runner = Runner(managers, NoLab(), None, print)
+    runner = Runner(managers, NoLabFaultInjector(), None, print)
     found = await runner.run(seen.spec)
     mark = next(each.at_s for each in found.events if each.what.startswith("phase 1"))
     assert mark <= managers.applied_at - runner._started_at + 0.001

@@ -14,7 +14,7 @@ from jsonschema import Draft202012Validator
 
 from gtm.drill.records import Event
 from gtm.drill.report import measurements
-from gtm.drill.report.compare import Compared, compare
+from gtm.drill.report.compare import ComparisonRow, compare
 from gtm.drill.report.html import page
 from gtm.drill.report.markdown_junit import junit, markdown
 from gtm.drill.report.measurements import Counts, Sample
@@ -94,7 +94,7 @@ def report(outcome: Outcome = Outcome.PASSED, **changes: object) -> Report:
         clusters=("eu",),
         times=Times(decided=0.1, moved_99=1.0, gateways={"eu-gw-1": 0.2}),
         requests=measurements.count(samples),
-        shares=measurements.shares(samples),
+        shares=measurements.measured_shares(samples),
         expectations=(Expectation(what="moved", wanted="w", measured="m", holds=False),),
         events=(Event(1.0, "phase <1>"),),
         seconds=measurements.by_second(samples, 0.0, {"eu"}),
@@ -144,7 +144,7 @@ def test_two_drills_stand_side_by_side_and_what_got_worse_is_marked() -> None:
 
     before = report()
     assert worse(before) == []
-    assert Compared("new plan", "0.1 s", "0.1 s") in compare(before, before)
+    assert ComparisonRow("new plan", "0.1 s", "0.1 s") in compare(before, before)
     moved = "99 % of the traffic moved"
     assert worse(report(times=Times(decided=0.2, moved_99=2.5))) == [(moved, "1.0 s", "2.5 s")]
     unseen = [("new plan", "0.1 s", "not seen"), (moved, "1.0 s", "not seen")]

@@ -29,10 +29,10 @@ def test_only_identities_that_are_due_are_renewed(authority: Path, tmp_path: Pat
     requests = [request(tmp_path, "m1"), request(tmp_path, "m2")]
     first = renew_due(authority, requests)
     assert first.issued == tuple(requests)
-    assert 0 < first.next_due_s <= 1800
+    assert 0 < first.next_due_in_s <= 1800
     again = renew_due(authority, requests)
     assert (again.issued, again.errors) == ((), ())
-    assert 1500 < again.next_due_s <= 1800
+    assert 1500 < again.next_due_in_s <= 1800
 
     (tmp_path / "m1" / "svid.pem").unlink()
     assert renew_due(authority, requests).issued == (requests[0],)

@@ -36,7 +36,10 @@ def records(*, served=5, answered=5, failed=2):
 def test_each_missed_target_fails_the_step(traffic, shifted_s, faults):
     during, result = caller_view(traffic, "ap", ["10.0.0.1"]), StepResult(name="gray")
     evaluate_shift(
-        result, GrayFailureResult(detected_s=10, shifted_s=shifted_s, returned_s=20, during_fault=during)
+        result,
+        GrayFailureResult(
+            detected_after_s=10, shifted_after_s=shifted_s, failback_after_s=20, during_fault=during
+        ),
     )
     assert len(result.faults) == len(faults)
     assert all(word in fault for word, fault in zip(faults, result.faults, strict=True))
@@ -48,6 +51,9 @@ def test_each_missed_target_fails_the_step(traffic, shifted_s, faults):
 def test_the_return_is_printed_if_it_was_measured(returned_s, notes):
     during, result = caller_view(records(), "ap", ["10.0.0.1"]), StepResult(name="gray")
     evaluate_shift(
-        result, GrayFailureResult(detected_s=10, shifted_s=20, returned_s=returned_s, during_fault=during)
+        result,
+        GrayFailureResult(
+            detected_after_s=10, shifted_after_s=20, failback_after_s=returned_s, during_fault=during
+        ),
     )
     assert [note for note in result.notes if "return" in note] == notes

@@ -7,8 +7,8 @@ from functools import partial
 import pytest
 
 from gtm.lab.demo.observer import Observations
-from gtm.lab.demo.playback import play_to_result
-from gtm.lab.demo.runner import Stage
+from gtm.lab.demo.playback import run_step_to_result
+from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.demo.steps import CHAPTERS, TOUR, DemoStep
 from gtm.lab.lab import Lab
 from gtm.lab.load import Request
@@ -25,12 +25,12 @@ def traffic(*, calls=5, failed_calls=0, queries=3, failed_queries=0, answers=("1
 
 @pytest.fixture
 def stage(tmp_path):
-    return Stage(Lab(tmp_path, lambda _text: None), Observations(), lambda _text: None)
+    return DemoRunner(Lab(tmp_path, lambda _text: None), Observations(), lambda _text: None)
 
 
 async def play(stage, act, **options):
     observing = asyncio.get_running_loop().create_future()
-    return await play_to_result(stage, DemoStep(name="step", run=act, **options), observing)
+    return await run_step_to_result(stage, DemoStep(name="step", run=act, **options), observing)
 
 
 def step_with(records, **options):
@@ -70,7 +70,7 @@ async def test_a_step_that_times_out_reports_its_own_counts(stage, finished):
         stage.observations.requests += traffic(calls=7, failed_calls=2, queries=4, failed_queries=1)
         if finished:
             stage.finish(step)
-        await stage.until("the return", stage.steady, within_s=0)
+        await stage.until("the return", stage.steady, timeout_s=0)
 
     await play(stage, step_with(traffic()))
     result = await play(stage, act)

@@ -22,7 +22,7 @@ def failover():
         cluster, ok = "eu" if number < 24 else "us", not 24 <= number < 27
         at = 100 + number // 6
         requests.append(Request(at=at, kind="egress", source="eu", target="web", cluster=cluster, ok=ok))
-    return Timeline(clusters=["eu", "us"], requests=requests, step_starts=[100, 104], ended_at=108)
+    return Timeline(clusters=["eu", "us"], requests=requests, step_start_times=[100, 104], ended_at=108)
 
 
 def test_the_chart_shows_traffic_moving():
@@ -42,7 +42,7 @@ def test_the_chart_shows_traffic_moving():
 @pytest.mark.parametrize("duration_s", [0.01, 600])
 def test_the_chart_fits_its_width(duration_s):
     timeline = Timeline(
-        clusters=["eu", "us"], requests=failover().requests, step_starts=[100], ended_at=100 + duration_s
+        clusters=["eu", "us"], requests=failover().requests, step_start_times=[100], ended_at=100 + duration_s
     )
     assert max(map(len, text_chart(timeline, 60))) <= 60
 

@@ -12,7 +12,7 @@ from gtm.lab.demo.results import (
     measured_shares,
     plan_shares,
     share_error,
-    wrong_sources,
+    share_mismatches,
 )
 from gtm.lab.load import Request
 
@@ -104,13 +104,13 @@ def test_shares_that_are_swapped_between_sources_are_wrong_although_the_sum_is_r
         *(call("eu", source="us") for _ in range(100)),
     ]
     assert share_error(swapped, predicted) == (200, 0.0)
-    assert [fault.partition(":")[0] for fault in wrong_sources(swapped, predicted)] == list(predicted)
+    assert [fault.partition(":")[0] for fault in share_mismatches(swapped, predicted)] == list(predicted)
     right = [
         *(call("eu", source="eu") for _ in range(100)),
         *(call("us", source="us") for _ in range(100)),
     ]
-    assert wrong_sources(right, predicted) == []
-    assert wrong_sources(right[:100], predicted) == ["shop/web from us: no request was counted"]
+    assert share_mismatches(right, predicted) == []
+    assert share_mismatches(right[:100], predicted) == ["shop/web from us: no request was counted"]
 
 
 def test_a_cluster_that_nobody_predicted_counts_as_an_error() -> None:

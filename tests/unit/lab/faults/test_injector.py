@@ -11,9 +11,9 @@ import pytest
 
 from gtm.lab.faults.clock_skew import remove_faketime_leftovers
 from gtm.lab.faults.injector import FaultServer, LabFaults
-from gtm.lab.faults.network_partition import Links
+from gtm.lab.faults.network_partition import ClusterLinks
 from gtm.lab.process import LabError, ProcessSpec, ProcessTable
-from gtm.lab.setup.config_files import LabFolder
+from gtm.lab.setup.config_files import LabPaths
 from gtm.lab.topology import Topology, make_topology
 from gtm.model.document.drill_plan import DrainFault, FaultPart, ProcessFault
 from gtm.model.errors import GuardRefused
@@ -24,10 +24,10 @@ from tests.support.waiting import until
 class Sleepers:
     """Three processes that sleep, two of them backends of ap."""
 
-    paths: LabFolder
+    paths: LabPaths
     topology: Topology
     processes: ProcessTable
-    links: Links
+    links: ClusterLinks
 
     def names(self, *, site: str = "", role: str = "") -> list[str]:
         found = self.processes.specs.values()
@@ -51,7 +51,9 @@ async def sleepers(tmp_path: Path) -> AsyncIterator[Sleepers]:
         spec = ProcessSpec(name=name, site=site, role=role, command=[str(program), "60"], log=tmp_path / name)
         await table.start(spec)
     topology = make_topology(lambda _address: 1)
-    found = Sleepers(LabFolder(root=tmp_path, data=tmp_path), topology, table, Links(topology, "7e57"))
+    found = Sleepers(
+        LabPaths(root=tmp_path, data_dir=tmp_path), topology, table, ClusterLinks(topology, "7e57")
+    )
     server = FaultServer(found)
     await server.start(tmp_path / "faults.sock")
     yield found

@@ -11,7 +11,7 @@ import aiohttp
 import msgspec
 import pytest
 
-from gtm.drill.probes import NoLab
+from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.scenarios.parser import read_scenario
 from gtm.federation.ca.authority import Authority
 from gtm.lab.backend import Backend, Behavior
@@ -19,7 +19,7 @@ from gtm.lab.faults.drill_traffic import LabTraffic
 from gtm.lab.faults.injector import FaultServer, LabFaults
 from gtm.lab.load import MAX_PENDING, EgressCaller, LoadConfig
 from gtm.lab.process import ProcessSpec, ProcessTable
-from gtm.lab.setup.config_files import FreePorts, LabFolder
+from gtm.lab.setup.config_files import FreePorts, LabPaths
 from gtm.lab.topology import make_topology
 from gtm.model.errors import ConfigError, GuardRefused
 from tests.support.waiting import until, until_answered
@@ -33,7 +33,7 @@ def fault(fields):
 async def lab():
     """A fault server with one backend process in eu, which is started on demand."""
     with tempfile.TemporaryDirectory() as directory:
-        folder, table = LabFolder(root=Path(directory), data=Path(directory)), ProcessTable(directory)
+        folder, table = LabPaths(root=Path(directory), data_dir=Path(directory)), ProcessTable(directory)
         host = SimpleNamespace(
             paths=folder,
             processes=table,
@@ -162,7 +162,7 @@ async def test_unknown_clusters_are_rejected_before_anything_changes(lab):
 @pytest.mark.parametrize("fields", ["fault: backend, serviceTime: 1s", "fault: load, requestsPerSecond: 1"])
 async def test_overload_faults_need_a_lab(fields):
     with pytest.raises(GuardRefused, match="needs a lab"):
-        await NoLab().check([fault(fields)])
+        await NoLabFaultInjector().check([fault(fields)])
 
 
 @pytest.mark.parametrize(

@@ -39,7 +39,7 @@ def server(name: str, owner: str = "prod") -> DnsPublication:
 def cycle(documents: Sequence[DnsPublication], *labels: str, digest: str = "") -> Cycle:
     services = {label: service(route("", eu=50, us=50), hosts=(f"{label}.example.com",)) for label in labels}
     world = World(documents=Map({document.key: document for document in documents}))
-    return Cycle(world=world, plan=plan(5, **services), digest=digest or "-".join(labels))
+    return Cycle(world=world, plan=plan(5, **services), plan_digest=digest or "-".join(labels))
 
 
 @asynccontextmanager
@@ -204,7 +204,7 @@ async def test_retry_after_outlasts_the_backoff_and_plan_changes(store, tmp_path
         part = {"kubernetes": {"kubeconfig": str(kubeconfig)}}
         output.publish(first := cycle([document("corp", tmp_path, dnsEndpoint=part)], "web"))
         await until(lambda: bool(calls), 60)
-        output.publish(Cycle(world=first.world, plan=first.plan, digest="changed"))
+        output.publish(Cycle(world=first.world, plan=first.plan, plan_digest="changed"))
         await until(in_state(output, "published"), 60)
     assert calls[1] - calls[0] > 0.9
 

@@ -11,7 +11,7 @@ from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.control.diagnostics.service_health import services_failing_open
 from gtm.control.views.alerts import active_alerts
 from gtm.control.views.local_answers import local_answer_alerts
-from gtm.manager.outputs.local_answers import NO_FAILURES, OwnResults, QuorumOutage, _load, narrow_plan
+from gtm.manager.outputs.local_answers import NO_FAILURES, LocalCheckResults, QuorumOutage, _load, narrow_plan
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
@@ -49,7 +49,7 @@ def vote(*failing):
 
 
 def served(state, *failing):
-    own = OwnResults(votes={"shop/web": vote(*failing)}, connected=False)
+    own = LocalCheckResults(votes={"shop/web": vote(*failing)}, connected=False)
     plan, differences = narrow_plan(next_cycle(Cycle(), state), own)
     (route,) = (each for each in plan.services["shop/web"].routes if each.source.kind is SourceKind.CLIENTS)
     return [target.cluster for target in route.targets], differences
@@ -91,7 +91,7 @@ def test_a_flapping_gateway_does_not_change_health(healthy):
     (target,) = gateway_listener_targets("eu", gateway("gw", ingress=0), "", "")
     probes = LocalGatewayProbes("dns", WitnessTiming(), {"eu": {"gw": AddressVote(healthy)}})
     for ok in [True, False, False] * 7:
-        probes.apply_round(world([cluster("eu")]), {target: WitnessProbeResult(ok, reason="timeout")})
+        probes.apply_round(world([cluster("eu")]), {target: WitnessProbeResult(ok, failure_reason="timeout")})
         assert probes.results["eu"]["gw"].healthy is healthy
 
 

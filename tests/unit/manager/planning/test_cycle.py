@@ -48,7 +48,7 @@ def test_a_plan_stands_while_only_time_moves_and_nothing_is_due(settled: Scripte
     )
     cycle = next_cycle(first, later)
     assert _kept(first, cycle)
-    assert cycle.digest == first.digest
+    assert cycle.plan_digest == first.plan_digest
     assert (cycle.plan.position, cycle.plan.plan_time) == (later.position, later.clock)
     assert cycle.plan == compute_plan(later)[0]
 
@@ -65,7 +65,7 @@ def test_a_lost_heartbeat_changes_the_plan(settled: ScriptedFleet) -> None:
     world = settled.world.evolve(heartbeats=settled.world.heartbeats.delete("eu"))
     cycle = next_cycle(first, world)
     assert not _kept(first, cycle)
-    assert cycle.digest == compute_plan(world)[0].digest() != first.digest
+    assert cycle.plan_digest == compute_plan(world)[0].digest() != first.plan_digest
 
 
 def test_a_round_trip_matters_only_where_it_changes_an_order(settled: ScriptedFleet) -> None:
@@ -115,11 +115,11 @@ def test_a_plan_is_made_anew_when_its_next_change_is_due(settled: ScriptedFleet)
     assert _kept(first, before)
     at = next_cycle(before, first.world.evolve(clock=due))
     assert not _kept(before, at)
-    assert at.digest != before.digest
+    assert at.plan_digest != before.plan_digest
 
 
 def test_the_first_cycle_is_always_planned() -> None:
-    assert _first(World()).digest == compute_plan(World())[0].digest()
+    assert _first(World()).plan_digest == compute_plan(World())[0].digest()
 
 
 def _kill_agent(fleet: ScriptedFleet) -> None:
@@ -171,7 +171,7 @@ def test_a_planner_that_keeps_plans_agrees_every_second_with_one_that_never_does
         fleet.run(1)
         before, cycle = cycle, next_cycle(cycle, fleet.world)
         plan, writes = compute_plan(fleet.world)
-        assert cycle.digest == plan.digest(), second
+        assert cycle.plan_digest == plan.digest(), second
         assert cycle.plan == plan, second
         assert [write.key for write in cycle.writes] == [write.key for write in writes], second
         kept += _kept(before, cycle)

@@ -66,7 +66,7 @@ def _cycle_lines(world: World, change) -> int:
         return after
 
     after = cycle()  # also fills the caches
-    assert after.digest == compute_plan(after.world)[0].digest()
+    assert after.plan_digest == compute_plan(after.world)[0].digest()
     return lines_run(cycle)
 
 
@@ -110,7 +110,7 @@ def test_comparing_two_cycles_costs_the_same_with_any_number_of_services() -> No
 
 def test_an_unchanged_plan_is_not_hashed_again() -> None:
     first = next_cycle(Cycle(), _fleet(FEW))
-    assert next_cycle(first, _tick(first.world)).digest is first.digest
+    assert next_cycle(first, _tick(first.world)).plan_digest is first.plan_digest
 
 
 def _without_cluster(world: World, name: str) -> World:

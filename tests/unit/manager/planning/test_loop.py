@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
 from gtm.manager.planning.cycle import Cycle, next_cycle
-from gtm.manager.planning.loop import HOLD_S, MakeCycle, Planner, _is_small
+from gtm.manager.planning.loop import HOLD_S, MakeCycle, Planner, _is_small_change
 from gtm.model.document import Document
 from gtm.model.document.global_service import Routing
 from gtm.model.reason import Reason
@@ -53,7 +53,7 @@ async def _planning(
     registry = registry or CollectorRegistry()
     follower = Follower(store, registry=registry)
     planner = Planner(
-        store, follower, outputs, node_name="m1", silence_after_s=15, registry=registry, make_cycle=make
+        store, follower, outputs, node_name="m1", heartbeat_timeout_s=15, registry=registry, make_cycle=make
     )
     task = asyncio.create_task(planner.run())
     try:
@@ -103,11 +103,11 @@ async def test_a_world_that_cant_be_planned_leaves_the_last_plan_and_is_caught_u
     with capture_logs() as logs:
         async with _planning(store, sink, make=make) as planner:
             await until(lambda: planner.settled)
-            stood = planner.cycle.digest
+            stood = planner.cycle.plan_digest
             broken = True
             await store.commit([], _documents("us"))
             await until(lambda: bool(planner.error))
-            assert planner.cycle.digest == stood
+            assert planner.cycle.plan_digest == stood
             assert not planner.settled
             assert planner.error == "ZeroDivisionError: a world of naught"
             broken = False
@@ -127,7 +127,7 @@ async def test_a_store_that_goes_away_changes_nothing() -> None:
         revision = planner.cycle.world.position
         with pytest.raises(TimeoutError):
             await until(lambda: planner.cycle.world.position != revision, deadline_s=0.7)
-        assert planner.cycle.digest == before.digest
+        assert planner.cycle.plan_digest == before.plan_digest
         store.resume()
         await store.commit([], _documents("us"))
         await until(lambda: "us" in planner.cycle.plan.clusters)
@@ -144,7 +144,7 @@ async def test_a_planner_that_was_ended_goes_on_where_it_was() -> None:
     store, registry = MemoryStore(), CollectorRegistry()
     await store.commit([], _documents("eu", "us"))
     follower = Follower(store, registry=registry)
-    planner = Planner(store, follower, (), node_name="m1", silence_after_s=15, registry=registry)
+    planner = Planner(store, follower, (), node_name="m1", heartbeat_timeout_s=15, registry=registry)
     for healthy in (4, 0, 4, 0):
         task = asyncio.create_task(planner.run())
         await until(lambda: planner.settled)
@@ -255,7 +255,7 @@ async def test_listeners_may_come_and_go() -> None:
     store = MemoryStore()
     heard: list[str] = []
     async with _planning(store) as planner:
-        end = planner.subscribe(lambda cycle: heard.append(cycle.digest))
+        end = planner.subscribe(lambda cycle: heard.append(cycle.plan_digest))
         await until(lambda: bool(heard))
         end()
         count = len(heard)
@@ -275,5 +275,5 @@ async def test_every_kind_of_record_can_be_planned_with() -> None:
 def test_a_vote_on_one_services_targets_is_a_small_change() -> None:
     before = Cycle()
     vote = keys.target_votes("m1", service("web").service)
-    assert _is_small(before, before.world, frozenset({vote}))
-    assert not _is_small(before, before.world, frozenset({vote, keys.document(cluster("eu").key)}))
+    assert _is_small_change(before, before.world, frozenset({vote}))
+    assert not _is_small_change(before, before.world, frozenset({vote, keys.document(cluster("eu").key)}))

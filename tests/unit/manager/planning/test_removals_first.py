@@ -51,7 +51,7 @@ async def test_a_failure_is_published_before_the_fleet_is_rebalanced() -> None:
         Follower(store, registry=registry),
         [],
         node_name="m1",
-        silence_after_s=600,
+        heartbeat_timeout_s=600,
         registry=registry,
         make_cycle=report_while_rebalancing,
     )

@@ -120,7 +120,7 @@ async def test_tampering_with_a_pruned_log_is_detected_and_blocks_no_change(name
         await watch.check()
         assert watch.chain_errors
     before = (await store.list("audit/0")).entries
-    await transactions.record(store, World(), ANN, "note", {})
+    await transactions.write_audit_record(store, World(), ANN, "note", {})
     assert (await store.list("audit/0")).entries[:-1] == before, "no record is overwritten"
     await running.check()
     assert running.chain_errors
@@ -137,7 +137,7 @@ async def test_an_old_record_of_a_long_log_is_checked_again_within_one_pass():
 async def test_a_forged_head_does_not_make_retention_delete_the_log():
     store, _ = await pruned_log()
     await store.commit([], [Put(audit_log.HEAD, b'[900000000000,"00"]')])
-    await transactions.record(store, World(), ANN, "note", {})
+    await transactions.write_audit_record(store, World(), ANN, "note", {})
     watch = audit_watch(store, audit_records=20)
     await catch_up(watch)
     assert await numbers(store) == [*range(21, 31), 900000000001]
@@ -150,7 +150,7 @@ async def test_managers_that_prune_beside_a_writer_report_no_fault():
 
     async def write():
         for _ in range(200):
-            await transactions.record(store, World(), ANN, "note", {})
+            await transactions.write_audit_record(store, World(), ANN, "note", {})
 
     async def check(watch):
         while not writing.done():

@@ -87,12 +87,12 @@ def test_the_closest_pattern_has_a_host_that_no_service_has() -> None:
         virtual("any", "'*'", "web") + virtual("wide", "'*.test'", "cart") + virtual("one", "a.test", "web")
     )
     found, documents = directory(text)
-    assert found.unowned_hosts == {"*": WEB, "*.test": CART, "a.test": WEB}
+    assert found.backend_by_unowned_host == {"*": WEB, "*.test": CART, "a.test": WEB}
     rules = host_rules(documents, found)
     by_host = {
         host: group.rules[0].name for groups in rules.values() for group in groups for host in group.hosts
     }
-    assert {host: by_host[host] for host in found.unowned_hosts} == {
+    assert {host: by_host[host] for host in found.backend_by_unowned_host} == {
         "*": "any/0",
         "*.test": "wide/0",
         "a.test": "one/0",
@@ -102,15 +102,15 @@ def test_the_closest_pattern_has_a_host_that_no_service_has() -> None:
 
 
 def test_hosts_without_an_http_service_have_no_owner() -> None:
-    assert directory(virtual("db", "a.test", "db"))[0].unowned_hosts == {}
-    assert directory(virtual("mesh", "a.test", "web", gateway="mesh"))[0].unowned_hosts == {}
+    assert directory(virtual("db", "a.test", "db"))[0].backend_by_unowned_host == {}
+    assert directory(virtual("mesh", "a.test", "web", gateway="mesh"))[0].backend_by_unowned_host == {}
 
 
 def test_a_host_outside_all_clusters_is_there_for_callers_inside_and_leaves_clients_theirs() -> None:
     entry = ISTIO.replace("Gateway", "ServiceEntry").replace("name: front", "name: app")
     entry += "{hosts: [app.example.org], ports: [{number: 80, name: a, protocol: HTTP}], resolution: DNS}\n"
     found, documents = directory(entry + virtual("app", "app.example.org", "web"))
-    assert found.unowned_hosts == {"app.example.org": WEB}
+    assert found.backend_by_unowned_host == {"app.example.org": WEB}
     assert [group.hosts for group in host_rules(documents, found)[WEB]] == [{"app.example.org"}]
 
 
@@ -137,7 +137,7 @@ def test_a_redirect_to_another_scheme_never_sends_requests_back_to_themselves() 
         virtual("web", "web", "web").replace("http: [{", "http: [{redirect: {scheme: https}}, {")
     )
     away = host_rules(documents, found)[WEB][0].rules[0]
-    assert away.redirect == Redirect(code=301, scheme="https")
+    assert away.redirect == Redirect(status_code=301, scheme="https")
     assert away.matches[0].headers == (FieldMatch(":scheme", TextMatch("exact", "https"), invert=True),)
 
 

@@ -9,7 +9,7 @@ from gtm.model.security import (
     NEVER,
     All,
     AnyOf,
-    Check,
+    AttributeMatch,
     Not,
     RequestAttribute,
     ServiceSecurity,
@@ -101,23 +101,24 @@ def condition(rules: str) -> object:
 
 def test_identities_are_whole_and_never_one_of_two_names() -> None:
     exact = condition("[{from: [{source: {principals: [td/ns/a/sa/b]}}]}]")
-    assert exact == Check(RequestAttribute.IDENTITY, "exact", "spiffe://td/ns/a/sa/b")
+    assert exact == AttributeMatch(RequestAttribute.IDENTITY, "exact", "spiffe://td/ns/a/sa/b")
     wide = condition("[{from: [{source: {principals: ['td/*']}}]}]")
-    assert wide == Check(RequestAttribute.IDENTITY, "regex", "spiffe://td/[^,]*")
+    assert wide == AttributeMatch(RequestAttribute.IDENTITY, "regex", "spiffe://td/[^,]*")
     place = condition("[{from: [{source: {namespaces: [a]}}]}]")
-    assert place == Check(RequestAttribute.IDENTITY, "regex", "spiffe://[^/,]+/ns/a/sa/[^/,]+")
+    assert place == AttributeMatch(RequestAttribute.IDENTITY, "regex", "spiffe://[^/,]+/ns/a/sa/[^/,]+")
     account = condition("[{from: [{source: {serviceAccounts: [b]}}]}]")
-    assert account == Check(RequestAttribute.IDENTITY, "regex", "spiffe://[^/,]+/ns/shop/sa/b")
+    assert account == AttributeMatch(RequestAttribute.IDENTITY, "regex", "spiffe://[^/,]+/ns/shop/sa/b")
 
 
 def test_all_fields_of_one_part_and_any_of_several_parts_must_fit() -> None:
     get, post = (
-        Check(RequestAttribute.HEADER, "regex", f"(?i:{method})", (":method",)) for method in ("GET", "POST")
+        AttributeMatch(RequestAttribute.HEADER, "regex", f"(?i:{method})", (":method",))
+        for method in ("GET", "POST")
     )
     assert condition("[{to: [{operation: {methods: [GET]}}, {operation: {methods: [POST]}}]}]") == AnyOf(
         (get, post)
     )
-    red = Check(RequestAttribute.HEADER, "prefix", "r", ("x",))
+    red = AttributeMatch(RequestAttribute.HEADER, "prefix", "r", ("x",))
     both = "to: [{operation: {methods: [GET]}}], when: [{key: 'request.headers[X]', values: [r*]}]"
     assert condition(f"[{{{both}}}]") == All((get, red))
     assert condition("[{to: [{operation: {notMethods: [GET, POST]}}]}]") == Not(AnyOf((get, post)))
@@ -128,7 +129,7 @@ def test_all_fields_of_one_part_and_any_of_several_parts_must_fit() -> None:
 
 
 def test_conditions_take_their_simplest_form() -> None:
-    one = Check(RequestAttribute.HEADER, "present", "", ("a",))
+    one = AttributeMatch(RequestAttribute.HEADER, "present", "", ("a",))
     assert all_of_conditions([]) == negate_condition(NEVER) == any_of_conditions([one, ALWAYS]) == ALWAYS
     assert any_of_conditions([]) == negate_condition(ALWAYS) == all_of_conditions([one, NEVER]) == NEVER
     assert (
@@ -316,7 +317,7 @@ def test_a_token_counts_only_where_its_header_is_left() -> None:
     )
     asks = text("AuthorizationPolicy", "{rules: [{when: [{key: 'request.auth.claims[x]', values: [y]}]}]}")
     held = security(text("RequestAuthentication", f"{{jwtRules: {rules}}}"), asks)
-    claim = Check(RequestAttribute.CLAIM, "exact", "y", ("x",))
+    claim = AttributeMatch(RequestAttribute.CLAIM, "exact", "y", ("x",))
 
     def left(*headers: str) -> object:
         allow = held.without_token_headers(headers).allow
@@ -324,7 +325,7 @@ def test_a_token_counts_only_where_its_header_is_left() -> None:
         return allow[0].condition
 
     assert left("x-other") == claim
-    assert left("x-token") == All((claim, Check(RequestAttribute.CLAIM, "exact", "a", ("iss",))))
+    assert left("x-token") == All((claim, AttributeMatch(RequestAttribute.CLAIM, "exact", "a", ("iss",))))
     assert left("authorization", "x-token") == NEVER
     required = rules.replace("issuer: a,", "issuer: a, presence: REQUIRED,")
     needed = security(text("RequestAuthentication", f"{{jwtRules: {required}}}"))

@@ -84,20 +84,20 @@ def test_the_most_specific_match_comes_first_over_all_documents() -> None:
         (
             f"timeouts: {{backendRequest: 200ms}}, {BACK}",
             "retry",
-            Retry(attempts=3, per_try_s=0.2, timeout_only=True),
+            Retry(max_retries=3, per_try_timeout_s=0.2, timeout_only=True),
         ),
         (
             f"timeouts: {{backendRequest: 0s}}, {BACK}",
             "retry",
-            Retry(attempts=3, per_try_s=0.0, timeout_only=True),
+            Retry(max_retries=3, per_try_timeout_s=0.0, timeout_only=True),
         ),
         (
             f"retry: {{codes: [503], attempts: 5, backoff: 10ms}}, {BACK}",
             "retry",
             Retry(
-                attempts=5,
+                max_retries=5,
                 conditions=("connect-failure", "refused-stream", "reset-before-request"),
-                codes=(503,),
+                status_codes=(503,),
                 backoff_s=0.01,
             ),
         ),
@@ -107,7 +107,7 @@ def test_the_most_specific_match_comes_first_over_all_documents() -> None:
                 "path: {type: ReplaceFullPath, replaceFullPath: /x}, port: 8443, statusCode: 301}}]"
             ),
             "redirect",
-            Redirect(code=301, scheme="https", authority="a.example", port=8443, path="/x"),
+            Redirect(status_code=301, scheme="https", authority="a.example", port=8443, path="/x"),
         ),
         (
             (
@@ -124,7 +124,7 @@ def test_the_most_specific_match_comes_first_over_all_documents() -> None:
                 "{path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}], backendRefs: [{name: web}]"
             ),
             "rewrite",
-            Rewrite(regex=("^/a/*", "/")),
+            Rewrite(regex_and_substitution=("^/a/*", "/")),
         ),
         (
             (
@@ -248,7 +248,7 @@ def test_sessions_across_weighted_backends_get_a_warning(weight, warnings) -> No
 def test_each_rule_gets_its_own_session_cookie() -> None:
     rule = f"{{sessionPersistence: {{}}, {BACK}}}"
     first, second = rules(f"{HEAD}  rules: [{rule}, {rule}]\n")
-    assert first.session.name != second.session.name
+    assert first.session.cookie_or_header_name != second.session.cookie_or_header_name
 
 
 def test_missing_references_are_reported() -> None:

@@ -4,7 +4,7 @@
 import pytest
 
 from gtm.model.document import GlobalService
-from gtm.model.rate_limit import Limit, ServiceLimits
+from gtm.model.rate_limit import RateLimitRule, ServiceLimits
 from gtm.model.syntax.mixer_expression import Attribute, AttributeComparison, parse_condition, parse_value
 from gtm.model.traffic import TextMatch
 from gtm.policy.analysis.rules import analyze
@@ -26,8 +26,8 @@ def service(limits: str) -> GlobalService:
 def test_the_fleets_limit_is_divided_between_its_gateways() -> None:
     document = service("{rules: [{name: a, requests: 10, per: 1s, burst: 7, of: fleet}]}")
     alone, shared = (translate_rate_limits(document, count).limits[0] for count in (0, 4))
-    assert (alone.requests, alone.window_s, alone.burst) == (10, 1.0, 7)
-    assert (shared.requests, shared.window_s, shared.burst) == (10, 4.0, 2)
+    assert (alone.requests_per_window, alone.window_s, alone.burst) == (10, 1.0, 7)
+    assert (shared.requests_per_window, shared.window_s, shared.burst) == (10, 4.0, 2)
 
 
 def test_without_limits_there_are_none() -> None:
@@ -40,13 +40,13 @@ def load_service() -> GlobalService:
     return document
 
 
-def limited(text: str) -> tuple[Limit, ...]:
+def limited(text: str) -> tuple[RateLimitRule, ...]:
     return quota_limits(load_service(), read_mixer(load_documents(text)[0]))
 
 
 def test_the_suggested_replacement_divides_the_amount_by_the_request_cost() -> None:
     (limit,) = limited(LEGACY_QUOTAS)
-    assert (limit.requests, limit.window_s, limit.burst, limit.cost) == (4, 3600.0, 4, 2)
+    assert (limit.requests_per_window, limit.window_s, limit.burst, limit.cost) == (4, 3600.0, 4, 2)
     hints = [each.hint for each in analyze([*load_documents(LEGACY_QUOTAS)[0], load_service()])]
     assert any("requests: 4, per: 2h, burst: 2, eachClient: {header: x-forwarded-for}" in h for h in hints)
 

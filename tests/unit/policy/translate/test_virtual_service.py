@@ -176,9 +176,9 @@ def test_clients_have_the_rules_of_all_documents_for_a_host_and_gateway(director
     clients, inside = rules(directory, document(older, head), *younger, narrow)
     assert clients.hosts == inside.hosts == {"web.example.com"}
     assert [rule.name for rule in clients.rules] == ["web/a", "web/e", "web/a", "web/b", "web/c"]
-    assert not any(match.egress for rule in clients.rules for match in rule.matches)
+    assert not any(match.on_egress_listener for rule in clients.rules for match in rule.matches)
     assert [rule.name for rule in inside.rules] == ["web/a"]
-    assert not any(match.public for match in inside.rules[0].matches)
+    assert not any(match.on_public_listener for match in inside.rules[0].matches)
 
 
 def test_a_route_says_where_how_often_and_how_long(directory: HostIndex) -> None:
@@ -203,7 +203,7 @@ def test_a_route_says_where_how_often_and_how_long(directory: HostIndex) -> None
     )
     assert (rule.timeout_s, rule.retry) == (
         90.0,
-        Retry(attempts=4, per_try_s=0.5, conditions=("5xx",), codes=(429,)),
+        Retry(max_retries=4, per_try_timeout_s=0.5, conditions=("5xx",), status_codes=(429,)),
     )
     assert [(each.service, each.per_million) for each in rule.mirrors] == [(CART, MILLION // 1000)]
     assert longest_timeouts({WEB: (group,)}) == {CART: 90.0, WEB: 90.0}
@@ -217,6 +217,9 @@ def test_gateways_choose_the_side_and_unmet_matches_are_left_out(directory: Host
   - {{match: [{{gateways: [front]}}, {{gateways: [front, mesh]}}], {ROUTE}}}
 """
     (group,) = rules(directory, document(text))
-    sides = [[(match.egress, match.public) for match in rule.matches] for rule in group.rules]
+    sides = [
+        [(match.on_egress_listener, match.on_public_listener) for match in rule.matches]
+        for rule in group.rules
+    ]
     assert sides == [[(True, False)], [(False, True), (True, True)]]
-    assert group.rules[0].matches[0].headers[0].text == TextMatch("exact", "GET")
+    assert group.rules[0].matches[0].headers[0].value_match == TextMatch("exact", "GET")

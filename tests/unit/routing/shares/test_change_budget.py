@@ -12,7 +12,7 @@ from gtm.model.ledger import BudgetedShares, ServiceLedger
 from gtm.model.override import Action
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
-from gtm.routing.simulation.scenarios import apply_facts, settle_ledgers
+from gtm.routing.simulation.scenarios import apply_ledger_writes, settle_ledgers
 from tests.support.effort import tries
 from tests.support.fleet_records import WEB, report
 from tests.unit.routing.worlds import NOW, facts, override, plan, reasons, route, shares, world
@@ -35,7 +35,7 @@ def rerouted(now: World, routing: Routing) -> World:
 def after(now: World, seconds: float) -> World:
     """The world so much later, with the facts recorded that its plan proposes."""
     now = now.evolve(clock=now.clock + seconds)
-    return apply_facts(now, compute_plan(now)[1])
+    return apply_ledger_writes(now, compute_plan(now)[1])
 
 
 def settled_world() -> World:
@@ -100,7 +100,7 @@ def test_a_budget_that_is_taken_back_is_forgotten() -> None:
     assert shares(now) == {"eu": 50, "us": 50}
     (write,) = compute_plan(now)[1]
     assert write.record is not None
-    assert apply_facts(now, [write]).service_ledgers[WEB] == ServiceLedger()
+    assert apply_ledger_writes(now, [write]).service_ledgers[WEB] == ServiceLedger()
 
 
 def test_senseless_facts_hold_nothing_up_for_ever() -> None:

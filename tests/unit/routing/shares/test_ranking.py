@@ -19,7 +19,7 @@ def test_lists_and_arrays_rank_alike(clusters, crossing):
     resource = resource.model_copy(update={"spec": resource.spec.model_copy(update={"routing": routing})})
     fleet = fleet_inputs_of(world.evolve(documents=world.documents.set(resource.key, resource)))
     service = fleet.service_inputs(key)
-    candidates, rows = build_candidates(service), range(len(fleet.origins))
+    candidates, rows = build_candidates(service), range(len(fleet.traffic_sources))
 
     with_lists = rank_candidates(service, candidates, fleet, None, rows)
 

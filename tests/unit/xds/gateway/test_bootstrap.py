@@ -39,7 +39,7 @@ def render(agent: str = "127.0.0.1:18000", admin: str = "unix:/run/gtm/admin.soc
         trust_domain="eu.test",
         locality=Locality("eu-west", "a"),
         agent_address=agent,
-        identity=PurePosixPath("/etc/gtm/gateway"),
+        identity_source=PurePosixPath("/etc/gtm/gateway"),
         admin_address=admin,
         metrics_address=metrics,
     )
@@ -52,9 +52,9 @@ def test_an_older_envoy_can_go_without_load_reports() -> None:
         trust_domain="eu.test",
         locality=Locality("eu-west", "a"),
         agent_address="127.0.0.1:18000",
-        identity=PurePosixPath("/etc/gtm/gateway"),
+        identity_source=PurePosixPath("/etc/gtm/gateway"),
         admin_address="127.0.0.1:9901",
-        load_reports=False,
+        send_load_reports=False,
     )
     assert json.loads(render()).keys() - json.loads(text).keys() == {"stats_sinks", "stats_flush_interval"}
 
@@ -168,7 +168,7 @@ def test_followed_identities_come_from_files_of_their_own() -> None:
         trust_domain="eu.test",
         locality=Locality(),
         agent_address="127.0.0.1:1",
-        identity=identity,
+        identity_source=identity,
         admin_address="127.0.0.1:2",
         secrets_directory=PurePosixPath("/run/secrets"),
     )
@@ -186,7 +186,7 @@ def test_spire_is_asked_for_one_identity_and_one_trust_domain() -> None:
         trust_domain="eu.test",
         locality=Locality(),
         agent_address="127.0.0.1:1",
-        identity=SpireAgent(PurePosixPath("/run/spire/agent.sock")),
+        identity_source=SpireAgent(PurePosixPath("/run/spire/agent.sock")),
         admin_address="127.0.0.1:2",
     )
     agent, spire, *_ = json_format.Parse(text, bootstrap_pb2.Bootstrap()).static_resources.clusters

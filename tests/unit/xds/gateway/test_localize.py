@@ -34,7 +34,7 @@ from tests.support.gateway_world import Fleet, service_document
 
 WEB = ServiceKey("shop", "web")
 GATEWAY = LocalGateway(
-    name="eu-1", address="127.0.0.9", egress_port=8080, ingress_port=15443, public_port=8443
+    name="eu-1", bind_address="127.0.0.9", egress_port=8080, ingress_port=15443, public_port=8443
 )
 KEYS = GatewayKeys(certificate_chain=b"chain", private_key=b"secret-key")
 Endpoints = tuple[LocalEndpoint, ...]
@@ -101,7 +101,9 @@ def test_duplicate_and_unusable_addresses_are_dropped(fleet: Fleet) -> None:
 
 
 def test_sides_that_arent_offered_have_neither_listener_nor_routes(fleet: Fleet) -> None:
-    inward = LocalGateway(name="eu-1", address="127.0.0.9", egress_port=0, ingress_port=15443, public_port=0)
+    inward = LocalGateway(
+        name="eu-1", bind_address="127.0.0.9", egress_port=0, ingress_port=15443, public_port=0
+    )
     found = filled(fleet, (endpoint(1),), inward)
     assert set(found.of(LISTENER)) == set(found.of(ROUTE)) == {"ingress"}
     listener = listener_pb2.Listener.FromString(found.of(LISTENER)["ingress"].body)
@@ -113,7 +115,7 @@ def test_sides_that_arent_offered_have_neither_listener_nor_routes(fleet: Fleet)
 @pytest.mark.parametrize(("address", "both"), [("::", True), ("::1", False), ("0.0.0.0", False)])
 def test_every_address_is_of_both_families(fleet: Fleet, address: str, both: bool) -> None:
     """Envoy would take IPv6 alone, and refuses to be told of others for any address but this."""
-    found = filled(fleet, (endpoint(1),), replace(GATEWAY, address=address))
+    found = filled(fleet, (endpoint(1),), replace(GATEWAY, bind_address=address))
     places = [listener_pb2.Listener.FromString(one.body).address for one in found.of(LISTENER).values()]
     assert {place.socket_address.ipv4_compat for place in places} == {both}
 
@@ -177,7 +179,7 @@ def test_shares_between_clusters_never_change(own: int, counts: list[tuple[int, 
 
 def test_http3_is_the_public_side_over_udp_and_needs_a_key_pair(fleet: Fleet) -> None:
     bound = LocalGateway(
-        name="eu-1", address="127.0.0.9", egress_port=0, ingress_port=0, public_port=443, http3=True
+        name="eu-1", bind_address="127.0.0.9", egress_port=0, ingress_port=0, public_port=443, http3=True
     )
     keys = GatewayKeys(
         certificate_chain=b"c", private_key=b"k", public_certificate_chain=b"pc", public_private_key=b"pk"

@@ -16,7 +16,7 @@ from gtm.xds.resource import LISTENER
 from tests.support.gateway_world import policy_document
 from tests.unit.xds.patched import LUA, MANAGER, built, envoy_filter, host, manager, patch
 
-GATEWAY = LocalGateway(name="eu-1", address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3)
+GATEWAY = LocalGateway(name="eu-1", bind_address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3)
 KEYS = GatewayKeys(certificate_chain=b"chain", private_key=b"key")
 OUTBOUND = ["health_check", "gtm.access.path", "gtm.access.foreseen", "gtm.access", "router"]
 PLAIN = {"egress": OUTBOUND, "public": OUTBOUND, "ingress": ["health_check", "rbac", "router"]}

@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 
 from gtm.model.document import Document
 from gtm.xds.nack.recovery import NackRecoveryState, blamed_documents, record_acks_and_nacks, revert_rejected
-from gtm.xds.phased_updates.route_tables import read_table
-from gtm.xds.protocol.client_status import ClientStatus, Versions
-from gtm.xds.protocol.subscription import NackDetails
+from gtm.xds.phased_updates.route_tables import parse_route_config
+from gtm.xds.protocol.client_status import ClientStatus, ResourceVersions
+from gtm.xds.protocol.subscription import XdsNack
 from gtm.xds.resource import CLUSTER, LISTENER, ROUTE, Resource, XdsSnapshot
-from gtm.xds.server.config_dump import ERROR, SYNCED, ResourceStatus, mark_rejected_rows
+from gtm.xds.server.config_dump import ERROR, SYNCED, ResourceStatus, mark_rejected_statuses
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.gateways.replica_set import GatewayReplicas
@@ -29,19 +29,23 @@ def snapshot(fleet: Fleet, *documents: Document) -> XdsSnapshot:
     return build_snapshot(replace(fleet, policies=documents).world(), fleet.plan(), "eu")
 
 
-def refusal(found: XdsSnapshot, kind: str, name: str) -> dict[str, NackDetails]:
-    return {kind: NackDetails(message="no", version="", resources={name: found.of(kind)[name].version})}
+def refusal(found: XdsSnapshot, kind: str, name: str) -> dict[str, XdsNack]:
+    return {
+        kind: XdsNack(message="no", version="", rejected_version_by_name={name: found.of(kind)[name].version})
+    }
 
 
 def hear(
-    memory: NackRecoveryState, published: XdsSnapshot, whole: dict[str, str], nacks: dict[str, NackDetails]
+    memory: NackRecoveryState, published: XdsSnapshot, whole: dict[str, str], nacks: dict[str, XdsNack]
 ) -> NackRecoveryState:
     """From a gateway that has some version of everything."""
     held = {kind: dict.fromkeys(named, "0") for kind, named in published.resources.items()}
     return record_acks_and_nacks(
         memory,
         published,
-        ClientStatus(connected=True, acked_versions_by_type=held, synced_versions=whole, nacks=nacks),
+        ClientStatus(
+            connected=True, acked_versions_by_type=held, synced_version_by_type=whole, nacks_by_type=nacks
+        ),
     )
 
 
@@ -84,8 +88,8 @@ def test_routes_of_other_services_go_on_beside_refused_ones(fleet: Fleet) -> Non
     )
     more = replace(fleet, services=(*fleet.services, service_document("shop/new")))
     later = snapshot(more, document)
-    sent = read_table(revert_rejected(later, memory)[0].of(ROUTE)["egress"]).hosts
-    wanted, before = (read_table(found.of(ROUTE)["egress"]).hosts for found in (later, plain))
+    sent = parse_route_config(revert_rejected(later, memory)[0].of(ROUTE)["egress"]).hosts
+    wanted, before = (parse_route_config(found.of(ROUTE)["egress"]).hosts for found in (later, plain))
     assert sent == {**wanted, "shop/web": before["shop/web"]}
 
 
@@ -115,15 +119,17 @@ async def test_a_reverted_resource_is_shown_with_the_nack_message(fleet: Fleet) 
     board = SnapshotCache()
     gateway = GatewayReplicas("gw", board, lambda: None)
     gateway.set_target(plain)
-    gateway.record_status("gw", ClientStatus(connected=True, synced_versions=WHOLE))
+    gateway.record_status("gw", ClientStatus(connected=True, synced_version_by_type=WHOLE))
     gateway.set_target(bad)
     nacks = refusal(bad, LISTENER, "public")
-    gateway.record_status("gw", ClientStatus(connected=True, synced_versions=without(LISTENER), nacks=nacks))
+    gateway.record_status(
+        "gw", ClientStatus(connected=True, synced_version_by_type=without(LISTENER), nacks_by_type=nacks)
+    )
     sent = board.get("gw")
     assert sent is not None
     assert sent.of(LISTENER)["public"] == plain.of(LISTENER)["public"]
     rows = [ResourceStatus(type_url=LISTENER, name=name, sync_state=SYNCED) for name in ("egress", "public")]
-    shown = mark_rejected_rows(rows, gateway.rejected_resources("gw"))
+    shown = mark_rejected_statuses(rows, gateway.rejected_resources("gw"))
     assert [(row.sync_state, row.nack_message) for row in shown] == [(SYNCED, ""), (ERROR, "no")]
     gateway.close()
 
@@ -163,11 +169,15 @@ class Gateway:
         sound = {name: one for name, one in sent.of(kind).items() if b"broken" not in one.body}
         self.held[kind] |= sound
         self.taken += sound.values()
-        status = ClientStatus(connected=True, acked_versions_by_type={kind: Versions(self.held[kind])})
+        status = ClientStatus(
+            connected=True, acked_versions_by_type={kind: ResourceVersions(self.held[kind])}
+        )
         told = [
-            replace(status, nacks=refusal(sent, kind, name)) for name in sent.of(kind) if name not in sound
+            replace(status, nacks_by_type=refusal(sent, kind, name))
+            for name in sent.of(kind)
+            if name not in sound
         ]
-        for each in told or [replace(status, synced_versions={kind: "1"})]:
+        for each in told or [replace(status, synced_version_by_type={kind: "1"})]:
             self.memory = record_acks_and_nacks(self.memory, sent, each)
 
 
@@ -231,7 +241,11 @@ def test_refused_routes_in_which_no_patch_is_cost_their_service_alone(fleet: Fle
     gateway.settle(snapshot(fleet))
     more = (*fleet.services, service_document("shop/broken"), service_document("shop/new"))
     gateway.settle(snapshot(replace(fleet, services=more)))
-    assert set(read_table(gateway.held[ROUTE]["egress"]).hosts) == {"shop/cart", "shop/new", "shop/web"}
+    assert set(parse_route_config(gateway.held[ROUTE]["egress"]).hosts) == {
+        "shop/cart",
+        "shop/new",
+        "shop/web",
+    }
     assert tuple(blamed_documents(gateway.memory, ROUTE)) == ("GlobalService/shop/broken",)
 
 
@@ -240,4 +254,4 @@ def test_a_patch_that_is_refused_for_all_of_many_services_is_not_tried_for_each(
     gateway = Gateway()
     gateway.settle(snapshot(fleet))
     gateway.settle(snapshot(fleet, header("own", "broken", "istio-system")))
-    assert len(read_table(gateway.held[ROUTE]["egress"]).hosts) == 64
+    assert len(parse_route_config(gateway.held[ROUTE]["egress"]).hosts) == 64

@@ -11,7 +11,7 @@ from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 
 from gtm.model.ids import ServiceKey
 from gtm.xds.phased_updates.phases import services_served
-from gtm.xds.phased_updates.route_tables import read_table
+from gtm.xds.phased_updates.route_tables import parse_route_config
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot, make_resource, make_snapshot
 from gtm.xds.resources.http_filters.jwt_authn_rbac import ACCESS_FILTER
 from gtm.xds.resources.proto import pack
@@ -33,7 +33,7 @@ def running(*services: Service, sides: tuple[str, ...] = ("egress",)) -> Run:
 def published(run: Run, side: str = "egress") -> dict[str, set[str]]:
     """EnvoyClusters behind each published virtual host."""
     assert run.state.published is not None
-    table = read_table(run.state.published.of(ROUTE)[side])
+    table = parse_route_config(run.state.published.of(ROUTE)[side])
     return {name: set(host.clusters) for name, host in table.hosts.items()}
 
 
@@ -88,8 +88,8 @@ def test_a_late_service_keeps_its_routes_is_reported_and_delays_no_other() -> No
     run.wanted = target([A2, Service("ns/b", ("b1",), ("b.example",), routes=2)], EGRESS)
     step = run.step()
     assert published(run) == {"ns/a": {"a1"}, "ns/b": {"b1"}}
-    wanted = read_table(run.wanted.of(ROUTE)["egress"]).hosts["ns/b"]
-    assert read_table(step.snapshot_to_publish.of(ROUTE)["egress"]).hosts["ns/b"] == wanted
+    wanted = parse_route_config(run.wanted.of(ROUTE)["egress"]).hosts["ns/b"]
+    assert parse_route_config(step.snapshot_to_publish.of(ROUTE)["egress"]).hosts["ns/b"] == wanted
     move(run, ROUTE)
     run.now += 14.9
     assert run.step().overdue_switches == ()

@@ -7,15 +7,15 @@ from envoy.config.cluster.v3 import cluster_pb2
 
 from gtm.model.ids import Position
 from gtm.xds.protocol.ack_timeout import handle_ack_timeout, stop_waiting_for_ack
-from gtm.xds.protocol.ordering import StreamState, handle_stream_request, next_response
+from gtm.xds.protocol.ordering import XdsStreamState, handle_stream_request, next_response
 from gtm.xds.protocol.snapshot_index import IndexedSnapshot, index_snapshot
 from gtm.xds.protocol.subscription import (
     AckResult,
     ClientKind,
-    Subscription,
+    ParsedXdsRequest,
     Variant,
-    XdsRequest,
     XdsResponse,
+    XdsSubscription,
 )
 from gtm.xds.resource import CLUSTER, Resource, make_resource, make_snapshot
 
@@ -50,7 +50,7 @@ class Dialogue:
         self.view = index_snapshot(self.view, make_snapshot(Position(1, self._revision), resources))
 
     def reconnect(self) -> None:
-        self.state = StreamState(variant=self.variant, dialect=self.dialect)
+        self.state = XdsStreamState(variant=self.variant, client_kind=self.dialect)
 
     def say(
         self,
@@ -64,18 +64,18 @@ class Dialogue:
         initial: Mapping[str, str] | None = None,
     ) -> None:
         self.send(
-            XdsRequest(
+            ParsedXdsRequest(
                 type_url=type_url,
                 nonce=nonce,
-                error=error,
-                names=names,
-                unsubscribe=unsubscribe,
+                nack_message=error,
+                resource_names=names,
+                names_to_unsubscribe=unsubscribe,
                 version=version,
                 initial_versions=initial or {},
             )
         )
 
-    def send(self, request: XdsRequest | None) -> None:
+    def send(self, request: ParsedXdsRequest | None) -> None:
         """A request as it is, if there is any."""
         if request is not None:
             self.state, verdict = handle_stream_request(self.state, request)
@@ -95,11 +95,15 @@ class Dialogue:
 
     def wait_in_vain(self, type_url: str) -> None:
         """The server gives up waiting for the answer to what it sent last of this type."""
-        self.state = self.state.with_subscription(handle_ack_timeout(self.state.subscriptions[type_url]))
+        self.state = self.state.with_subscription(
+            handle_ack_timeout(self.state.subscriptions_by_type[type_url])
+        )
 
     def hurry(self, type_url: str) -> None:
         """The server waits no longer for the answer before it sends what is newer."""
-        self.state = self.state.with_subscription(stop_waiting_for_ack(self.state.subscriptions[type_url]))
+        self.state = self.state.with_subscription(
+            stop_waiting_for_ack(self.state.subscriptions_by_type[type_url])
+        )
 
     @property
     def last_verdict(self) -> AckResult:
@@ -123,8 +127,8 @@ class Dialogue:
         """Whether nothing is owed."""
         return self.hear() is None
 
-    def subscription(self, type_url: str) -> Subscription:
-        return self.state.subscriptions[type_url]
+    def subscription(self, type_url: str) -> XdsSubscription:
+        return self.state.subscriptions_by_type[type_url]
 
 
 def names_of(response: XdsResponse) -> dict[str, str]:

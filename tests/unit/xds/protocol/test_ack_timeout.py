@@ -46,7 +46,7 @@ def test_point_43_a_client_that_never_acks_is_sent_only_changes(variant: Variant
     last = client.heard()
     assert names_of(last) == {"b": "3"}, "nothing is waited for any more"
     client.ack(last, ("a", "b") if variant is Variant.SOTW else ())
-    assert names_of_versions(client.subscription(ENDPOINT).accepted) == {"a": "1", "b": "3"}
+    assert names_of_versions(client.subscription(ENDPOINT).acked_resources) == {"a": "1", "b": "3"}
     client.publish({ENDPOINT: {"a": "2", "b": "3"}})
     client.heard()
     client.publish({ENDPOINT: {"a": "3", "b": "3"}})
@@ -89,7 +89,7 @@ def _three_under_way(variant: Variant) -> tuple[Dialogue, list[XdsResponse], tup
 
 
 def _accepted(client: Dialogue) -> dict[str, str]:
-    return names_of_versions(client.subscription(ENDPOINT).accepted)
+    return names_of_versions(client.subscription(ENDPOINT).acked_resources)
 
 
 @both
@@ -137,10 +137,10 @@ def test_point_43_a_client_that_acks_many_responses_late_is_known_to_have_them_a
         client.publish({type_url: content})
         client.hurry(type_url)
         sent.append(client.heard())
-    assert len(client.subscription(type_url).in_flight) == MAX_RESPONSES_IN_FLIGHT
+    assert len(client.subscription(type_url).unacked_responses) == MAX_RESPONSES_IN_FLIGHT
     for response in sent:
         client.ack(response, ("*",) if variant is Variant.SOTW else ())
-    accepted = client.subscription(type_url).accepted
+    accepted = client.subscription(type_url).acked_resources
     if variant is Variant.SOTW and type_url == ENDPOINT:
         assert accepted.keys() >= content.keys(), "nothing tells it of removals"
     else:

@@ -48,18 +48,18 @@ def test_a_status_tells_what_is_held_wholly_refused_and_under_way() -> None:
     client.say(ENDPOINT, ("a",))
     clusters, endpoints = client.heard(), client.heard()
     under_way = stream_client_status(client.state, client.view, connected=True)
-    assert under_way.synced_versions == {}
+    assert under_way.synced_version_by_type == {}
     assert under_way.acked_versions_by_type == {CLUSTER: {}, ENDPOINT: {}}
     client.nack(clusters)
     client.ack(endpoints)
     status = stream_client_status(client.state, client.view, connected=True)
     assert client.view is not None
-    assert status.synced_versions == {ENDPOINT: client.view.of(ENDPOINT).version}
+    assert status.synced_version_by_type == {ENDPOINT: client.view.of(ENDPOINT).version}
     assert status.acked_versions_by_type == {CLUSTER: {}, ENDPOINT: {"a": "1"}}
-    assert status.nacks[CLUSTER].resources == {"a": "1"}
+    assert status.nacks_by_type[CLUSTER].rejected_version_by_name == {"a": "1"}
     client.publish({CLUSTER: {"a": "2"}, ENDPOINT: {"a": "1"}})
     client.ack(client.heard())
-    assert stream_client_status(client.state, client.view, connected=True).nacks == {}
+    assert stream_client_status(client.state, client.view, connected=True).nacks_by_type == {}
 
 
 def test_an_unwanted_change_does_not_make_a_client_seem_behind() -> None:
@@ -70,4 +70,4 @@ def test_an_unwanted_change_does_not_make_a_client_seem_behind() -> None:
     assert client.silent()
     assert client.view is not None
     status = stream_client_status(client.state, client.view, connected=True)
-    assert status.synced_versions == {ENDPOINT: client.view.of(ENDPOINT).version}
+    assert status.synced_version_by_type == {ENDPOINT: client.view.of(ENDPOINT).version}

@@ -36,12 +36,12 @@ def test_points_17_to_19_the_four_steps_of_the_specification() -> None:
     assert names_of(first) == {"A": "1", "B": "1"}
     client.ack(first, ("A",))
     subscription = client.subscription(CLUSTER)
-    assert (subscription.wildcard, subscription.named) == (True, frozenset({"A"}))
+    assert (subscription.is_wildcard, subscription.subscribed_names) == (True, frozenset({"A"}))
     second = client.heard()
     assert names_of(second) == {"A": "1"}
     client.ack(second, unsubscribe=("*",))
     subscription = client.subscription(CLUSTER)
-    assert (subscription.wildcard, subscription.named) == (False, frozenset({"A"}))
+    assert (subscription.is_wildcard, subscription.subscribed_names) == (False, frozenset({"A"}))
     client.say(CLUSTER, unsubscribe=("A",))
     client.publish({CLUSTER: {"A": "2", "B": "2"}})
     assert client.silent()
@@ -135,7 +135,7 @@ def test_point_26_a_reconnecting_client_is_sent_only_differences() -> None:
     answer = client.heard()
     assert (names_of(answer), answer.removed) == ({"changed": "2", "new": "1"}, ("gone",))
     client.ack(answer)
-    accepted = client.subscription(ENDPOINT).accepted
+    accepted = client.subscription(ENDPOINT).acked_resources
     assert {name: r.version for name, r in accepted.items()} == {"same": "1", "changed": "2", "new": "1"}
 
 
@@ -159,10 +159,10 @@ def test_point_27_a_refused_response_makes_nothing_held() -> None:
     client.ack(client.heard())
     client.publish({CLUSTER: {"a": "2", "b": "1"}})
     client.nack(client.heard())
-    assert {n: r.version for n, r in client.subscription(CLUSTER).accepted.items()} == {"a": "1"}
-    refusal = client.subscription(CLUSTER).refusal
+    assert {n: r.version for n, r in client.subscription(CLUSTER).acked_resources.items()} == {"a": "1"}
+    refusal = client.subscription(CLUSTER).unresolved_nack
     assert refusal is not None
-    assert refusal.resources == {"a": "2", "b": "1"}
+    assert refusal.rejected_version_by_name == {"a": "2", "b": "1"}
     client.publish({CLUSTER: {"a": "1"}})
     answer = client.heard()
     assert (names_of(answer), answer.removed) == ({"a": "1"}, ("b",))
@@ -376,17 +376,17 @@ def test_point_39_only_resources_named_in_a_nack_are_quarantined() -> None:
     client.ack(again)
     assert client.silent()
     subscription = client.subscription(CLUSTER)
-    assert names_of_versions(subscription.accepted) == {"good": "2", "bad": "1"}
-    assert subscription.refusal is not None
-    assert subscription.refusal.resources == {"bad": "2"}
+    assert names_of_versions(subscription.acked_resources) == {"good": "2", "bad": "1"}
+    assert subscription.unresolved_nack is not None
+    assert subscription.unresolved_nack.rejected_version_by_name == {"bad": "2"}
     client.publish({CLUSTER: {"good": "3", "bad": "2"}})
     client.ack(client.heard())
-    assert client.subscription(CLUSTER).refusal is not None
+    assert client.subscription(CLUSTER).unresolved_nack is not None
     client.publish({CLUSTER: {"good": "3", "bad": "3"}})
     mended = client.heard()
     assert names_of(mended) == {"bad": "3"}
     client.ack(mended)
-    assert client.subscription(CLUSTER).refusal is None
+    assert client.subscription(CLUSTER).unresolved_nack is None
 
 
 @pytest.mark.parametrize("words", ["can't take a", "no"])
@@ -422,7 +422,7 @@ def test_point_39_routes_are_refused_without_a_name_so_the_faulty_ones_are_looke
         response = client.hear()
     subscription = client.subscription(ROUTE)
     assert subscription.accepted.keys() == {"a", "c", "d"}
-    assert subscription.quarantine.keys() == {"b", "e"}
+    assert subscription.quarantined_versions.keys() == {"b", "e"}
     assert sent <= 10
     client.publish({ROUTE: {**dict.fromkeys("acde", "1"), "b": "2"}})
     assert names_of(client.heard()) == {"b": "2"}
@@ -437,4 +437,4 @@ def test_point_39_a_parked_resource_that_goes_away_is_no_fault_any_more() -> Non
     gone = client.heard()
     assert gone.removed == ("bad",)
     client.ack(gone)
-    assert client.subscription(CLUSTER).refusal is None
+    assert client.subscription(CLUSTER).unresolved_nack is None

@@ -4,7 +4,7 @@
 from envoy.config.cluster.v3 import cluster_pb2
 
 from gtm.model.ids import Position
-from gtm.xds.protocol.snapshot_index import NEVER, IndexedSnapshot, endpoint_name, index_snapshot
+from gtm.xds.protocol.snapshot_index import NEVER, IndexedSnapshot, eds_resource_name, index_snapshot
 from gtm.xds.resource import CLUSTER, ENDPOINT, Resource, make_resource, make_snapshot
 
 
@@ -51,8 +51,8 @@ def test_a_vanished_type_is_empty() -> None:
 
 def test_the_name_under_which_a_cluster_asks_for_endpoints() -> None:
     eds = cluster_pb2.Cluster(name="c", type=cluster_pb2.Cluster.EDS)
-    assert endpoint_name(make_resource(CLUSTER, "c", eds)) == "c"
+    assert eds_resource_name(make_resource(CLUSTER, "c", eds)) == "c"
     eds.eds_cluster_config.service_name = "other"
-    assert endpoint_name(make_resource(CLUSTER, "c", eds)) == "other"
+    assert eds_resource_name(make_resource(CLUSTER, "c", eds)) == "other"
     static = cluster_pb2.Cluster(name="c", type=cluster_pb2.Cluster.STATIC)
-    assert endpoint_name(make_resource(CLUSTER, "c", static)) is None
+    assert eds_resource_name(make_resource(CLUSTER, "c", static)) is None

@@ -15,7 +15,7 @@ def test_point_03_nonces_are_those_given_and_only_the_one_in_flight_counts() -> 
     client.say(CLUSTER)
     first = client.heard()
     client.say(CLUSTER, nonce="of another stream", error="no")
-    assert client.subscription(CLUSTER).refusal is None
+    assert client.subscription(CLUSTER).unresolved_nack is None
     client.ack(first)
     assert client.verdicts == [AckResult.NONE, AckResult.NONE, AckResult.ACK]
 
@@ -54,7 +54,7 @@ def test_point_08_endpoints_are_sent_in_part_and_omission_keeps() -> None:
     second = client.heard()
     assert names_of(second) == {"b": "2"}
     client.ack(second, ("a", "b"))
-    assert set(client.subscription(ENDPOINT).accepted) == {"a", "b"}
+    assert set(client.subscription(ENDPOINT).acked_resources) == {"a", "b"}
 
 
 def test_point_08_an_empty_world_is_answered_so_that_the_client_can_start() -> None:
@@ -158,7 +158,7 @@ def test_point_15_a_pure_wildcard_at_the_same_version_is_not_sent_again() -> Non
     client.reconnect()
     client.say(CLUSTER, version=version)
     assert client.silent()
-    assert set(client.subscription(CLUSTER).accepted) == {"a"}
+    assert set(client.subscription(CLUSTER).acked_resources) == {"a"}
     client.say(LISTENER, version="old")
     assert names_of(client.heard()) == {"l": "1"}
     client.say(ROUTE, ("r",), version=client.view.of(ROUTE).version if client.view else "")
@@ -211,15 +211,15 @@ def test_points_17_to_19_the_four_steps_of_the_specification() -> None:
     assert names_of(first) == {"A": "1", "B": "1"}
     client.ack(first, ("*", "A"))
     subscription = client.subscription(CLUSTER)
-    assert (subscription.wildcard, subscription.named) == (True, frozenset({"A"}))
+    assert (subscription.is_wildcard, subscription.subscribed_names) == (True, frozenset({"A"}))
     second = client.heard()  # A was asked for by name
     client.ack(second, ("A",))
     subscription = client.subscription(CLUSTER)
-    assert (subscription.wildcard, subscription.named) == (False, frozenset({"A"}))
-    assert set(subscription.accepted) == {"A"}
+    assert (subscription.is_wildcard, subscription.subscribed_names) == (False, frozenset({"A"}))
+    assert set(subscription.acked_resources) == {"A"}
     client.say(CLUSTER, (), nonce=second.nonce)
     subscription = client.subscription(CLUSTER)
-    assert (subscription.wildcard, subscription.named) == (False, frozenset())
+    assert (subscription.is_wildcard, subscription.subscribed_names) == (False, frozenset())
     client.publish({CLUSTER: {"A": "2", "B": "2"}})
     assert client.silent()
 
@@ -348,7 +348,7 @@ def test_point_39_only_resources_named_in_a_nack_keep_their_old_version() -> Non
     assert names_of(again) == {"good": "2", "bad": "1"}
     client.ack(again)
     assert client.silent()
-    assert client.subscription(CLUSTER).refusal is not None
+    assert client.subscription(CLUSTER).unresolved_nack is not None
     client.publish({CLUSTER: {"good": "3", "bad": "2"}})
     later = client.heard()
     assert names_of(later) == {"good": "3", "bad": "1"}
@@ -357,7 +357,7 @@ def test_point_39_only_resources_named_in_a_nack_keep_their_old_version() -> Non
     mended = client.heard()
     assert names_of(mended) == {"good": "3", "bad": "3"}
     client.ack(mended)
-    assert client.subscription(CLUSTER).refusal is None
+    assert client.subscription(CLUSTER).unresolved_nack is None
     assert client.silent()
 
 
@@ -370,7 +370,7 @@ def test_point_39_a_fault_that_was_never_accepted_and_goes_away_is_none() -> Non
     assert client.silent(), "it holds all but that"
     client.publish({CLUSTER: {"good": "1"}})
     assert client.silent()
-    assert client.subscription(CLUSTER).refusal is None
+    assert client.subscription(CLUSTER).unresolved_nack is None
 
 
 def test_point_39_removals_in_a_nacked_response_still_apply() -> None:

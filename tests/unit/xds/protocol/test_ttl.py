@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 
 from gtm.model.ids import Position
 from gtm.xds.protocol.messages import TTL_FEATURE, NodeInfo
-from gtm.xds.protocol.ordering import StreamState, handle_stream_request, next_response
+from gtm.xds.protocol.ordering import XdsStreamState, handle_stream_request, next_response
 from gtm.xds.protocol.snapshot_index import IndexedSnapshot, index_snapshot
-from gtm.xds.protocol.subscription import Variant, XdsRequest, XdsResponse
+from gtm.xds.protocol.subscription import ParsedXdsRequest, Variant, XdsResponse
 from gtm.xds.protocol.ttl import heartbeat, shortest_ttl_s
 from gtm.xds.rate_limiter import AdmissionRate
 from gtm.xds.resource import ROUTE, RUNTIME, Resource, make_snapshot
@@ -25,18 +25,19 @@ def view_of(*resources: Resource, after: IndexedSnapshot | None = None) -> Index
     return index_snapshot(after, make_snapshot(Position(1, 1), resources))
 
 
-def holding(variant: Variant, *resources: Resource) -> tuple[StreamState, IndexedSnapshot]:
+def holding(variant: Variant, *resources: Resource) -> tuple[XdsStreamState, IndexedSnapshot]:
     """A client that has accepted these."""
     view = view_of(*resources)
     names = tuple(resource.name for resource in resources)
     state, _ = handle_stream_request(
-        StreamState(variant=variant), XdsRequest(type_url=resources[0].type_url, names=names)
+        XdsStreamState(variant=variant),
+        ParsedXdsRequest(type_url=resources[0].type_url, resource_names=names),
     )
     state, response = next_response(state, view, "n1")
     assert response is not None
     repeated = names if variant is Variant.SOTW else ()
     state, _ = handle_stream_request(
-        state, XdsRequest(type_url=response.type_url, nonce="n1", names=repeated)
+        state, ParsedXdsRequest(type_url=response.type_url, nonce="n1", resource_names=repeated)
     )
     return state, view
 
@@ -45,18 +46,24 @@ def holding(variant: Variant, *resources: Resource) -> tuple[StreamState, Indexe
 def test_point_36_a_heartbeat_names_the_accepted_resources_and_changes_nothing(variant: Variant) -> None:
     state, view = holding(variant, PLAIN, MORTAL)
     assert shortest_ttl_s(state) == 3.0
-    before = state.subscriptions[RUNTIME]
+    before = state.subscriptions_by_type[RUNTIME]
     state, beat = heartbeat(state, RUNTIME, "n2")
     assert beat is not None
     assert (beat.resources, beat.heartbeat) == ((MORTAL,), True)
-    assert state.subscriptions[RUNTIME].is_fully_acked(view.of(RUNTIME)), (
+    assert state.subscriptions_by_type[RUNTIME].is_fully_acked(view.of(RUNTIME)), (
         "a heartbeat makes nobody seem behind"
     )
     assert heartbeat(state, RUNTIME, "n3")[1] is None, "one response at a time"
     names = ("plain", "mortal") if variant is Variant.SOTW else ()
-    state, _ = handle_stream_request(state, XdsRequest(type_url=RUNTIME, nonce="n2", names=names))
-    after = state.subscriptions[RUNTIME]
-    assert (after.accepted, after.told, after.in_flight) == (before.accepted, before.told, ())
+    state, _ = handle_stream_request(
+        state, ParsedXdsRequest(type_url=RUNTIME, nonce="n2", resource_names=names)
+    )
+    after = state.subscriptions_by_type[RUNTIME]
+    assert (after.acked_resources, after.sent_resources, after.unacked_responses) == (
+        before.acked_resources,
+        before.sent_resources,
+        (),
+    )
     assert next_response(state, view, "n4")[1] is None
 
 
@@ -74,7 +81,7 @@ def test_point_36_removed_or_nacked_resources_are_not_renewed() -> None:
     state, response = next_response(state, view_of(after=view), "n2")
     assert response is not None
     assert response.removed == ("mortal",)
-    state, _ = handle_stream_request(state, XdsRequest(type_url=RUNTIME, nonce="n2"))
+    state, _ = handle_stream_request(state, ParsedXdsRequest(type_url=RUNTIME, nonce="n2"))
     assert shortest_ttl_s(state) is None
     assert heartbeat(state, RUNTIME, "n3")[1] is None
 
@@ -95,7 +102,7 @@ def test_point_36_lifetimes_on_the_wire() -> None:
 
 @pytest.mark.parametrize(("feature", "understands"), [(TTL_FEATURE, True), ("another", False)])
 def test_point_36_only_delta_clients_that_declare_support_get_ttls(feature: str, understands: bool) -> None:
-    node = NodeInfo(id="n", features=frozenset({feature}))
+    node = NodeInfo(id="n", client_features=frozenset({feature}))
     assert node.understands_ttl(Variant.DELTA) is understands
     assert not node.understands_ttl(Variant.SOTW)
 

@@ -77,12 +77,12 @@ def test_a_port_that_no_cluster_has_is_told_until_one_has_it(fleet: Fleet) -> No
     edition = prepare_translation(lacking.world(), lacking.plan())
     told = "shop/web: no cluster's endpoints have port 9090"
     before = assemble_assignment(edition, "eu")
-    assert told in before.findings
+    assert told in before.problem_messages
     having = replace(several, reports={**lacking.reports, (WEB, "us"): report(80, 9090)})
     # Documents are the same objects: only the reports differ.
     world = replace(lacking.world(), services=having.world().services)
     after = assemble_assignment(prepare_translation(world, having.plan(), edition), "eu", before)
-    assert told not in after.findings
+    assert told not in after.problem_messages
     assert {address for address, _ in addresses(after.snapshot, f"{WEB}@9090|egress")} == {
         "10.0.2.1",
         "10.0.2.2",
@@ -90,8 +90,10 @@ def test_a_port_that_no_cluster_has_is_told_until_one_has_it(fleet: Fleet) -> No
 
 
 def test_each_port_gets_the_endpoints_ports_for_it(fleet: Fleet) -> None:
-    both = LocalEndpoint(address="10.1.0.1", port=8080, target_ports={80: 8080, 9090: 9000, 5432: 5433})
-    one = LocalEndpoint(address="10.1.0.2", port=8080, target_ports={80: 8080})
+    both = LocalEndpoint(
+        address="10.1.0.1", port=8080, target_by_service_port={80: 8080, 9090: 9000, 5432: 5433}
+    )
+    one = LocalEndpoint(address="10.1.0.2", port=8080, target_by_service_port={80: 8080})
     filled = add_local_endpoints(snapshot(with_ports(fleet, HTTP, RPC, SQL)), {KEY: (both, one)})
     found = replace(filled.assignment, resources={ENDPOINT: filled.load_assignments})
     assert addresses(found, f"{WEB}|local") == {("10.1.0.1", 8080), ("10.1.0.2", 8080)}
@@ -106,7 +108,7 @@ def test_the_only_port_of_a_service_is_found_among_several_of_a_cluster(
 ) -> None:
     """A cluster may list its metrics first; where it has one port, that is it whatever its number."""
     told = replace(fleet, reports={(WEB, "eu"): report(*known)})
-    endpoint = LocalEndpoint(address="10.1.0.1", port=9000, target_ports={9100: 9000, 80: 8080})
+    endpoint = LocalEndpoint(address="10.1.0.1", port=9000, target_by_service_port={9100: 9000, 80: 8080})
     filled = add_local_endpoints(snapshot(told), {KEY: (endpoint,)})
     found = replace(filled.assignment, resources={ENDPOINT: filled.load_assignments})
     assert addresses(found, f"{WEB}|local") == {("10.1.0.1", port)}
@@ -114,9 +116,9 @@ def test_the_only_port_of_a_service_is_found_among_several_of_a_cluster(
 
 def test_a_change_of_an_endpoint_s_ports_reaches_every_port(fleet: Fleet) -> None:
     assignment = snapshot(with_ports(fleet, HTTP, RPC))
-    endpoint = LocalEndpoint(address="10.1.0.1", port=8080, target_ports={80: 8080, 9090: 9000})
+    endpoint = LocalEndpoint(address="10.1.0.1", port=8080, target_by_service_port={80: 8080, 9090: 9000})
     before = add_local_endpoints(assignment, {KEY: (endpoint,)})
-    moved = replace(endpoint, target_ports={80: 8080, 9090: 9001})
+    moved = replace(endpoint, target_by_service_port={80: 8080, 9090: 9001})
     after = add_local_endpoints(assignment, {KEY: (moved,)}, before, {KEY})
     found = replace(after.assignment, resources={ENDPOINT: after.load_assignments})
     assert addresses(found, f"{WEB}@9090|local") == {("10.1.0.1", 9001)}

@@ -45,7 +45,7 @@ def test_removing_the_sidecar_resource_changes_only_the_digest_that_old_agents_i
     ]
     before, after = (each.snapshot.of(ASSIGNMENT)[MARKER] for each in (first, second))
     assert before.version != after.version
-    assert read_marker(before).digest == read_marker(after).digest
+    assert read_marker(before).resources_digest == read_marker(after).resources_digest
     received = PartialAssignment.of(first.snapshot)
     assert received.complete().of(SIDECAR) == first.snapshot.of(SIDECAR)
     assert received.apply(SIDECAR, (), ["shop/web"]).complete() is None

@@ -41,11 +41,11 @@ def peers(world, places=None, routing=None, drained=(), **options):
     edition = prepare_translation(world, plan)
     (ways,) = edition.service_peers.values()
     ways = dataclasses.replace(
-        ways, planned=with_drained(ways.planned, drained), routing=routing or Routing()
+        ways, service_plan=with_drained(ways.service_plan, drained), routing=routing or Routing()
     )
-    parts = serialised_localities(ways, HOME, places or edition.catalog.localities, **options)
+    parts = serialised_localities(ways, HOME, places or edition.catalog.locality_by_cluster, **options)
     groups = ClusterLoadAssignment.FromString(b"".join(parts)).endpoints
-    planned = [each.cluster for each in ways.planned.route(Source(SourceKind.CLUSTER, HOME)).fallbacks]
+    planned = [each.cluster for each in ways.service_plan.route(Source(SourceKind.CLUSTER, HOME)).fallbacks]
     return planned, [each.locality.sub_zone[1:] for each in groups if each.locality.sub_zone]
 
 
@@ -92,5 +92,5 @@ def test_a_subset_that_only_distant_clusters_have_is_still_reached(world):
 
 
 def test_services_with_persistent_sessions_can_keep_every_fallback(world):
-    planned, kept = peers(world, all_fallbacks=True)
+    planned, kept = peers(world, keep_all_fallbacks=True)
     assert kept == planned

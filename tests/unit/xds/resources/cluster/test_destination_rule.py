@@ -30,7 +30,7 @@ WEB, EGRESS, LOCAL = ServiceKey("shop", "web"), "shop/web|egress", "shop/web|loc
 V1, V1_LOCAL = "shop/web|v1|egress", "shop/web|v1|local"
 HTTP = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 GATEWAY = LocalGateway(
-    name="eu-1", address="127.0.0.9", egress_port=8080, ingress_port=15443, public_port=8443
+    name="eu-1", bind_address="127.0.0.9", egress_port=8080, ingress_port=15443, public_port=8443
 )
 
 
@@ -343,10 +343,10 @@ def test_what_is_kept_of_an_edition_follows_reports_labels_and_subsets(fleet: Fl
         assembly = assemble_assignment(edition, "eu", assembly)
         afresh = assemble_assignment(prepare_translation(step.world(), step.plan()), "eu")
         assert assembly.snapshot.digest() == afresh.snapshot.digest()
-        assert assembly.findings == afresh.findings
+        assert assembly.problem_messages == afresh.problem_messages
         filled = add_local_endpoints(assembly.snapshot, services, filled)
         assert filled.load_assignments == add_local_endpoints(afresh.snapshot, services).load_assignments
-        idle = [finding for finding in assembly.findings if "subset" in finding]
+        idle = [finding for finding in assembly.problem_messages if "subset" in finding]
         assert idle == (
             ["shop/web: subset v1 has no healthy endpoint in any cluster"] if step is steps[2] else []
         )

@@ -8,7 +8,7 @@ import pytest
 from envoy.config.route.v3 import route_components_pb2
 
 from gtm.model.document import AuthorizationPolicy
-from gtm.model.security import ALWAYS, NEVER, Check, Condition, RequestAttribute, ServiceSecurity
+from gtm.model.security import ALWAYS, NEVER, AttributeMatch, Condition, RequestAttribute, ServiceSecurity
 from gtm.model.traffic import HeaderChange
 from gtm.policy.translate.authorization import security_of
 from gtm.xds.resources.http_filters.rbac_rewrites import request_rewrite_of
@@ -42,7 +42,7 @@ def test_a_path_is_judged_as_it_will_be(instead: str, fold: bool) -> None:
     route.match.case_sensitive.value = not fold
     route.route.prefix_rewrite = instead
     change = request_rewrite_of(route, route)
-    assert condition(change.for_original_request(security)) == Check(
+    assert condition(change.for_original_request(security)) == AttributeMatch(
         RequestAttribute.NEW_PATH, "exact", "/new/a"
     )
     assert change.path_regex_rewrite is not None
@@ -107,5 +107,5 @@ def test_a_header_that_only_the_request_tells_is_made_ahead(change: HeaderChange
     route = Route(match=Match(prefix="/old"))
     change_headers(route, change, HeaderChange())
     security = allowed("[{when: [{key: 'request.headers[x-set]', values: [new]}]}]")
-    wanted = Check(RequestAttribute.HEADER, "exact", "new", ("x-gtm-new-x-set",))
+    wanted = AttributeMatch(RequestAttribute.HEADER, "exact", "new", ("x-gtm-new-x-set",))
     assert condition(request_rewrite_of(route, route).for_original_request(security)) == wanted

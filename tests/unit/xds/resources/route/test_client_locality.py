@@ -41,7 +41,7 @@ def owner(clients: CountedLocalities, address: IPv4Address | IPv6Address) -> str
     """As Envoy finds it: the one tag of an address, else the last locality."""
     found = [name for name, networks in clients.ip_tags if any(address in each for each in networks)]
     assert len(found) <= 1, "Envoy would write both tags"
-    return found[0] if found else clients.localities[-1]
+    return found[0] if found else clients.locality_names[-1]
 
 
 SPACE = 1 << 8
@@ -73,9 +73,9 @@ def test_ipv6_prefixes_and_the_whole_space() -> None:
 
 
 def test_without_a_map_there_is_one_locality_and_an_unread_file_tells_none() -> None:
-    assert read_client_localities(None) == CountedLocalities(localities=("default",))
+    assert read_client_localities(None) == CountedLocalities(locality_names=("default",))
     by_file = read_client_localities(client_map({"a": ["10.0.0.0/8"], "rest": []}, maxmind="/x.mmdb"))
-    assert (by_file.localities, by_file.ip_tags) == ((), ())
+    assert (by_file.locality_names, by_file.ip_tags) == ((), ())
     assert "count as demand of the cluster that receives them" in by_file.disabled_reason
 
 
@@ -85,7 +85,7 @@ def test_where_prefixes_are_too_many_borders_are_rounded_and_most_clients_stay_w
     clients = read_client_localities(
         client_map({"a": [*many, "11.0.0.0/12"], "b": ["11.16.0.0/12"], "rest": []})
     )
-    assert clients.localities == ("a", "b", "rest")
+    assert clients.locality_names == ("a", "b", "rest")
     assert 0 < sum(len(found) for _, found in clients.ip_tags) <= MAX_TAGGED_PREFIXES
     scattered = [each for each in dict(clients.ip_tags)["a"] if str(each).startswith("10.")]
     assert abs(sum(each.num_addresses for each in scattered) - len(many)) < 512, "its part stays what it was"
@@ -151,6 +151,6 @@ def test_only_the_public_side_counts_clients_apart(fleet: Fleet) -> None:
     tagging = _filter(snapshot)
     assert tagging is not None
     assert [tag.ip_tag_name for tag in tagging.ip_tags] == ["a", "b"]
-    assert edition.catalog.client_localities.localities == ("a", "b", "rest")
+    assert edition.catalog.client_localities.locality_names == ("a", "b", "rest")
     again = prepare_translation(mapped.evolve(bundles=mapped.bundles.set("x", "y")), fleet.plan(), edition)
     assert again.catalog.client_localities is edition.catalog.client_localities
