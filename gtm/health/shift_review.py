@@ -108,14 +108,20 @@ class ShiftReview:
                 return ShiftBlocker.PEERS_DEGRADED
         return ShiftBlocker.PEERS_DEGRADED if self._are_receivers_worse() else None
 
-    def were_errors_shared(self) -> bool:
-        """Return whether later samples refute that errors followed a shift, as a small one suggested."""
-        record = self._record
-        is_recent = self._context.now - record.stepped_at < error_follow_window_s(record) + MIN_FOLLOW_S
-        if record.blocker is not ShiftBlocker.FOLLOWED or not is_recent:
+    def is_follow_verdict_outdated(self) -> bool:
+        """Return whether the errors that seemed to follow a shift have ended, or turn out to be shared."""
+        record, signal = self._record, self._signal
+        if record.blocker is not ShiftBlocker.FOLLOWED:
             return False
+        if wilson_interval(signal.errors, signal.attempts, LENIENT_Z)[1] < self._settings.error_rate:
+            return True
+        is_recent = self._context.now - record.stepped_at < error_follow_window_s(record) + MIN_FOLLOW_S
         receivers = self._receivers_that_were_healthy
-        return added_error_rate(receivers, record.evidence) > 0 and local_callers_fail_too(receivers)
+        return (
+            is_recent
+            and added_error_rate(receivers, record.evidence) > 0
+            and local_callers_fail_too(receivers)
+        )
 
     def are_too_many(self) -> bool:
         states = (ImpairmentState.SUSPECT, ImpairmentState.IMPAIRED)

@@ -362,13 +362,13 @@ class _ClusterSteps:
     def _shift(self, record: Impairment) -> Impairment:
         """Handle a cluster that is still bad, or bad again."""
         if record.state is _State.RECOVERING:
-            relapses = record.relapses + (record.percent < 100)
+            relapses = record.relapses + self._is_relapse(record)
             return replace(self._enter(record, _State.IMPAIRED), relapses=relapses)
         if record.percent < 100:
             is_due = record.percent > record.trickle and self._now - record.stepped_at >= STEP_S
             may_step = is_due and self._peers.attempts > 0 and not self._review(record).are_too_many()
             return self._step_down(record) if may_step else record
-        if self._review(record).were_errors_shared():
+        if self._review(record).is_follow_verdict_outdated():
             retry_at = record.stepped_at + _retry_wait_s(record.undos - 1)
             return replace(record, blocker=ShiftBlocker.PEERS_DEGRADED, retry_at=retry_at)
         if record.retry_at is not None and self._now < record.retry_at:
@@ -388,6 +388,12 @@ class _ClusterSteps:
         if self._is_alone(signal) and not signal.errors_subsided:
             return replace(self._enter(record, _State.COMPARING), percent=COMPARE_PERCENT)
         return record
+
+    def _is_relapse(self, record: Impairment) -> bool:
+        """Return False if the sample that looked healthy has only grown, and no traffic has returned yet."""
+        signal = self._signal or NO_TRAFFIC
+        is_same_sample = signal.after_recovery and signal.window_s > self._now - record.since
+        return record.percent < 100 and not (is_same_sample and record.percent <= record.trickle)
 
     def _step_down(self, record: Impairment) -> Impairment:
         if record.percent == STEPS[0]:

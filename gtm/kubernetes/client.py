@@ -5,7 +5,8 @@
         await api.create("/api/v1/namespaces/shop/configmaps", dict, {"metadata": {"name": "web"}})
         items, revision = await api.list("/api/v1/configmaps", dict, selector="app=web")
 
-Every request raises KubernetesApiError or one of UNREACHABLE if it fails. The client repeats a request only once, and
+Every request raises KubernetesApiError or one of UNREACHABLE if it fails. The client repeats a request only
+once, and
 only with reloaded credentials. Callers retry everything else, and pass `retry_after(error)` to their backoff.
 """
 

@@ -104,7 +104,9 @@ def test_only_other_programs_read_the_table(tmp_path, script, reads_table):
     assert done.stdout.strip() == str(reads_table)
 
 
-@pytest.mark.filterwarnings("ignore:gtm.store.backoff:DeprecationWarning", "ignore:Backoff:DeprecationWarning")
+@pytest.mark.filterwarnings(
+    "ignore:gtm.store.backoff:DeprecationWarning", "ignore:Backoff:DeprecationWarning"
+)
 def test_the_released_backoff_class_keeps_its_arguments_and_methods():
     backoff = load("gtm.store.backoff:Backoff")(first_s=1, cap_s=2)
     assert 0.5 <= backoff.next_s() <= 1 <= backoff.next_s() <= 2

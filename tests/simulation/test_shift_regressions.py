@@ -330,6 +330,38 @@ SCENARIOS = {
         residency=(("eu", ("eu",)),),
         seed=10100069,
     ),
+    "a small sample with many 4xx responses is no recovery": Scenario(
+        sites=(Site(name="c1", region="eu", latency_ms=10), Site(name="c2", region="us", latency_ms=10)),
+        incidents=(
+            Incident(kind="fast-4xx", start_s=91, duration_s=300, cluster="c1", fraction=0.33),
+            Incident(kind="slow", start_s=290, duration_s=20, cluster="c1"),
+        ),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=21.0,
+        public_share=0.5,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        ttl_s=(5, 10),
+        request_timeout_s=15,
+        bake_s=60,
+        seed=11100187,
+    ),
+    "a hang outlasts the shared errors that seemed to follow its shift": Scenario(
+        sites=(Site(name="c1", region="eu", ipv6=True), Site(name="c2", region="us", ipv6=True)),
+        incidents=(
+            Incident(kind="hang", start_s=95, duration_s=300, cluster="c2", fraction=0.5),
+            Incident(kind="dependency", start_s=108, duration_s=12, fraction=0.3),
+            Incident(kind="slow", start_s=288, duration_s=6, cluster="c1", slowdown=6),
+        ),
+        strategy="weighted",
+        rate=76.0,
+        public_share=1.0,
+        background_errors=0.001,
+        gray_action="shift",
+        bake_s=60,
+        seed=11100412,
+    ),
 }
 
 NO_REASON_TO_SHIFT = {
