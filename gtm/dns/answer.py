@@ -36,7 +36,8 @@ from gtm.dns.protocol.tsig import (
     tsig_from_wire,
     verify_tsig,
 )
-from gtm.dns.responder.lookup import LookupResult, lookup
+from gtm.dns.responder.lookup import lookup
+from gtm.dns.responder.lookup_result import LookupResult
 from gtm.dns.responder.sign_response import sign_lookup_result
 
 KEEPALIVE_S = 10.0

@@ -26,6 +26,7 @@ from gtm.lab.faults.injector import FaultServer
 from gtm.lab.faults.network_partition import ClusterLinks
 from gtm.lab.kept_logs import copy_logs
 from gtm.lab.process import LabError, ProcessExit, ProcessSpec, ProcessTable
+from gtm.lab.readiness import is_cluster_serving, unsteady_reasons
 from gtm.lab.reaper import Reaper, data_dir, start_reaper
 from gtm.lab.setup.config_files import FreePorts, LabPaths, etcd_command, replace_services, write_lab
 from gtm.lab.setup.manifests import CHECKOUT, WEB
@@ -399,7 +400,7 @@ class Lab:
                 problems += [
                     f"{cluster.name} has no gateway for {service}"
                     for cluster in self.topology.clusters
-                    if not _is_cluster_serving(service_plan["clusters"].get(cluster.name))
+                    if not is_cluster_serving(service_plan["clusters"].get(cluster.name))
                 ]
         problems += unsteady_reasons(status)
         if problems:
@@ -462,34 +463,6 @@ async def enable_etcd_auth(paths: LabPaths, topology: Topology) -> bool:
     finally:
         await connection.channel.close()
     return True
-
-
-def unsteady_reasons(status: Status) -> list[str]:
-    """Return the reasons why a new fleet is not yet steady.
-
-    If witnesses probe a gateway before it listens, its cluster briefly leaves rotation. No drill can start
-    until it has ramped up again.
-    """
-    reasons = [f"{witness.name} can't vote" for witness in status.witnesses if not witness.may_vote]
-    reasons += [f"{gateway.gateway} isn't ready" for gateway in status.gateways if gateway.state != "SYNCED"]
-    reasons += [
-        f"{cluster.name} is not yet reachable by all witnesses"
-        for cluster in status.clusters
-        if cluster.sides_out or cluster.links_down or cluster.gateways_in != cluster.gateways
-    ]
-    if not reasons and status.next_change_at is not None:
-        reasons = ["traffic is still ramping up"]
-    return reasons
-
-
-def _is_cluster_serving(cluster_plan: Mapping[str, object] | None) -> bool:
-    """Return whether the cluster has healthy endpoints and both ingress and public gateways."""
-    return bool(
-        cluster_plan
-        and cluster_plan.get("ingress_gateways")
-        and cluster_plan.get("public_gateways")
-        and cluster_plan["healthy"]
-    )
 
 
 def _create_lab_dir(directory: Path) -> None:

@@ -41,7 +41,8 @@ from gtm.xds.resources.tls.workloads import workload_validator
 from gtm.xds.sidecar.injected_service import GatewayUse
 from gtm.xds.translator.load_assignments import changed_load_assignments, load_assignments
 from gtm.xds.translator.scoping import ScopedCatalog, scope_catalog
-from gtm.xds.translator.shared_resources import Catalog, ServiceParts
+from gtm.xds.translator.service_parts import ServiceParts
+from gtm.xds.translator.shared_resources import Catalog
 from gtm.xds.translator.translation_input import (
     TranslationInput,
     clusters_that_lost_a_target,
@@ -272,22 +273,7 @@ def _resources_without_endpoints(
         memo.call("", virtual_hosts.build_public_routes, hosts, cluster),
     ]
     if catalog.trust_bundles.fleet_pem_by_domain:
-        plaintext = any(parts.service.accepts_plaintext for parts in exported)
-        ingress_listener = listeners.build_ingress_listener(
-            cluster,
-            catalog.gateway_spiffe_ids,
-            service_security,
-            telemetry,
-            catalog.partners,
-            plaintext=plaintext,
-        )
-        ingress_chains = [port.ingress_chains for parts in exported for port in parts.tcp_listeners]
-        all_listeners.append(
-            tcp_proxy.with_filter_chains(
-                ingress_listener,
-                [tcp_proxy.wildcard_ingress_chain(catalog.gateway_spiffe_ids), *ingress_chains],
-            )
-        )
+        all_listeners.append(_ingress_listener(catalog, cluster, exported, service_security))
         route_configs.append(
             virtual_hosts.build_ingress_routes(
                 [parts.hosts for parts in exported], cluster, catalog.gateway_spiffe_ids
@@ -316,6 +302,28 @@ def _resources_without_endpoints(
         LISTENER: {resource.name: resource for resource in (*patched_listeners, *patches.added_listeners)},
         ROUTE: {routes.name: plugins.enable_in_routes(patches.routing(routes)) for routes in route_configs},
     }
+
+
+def _ingress_listener(
+    catalog: Catalog,
+    cluster: ClusterName,
+    exported_services: list[ServiceParts],
+    jwt_policies: list[ServiceSecurity],
+) -> Resource:
+    """Build the ingress listener, with filter chains for the TCP ports of the exported services."""
+    plaintext = any(parts.service.accepts_plaintext for parts in exported_services)
+    listener = listeners.build_ingress_listener(
+        cluster,
+        catalog.gateway_spiffe_ids,
+        jwt_policies,
+        catalog.telemetry,
+        catalog.partners,
+        plaintext=plaintext,
+    )
+    chains = [port.ingress_chains for parts in exported_services for port in parts.tcp_listeners]
+    return tcp_proxy.with_filter_chains(
+        listener, [tcp_proxy.wildcard_ingress_chain(catalog.gateway_spiffe_ids), *chains]
+    )
 
 
 def _envoy_clusters(

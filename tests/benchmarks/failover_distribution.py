@@ -47,8 +47,8 @@ from gtm.lab.demo.gray_failure import MAX_SHARE
 from gtm.lab.demo.runner import weights_for
 from gtm.lab.envoy_admin import count_requests
 from gtm.lab.faults.network_partition import partition_unsupported_reason
-from gtm.lab.lab import unsteady_reasons
 from gtm.lab.process import LabError
+from gtm.lab.readiness import unsteady_reasons
 from gtm.model.errors import GtmError
 from gtm.model.ids import ServiceKey
 from gtm.store import keys

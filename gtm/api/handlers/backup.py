@@ -20,8 +20,8 @@ from gtm.api.handlers.changes import DryRunRequest, actor_of
 from gtm.api.http.responses import json_response, read_body
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
+from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import PlannedChange, prepare
-from gtm.control.writes.transactions import check_file_owned
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey

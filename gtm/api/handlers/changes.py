@@ -24,8 +24,9 @@ from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
 from gtm.control.writes.bulk import wait_until_visible
+from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import deletion_warnings, prepare_text
-from gtm.control.writes.transactions import Actor, check_file_owned, check_not_emptying, lock_refusals
+from gtm.control.writes.transactions import Actor, check_not_emptying, lock_refusals
 from gtm.health.fleet import view_fleet
 from gtm.health.liveness import caught_up_plan_time
 from gtm.model.document import KINDS, Document

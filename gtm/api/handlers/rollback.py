@@ -18,8 +18,8 @@ from gtm.api.roles import role_for_documents
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager, wait_for_revision
 from gtm.control.writes import audit_log, audit_store, transactions
+from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import prepare
-from gtm.control.writes.transactions import check_file_owned
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, RecordError, StaleWrite
 from gtm.model.ids import DocumentKey

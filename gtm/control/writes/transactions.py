@@ -10,10 +10,9 @@ import uuid
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
-from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.control.writes import audit_log, audit_store
 from gtm.control.writes.bulk import Check, audited_names, write_bulk
-from gtm.model.document import Cluster, Document, GlobalService, Witness
+from gtm.model.document import Cluster, Document, GlobalService
 from gtm.model.errors import ConfigError, GuardRefused, RecordError, StaleWrite
 from gtm.model.ids import DocumentKey
 from gtm.model.override import Override
@@ -476,35 +475,3 @@ def _oversized_error(operations: Sequence[Put | Delete], error: RecordError) -> 
         "bytes. By default etcd allows 1572864 bytes and 128 changes (--max-request-bytes, "
         "--max-txn-ops). Change less at once"
     )
-
-
-def check_file_owned(
-    manager: Manager,
-    documents_to_write: Sequence[Document],
-    keys_to_delete: Collection[DocumentKey],
-    *,
-    dry_run: bool,
-) -> list[str]:
-    """Reject changes to resources from the file of `gtm up`, because the next reload would undo them.
-
-    Return the errors of a dry run. Raise GuardRefused for a real change, even if it is forced.
-    """
-    file = resource_file_of(manager)
-    if file is None:
-        return []
-    stored = manager.world.documents
-    changed = [
-        *(document.key for document in documents_to_write if stored.get(document.key) != document),
-        *keys_to_delete,
-    ]
-    refusals = [
-        f"{key}: comes from {file.path}; edit that file instead"
-        for key in changed
-        if key in file.owned_resources
-    ]
-    refusals += [
-        f"{key}: `gtm up` is its own only witness" for key in changed if key.kind == Witness.__name__
-    ]
-    if refusals and not dry_run:
-        raise GuardRefused("\n".join(refusals))
-    return refusals

@@ -32,7 +32,7 @@ from gtm.dns.cache.query_key import QueryShape, is_valid_qname, parse_query_shap
 from gtm.dns.geo.ranges import IPAddress
 from gtm.dns.protocol.edns import UDP_SIZE, caveat_options
 from gtm.dns.protocol.message import Rcode, Type
-from gtm.dns.responder.lookup import LookupResult
+from gtm.dns.responder.lookup_result import LookupResult
 
 CACHE_LIMIT = 49152
 """The maximum entries per generation across all localities, and the maximum raw keys that point to them."""

@@ -13,7 +13,8 @@ from gtm.dns.dnssec.records import NSEC, NXNAME, RRSIG, nsec_rdata
 from gtm.dns.dnssec.signer import Signer
 from gtm.dns.protocol.message import Rrset, Type
 from gtm.dns.protocol.name import ancestors
-from gtm.dns.responder.lookup import LookupResult, LookupStepKind, negative_soa, zone_for
+from gtm.dns.responder.lookup import negative_soa, zone_for
+from gtm.dns.responder.lookup_result import LookupResult, LookupStepKind
 
 
 def sign_lookup_result(

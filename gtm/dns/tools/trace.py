@@ -18,7 +18,8 @@ from gtm.dns.protocol.edns import CAVEATS, Caveat
 from gtm.dns.protocol.message import Type
 from gtm.dns.protocol.name import name_from_text, name_to_text
 from gtm.dns.rdata.parser import type_name, type_number
-from gtm.dns.responder.lookup import LookupResult, LookupStep, LookupStepKind, lookup
+from gtm.dns.responder.lookup import lookup
+from gtm.dns.responder.lookup_result import LookupResult, LookupStep, LookupStepKind
 from gtm.model.document import ClientMapSpec, TtlPart
 from gtm.model.plan import Route, RoutingPlan, ServicePlan, Source, SourceKind
 

@@ -10,22 +10,22 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import starmap
 
-from gtm.model.document import AllDownFallback, Document, GlobalService
+from gtm.model.document import Document, GlobalService
 from gtm.model.ids import DocumentKey
-from gtm.model.syntax.ip_prefix import is_address
 from gtm.policy.analysis.authorization import check_policy_bypasses
 from gtm.policy.analysis.authorization_paths import check_path_bypasses
 from gtm.policy.analysis.authorization_wildcards import check_wildcard_denies
 from gtm.policy.analysis.destination_rule import check_traffic_policies
-from gtm.policy.analysis.dns import (
-    check_address_families,
-    check_duplicate_origins,
-    check_hidden_wildcards,
-    check_host_zones,
-    check_publication_names,
-    check_records_at_service_hosts,
-    check_zone_records,
-    conflicting_publications,
+from gtm.policy.analysis.dns_rules import (
+    fallback_addresses,
+    hosts_without_zone,
+    partial_address_family,
+    publications_rival,
+    publications_unfit,
+    records_under_steered_names,
+    records_unfit,
+    ttls,
+    zones_twice,
 )
 from gtm.policy.analysis.federation import check_federations, find_shared_trust_domains
 from gtm.policy.analysis.http_route import check_http_routes
@@ -350,76 +350,6 @@ def federations(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a Federation with a local or duplicate trust domain, or with an unknown service or cluster."""
     for finding in check_federations(resources.federations, resources.clusters, resources.proxied):
         yield finding_on(*finding)
-
-
-def publications_rival(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports DnsPublications with the same server, zone and owner. They would delete each other's names."""
-    by_name = {document.metadata.name: document for document in resources.publications}
-    for name, older in conflicting_publications(resources.publications).items():
-        message = f"the older DnsPublication {older} already uses this server, zone and owner"
-        yield finding_on(Severity.ERROR, by_name[name], "spec.owner", message, "use a different owner")
-
-
-def hosts_without_zone(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports a host that is in no DNS zone, or whose zone doesn't allow the service's namespace."""
-    yield from starmap(
-        finding_on, check_host_zones(resources.services, resources.zones, resources.publications)
-    )
-
-
-def zones_twice(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports DnsZones that have the same origin."""
-    yield from starmap(finding_on, check_duplicate_origins(resources.zones))
-
-
-def records_under_steered_names(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports static records that conflict with a service's host, or that hide a name from its wildcard."""
-    yield from starmap(finding_on, check_records_at_service_hosts(resources.services, resources.zones))
-    yield from starmap(finding_on, check_hidden_wildcards(resources.services, resources.zones))
-
-
-def partial_address_family(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports targets of which only some clusters have IPv6, or only some have IPv4."""
-    yield from starmap(finding_on, check_address_families(resources.services))
-
-
-def records_unfit(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports records that are invalid or outside their zone."""
-    yield from starmap(finding_on, check_zone_records(resources.zones))
-
-
-def publications_unfit(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports a DnsPublication that names an unknown cluster or client locality."""
-    yield from starmap(
-        finding_on,
-        check_publication_names(resources.publications, resources.all_clusters, resources.client_maps),
-    )
-
-
-def fallback_addresses(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports an allDown fallback address that is not an IP address. DNS can only return IP addresses."""
-    for service in resources.services:
-        fallback = service.spec.routing.all_down
-        if not isinstance(fallback, AllDownFallback):
-            continue
-        for index, address in enumerate(fallback.addresses):
-            if not is_address(address):
-                path = f"spec.routing.allDown.addresses[{index}]"
-                yield finding_on(Severity.ERROR, service, path, f"{address!r} is not an IP address")
-
-
-def ttls(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports a TTL of 0, which turns off caching, and a long TTL, which delays DNS failover."""
-    for service in resources.services:
-        ttl = service.spec.dns.ttl
-        if ttl.min < 1:
-            message = (
-                "resolvers can't cache answers around a routing change, so every lookup reaches the DNS nodes"
-            )
-            yield finding_on(Severity.WARNING, service, "spec.dns.ttl.min", message, "use 5s or more")
-        if ttl.max > 300:
-            message = f"clients may keep using a failed cluster for {ttl.max:g} s"
-            yield finding_on(Severity.WARNING, service, "spec.dns.ttl.max", message, "60s is typical")
 
 
 def sites_too_few(resources: DocumentSet) -> Iterator[Finding]:

@@ -125,12 +125,10 @@ def render_bootstrap(
     - `agent_address`, `admin_address` and `metrics_address` are `host:port` (`[::1]:1` for IPv6) or
       `unix:/path`. Only the agent's host may be a DNS name, which Envoy resolves periodically.
     - `identity_source` is a SPIRE agent, or a directory with `svid.pem`, `key.pem` and `bundle.pem` (a
-      Kubernetes
-      Secret's files if `is_kubernetes_secret`). Envoy reads the files once, at startup. To reload them on
-      renewal, set `secrets_directory` to the directory with the files from `render_file_secrets`.
+      Kubernetes Secret's files if `is_kubernetes_secret`). Envoy reads the files once, at startup. To reload
+      them on renewal, set `secrets_directory` to the directory with the files from `render_file_secrets`.
     - `send_load_reports` must be false for Envoy 1.36, which lacks SinkConfig.DropAction and would not start.
-      The
-      agent then gets no load or signals from this gateway.
+      The agent then gets no load or signals from this gateway.
     - `metrics_address` exposes the metrics, and no other part of the admin interface; '' = disabled.
     - `public_sds_socket` is the socket of an SDS server that has the public listener's key pair.
     - `memory_limit_bytes` turns on the overload manager; 0 = no limit.
@@ -147,18 +145,11 @@ def render_bootstrap(
         )
     else:
         common = _file_sds_identity(secrets_directory)
-    features = (INTERNAL_LISTENERS, *([SIGNALS] if send_load_reports else []), LOG_CONTROL)
     timer, poller = render_log_control(
         node_id=node_id, admin_address=admin_address, agent_cluster=_AGENT, admin_cluster=_ADMIN
     )
     document: Json = {
-        "node": {
-            "id": node_id,
-            "cluster": cluster,
-            "locality": {"region": locality.region, "zone": locality.zone, "sub_zone": locality.sub_zone},
-            "client_features": [TTL_FEATURE],
-            "extensions": [{"name": name, "category": "gtm"} for name in features],
-        },
+        "node": _node(node_id, cluster, locality, send_load_reports=send_load_reports),
         "bootstrap_extensions": [_INTERNAL_LISTENERS],
         **admin_and_limits(admin_address, memory_limit_bytes),
         "dynamic_resources": DYNAMIC_RESOURCES,
@@ -178,6 +169,18 @@ def render_bootstrap(
         "layered_runtime": _RUNTIME,
     }
     return json.dumps(document, indent=2) + "\n"
+
+
+def _node(node_id: str, cluster: ClusterName, locality: Locality, *, send_load_reports: bool) -> Json:
+    """Return the node, which tells the agent the gateway's name, locality and features."""
+    features = (INTERNAL_LISTENERS, *([SIGNALS] if send_load_reports else []), LOG_CONTROL)
+    return {
+        "id": node_id,
+        "cluster": cluster,
+        "locality": {"region": locality.region, "zone": locality.zone, "sub_zone": locality.sub_zone},
+        "client_features": [TTL_FEATURE],
+        "extensions": [{"name": name, "category": "gtm"} for name in features],
+    }
 
 
 def admin_and_limits(admin_address: str, memory_limit_bytes: int) -> Json:

@@ -29,7 +29,8 @@ from gtm.xds.ir.service import Service
 from gtm.xds.resources.listener.tcp_proxy import TcpListenerParts
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts
 from gtm.xds.translator.service_imports import Imports
-from gtm.xds.translator.shared_resources import Catalog, Reports, ServiceParts, read_catalog
+from gtm.xds.translator.service_parts import ServiceParts
+from gtm.xds.translator.shared_resources import Catalog, Reports, read_catalog
 from gtm.xds.translator.subset_splits import SubsetSplits, read_subset_splits
 
 Rule = VirtualService | DestinationRule

@@ -16,85 +16,35 @@ from gtm.model.document import Cluster, Document, Routing, WorkloadIdentity
 from gtm.model.ids import ClusterName, DocumentKey, ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.report import ServiceReport
-from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import FleetTelemetry
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.translate.telemetry import fleet_telemetry, read_providers
 from gtm.xds.ir.service import Service
-from gtm.xds.patches.clusters import patch_cluster
 from gtm.xds.patches.parse import Patches, PatchProblem, patch_problems, read_patches
-from gtm.xds.patches.patch import Patch, PatchResults, PatchTarget
 from gtm.xds.patches.shared_resources import SharedPatches, patch_shared_resources
-from gtm.xds.patches.virtual_hosts import patch_virtual_hosts
 from gtm.xds.resource import Resource
-from gtm.xds.resources import names, session_persistence
-from gtm.xds.resources.cluster import clusters
+from gtm.xds.resources import names
 from gtm.xds.resources.federation import Partner, partner_validators, read_partners
-from gtm.xds.resources.http_filters.security import public_jwt_policies
-from gtm.xds.resources.listener.tcp_proxy import TcpListenerParts, build_tcp_listeners
-from gtm.xds.resources.route import virtual_hosts
 from gtm.xds.resources.route.client_locality import (
     ClientAddressRanges,
     CountedLocalities,
     read_client_localities,
 )
-from gtm.xds.resources.route.virtual_hosts import VirtualHosts
 from gtm.xds.resources.tls import secrets
 from gtm.xds.resources.tls.trust_bundles import GatewayTrustBundles, read_gateway_trust_bundles
 from gtm.xds.service_policies import translate_services
 from gtm.xds.translator.availability import clusters_without, unserved_message
 from gtm.xds.translator.gateway_summary import GatewaySummary, summarize_gateways
+from gtm.xds.translator.service_parts import (
+    ServiceParts,
+    build_service_parts,
+    has_several_ports,
+)
 from gtm.xds.translator.sidecars import FleetSidecars, read_sidecars
 from gtm.xds.translator.wasm_plugins import WasmPlugins, read_wasm_plugins
 
 Reports = Mapping[ServiceKey, Mapping[ClusterName, ServiceReport]]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class SubsetOrPortParts:
-    """The Envoy clusters for a subset of a service, an additional port, or both.
-
-    `subset` '' means all endpoints, and `port` 0 means the first port. `unavailable_clusters` lists the
-    exporters that are known to have no healthy endpoint in the subset, or to lack the port.
-    """
-
-    subset: str
-    port: int
-    unavailable_clusters: frozenset[ClusterName]
-    egress_cluster: Resource
-    local_cluster: Resource
-
-
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class ServiceParts:
-    """The parts of one service that are the same in every assignment.
-
-    - `name`: the service key as text. `declared_service`: the IR derived from the documents alone.
-    - `trusted_exporters`: the exporters that can be authenticated, sorted.
-    - `egress_cluster`, `local_cluster`: the Envoy clusters for all peers and for local endpoints only.
-    - `tcp_listeners`: the non-HTTP entry points, by port. `subset_and_port_parts`: the subsets and additional
-      ports.
-    - `jwt_policies`, `public_jwt_policies`: the JWT settings for its ports and for its public clients.
-    - `patches`: the patches already applied to these parts. `patch_results`: their results.
-    - `pinned_clusters`: the copies of the egress Envoy clusters that serve persistent sessions.
-    """
-
-    name: str
-    declared_service: Service
-    service: Service
-    exporting_clusters: frozenset[ClusterName]
-    trusted_exporters: tuple[ClusterName, ...]
-    egress_cluster: Resource
-    local_cluster: Resource
-    hosts: VirtualHosts
-    jwt_policies: tuple[ServiceSecurity, ...]
-    public_jwt_policies: tuple[ServiceSecurity, ...]
-    tcp_listeners: tuple[TcpListenerParts, ...] = ()
-    subset_and_port_parts: tuple[SubsetOrPortParts, ...] = ()
-    patches: tuple[Patch, ...] = ()
-    patch_results: PatchResults = field(default_factory=PatchResults)
-    pinned_clusters: tuple[Resource, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -185,7 +135,7 @@ def read_catalog(
         return before
     services = dict(before.services)
     for key in changed:
-        services[key] = _build_service_parts(
+        services[key] = build_service_parts(
             services[key].declared_service,
             before.shared_patches.patches,
             world,
@@ -277,7 +227,7 @@ def _build_all_service_parts(
             or key in changed_services
             or (parts.declared_service, parts.patches) != (service, patches.of(key))
         ):
-            parts = _build_service_parts(service, patches, world, trust_bundles, parts)
+            parts = build_service_parts(service, patches, world, trust_bundles, parts)
         services[key] = parts
     return services
 
@@ -345,136 +295,9 @@ def _services_with_changed_exports(
                 variant.unavailable_clusters != clusters_without(variant.subset, variant.port, reports or {})
                 for variant in parts.subset_and_port_parts
             )
-            or parts.service.has_multi_port_endpoints != _has_several_ports(parts.service, reports or {})
+            or parts.service.has_multi_port_endpoints != has_several_ports(parts.service, reports or {})
         ):
             yield key
-
-
-def _has_several_ports(service: Service, reports: Mapping[ClusterName, ServiceReport]) -> bool:
-    """Return whether the service has several ports, in its manifest or in any cluster's report."""
-    return len(service.ports) > 1 or any(len(report.ports) > 1 for report in reports.values())
-
-
-def _build_service_parts(
-    declared_service: Service,
-    patches: Patches,
-    world: World,
-    trust_bundles: GatewayTrustBundles,
-    before: ServiceParts | None,
-) -> ServiceParts:
-    reports = world.services.get(declared_service.key, Map())
-    exporters = frozenset(reports)
-    service = (
-        replace(declared_service, has_multi_port_endpoints=True)
-        if _has_several_ports(declared_service, reports)
-        else declared_service
-    )
-    peers = tuple(sorted(trust_bundles.trust_domains.keys() & exporters))
-    unavailable = {
-        (subset, port): clusters_without(subset, port, reports)
-        for subset, port in _subsets_and_ports(service)
-    }
-    own_patches = patches.of(service.key)
-    if before is not None and before.service == service and before.patches == own_patches:
-        same = before.exporting_clusters == exporters and before.trusted_exporters == peers
-        if (
-            same
-            and {
-                (variant.subset, variant.port): variant.unavailable_clusters
-                for variant in before.subset_and_port_parts
-            }
-            == unavailable
-        ):
-            return before
-    if before is not None and before.service == service and not before.patches:
-        hosts = before.hosts
-    else:
-        hosts = virtual_hosts.build_virtual_hosts(service)
-    # The socket match for the local cluster is unused, but it makes `egress` identical in all assignments.
-    egress, local = clusters.build_egress_and_local_clusters(service, service.ports[0], peers)
-    parts = ServiceParts(
-        name=str(service.key),
-        declared_service=declared_service,
-        service=service,
-        exporting_clusters=exporters,
-        trusted_exporters=peers,
-        egress_cluster=egress,
-        local_cluster=local,
-        hosts=hosts,
-        jwt_policies=tuple(
-            port.security.requests for port in service.ports if port.security.requests.jwt_issuers
-        ),
-        public_jwt_policies=public_jwt_policies(service),
-        tcp_listeners=tuple(
-            build_tcp_listeners(service, port, trust_bundles.gateway_spiffe_ids)
-            for port in service.ports
-            if port.proxies_connections
-        ),
-        subset_and_port_parts=tuple(_build_variants(service, peers, unavailable)),
-    )
-    parts = _apply_patches(parts, own_patches, patches.targets[service.key]) if own_patches else parts
-    return _with_pinned_clusters(parts) if service.session_persistence.sessions else parts
-
-
-def _with_pinned_clusters(parts: ServiceParts) -> ServiceParts:
-    originals = (parts.egress_cluster, *(variant.egress_cluster for variant in parts.subset_and_port_parts))
-    fleet = parts.service.session_persistence.clusters
-    pinned = (copy for cluster in originals for copy in session_persistence.pinned_clusters(cluster, fleet))
-    return replace(parts, pinned_clusters=tuple(pinned))
-
-
-def _build_variants(
-    service: Service,
-    peers: tuple[ClusterName, ...],
-    unavailable_by_subset_port: Mapping[tuple[str, int], frozenset[ClusterName]],
-) -> Iterator[SubsetOrPortParts]:
-    ports = {port.id: port for port in service.ports}
-    for (subset, port_id), unavailable_clusters in unavailable_by_subset_port.items():
-        egress, local = clusters.build_egress_and_local_clusters(service, ports[port_id], peers, subset)
-        yield SubsetOrPortParts(
-            subset=subset,
-            port=port_id,
-            unavailable_clusters=unavailable_clusters,
-            egress_cluster=egress,
-            local_cluster=local,
-        )
-
-
-def _subsets_and_ports(service: Service) -> Iterator[tuple[str, int]]:
-    """Yield each (subset, port) that has its own Envoy clusters, except the whole service's first port."""
-    for port in service.ports:
-        if port.is_additional:
-            yield "", port.id
-        for subset in port.backend.subset_names:
-            yield subset, port.id
-
-
-def _apply_patches(parts: ServiceParts, patches: tuple[Patch, ...], target: PatchTarget) -> ServiceParts:
-    results = PatchResults()
-
-    def patched_cluster(resource: Resource, port: int = 0) -> Resource:
-        return patch_cluster(resource, target.for_port(port or target.first_port), patches, results)
-
-    # All ports share the virtual hosts, so a patch for only an additional port cannot apply to them.
-    first_port = target.for_port(target.first_port)
-    on_hosts = tuple(patch for patch in patches if patch.covers(first_port))
-
-    return replace(
-        parts,
-        egress_cluster=patched_cluster(parts.egress_cluster),
-        local_cluster=patched_cluster(parts.local_cluster),
-        hosts=patch_virtual_hosts(parts.hosts, first_port, on_hosts, results),
-        subset_and_port_parts=tuple(
-            replace(
-                variant,
-                egress_cluster=patched_cluster(variant.egress_cluster, variant.port),
-                local_cluster=patched_cluster(variant.local_cluster, variant.port),
-            )
-            for variant in parts.subset_and_port_parts
-        ),
-        patches=patches,
-        patch_results=results,
-    )
 
 
 def _locality_of(document: Cluster) -> Locality:

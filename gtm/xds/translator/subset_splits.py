@@ -18,7 +18,8 @@ from gtm.xds.ir.service import Service
 from gtm.xds.patches.patch import PatchResults
 from gtm.xds.patches.virtual_hosts import patch_virtual_hosts
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts, build_virtual_hosts
-from gtm.xds.translator.shared_resources import Catalog, ServiceParts
+from gtm.xds.translator.service_parts import ServiceParts
+from gtm.xds.translator.shared_resources import Catalog
 
 _MAX_TOTAL_WEIGHT = (1 << 32) - 1
 """Envoy's limit for the sum of a route's weights."""

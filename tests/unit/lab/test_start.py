@@ -5,7 +5,7 @@ import pytest
 from msgspec.structs import replace
 
 from gtm.api.schemas.fleet import ClusterRow, Digests, Status
-from gtm.lab.lab import unsteady_reasons
+from gtm.lab.readiness import unsteady_reasons
 
 CLUSTER = ClusterRow(
     name="eu",

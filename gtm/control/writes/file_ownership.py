@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Rejects API changes to the resources that `gtm up` manages through its file."""
+
+from collections.abc import Collection, Sequence
+
+from gtm.control.manager_protocol import Manager, resource_file_of
+from gtm.model.document import Document, Witness
+from gtm.model.errors import GuardRefused
+from gtm.model.ids import DocumentKey
+
+
+def check_file_owned(
+    manager: Manager,
+    documents_to_write: Sequence[Document],
+    keys_to_delete: Collection[DocumentKey],
+    *,
+    dry_run: bool,
+) -> list[str]:
+    """Reject changes to resources from the file of `gtm up`, because the next reload would undo them.
+
+    Return the errors of a dry run. Raise GuardRefused for a real change, even if it is forced.
+    """
+    file = resource_file_of(manager)
+    if file is None:
+        return []
+    stored = manager.world.documents
+    changed = [
+        *(document.key for document in documents_to_write if stored.get(document.key) != document),
+        *keys_to_delete,
+    ]
+    refusals = [
+        f"{key}: comes from {file.path}; edit that file instead"
+        for key in changed
+        if key in file.owned_resources
+    ]
+    refusals += [
+        f"{key}: `gtm up` is its own only witness" for key in changed if key.kind == Witness.__name__
+    ]
+    if refusals and not dry_run:
+        raise GuardRefused("\n".join(refusals))
+    return refusals

@@ -1,0 +1,104 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The result of an authoritative lookup: its response sections, selected cluster and trace of steps."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import NamedTuple
+
+from gtm.dns.answer_table.steering import (
+    Shares,
+    SteeredSet,
+    VariantCycle,
+    answer_label,
+    static_cycle,
+    steered_cycle,
+)
+from gtm.dns.answer_table.table import AnswerTable, ZoneTable
+from gtm.dns.protocol.edns import Caveat
+from gtm.dns.protocol.message import Rcode, Rrset
+
+
+class LookupStepKind(StrEnum):
+    """What happened at one name during a lookup."""
+
+    ZONE = "zone"
+    OUTSIDE = "outside"
+    MISSING = "missing"
+    REFERRAL = "referral"
+    DNAME = "dname"
+    CNAME = "cname"
+    WILDCARD = "wildcard"
+    STATIC = "static"
+    STEERED = "steered"
+    ANY = "any"
+    NODATA = "nodata"
+    NXDOMAIN = "nxdomain"
+    LOOP = "loop"
+    OVERFLOW = "overflow"
+    UNRESOLVED = "unresolved"
+
+
+class LookupStep(NamedTuple):
+    """One step of a lookup. `name` is where it happened, and `detail` is the data that it used."""
+
+    kind: LookupStepKind
+    name: bytes
+    detail: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class SteeredSelection:
+    """The steered set behind an answer, and the selected cluster.
+
+    `affinity_prefixlen` is the length of the client prefix that shares this answer, or None without affinity.
+    `reasons` explains each cluster's share, by index. `cname_cluster_indices` holds the indices of the
+    clusters that are answered with a CNAME.
+    """
+
+    steered: SteeredSet
+    shares: Shares
+    cluster: str
+    affinity_prefixlen: int | None = None
+    reasons: Mapping[int, str] = field(default_factory=dict)
+    cname_cluster_indices: frozenset[int] = frozenset()
+
+
+@dataclass(slots=True)
+class LookupResult:
+    """The result of a lookup.
+
+    `glue` must fit in the response, but `additional` may be dropped. `rotation_key` is the name, type and
+    locality of the final answer, and identifies its rotation counter; `rotated_record_count` is the number of
+    records to rotate. `name_exists` means that the QNAME or a CNAME target has a node. `is_synthesized` means
+    that a wildcard or DNAME was used. `caveat` is sent as an extended error. `is_signed` means that the last
+    name's zone, and this result, are signed.
+    """
+
+    rcode: Rcode = Rcode.NOERROR
+    authoritative: bool = True
+    zone: ZoneTable | None = None
+    answer: list[Rrset] = field(default_factory=list)
+    authority: list[Rrset] = field(default_factory=list)
+    glue: list[Rrset] = field(default_factory=list)
+    additional: list[Rrset] = field(default_factory=list)
+    selection: SteeredSelection | None = None
+    rotation_key: tuple[bytes, int, int] = (b"", 0, 0)
+    rotated_record_count: int = 1
+    name_exists: bool = False
+    is_synthesized: bool = False
+    caveat: Caveat = Caveat.NONE
+    is_signed: bool = False
+    steps: list[LookupStep] = field(default_factory=list)
+    dname_prefixes: dict[bytes, bytes] = field(default_factory=dict)
+    """For each DNAME that was applied, the labels below its owner."""
+
+    def cycle(self, table: AnswerTable) -> VariantCycle:
+        if self.selection is not None and self.selection.affinity_prefixlen is not None:
+            reason = self.selection.reasons.get(self.selection.steered.clusters.index(self.selection.cluster))
+            return VariantCycle((0,), (answer_label(self.selection.cluster, reason),), (0,))
+        if self.selection is not None:
+            return steered_cycle(
+                self.selection.steered, table.variants(self.selection.shares), self.selection.reasons
+            )
+        return static_cycle(self.rotated_record_count)
