@@ -16,13 +16,12 @@ from collections.abc import Sequence
 from envoy.config.listener.v3.listener_pb2 import Listener
 from envoy.extensions.filters.network.http_connection_manager.v3.http_connection_manager_pb2 import HttpFilter
 
-from gtm.xds.patches.protected_fields import is_protected_filter
-from gtm.xds.patches.scoped_filters import connection_managers
 from gtm.xds.resources.http_filters.cors import CORS_FILTER, build_cors_filter
 from gtm.xds.resources.http_filters.drill_partition import PARTITION_FILTER
 from gtm.xds.resources.http_filters.fault import FAULT_FILTER, build_fault_filter
 from gtm.xds.resources.http_filters.jwt_authn_rbac import ACCESS_FILTER, JWT_FILTER
 from gtm.xds.resources.http_filters.local_ratelimit import LIMIT_FILTER, build_rate_limit_filter
+from gtm.xds.resources.listener.filter_inspection import connection_managers, is_protected_filter
 from gtm.xds.resources.names import WASM_FILTERS, ListenerName
 from gtm.xds.resources.proto import pack
 

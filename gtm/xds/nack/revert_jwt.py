@@ -14,9 +14,9 @@ from hashlib import sha256
 from envoy.config.listener.v3 import listener_pb2
 from envoy.extensions.filters.http.jwt_authn.v3.config_pb2 import JwtAuthentication, JwtProvider
 
-from gtm.xds.patches.scoped_filters import connection_managers
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.http_filters.jwt_discovery import is_jwt_config, read_config, write_config
+from gtm.xds.resources.listener.filter_inspection import connection_managers
 from gtm.xds.resources.proto import pack
 
 PART_PREFIX = "RequestAuthentication/"

@@ -28,12 +28,11 @@ from gtm.xds.resources.http_filters.cors import CORS_FILTER
 from gtm.xds.resources.http_filters.fault import FAULT_FILTER
 from gtm.xds.resources.http_filters.local_ratelimit import LIMIT_FILTER
 from gtm.xds.resources.http_filters.peer_rbac import CALLERS_FILTER
-from gtm.xds.resources.listener.tcp_proxy import GTM_FILTER_PREFIX
+from gtm.xds.resources.listener.filter_inspection import HEALTH_FILTER, is_protected_filter
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.route.virtual_hosts import clusters_of
 from gtm.xds.resources.tls.secrets import is_external_sds_secret
 
-HEALTH_FILTER = "envoy.filters.http.health_check"
 ROUTER = "envoy.filters.http.router"
 _UNPROTECTED_FILTERS = frozenset({CORS_FILTER, FAULT_FILTER, LIMIT_FILTER, ROUTER})
 """Built-in filters that patches may modify or remove."""
@@ -55,11 +54,6 @@ _PROTECTED_HCM_FIELDS = (
     *("internal_address_config", "forward_client_cert_details", "set_current_client_cert_details"),
     *("forward_client_cert_matcher", "request_id_extension"),
 )
-
-
-def is_protected_filter(name: str, listener_name: str = "") -> bool:
-    is_peer_rbac = name == CALLERS_FILTER and listener_name in {"", ListenerName.INGRESS}
-    return is_peer_rbac or name.startswith(GTM_FILTER_PREFIX) or name == HEALTH_FILTER
 
 
 def patch_value_error(message: Message) -> str:

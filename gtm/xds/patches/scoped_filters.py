@@ -5,10 +5,10 @@ A scoped filter is disabled by default, and its name ends with the name of its E
 which EnvoyFilter to revert; the rest of the listener stays unchanged.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from http import HTTPStatus
 
-from envoy.config.listener.v3 import listener_components_pb2, listener_pb2
+from envoy.config.listener.v3 import listener_pb2
 from envoy.config.route.v3.route_components_pb2 import FilterConfig, VirtualHost
 from envoy.extensions.filters.http.fault.v3 import fault_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3.http_connection_manager_pb2 import (
@@ -17,6 +17,7 @@ from envoy.extensions.filters.network.http_connection_manager.v3.http_connection
 )
 
 from gtm.xds.resource import Resource
+from gtm.xds.resources.listener.filter_inspection import connection_managers
 from gtm.xds.resources.listener.tcp_proxy import GTM_FILTER_PREFIX
 from gtm.xds.resources.proto import pack
 
@@ -79,17 +80,6 @@ def copy_enabled_filters(
         ):
             enable_scoped_filter(message, name)
     return bytes(message.SerializeToString(deterministic=True))
-
-
-def connection_managers(
-    message: listener_pb2.Listener,
-) -> Iterator[tuple[listener_components_pb2.Filter, HttpConnectionManager]]:
-    """Yield each network filter that holds an HTTP connection manager, with the unpacked manager."""
-    for chain in message.filter_chains:
-        for network_filter in chain.filters:
-            manager = HttpConnectionManager()
-            if network_filter.typed_config.Unpack(manager):
-                yield network_filter, manager
 
 
 def _envoy_filter_of(http_filter: HttpFilter) -> str:

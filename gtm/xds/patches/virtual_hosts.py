@@ -16,11 +16,11 @@ from gtm.model.document.istio.envoy_filter import RouteMatchPart
 from gtm.xds.patches.apply import merge_patch_value, record_applied_patches, try_patch
 from gtm.xds.patches.patch import Patch, PatchResults, PatchTarget
 from gtm.xds.patches.protected_fields import (
-    is_protected_filter,
     route_change_error,
     virtual_host_change_error,
 )
 from gtm.xds.patches.scoped_filters import enable_scoped_filter
+from gtm.xds.resources.listener.filter_inspection import is_protected_filter
 from gtm.xds.resources.multi_port import LOOP_GUARD_ROUTE
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts

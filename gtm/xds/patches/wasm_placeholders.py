@@ -6,9 +6,9 @@ from functools import lru_cache
 
 from envoy.config.listener.v3 import listener_pb2
 
-from gtm.xds.patches.scoped_filters import connection_managers
 from gtm.xds.resource import EXTENSION_CONFIG, LISTENER, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.http_filters.wasm import PLUGIN_PREFIX, PluginSettings, resolve_placeholder
+from gtm.xds.resources.listener.filter_inspection import connection_managers
 from gtm.xds.resources.proto import pack
 
 

@@ -28,13 +28,13 @@ from gtm.policy.index.by_kind import DocumentsByKind
 from gtm.policy.translate.authorization import by_target, selects_ingress_gateway
 from gtm.xds.ir.service import Service
 from gtm.xds.memo import SizeBoundedMemo
-from gtm.xds.patches.scoped_filters import connection_managers
 from gtm.xds.resource import LISTENER, ROUTE, Resource, make_resource, resource_from_bytes
 from gtm.xds.resources import names
 from gtm.xds.resources.http_filters import rbac_rewrites, wasm
 from gtm.xds.resources.http_filters.jwt_authn_rbac import ACCESS_FILTER, JWT_FILTER
 from gtm.xds.resources.http_filters.peer_rbac import CALLERS_FILTER
 from gtm.xds.resources.http_filters.wasm import PluginSettings
+from gtm.xds.resources.listener.filter_inspection import connection_managers
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.proto import pack
 from gtm.xds.resources.route.virtual_hosts import clusters_of

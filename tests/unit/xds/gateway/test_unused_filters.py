@@ -11,8 +11,8 @@ from envoy.extensions.filters.http.router.v3.router_pb2 import Router
 
 from gtm.xds.gateway.attempt_stats import with_attempt_stats
 from gtm.xds.gateway.localize import GatewayKeys, LocalGateway, add_local_endpoints, build_gateway_snapshot
-from gtm.xds.patches.scoped_filters import connection_managers
 from gtm.xds.resource import LISTENER
+from gtm.xds.resources.listener.filter_inspection import connection_managers
 from tests.support.gateway_world import policy_document
 from tests.unit.xds.patched import LUA, MANAGER, built, envoy_filter, host, manager, patch
 
