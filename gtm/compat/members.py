@@ -45,6 +45,8 @@ def add_old_names(module: ModuleType, rows: Iterable[tuple[str, str]]) -> None:
         converters = {old: to_current for old, (_, to_current) in conversions.items()}
         if hasattr(owner, "__struct_fields__") and "__init__" in keywords[class_name]:
             setattr(owner, STRUCT_KEYWORDS, keywords[class_name].pop("__init__"))
+        if "_replace" in vars(owner) and "__new__" in keywords[class_name]:  # a NamedTuple
+            keywords[class_name]["_replace"] = keywords[class_name]["__new__"]
         for name, new_names in keywords[class_name].items():
             wrap = partial(with_old_keywords, new_names=new_names, converters=converters)
             setattr(owner, name, _wrap_method(vars(owner)[name], wrap))

@@ -217,6 +217,7 @@ def sample(tmp_path):
         ("from sample.types import helper as x", 8),
         ("from sample.renamed import Route; x = Route(way=3).way", 3),
         ("from sample.renamed import Pair; x = Pair(way=3).weight", 3),
+        ("from sample.renamed import Pair; x = Pair(1)._replace(way=3).weight", 3),
         ("from sample.renamed import Counter; c = Counter(); c.held += 2; x = c.total", 2),
         ("from sample.renamed import Counter; x = Counter.of(way=3)", 3),
         ("from sample.renamed import double; x = double(way=3) + double(weight=1) + double(1)", 10),

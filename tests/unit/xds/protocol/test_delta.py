@@ -421,7 +421,7 @@ def test_point_39_routes_are_refused_without_a_name_so_the_faulty_ones_are_looke
         client.refuse(response, "missing )") if faulty else client.ack(response)
         response = client.hear()
     subscription = client.subscription(ROUTE)
-    assert subscription.accepted.keys() == {"a", "c", "d"}
+    assert subscription.acked_resources.keys() == {"a", "c", "d"}
     assert subscription.quarantined_versions.keys() == {"b", "e"}
     assert sent <= 10
     client.publish({ROUTE: {**dict.fromkeys("acde", "1"), "b": "2"}})
