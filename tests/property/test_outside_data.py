@@ -86,10 +86,10 @@ class Registry:
     def __init__(self, manifest, layer=b"", challenge="", token=b"{}"):
         self.manifest, self.layer, self.challenge, self.token = manifest, layer, challenge, token
 
-    async def get(self, address, _limit, *, accept="", token=""):
-        if not accept:
+    async def get(self, address, _limit, *, accept_header="", bearer_token=""):
+        if not accept_header:
             return self.token
-        if self.challenge and not token:
+        if self.challenge and not bearer_token:
             raise Unauthorized("registry.test", self.challenge)
         return self.manifest if "/manifests/" in address else self.layer
 
