@@ -64,7 +64,7 @@ def counted(site):
         attempts[each.service.name, each.subset, each.caller_class] += (
             sum(each.latency_bucket_counts) + each.failed_or_4xx_count + each.waiting_bucket_counts[0]
         )
-        errors[each.service.name, each.subset, each.caller_class] += each.errors
+        errors[each.service.name, each.subset, each.caller_class] += each.error_count
     return {series: (count, errors[series]) for series, count in attempts.items()}
 
 
