@@ -5,6 +5,7 @@ import asyncio
 import os
 import pwd
 import signal
+import time
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, suppress
 from functools import partial
@@ -30,7 +31,12 @@ from gtm.standalone import ports
 from gtm.standalone.discovery import Instance, announce
 from gtm.standalone.file_sync import FileSync
 from gtm.standalone.removed_names import RemovedNamesSaver
-from gtm.standalone.saved_state import mark_passes_provisional, shortest_ttls, with_ttl_limits
+from gtm.standalone.saved_state import (
+    catch_up_plan_time,
+    mark_passes_provisional,
+    shortest_ttls,
+    with_ttl_limits,
+)
 from gtm.standalone.state_dir import DATABASE, load_token, node_identity, prepare_state_dir
 from gtm.store import codec, keys
 from gtm.store.protocol import Delete, DeletePrefix, Put, Store
@@ -124,6 +130,7 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
             stack.push_async_callback(self._dns.pool.close)
             await self._removed_names.restore(self._dns.pool.table)
             stack.push_async_callback(self._removed_names.save)
+            await catch_up_plan_time(self.store, time.time())
             async with self.supervisor.running(self._tasks()):
                 stack.callback((await announce(instance)).close)
                 await self._until_answering()
