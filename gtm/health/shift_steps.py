@@ -14,7 +14,7 @@ from statistics import median_low
 
 from msgspec.structs import replace
 
-from gtm.health.gray_failure import NO_TRAFFIC, STRICT_Z, TrafficHealth, evidence_of
+from gtm.health.gray_failure import NO_TRAFFIC, QUANTILE, STRICT_Z, TrafficHealth, evidence_of
 from gtm.health.latency_baseline import ADOPT_S, baseline_record, next_baseline, shared_slowdown
 from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import fails_more, with_all_failures
@@ -323,7 +323,8 @@ class _ClusterSteps:
         symptom_since = self._now if record.unsure_since is None else record.unsure_since
         record = replace(record, unsure_since=None if symptom is None else symptom_since)
         awaits_report = self._has_recovered_peer() and self._now - symptom_since < REPORT_ROUND_S
-        if symptom is not None and not awaits_report and self._is_convincing(signal, symptom, waited_s):
+        compared_s = waited_s - self._response_lag_s() if symptom is Symptom.ERRORS else waited_s
+        if symptom is not None and not awaits_report and self._is_convincing(signal, symptom, compared_s):
             confirmed = self._confirm(replace(record, evidence=evidence_of(signal, self._peers, symptom)))
             if confirmed.blocker is not ShiftBlocker.PEERS_DEGRADED:
                 return confirmed
@@ -343,6 +344,11 @@ class _ClusterSteps:
         has_retry = 0 <= record.undos < len(COMPARE_RETRY_S)
         retry_at = self._now + COMPARE_RETRY_S[record.undos] if has_retry else None
         return replace(ended, undos=record.undos + 1, retry_at=retry_at)
+
+    def _response_lag_s(self) -> float:
+        """Return how long a slow service still responds to requests from before a comparison."""
+        latency_ms = self._peers.latency_ms(QUANTILE) or 0.0
+        return min(COMPARE_S / 2, 2 * (latency_ms // 1000))
 
     def _has_recovered_peer(self) -> bool:
         """Return whether a peer has reported a recovery, which this cluster may be about to report too."""

@@ -362,6 +362,27 @@ SCENARIOS = {
         bake_s=60,
         seed=11100412,
     ),
+    "late errors of an ended shared failure do not decide a comparison": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=400, ipv6=True),
+            Site(name="c2", region="us", latency_ms=400, ipv6=True),
+            Site(name="c3", region="ap", latency_ms=400, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="slow-dependency", start_s=83, duration_s=180),
+            Incident(kind="dependency", start_s=167, duration_s=20),
+        ),
+        strategy="failover",
+        order=("c1", "c2", "c3"),
+        rate=28.0,
+        public_share=0.5,
+        background_errors=0.001,
+        gray_action="shift",
+        failback="manual",
+        request_timeout_s=15,
+        bake_s=60,
+        seed=12101605,
+    ),
 }
 
 NO_REASON_TO_SHIFT = {
