@@ -21,7 +21,7 @@ from gtm.waiting import until_tick_s
 
 LIVENESS_INTERVAL_S = 0.15
 IDLE_LIVENESS_INTERVAL_S = 2.0
-"""Applies while a worker's counters stand still. An unread query or an exit starts a check at once."""
+"""Applies while a worker's counters do not change. An unread query or an exit starts a check at once."""
 LIVENESS_TIMEOUT_S = 0.5
 _START_TIMEOUT_S = 60.0
 """Generous because a live worker may be starved of CPU. An exit is detected immediately."""
