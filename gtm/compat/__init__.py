@@ -28,7 +28,7 @@ _POLICY = ("gtm.xds.deprecated:to_policy", "gtm.xds.deprecated:to_service")
 _POLICIES = ("gtm.xds.deprecated:to_policies", "gtm.xds.deprecated:to_services")
 CONVERSIONS = {
     "gtm.xds.translator.service_imports:Imports": {"policies": _POLICIES},
-    "gtm.xds.translator.shared_resources:ServiceParts": {"policy": _POLICY, "written": _POLICY},
+    "gtm.xds.translator.service_parts:ServiceParts": {"policy": _POLICY, "written": _POLICY},
 }
 """By current class and old name: the functions that convert a field to its released type, and back."""
 
