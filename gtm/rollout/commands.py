@@ -36,7 +36,8 @@ def start(
             f"rollout {previous.name} of {rollout.service} is {previous.phase}; wait for it or abort it"
         )
     previous_run_failed = previous is not None and previous.phase is not RolloutPhase.SUCCEEDED
-    serving = {target.cluster for route in (plan.routes if plan else ()) for target in route.targets}
+    routes = plan.routes if plan else ()
+    serving = {target.cluster for route in routes for target in route.targets}
     checks = spec.checks
     ignored = {status for entry in checks.ignore_statuses or () for status in status_range(entry)}
     record = RolloutRecord(

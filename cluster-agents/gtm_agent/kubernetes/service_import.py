@@ -225,7 +225,8 @@ def with_transition_times(manifest: Tree, existing: ImportedObject | None, now_t
     status = manifest.get("status")
     if not isinstance(status, dict):
         return manifest
-    before = {condition.type: condition for condition in (existing.conditions if existing else ())}
+    existing_conditions = existing.conditions if existing else ()
+    before = {condition.type: condition for condition in existing_conditions}
     desired = msgspec.convert(status["conditions"], tuple[Condition, ...])
     conditions = [
         with_transition_time(condition, before.get(condition.type), now_timestamp) for condition in desired

@@ -110,7 +110,8 @@ def _samples(
     if endpoints or not any(map(silent_clusters.includes, clusters)):
         yield _HEALTHY, "", healthy / max(1, endpoints)
     ledger = world.service_ledgers.get(key)
-    out = {path.partition("/")[0] for path in (ledger.out if ledger else ())} & clusters.keys()
+    removed_paths = ledger.out if ledger else ()
+    out = {path.partition("/")[0] for path in removed_paths} & clusters.keys()
     impaired = {
         name for name, impairment in (service.impaired or {}).items() if impairment.is_confirmed
     } - out

@@ -56,7 +56,7 @@ class ParsedRoute:
 def read_ingress(ingress: Ingress) -> ParsedRoute:
     spec, namespace = ingress.spec, ingress.metadata.namespace
     rules = spec.rules or ()
-    rule_backends = [path.backend for rule in rules for path in (rule.http.paths if rule.http else ())]
+    rule_backends = [path.backend for rule in rules if rule.http for path in rule.http.paths]
     declared_hosts = [rule.host for rule in rules if rule.host]
     tls_hosts = [host for tls in spec.tls or () for host in tls.hosts or ()]
     backends = _backend_services(namespace, rule_backends)
