@@ -1,17 +1,32 @@
 # SPDX-License-Identifier: Apache-2.0
 """The `DnsPublication` resource, which publishes hosts to an external DNS provider."""
 
+import ipaddress
 from typing import Annotated, Literal, Self
 
-from pydantic import Field, StringConstraints, model_validator
+from pydantic import Field, StringConstraints, ValidationInfo, model_validator
 
-from gtm.model.document_base import ClusterWideBase, Host, HostPort, Label, Part, raise_validation_errors
+from gtm.model.document_base import (
+    APPLY_CONTEXT,
+    ClusterWideBase,
+    Host,
+    HostPort,
+    Label,
+    Part,
+    raise_validation_errors,
+)
 from gtm.model.syntax.quantity import Duration, Fraction
 
 _AbsolutePath = Annotated[str, StringConstraints(pattern=r"^/", max_length=4096)]
-_LOOPBACK = ("127.", "[::1]:", "localhost:")
 
 CLOUDFLARE_MIN_TTL_S = 60
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
 
 
 class TsigPart(Part):
@@ -39,8 +54,11 @@ class Rfc2136Part(Part):
     """Timeout of one exchange with the server."""
 
     @model_validator(mode="after")
-    def _require_key_for_remote_server(self) -> Self:
-        if self.tsig is None and not self.server.startswith(_LOOPBACK):
+    def _require_key_for_remote_server(self, info: ValidationInfo) -> Self:
+        host, _ = self.address
+        if info.context != APPLY_CONTEXT and host.startswith("127."):
+            return self  # earlier releases stored host names such as 127.example.com without a key
+        if self.tsig is None and not _is_loopback(host):
             raise_validation_errors(
                 [f"tsig: is missing; a key is required because {self.server} is not on this machine"]
             )

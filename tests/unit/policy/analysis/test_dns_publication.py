@@ -3,6 +3,7 @@
 
 import pytest
 
+from gtm.model.document.dns.publication import Rfc2136Part
 from gtm.policy.analysis.rules import analyze
 from gtm.policy.load import load_documents
 
@@ -79,3 +80,10 @@ def test_a_published_host_needs_no_zone() -> None:
     )
     assert any("is in no DnsZone" in text for text in found(service))
     assert not found(service, publication())
+
+
+def test_a_host_name_that_starts_with_127_needs_a_key_unless_already_stored() -> None:
+    documents, findings = load_documents(publication(target="rfc2136: {server: '127.example.com:53'}"))
+    assert not documents
+    assert "tsig: is missing" in str(findings[0])
+    assert Rfc2136Part.model_validate({"server": "127.example.com:53"}).tsig is None
