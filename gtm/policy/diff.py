@@ -161,7 +161,7 @@ def _diff_by_name(path: Path, old: list[Raw], new: list[Raw]) -> Iterator[FieldC
     parent = (*path[:-1], str(path[-1]) if path else "")
     for name in [*before, *(name for name in after if name not in before)]:
         yield from _diff_fields((*parent[:-1], f"{parent[-1]}[{name}]"), before.get(name), after.get(name))
-    if list(before) != list(after) and before.keys() == after.keys():
+    if [name for name in before if name in after] != [name for name in after if name in before]:
         yield FieldChange(path=render_path(path), old=list(before), new=list(after))
 
 

@@ -95,3 +95,10 @@ def test_an_insertion_is_one_change_without_empty_defaults() -> None:
     [field] = change.fields
     assert str(field).startswith("spec.configPatches[1]: absent -> {applyTo: HTTP_FILTER")
     assert ": ," not in str(field)
+
+
+def test_a_reorder_is_reported_together_with_an_addition() -> None:
+    http, admin = "{name: http, port: 80}", "{name: admin, port: 81}"
+    changed = BASE.replace(f"{http}, {admin}", f"{admin}, {http}, {{name: debug, port: 82}}")
+    [change] = diff(read(BASE), read(changed))
+    assert str(change.fields[-1]) == "spec.ports: [http, admin] -> [admin, http, debug]"
