@@ -156,11 +156,12 @@ class RegexRewritePart(Part):
 
     @model_validator(mode="after")
     def _known_groups(self) -> Self:
-        references = [int(number) for number in re.findall(r"\\(\d)", self.rewrite)]
+        without_escapes = self.rewrite.replace(r"\\", "")
+        references = [int(number) for number in re.findall(r"\\(\d)", without_escapes)]
         groups = len(re.findall(r"(?<!\\)\((?!\?)|\(\?P?<", self.match))
         if max(references, default=0) > groups:
             raise ValueError(f"rewrite: names group {max(references)}, the expression has {groups}")
-        if re.search(r"\\(?![\d\\])", self.rewrite):
+        if re.search(r"\\(?!\d)", without_escapes):
             raise ValueError("rewrite: has a backslash that names no group")
         return self
 

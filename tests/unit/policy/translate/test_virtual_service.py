@@ -4,6 +4,7 @@
 import pytest
 
 from gtm.model.document import GlobalService, VirtualService
+from gtm.model.document.istio.http_route_fields import RegexRewritePart
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import MILLION, Destination, HostRules, Retry, TextMatch
 from gtm.policy.finding import Severity
@@ -223,3 +224,8 @@ def test_gateways_choose_the_side_and_unmet_matches_are_left_out(directory: Host
     ]
     assert sides == [[(True, False)], [(False, True), (True, True)]]
     assert group.rules[0].matches[0].headers[0].value_match == TextMatch("exact", "GET")
+
+
+@pytest.mark.parametrize("rewrite", [r"/a\\b", r"/\\2", r"/\\\1"])
+def test_a_rewrite_may_have_an_escaped_backslash(rewrite: str) -> None:
+    assert RegexRewritePart(match="(a)", rewrite=rewrite).rewrite == rewrite
