@@ -196,11 +196,12 @@ def _mirrors(document: VirtualService | RouteDocument, host_index: HostIndex) ->
         for index, route in enumerate(document.spec.http):
             keys = (host_index.find(target.destination.host, namespace) for target in route.route)
             destinations = tuple(key for key in keys if key is not None)
-            for mirror in (
-                *([route.mirror] if route.mirror else []),
-                *(entry.destination for entry in route.mirrors),
-            ):
-                yield f"spec.http[{index}].mirror", host_index.find(mirror.host, namespace), destinations
+            mirrors = [("mirror", route.mirror)] if route.mirror else []
+            mirrors += [
+                (f"mirrors[{number}]", entry.destination) for number, entry in enumerate(route.mirrors)
+            ]
+            for field, mirror in mirrors:
+                yield f"spec.http[{index}].{field}", host_index.find(mirror.host, namespace), destinations
         return
     for index, rule in enumerate(document.spec.rules):
         destinations = tuple(host_index.backend_key(document, backend) for backend in rule.backend_refs)

@@ -155,9 +155,12 @@ def _check_route(
     document: VirtualService, route: HttpRoutePart, path: str, host_index: HostIndex
 ) -> Iterator[VirtualServiceFinding | Finding]:
     destinations = [
-        (f"{path}.route[{index}]", target.destination) for index, target in enumerate(route.route)
+        (f"{path}.route[{index}].destination", target.destination) for index, target in enumerate(route.route)
     ]
-    mirrors = [(f"{path}.mirrors[{index}]", mirror.destination) for index, mirror in enumerate(route.mirrors)]
+    mirrors = [
+        (f"{path}.mirrors[{index}].destination", mirror.destination)
+        for index, mirror in enumerate(route.mirrors)
+    ]
     if route.mirror is not None:
         mirrors.append((f"{path}.mirror", route.mirror))
     for field_path, destination in destinations:
@@ -207,24 +210,20 @@ def _check_destination(
     if key is None:
         message = f"{destination.host} names no GlobalService: {effect}"
         hint = _unknown_host_hint(destination.host, host_index)
-        yield undefined_destination(
-            document, f"{field_path}.destination.host", message, hint, is_mirror=is_mirror
-        )
+        yield undefined_destination(document, f"{field_path}.host", message, hint, is_mirror=is_mirror)
         return
     subsets = host_index.subsets.get(key, frozenset())
     if destination.subset and destination.subset not in subsets:
         message = f"no DestinationRule defines subset {destination.subset} of {key}: {effect}"
         hint = suggest_name(destination.subset, sorted(subsets))
-        yield undefined_destination(
-            document, f"{field_path}.destination.subset", message, hint, is_mirror=is_mirror
-        )
+        yield undefined_destination(document, f"{field_path}.subset", message, hint, is_mirror=is_mirror)
     if destination.port is not None and destination.port.number not in host_index.ports[key]:
         message = f"{destination.port.number} is not a port of {key}, so its first port is used"
-        yield Severity.WARNING, document, f"{field_path}.destination.port.number", message, ""
+        yield Severity.WARNING, document, f"{field_path}.port.number", message, ""
     elif destination.port is not None and destination.port.number in host_index.non_http_ports.get(key, ()):
         message = f"port {destination.port.number} of {key} isn't HTTP, so requests can't be routed to it"
         hint = "use an HTTP port; for a ServiceEntry, originate TLS with portLevelSettings[].tls"
-        yield Severity.WARNING, document, f"{field_path}.destination.port.number", message, hint
+        yield Severity.WARNING, document, f"{field_path}.port.number", message, hint
 
 
 _CATCH_ALLS = (

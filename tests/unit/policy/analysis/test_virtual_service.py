@@ -252,3 +252,8 @@ def test_among_thousands_of_routes_the_one_that_is_never_met_is_found() -> None:
     found = told(rule(f"{{hosts: [web], http: [{routes}, {{match: [{{uri: {{exact: /a/0}}}}], {WEB}}}]}}"))
     (shadowed,) = [each for each in found if "never matches" in each]
     assert "spec.http[1999].match[0]: never matches: shadowed by spec.http[0].match[0]" in shadowed
+
+
+def test_a_mirror_finding_has_the_field_path() -> None:
+    [finding] = told(rule(f"{{hosts: [web], http: [{{mirror: {{host: card}}, {WEB}}}]}}"))
+    assert "spec.http[0].mirror.host:" in finding

@@ -292,8 +292,12 @@ def test_a_route_that_strips_a_required_token_is_reported(route: str, path: str)
     assert lost(route, tokens) == lost(route, asks) == []
 
 
-def test_mirrors_to_a_service_with_its_own_policies_are_reported() -> None:
-    copies = virtual("mirror: {host: copy}, route: [{destination: {host: web}}]")
+@pytest.mark.parametrize(
+    ("mirror", "field"),
+    [("mirror: {host: copy}", "mirror"), ("mirrors: [{destination: {host: copy}}]", "mirrors[0]")],
+)
+def test_mirrors_to_a_service_with_its_own_policies_are_reported(mirror: str, field: str) -> None:
+    copies = virtual(mirror + ", route: [{destination: {host: web}}]")
     other = SERVICE.replace("name: web, labels: {app: web}", "name: copy")
     own = text("AuthorizationPolicy", "{selector: {matchLabels: {app: copy}}, rules: [{}, {to: []}]}")
     some = "rules: [{to: [{operation: {methods: [GET]}}]}]"
@@ -305,7 +309,7 @@ def test_mirrors_to_a_service_with_its_own_policies_are_reported() -> None:
         served = [documents[0].model_copy(update=hosts), *documents[1:]]
         return [each.path for each in analyze(served) if "aren't mirrored to shop/copy" in each.message]
 
-    assert found(shut) == ["spec.http[0].mirror"]
+    assert found(shut) == [f"spec.http[0].{field}"]
     inside = analyze(load(other, copies, shut))
     assert any(each.message.startswith("requests aren't mirrored") for each in inside)
     assert found(own) == found(text("AuthorizationPolicy", f"{{{some}}}")) == found() == []
