@@ -98,7 +98,8 @@ def _price_and_cut(
     searches = {ceiling: _PriceSearch() for ceiling in users}
     for _ in range(PRICED_ROUNDS):
         loads = _loads(users)
-        if not any(search.update(loads[ceiling], ceilings[ceiling]) for ceiling, search in searches.items()):
+        changed = [search.update(loads[ceiling], ceilings[ceiling]) for ceiling, search in searches.items()]
+        if not any(changed):
             break
         _apply_prices(users, searches)
     for search in searches.values():

@@ -222,3 +222,13 @@ def test_planning_again_under_ceilings_is_planning_anew(
     assert found.memory.digest() == found.plan.digest()
     third = second.evolve(documents=second.documents.delete(second.global_services()[CART].key))
     assert replan(found.memory, third).plan == compute_plan(third)[0]
+
+
+@pytest.mark.parametrize("ap_limit", [1000, 10])
+def test_every_exceeded_ceiling_gets_a_price(ap_limit: int) -> None:
+    """`cart` runs only in `us` and fills its ceiling, so `web` must leave, whatever happens in `ap`."""
+    near = Map({name: Map({"eu": Vantage(round_trip_ms=10.0)}) for name in ("ap", "us")})
+    limits = {"ap": {"requests_per_second": float(ap_limit)}, "us": {"requests_per_second": 39.0}}
+    now = shop({"web": {"ap": 20, "us": 40}, "cart": {"us": 40}}, limits, vantages=near)
+    now = now.evolve(services=now.services.set(CART, Map({"us": report("us", 10, 10)})))
+    assert total(now, "us") == 40
