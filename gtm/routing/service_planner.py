@@ -154,6 +154,9 @@ def _client_routes(routes: Sequence[Route]) -> tuple[Route, ...]:
 def _routes_without_failed(
     service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs, previous: ServicePlan
 ) -> tuple[Route, ...] | None:
+    if service.rollout is not None and service.rollout.keeps_shares:
+        return None  # the previous routes include the rollout's step, which would be applied twice
+
     def waterfall_routes(source_rows: Sequence[int]) -> Mapping[int, Route]:
         ranked = rank_candidates(service, candidates, fleet, None, source_rows)
         context = _service_context(
