@@ -3,7 +3,7 @@
 
 Retry one call. The last error is raised when the attempts or the time run out:
 
-    await Backoff(0.1, 1.0).call(fetch, retry_on=StoreUnavailable, attempts=5, timeout_s=10)
+    await Backoff(0.1, 1.0).call(fetch, retry_on=StoreUnavailable, max_attempts=5, timeout_s=10)
 
 Run a loop forever. A loop with its own timer uses `next_s()` in place of `wait()`:
 

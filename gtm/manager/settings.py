@@ -260,11 +260,9 @@ class BundleEndpointSettings(ListenSettings):
 
     @model_validator(mode="after")
     def _one_profile(self) -> Self:
-        has_certificate_and_key = self.certificate is not None and self.key is not None
-        has_certificate_or_key = self.certificate is not None or self.key is not None
-        if has_certificate_or_key != has_certificate_and_key or has_certificate_and_key == (
-            self.identity is not None
-        ):
+        is_spiffe = self.identity is not None and self.certificate is None and self.key is None
+        is_web = self.identity is None and self.certificate is not None and self.key is not None
+        if not (is_spiffe or is_web):
             raise ValueError(
                 "identity: set either identity, or both certificate and key; a listener has one profile"
             )

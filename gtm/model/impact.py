@@ -57,7 +57,7 @@ def describe_impact(impact: Impact) -> list[tuple[str, str]]:
     facts.append(("between clusters", crossing))
     if impact.egress_before is not None and impact.egress_after is not None:
         egress = f"{impact.egress_before:.2f} -> {impact.egress_after:.2f} an hour"
-        facts.append(("costs of egress", egress))
+        facts.append(("egress cost", egress))
     if impact.stale:
         stale = ", ".join(f"{answers.percent:g} % after {answers.after_s:g} s" for answers in impact.stale)
         facts.append(("stale DNS answers", stale))

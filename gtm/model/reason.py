@@ -65,7 +65,7 @@ SENTENCES: dict[Reason, str] = {
     Reason.OVERLOADED: "not enough capacity: {cluster} runs at about {percent} % of its limit",
     Reason.AT_CEILING: "{cluster} is at its cluster-wide limit of {limit}",
     Reason.STEPPED: "{cluster} is moving from {now} % to {goal} % in steps, limited by the change budget",
-    Reason.ROLLOUT: "{cluster} has its share from rollout {rollout}, which aims at {percent} % for {to}",
+    Reason.ROLLOUT: "{cluster} has its share from rollout {rollout}, which targets {percent} % for {to}",
     Reason.FALLBACK: "{cluster} is fallback number {rank}",
     Reason.RAMPING: "{cluster} recovered and is ramping up, now at {percent} %",
     Reason.DRAINING: "{cluster} is being drained, now at {percent} %",

@@ -281,7 +281,7 @@ class ServiceSecurity:
     def for_unknown_caller(self, *, for_connections: bool = False) -> "ServiceSecurity":
         """Return the policies for the egress listener, with checks on the caller resolved in its favour.
 
-        For `for_connections`, the ingress listener does not learn the client's address either.
+        With `for_connections`, the ingress listener does not learn the client's address either.
         """
 
         def is_unknown(check: AttributeMatch) -> bool:

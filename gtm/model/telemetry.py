@@ -97,7 +97,7 @@ class IstioMetrics:
     metrics: tuple[Metric, ...]
 
 
-Record = Log | Metrics | IstioMetrics
+LogOrMetrics = Log | Metrics | IstioMetrics
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -141,9 +141,9 @@ class Sampling:
 class ListenerTelemetry:
     """Telemetry of one service in one workload mode."""
 
-    declared_records: frozenset[Record] = frozenset()
+    declared_records: frozenset[LogOrMetrics] = frozenset()
     """The enabled and the disabled records, so that toggling one changes no listener."""
-    enabled_records: frozenset[Record] = frozenset()
+    enabled_records: frozenset[LogOrMetrics] = frozenset()
     sampling: Sampling = Sampling()
 
 
@@ -166,7 +166,7 @@ class FleetTelemetry:
     unrouted: ServiceTelemetry = ServiceTelemetry()
     tracer: Tracer | None = None
 
-    def records(self, mode: WorkloadMode) -> frozenset[Record]:
+    def records(self, mode: WorkloadMode) -> frozenset[LogOrMetrics]:
         """Return all records that any service may enable in one workload mode."""
         return frozenset().union(
             *(service.of(mode).declared_records for service in (*self.services, self.unrouted))
@@ -178,7 +178,7 @@ class FleetTelemetry:
         yield from sorted(_collectors(records))
 
 
-def _collectors(records: Iterable[Record]) -> set[Collector]:
+def _collectors(records: Iterable[LogOrMetrics]) -> set[Collector]:
     return {
         record.collector for record in records if isinstance(record, Log) and record.collector is not None
     }

@@ -26,7 +26,7 @@ from gtm.model.security import (
 CLUSTER_LOCAL = "cluster.local"
 """In a policy, this trust domain names the workloads of every cluster in the fleet."""
 
-Binder = Callable[[AttributeMatch, bool], Condition]
+CheckReplacer = Callable[[AttributeMatch, bool], Condition]
 """Replaces an identity check. The flag is true if a match helps the caller, and false if it harms."""
 
 _GATEWAY_PATTERN = re.compile(r"^spiffe://[^/]+/gtm/|\*/?(gtm/)?gateway/")
@@ -71,7 +71,7 @@ def names_gateway(check: AttributeMatch) -> bool:
     return "/sa/" not in check.match_value and _GATEWAY_PATTERN.search(check.match_value) is not None
 
 
-def replace_identity_checks(security: ServiceSecurity, bind: Binder) -> ServiceSecurity:
+def replace_identity_checks(security: ServiceSecurity, bind: CheckReplacer) -> ServiceSecurity:
     """Return the policies with each identity check replaced by the result of `bind`."""
 
     def bind_all(policies: tuple[AccessPolicy, ...], *, match_allows: bool) -> tuple[AccessPolicy, ...]:
@@ -89,7 +89,7 @@ def replace_identity_checks(security: ServiceSecurity, bind: Binder) -> ServiceS
     )
 
 
-def _bind_checks(condition: Condition, bind: Binder, *, match_allows: bool) -> Condition:
+def _bind_checks(condition: Condition, bind: CheckReplacer, *, match_allows: bool) -> Condition:
     if isinstance(condition, AttributeMatch):
         return (
             bind(condition, match_allows) if condition.attribute is RequestAttribute.IDENTITY else condition

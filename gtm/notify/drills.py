@@ -55,7 +55,8 @@ class DrillResults:
             state = decode(entry, State)
             if entry and entry.mod_revision == listed_entry.mod_revision and state and state.outcome:
                 verdict = decode(await read_entry(store, report_key(state.id)), _Verdict)
-                reason = verdict.why if verdict else "".join(event.what for event in state.events[-1:])
+                last_event = state.events[-1].what if state.events else ""
+                reason = verdict.why if verdict else last_event
                 messages.append(_message(state, state.outcome, reason))
                 head = msgspec.structs.replace(head, drills_revision=listed_entry.mod_revision)
                 if len(messages) == _MAX_PER_READ:

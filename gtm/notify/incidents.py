@@ -2,11 +2,12 @@
 """Decides when an incident of `gtm status` is announced and when it is resolved. Does no IO.
 
 Managers' lists can differ, because some incidents are visible to one process only. Each manager therefore
-signs the stored incidents that it sees, and an incident ends only when no running manager has signed it.
+records which stored incidents it sees, and an incident ends only when no running manager sees it.
 """
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -66,7 +67,7 @@ class IncidentAnnouncer:
         self._note_announcements(stored_incidents, now)
         self._note_sightings(stored_incidents, incidents, now)
         draft = _PendingIncidents(stored_incidents, incidents, self._name, heartbeats)
-        # Without a heartbeat, the other managers would ignore this one's signature and end its incidents.
+        # Without a heartbeat, the other managers would ignore this one's sighting and end its incidents.
         if self._name in heartbeats:
             for incident in incidents:
                 if now >= self._seen[incident.id][0] + self._wait_s:
@@ -81,13 +82,13 @@ class IncidentAnnouncer:
             return is_unconfirmed or any(cluster in changing_clusters for cluster in incident.clusters)
 
         due = self._due_messages(draft, awaits_another_type, now)
-        result += [message for _, message in zip(range(_MESSAGES_PER_STEP), due, strict=False)]
+        result += islice(due, _MESSAGES_PER_STEP)
         return draft.entries, result
 
     def _due_messages(
         self, pending_incidents: "_PendingIncidents", must_wait: Callable[[Incident], bool], now: float
     ) -> Iterator[Message]:
-        """Yield a message for each kind that is due. The draft changes only for messages that are taken."""
+        """Yield a message for each kind that is due. Only consumed messages change `pending_incidents`."""
         for kind, group in _by_kind(pending_incidents.unannounced(), must_wait).items():
             pause_s = self._wait_s if group[0].severity is IncidentSeverity.CRITICAL else self._quiet_s
             if kind not in self._announced_at or now >= self._announced_at[kind] + pause_s:
@@ -123,7 +124,7 @@ class IncidentAnnouncer:
 
 
 class _PendingIncidents:
-    """The stored incidents during one step, with this manager's signatures brought up to date."""
+    """The stored incidents during one step, with this manager's sightings brought up to date."""
 
     def __init__(
         self,
@@ -197,7 +198,7 @@ class _PendingIncidents:
         return incidents[:MAX_PER_MESSAGE]
 
     def _signers(self, entry: OpenIncident) -> dict[str, str]:
-        """Return the signatures of the processes that still run."""
+        """Return the sightings of the processes that still run."""
         return {
             name: instance
             for name, instance in entry.seen_by.items()
@@ -205,7 +206,7 @@ class _PendingIncidents:
         }
 
     def _signed(self, entry: OpenIncident) -> OpenIncident:
-        """Change only this manager's signature, because its heartbeats may be older than another's."""
+        """Change only this manager's sighting, because its heartbeats may be older than another's."""
         seen_by = {name: instance for name, instance in entry.seen_by.items() if name != self._name}
         if entry.incident.id in self._current and self._name in self._heartbeats:
             seen_by[self._name] = self._heartbeats[self._name].instance

@@ -44,7 +44,7 @@ class Notifier:
     """An output of the planner. `publish` only keeps references, so no destination can delay planning.
 
     `make_election` returns the election for a role. Raises ConfigError if a destination's files are unusable.
-    `manager_name` is the manager's, and `list_incidents` returns the list that its `gtm status` shows.
+    `list_incidents` returns the incidents that this manager's `gtm status` shows.
     """
 
     def __init__(
@@ -133,7 +133,7 @@ class Notifier:
             if (set_aside := cursor.set_aside) and time.time() < set_aside.at_s + _SET_ASIDE_ALERT_S:
                 alerts.append(
                     f"{name} kept rejecting a notification of type {set_aside.type} ({set_aside.error}). "
-                    "Set aside: "
+                    "Skipped: "
                     f"{set_aside.count}. Later ones are delivered. Fix the receiver, or choose its `events`"
                 )
         self.faults = alerts

@@ -93,7 +93,7 @@ class Recorder:
     async def step(self, world: World, plan: RoutingPlan, *, is_plan_settled: bool = True) -> bool:
         """Record what is new, and return whether anything was. Raises StaleWrite and StoreUnavailable.
 
-        While the plan is not `is_plan_settled`, more of a failure may still reach the ledger, so groups wait.
+        While the plan is not settled, more of a failure may still reach the ledger, so groups wait.
         """
         before = await self._read_head(world)
         head, messages = await self._drills.read(before, world.clock)

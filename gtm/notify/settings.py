@@ -36,7 +36,7 @@ class DestinationSettings(SettingsPart):
     format: Literal["webhook", "slack"] = "webhook"
     """`webhook` sends gtm's JSON. `slack` sends the text of a Slack incoming webhook."""
     url: str | None = None
-    """The URL, if it is no secret."""
+    """The URL, if it is not secret."""
     url_file: FilePath | None = None
     """File with the URL. Required for `slack`, because whoever knows that URL can post."""
     secret_file: FilePath | None = None

@@ -77,7 +77,7 @@ def rule_of(finding: Finding) -> str:
 def undefined_destination(
     document: "Document", field_path: str, message: str, hint: str = "", *, is_mirror: bool = False
 ) -> Finding:
-    """Return a warning about an undefined destination. It is a dead end unless it is a mirror (`is_mirror`).
+    """Return a warning about an undefined destination. It is a dead end unless it is a mirror.
 
     It is not an error, because resources arrive in any order and an error rejects the change.
     """

@@ -91,7 +91,7 @@ CandidateClusters = Mapping[tuple[str, Access], RoutingCandidate]
 
 
 def build_candidates(service: ServiceInputs) -> dict[tuple[str, Access], RoutingCandidate]:
-    """Return all members of a service as seen by a source with no failed links."""
+    """Return all candidates of a service as seen by a source with no failed links."""
     candidates: dict[tuple[str, Access], RoutingCandidate] = {}
     weights = service.spec.routing.weights
     for cluster_name in service.cluster_names:
@@ -154,7 +154,7 @@ def _fully_eligible_candidates(cluster_name: str, counts: EndpointCounts, weight
 def build_candidate(
     service: ServiceInputs, cluster_name: str, access: Access, source_cluster: str | None
 ) -> RoutingCandidate:
-    """Return one member as the cluster `source_cluster` sees it.
+    """Return one candidate as the cluster `source_cluster` sees it.
 
     None stands for a source with no failed links.
     """

@@ -357,7 +357,7 @@ def _gateway_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine
         for name, load in zip(level, loads, strict=True)
         if load.total > 0
     ]
-    refused = [f"{predicted.rejected_percent:.0f} % refused"] if predicted.rejected_percent > 0 else []
+    refused = [f"{predicted.rejected_percent:.0f} % rejected"] if predicted.rejected_percent > 0 else []
     text = ", ".join([*shares, *refused])
     if route.fallbacks:
         text += f"; if all targets fail, {route.fallbacks[0].cluster}"
@@ -391,7 +391,8 @@ def _describe_eligibility(service: ServiceInputs, cluster_name: str, source: Sou
 def _describe_candidate(candidate: RoutingCandidate) -> str:
     reason = f" ({candidate.because})" if candidate.because is not None else ""
     if candidate.phase is not RotationPhase.IN:
-        return f"{candidate.phase}{reason}"
+        labels = {RotationPhase.HELD: "waiting for failback", RotationPhase.OUT: "out of rotation"}
+        return f"{labels.get(candidate.phase, candidate.phase)}{reason}"
     return (
         f"in rotation, {candidate.healthy_capacity_percent} % available, allowed "
         f"{candidate.allowed_share_percent} % of its share{reason}"

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds one service's plan: a route for every source, the DNS TTL and the next scheduled change.
 
-Sources that see the same members in the same order share one solution.
+Sources that see the same candidates in the same order share one solution.
 """
 
 import dataclasses
@@ -69,7 +69,7 @@ def plan_service(
     previous: ServicePlan | None = None,
     constrained_flows: ConstrainedFlows | None = None,
 ) -> ServicePlanResult:
-    """Plan one service from its members.
+    """Plan one service from its candidates.
 
     With `previous`, a plan over the same clusters, only remove the clusters that have left. This is much
     faster, but the plan is partial. `constrained_flows` holds the service's flows when shared ceilings bind.
@@ -312,7 +312,7 @@ def _route_each_source(
             if nearest is not None:
                 routes[row] = nearest
                 continue
-        # `solved` keeps the members alive, so their ids stay unique. Locality tiers differ by source.
+        # `solved` keeps the candidates alive, so their ids stay unique. Locality tiers differ by source.
         identity = (row,) if service.spec.routing.strategy in SOURCE_DEPENDENT else tuple(map(id, members))
         if identity not in solved:
             solved[identity] = (
@@ -337,7 +337,7 @@ class _ServiceContext:
     has_no_special_cases: bool
     """Whether there is no weight override, no cluster below half healthy and no residency policy."""
     all_eligible: bool
-    """Whether, in addition, all members are fully in rotation."""
+    """Whether, in addition, all candidates are fully in rotation."""
     can_use_nearest: bool
     """Whether `nearest_route` gives the right route."""
     slow_path_callers: Collection[str]

@@ -283,7 +283,9 @@ def _kind_of(text: str) -> SourceKind | None:
         raise ConfigError([f"from: {text[:100]} is neither clients nor cluster"]) from None
 
 
-def _demand_of(rates_by_service: Mapping[str, Mapping[str, float]], plan: RoutingPlan) -> scenarios.Wanted:
+def _demand_of(
+    rates_by_service: Mapping[str, Mapping[str, float]], plan: RoutingPlan
+) -> scenarios.RpsByServiceAndSource:
     """Validate the demand by service and source, and expand bare names. All errors are raised together."""
     errors: list[str] = []
     missing: list[str] = []
@@ -330,7 +332,9 @@ def _validate_whatif(body: WhatIf, known_clusters: Sequence[str]) -> None:
         raise ConfigError([f"cut: {name} has no link to itself" for name in loops])
 
 
-def _forecast(world: World, body: WhatIf, demand: scenarios.Wanted, *, etcd_connected: bool) -> fleet.View:
+def _forecast(
+    world: World, body: WhatIf, demand: scenarios.RpsByServiceAndSource, *, etcd_connected: bool
+) -> fleet.View:
     after = scenarios.with_demand(world, demand) if demand else world
     if body.cut:
         after = scenarios.without_links(after, body.cut)
@@ -349,7 +353,7 @@ async def _forecast_each(
     request: web.Request,
     world: World,
     lost_cluster_sets: Sequence[Sequence[str]],
-    demand: scenarios.Wanted,
+    demand: scenarios.RpsByServiceAndSource,
     time_limit_s: float,
     *,
     etcd_connected: bool,

@@ -14,7 +14,7 @@ FIRST_DISCONNECT_DELAY_S = 4.0
 """Delay before the first disconnect. It is longer than an etcd leader election."""
 MAX_DISCONNECT_INTERVAL_S = 30.0
 """Maximum interval between disconnects. Another manager may regain etcd before this one."""
-REASON = "this manager can't reach etcd or can't plan; another one may"
+REASON = "this manager can't reach etcd or can't plan; try another manager"
 
 
 async def disconnect_agents_while_offline(

@@ -25,7 +25,7 @@ MAX_OPEN_TRACES = 50
 _POLL_INTERVAL_S = 0.02
 
 
-_Gateways = Mapping[str, tuple[str, str]]
+_GatewayDigests = Mapping[str, tuple[str, str]]
 """The applied and the desired config digest of each connected gateway."""
 
 
@@ -49,13 +49,13 @@ class TracedChange:
     published_ns: int = 0
     acknowledged_ns_by_gateway: dict[str, int] = field(default_factory=dict)
 
-    def record_acknowledgements(self, gateways: _Gateways, now_ns: int) -> None:
+    def record_acknowledgements(self, gateways: _GatewayDigests, now_ns: int) -> None:
         """Record the gateways that have applied a new config and are up to date."""
         for name, (applied, wanted) in gateways.items():
             if applied == wanted != self.previous_digest_by_gateway.get(name, ""):
                 self.acknowledged_ns_by_gateway.setdefault(name, now_ns)
 
-    def is_over(self, gateways: _Gateways, now_ns: int) -> bool:
+    def is_over(self, gateways: _GatewayDigests, now_ns: int) -> bool:
         """Return whether every gateway has acknowledged the change, or the wait has timed out."""
         has_timed_out = now_ns > self.planned_ns + ACKNOWLEDGED_WITHIN_S * 1e9
         return has_timed_out or (
@@ -75,7 +75,7 @@ class ChangeTraces:
         self._planner = planner
         self._is_served = is_plan_served
         self._exporter = exporter
-        self._gateways: _Gateways = {}
+        self._gateways: _GatewayDigests = {}
         self._queued_cycles: deque[tuple[int, int, Cycle]] = deque(maxlen=MAX_OPEN_TRACES)
         self._open_changes: list[TracedChange] = []
         self._previous_cycle = Cycle()
@@ -172,7 +172,7 @@ def make_traces(
     return ChangeTraces(planner, is_plan_served, Exporter(url, instance_name)) if url else None
 
 
-def _gateways(world: World) -> _Gateways:
+def _gateways(world: World) -> _GatewayDigests:
     return {
         f"{cluster}/{name}": (status.applied_digest, status.wanted_digest)
         for cluster, statuses in world.gateways.items()

@@ -15,7 +15,6 @@ import structlog
 _log = structlog.get_logger()
 TIMEOUT_S = 2.0
 SPAN_KIND_INTERNAL = 1
-"""SPAN_KIND_INTERNAL."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -51,7 +51,7 @@ def status_range(status: int | str) -> range:
 
 @lru_cache(maxsize=1024)
 def is_expected_status(status: int, expected_statuses: tuple[int | str, ...]) -> bool:
-    """Return whether `status` is in one of the `expected_statuses` statuses and ranges."""
+    """Return whether `status` matches a status or range in `expected_statuses`."""
     return any(status in status_range(entry) for entry in expected_statuses)
 
 

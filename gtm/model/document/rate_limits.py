@@ -49,7 +49,7 @@ class EachClientPart(Part):
 
     @model_validator(mode="after")
     def _one_client_key(self) -> Self:
-        if (self.header is None) is not self.address:
+        if (self.header is not None) == self.address:
             raise ValueError("header: set either header or address: true")
         return self
 

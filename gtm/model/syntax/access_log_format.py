@@ -71,4 +71,4 @@ def _operator_error(operator: str, *, check_size: bool) -> str | None:
         return f"would log {secret}, which carries secrets" if secret is not None else None
     if operator in PLAIN or _OTHERS.fullmatch(operator):
         return None
-    return f"has %{operator}%, which not all gateways know"
+    return f"has %{operator}%, which not all gateways support"

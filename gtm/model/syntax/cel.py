@@ -107,7 +107,7 @@ class _CelParser:
             raise ValueError(f"has an unexpected {self._tokens[self._position][1]!r}")
 
     def _accept(self, *expected: str) -> str:
-        """Consume and return the next token if it is one of `wanted`, or else return ''."""
+        """Consume and return the next token if it is one of `expected`, or else return ''."""
         kind, text = self._tokens[self._position]
         if kind in {"sign", "name"} and text in expected:
             self._position += 1
@@ -205,7 +205,7 @@ class _CelParser:
     def _call(self, function_name: str, argument_counts: dict[str, int]) -> int:
         if function_name not in argument_counts:
             raise ValueError(
-                f"calls {function_name}(), which gateways don't know; "
+                f"calls {function_name}(), which gateways don't support; "
                 f"known: {', '.join(sorted(argument_counts))}"
             )
         first = self._position

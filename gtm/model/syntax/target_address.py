@@ -13,7 +13,7 @@ _MAX_NAME_LENGTH = 253
 def canonical_host_name(text: str, expected_description: str) -> str:
     name = text.lower().removesuffix(".")
     if len(name) > _MAX_NAME_LENGTH or not _NAME.fullmatch(name) or name.rpartition(".")[2].isdecimal():
-        hint = "; write it without a scheme, port, path or brackets" if {*":/"} & {*text} else ""
+        hint = "; write it without a scheme, port, path or brackets" if ":" in text or "/" in text else ""
         raise ValueError(f"{text[:_MAX_NAME_LENGTH]!r} is not {expected_description}{hint}")
     return name
 

@@ -16,10 +16,7 @@ PlacementFinding = tuple[Document, str, str, str]
 def check_routing_policies(
     services: Iterable[GlobalService], clusters: Mapping[str, Cluster], known_region_names: Iterable[str]
 ) -> Iterator[PlacementFinding]:
-    """Report policies with unknown names or no eligible cluster.
-
-    `known_region_names` are the known regions.
-    """
+    """Report policies with unknown names or no eligible cluster."""
     active = {name: cluster for name, cluster in clusters.items() if cluster.spec.state == "active"}
     sorted_regions = sorted(set(known_region_names))
     for service in services:
@@ -83,14 +80,16 @@ def check_region_tables(
     for extra in ordered[1:]:
         message = f"isn't used: RegionTable {ordered[0].metadata.name} comes first by name"
         yield extra, "", message, "merge them into one"
-    for table in ordered[:1]:
-        for index, pair in enumerate(table.spec.pairs):
-            for field, name in (("source", pair.source), ("destination", pair.destination)):
-                region = name.partition("/")[0]
-                if region != "*" and region not in sorted_regions:
-                    path = f"spec.pairs[{index}].{field}"
-                    message = f"no cluster or client is in region {region}"
-                    yield table, path, message, suggest_name(region, sorted_regions)
+    if not ordered:
+        return
+    table = ordered[0]
+    for index, pair in enumerate(table.spec.pairs):
+        for field, name in (("source", pair.source), ("destination", pair.destination)):
+            region = name.partition("/")[0]
+            if region != "*" and region not in sorted_regions:
+                path = f"spec.pairs[{index}].{field}"
+                message = f"no cluster or client is in region {region}"
+                yield table, path, message, suggest_name(region, sorted_regions)
 
 
 def check_unused_limits(

@@ -149,7 +149,8 @@ def weights_leave_out(resources: DocumentSet) -> Iterator[Finding]:
     with_agents = {name for name, cluster in resources.clusters.items() if cluster.spec.state == "active"}
     for service in resources.services:
         active = serving & {target.cluster for target in service.spec.targets or ()}
-        active |= with_agents if service.spec.ports else set()
+        if service.spec.ports:
+            active |= with_agents
         routing = service.spec.routing
         if routing.strategy != "weighted":
             continue
@@ -328,7 +329,7 @@ def telemetry_unfit(resources: DocumentSet) -> Iterator[Finding]:
 
 
 def routing_unfit(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports routing policies with unknown names or no eligible cluster, unmet minima and idle limits."""
+    """Reports policies with unknown names or no eligible cluster, unmet minimumClusters and unused limits."""
     regions = known_regions(resources.clusters.values(), resources.client_maps)
     for finding in (
         *check_routing_policies(resources.services, resources.all_clusters, regions),

@@ -341,7 +341,7 @@ def _services_by_gateway_port(
 def add_unowned_hosts(
     host_index: HostIndex, routes_by_kind: Sequence[Mapping[Rank, RouteResource]], memo: Memo
 ) -> HostIndex:
-    """Add the hosts that no service owns to the index. Earlier `routes_by_kind` of routes take precedence."""
+    """Add the hosts that no service owns to the index. Earlier kinds in `routes_by_kind` take precedence."""
     unowned: dict[str, ServiceKey] = {}
     without_backend: set[str] = set()
     for number, routes in enumerate(routes_by_kind):

@@ -37,7 +37,7 @@ def without_server_fields(manifest: dict[str, Raw]) -> dict[str, Raw]:
 def without_nulls(value: Raw, unknown_keys: Collection[object]) -> Raw:
     """Remove the keys whose value is null, as the Kubernetes API server does.
 
-    The `unknown_keys` keys stay, so that they are still reported. So do the nulls in an EnvoyFilter's
+    The `unknown_keys` stay, so that they are still reported. So do the nulls in an EnvoyFilter's
     patches.
     """
     if isinstance(value, list):

@@ -215,13 +215,13 @@ def _rule_condition(rule: AccessRulePart, namespace: str, service_port: int) -> 
     )
 
 
-Reader = Callable[[str], Condition]
-_peer_address: Reader = partial(AttributeMatch, RequestAttribute.PEER_ADDRESS, "exact")
-_client_address: Reader = partial(AttributeMatch, RequestAttribute.CLIENT_ADDRESS, "exact")
+ConditionBuilder = Callable[[str], Condition]
+_peer_address: ConditionBuilder = partial(AttributeMatch, RequestAttribute.PEER_ADDRESS, "exact")
+_client_address: ConditionBuilder = partial(AttributeMatch, RequestAttribute.CLIENT_ADDRESS, "exact")
 
 
 def _include_exclude(
-    values: Sequence[str], not_values: Sequence[str], to_condition: Reader
+    values: Sequence[str], not_values: Sequence[str], to_condition: ConditionBuilder
 ) -> Iterator[Condition]:
     """Yield conditions that match one of `values` and none of `not_values`.
 
@@ -271,9 +271,9 @@ def _when_condition(when: WhenPart, namespace: str, service_port: int) -> Condit
     )
 
 
-def _condition_builder(condition_key: str, namespace: str, service_port: int) -> Reader:
+def _condition_builder(condition_key: str, namespace: str, service_port: int) -> ConditionBuilder:
     subscripts = tuple(re.findall(r"\[([^][]+)\]", condition_key))
-    readers: dict[str, Reader] = {
+    readers: dict[str, ConditionBuilder] = {
         "source.ip": _peer_address,
         "remote.ip": _client_address,
         "source.namespace": match_namespace,
@@ -315,7 +315,8 @@ def check_security_policies(
             yield from _check_gateway_scope(document, namespaces)
     for policy, matched in policy_index.among(services):
         if policy.action == "ALLOW" and not policy.spec.rules:
-            message = f"has no rules, so it denies all that no other policy allows{_tcp_caveat(matched)}"
+            caveat = _tcp_caveat(matched)
+            message = f"has no rules, so it denies every request that no other policy allows{caveat}"
             yield policy, "spec.rules", message, "add rules if this is unintended"
         if not trust_domain_aliases or selects_ingress_gateway(policy):
             yield from _check_workload_identities(policy, partners)

@@ -82,9 +82,10 @@ def match_service_account(default_namespace: str, value_pattern: str) -> Conditi
 
 
 def match_request_principal(value_pattern: str) -> Condition:
+    """Split at the last slash, like Istio. A URL issuer needs `https://issuer/*`, not `https://issuer*`."""
     issuer, slash, subject = value_pattern.rpartition("/")
     if not slash:
-        # Accept `*`, `https://issuer*` and `*subject`. An issuer alone is not a principal.
+        # Accept `*`, `issuer*` and `*subject`. An issuer alone is not a principal.
         issuer, subject = (
             ("*", value_pattern)
             if value_pattern.startswith("*")

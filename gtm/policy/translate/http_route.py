@@ -53,8 +53,6 @@ from gtm.policy.translate.virtual_service_owners import NO_OWNERS, HostOwners
 
 RouteDocument = HTTPRoute | GRPCRoute
 RulePart = HttpRouteRulePart | GrpcRouteRulePart
-_NO_BACKEND = (500, 503)
-"""The status without a backend, for HTTP and for gRPC. gRPC clients see 503 as UNAVAILABLE."""
 _ANY_NAME = "[^/]+"
 """A regex for any gRPC service or method name."""
 _RETRY_BEFORE_SENT = ("connect-failure", "refused-stream", "reset-before-request")
@@ -272,7 +270,7 @@ def _rule(
         if backend.weight
     )
     lacks_backend = redirect is None and not destinations
-    no_backend_status = _NO_BACKEND[match.grpc_only]
+    no_backend_status = 503 if match.grpc_only else 500  # gRPC clients see 503 as UNAVAILABLE
     translated_redirect = None
     if redirect is not None and redirect.request_redirect is not None:
         translated_redirect = _redirect(

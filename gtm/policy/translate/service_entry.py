@@ -152,7 +152,8 @@ def check_service_entries(
     """Report hosts and ports that are already taken. `entries` and `services` must be sorted oldest first."""
     owners = _service_by_name(services)
     external = translate_service_entries(entries, services)
-    gateway_ports, keys = port_owners([*services, *external.values()]), {key.name: key for key in external}
+    gateway_ports = port_owners([*services, *external.values()])
+    keys = {key.name: key for key in external}
     definitions: dict[tuple[str, int], ServiceEntry] = {}
     for entry in entries:
         for index, host in enumerate(entry.spec.hosts):

@@ -32,9 +32,9 @@ from gtm.model.telemetry import (
     IstioMetrics,
     ListenerTelemetry,
     Log,
+    LogOrMetrics,
     Metric,
     Metrics,
-    Record,
     Reporter,
     Sampling,
     ServiceTelemetry,
@@ -212,8 +212,8 @@ def _intern(telemetry: ServiceTelemetry) -> ServiceTelemetry:
 def _settings_for(
     documents: Sequence[Telemetry], providers: Providers, listener_mode: WorkloadMode
 ) -> ListenerTelemetry:
-    configured = set[Record]()
-    active = set[Record]()
+    configured = set[LogOrMetrics]()
+    active = set[LogOrMetrics]()
     for log, is_enabled in _logs(documents, providers, listener_mode):
         configured.add(log)
         if is_enabled:

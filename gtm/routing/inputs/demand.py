@@ -25,7 +25,7 @@ LOST_DEMAND_EXPIRY_S = 300.0
 """Seconds after a cluster is LOST until its clients and callers are assumed to have moved or gone."""
 CLIENTS, CLUSTER = f"{SourceKind.CLIENTS.value}:", f"{SourceKind.CLUSTER.value}:"
 
-Offered = Mapping[str, Mapping[str, float]]
+RpsByServiceAndSource = Mapping[str, Mapping[str, float]]
 """Requests per second by service (`namespace/name`) and source (`cluster:eu`)."""
 
 
@@ -39,7 +39,7 @@ class ClusterLoadReports(NamedTuple):
     """Whether the cluster has been LOST for so long that its demand is dropped."""
     local_rps_by_service: Mapping[str, float]
     """The demand of the cluster's own callers, by service."""
-    client_demand: Offered
+    client_demand: RpsByServiceAndSource
     """The demand of clients, by service and source."""
 
 

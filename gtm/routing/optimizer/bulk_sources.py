@@ -48,7 +48,7 @@ class UniformSources:
     fallback_table: Objects
     """Entry `[k, j]` is cluster j as fallback k + 1."""
     excluded_by_access: Mapping[Access, Mapping[str, RoutingCandidate]]
-    """The excluded members, by access path and cluster."""
+    """The excluded candidates, by access path and cluster."""
     local_only_reasons: Mapping[str, Because]
     """The reasons, if any, of the clusters that serve only their own callers."""
 
@@ -206,7 +206,7 @@ def group_uniform_sources(
 def _clusters_in_rotation(
     service: ServiceInputs, candidates: CandidateClusters
 ) -> tuple[Sequence[str], Mapping[str, RoutingCandidate]]:
-    """Return the clusters in rotation, and the local members of those that serve only their own callers.
+    """Return the clusters in rotation, and the local candidates of those that serve only their own callers.
 
     Returns no clusters if any is in a more complex state.
     """

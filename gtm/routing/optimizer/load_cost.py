@@ -43,10 +43,7 @@ def load_limits_of(
     cluster_name: str,
     ramp_percent: int,
 ) -> LoadLimits:
-    """Return a cluster's limits at this ramp or drain percentage.
-
-    `rps_per_endpoint` is requests/s per endpoint.
-    """
+    """Return a cluster's limits at this ramp or drain percentage."""
     counts = service.counts_by_cluster[cluster_name]
     target_rate = rps_per_endpoint * capacity.target_utilisation
     is_forced_up = service.active_overrides[cluster_name].force_up is not None

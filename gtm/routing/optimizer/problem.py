@@ -54,11 +54,11 @@ class OptimizerSource(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One source's input to the optimizer."""
 
     route_inputs: RouteInputs
-    """The request for this source's route."""
+    """The inputs for this source's route."""
     cost_matrix_row: int
     """The source's row in the cost matrix."""
     eligible_candidates: tuple[RoutingCandidate, ...]
-    """The members that may take its traffic, first choice first."""
+    """The candidates that may take its traffic, first choice first."""
     demand_rps: float
     """Requests per second, which may be 0."""
 
@@ -142,7 +142,7 @@ def build_uniform_flow_problem(
     }
     units_per_request = UNITS / total
     limit_factor = limit_scale_factor(total, list(cluster_limits.values()), equalize_utilization=False)
-    widths, units = cost_steps(
+    widths, step_costs = cost_steps(
         list(cluster_limits.values()), units_per_request, limit_factor, equalize_utilization=False
     )
     return FlowProblem(
@@ -161,7 +161,7 @@ def build_uniform_flow_problem(
             ),
             arc_costs=sources.costs,
             cost_step_capacities=widths,
-            step_costs=units,
+            step_costs=step_costs,
             unserved_cost=UNSERVED,
             over_cap_cost=OVER_CAP_COST,
             settled_discount=SETTLED_DISCOUNT,
@@ -376,14 +376,14 @@ def _instance(
         else None
     )
     evenly = STRATEGIES[service.spec.routing.strategy].fill is Fill.EVEN_WITHIN_TIER
-    widths, units = cost_steps(
+    widths, step_costs = cost_steps(
         list(cluster_limits.values()), solver_units_per_rps, limit_factor, equalize_utilization=evenly
     )
     return FlowInstance(
         supply_by_source=supply,
         arc_costs=cost,
         cost_step_capacities=widths,
-        step_costs=units,
+        step_costs=step_costs,
         unserved_cost=UNSERVED,
         soft_caps=soft_caps,
         over_cap_cost=OVER_CAP_COST,

@@ -158,16 +158,16 @@ class _PriceSearch:
         return self.next_price != self.current_price
 
 
-Users = Mapping[Ceiling, list[_ServiceFlows]]
+FlowsByCeiling = Mapping[Ceiling, list[_ServiceFlows]]
 
 
-def _loads(flows_by_ceiling: Users) -> dict[Ceiling, float]:
+def _loads(flows_by_ceiling: FlowsByCeiling) -> dict[Ceiling, float]:
     return {
         ceiling: sum(state.load(ceiling) for state in states) for ceiling, states in flows_by_ceiling.items()
     }
 
 
-def _apply_prices(flows_by_ceiling: Users, searches: Mapping[Ceiling, _PriceSearch]) -> None:
+def _apply_prices(flows_by_ceiling: FlowsByCeiling, searches: Mapping[Ceiling, _PriceSearch]) -> None:
     """Apply the new prices and solve the affected services again."""
     touched: list[_ServiceFlows] = []
     for ceiling, search in searches.items():

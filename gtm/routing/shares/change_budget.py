@@ -21,7 +21,7 @@ from gtm.routing.shares.rounding import apportion, largest_remainder
 from gtm.routing.shares.waterfall import plain_fallback
 
 FULL_SHARE = 10_000
-Shares = dict[str, int]
+BasisPointsByCluster = dict[str, int]
 BUDGET_EXEMPT_REASONS = frozenset(
     {
         Reason.AT_LIMIT,
@@ -52,8 +52,8 @@ class BudgetedRoutes:
 class _RouteShares:
     """One route's shares: the settled ones that may stay, the desired ones, and the amount to move."""
 
-    current: Shares
-    desired: Shares
+    current: BasisPointsByCluster
+    desired: BasisPointsByCluster
     amount_to_move: int
 
 
@@ -117,7 +117,7 @@ def _has_healthy_target(route: Route) -> bool:
     return bool(route.targets) and route.outcome is None
 
 
-def _desired_shares(route: Route) -> Shares:
+def _desired_shares(route: Route) -> BasisPointsByCluster:
     return {target.cluster: target.weight * (FULL_SHARE // 100) for target in route.targets}
 
 
@@ -138,7 +138,7 @@ def _route_shares(
     usable = desired.keys() | {
         fallback.cluster for fallback in route.fallbacks if fallback.because.reason is Reason.FALLBACK
     }
-    current: Shares = {}
+    current: BasisPointsByCluster = {}
     for name in sorted(usable & (settled_by_cluster.keys() | exempt)):
         share = max(0, min(FULL_SHARE, settled_by_cluster.get(name, 0)))
         goal = desired.get(name, 0)
@@ -155,7 +155,7 @@ def _route_shares(
     return _RouteShares(current=current, desired=desired, amount_to_move=amount_to_move)
 
 
-def _normalize_shares(current: Shares, desired: Shares) -> Shares:
+def _normalize_shares(current: BasisPointsByCluster, desired: BasisPointsByCluster) -> BasisPointsByCluster:
     """Make shares sum to `FULL_SHARE`: give a shortfall to clusters that want more, or scale all down."""
     shortfall = FULL_SHARE - sum(current.values())
     if shortfall > 0:
@@ -165,7 +165,7 @@ def _normalize_shares(current: Shares, desired: Shares) -> Shares:
     return _divide_by_remainder(current, FULL_SHARE) if shortfall < 0 else current
 
 
-def _step_towards(route_shares: _RouteShares, change_fraction: float) -> Shares:
+def _step_towards(route_shares: _RouteShares, change_fraction: float) -> BasisPointsByCluster:
     """Return the shares after this fraction of the change."""
     if change_fraction >= 1:
         return route_shares.desired
@@ -184,7 +184,7 @@ def _step_towards(route_shares: _RouteShares, change_fraction: float) -> Shares:
     return {name: share for name, share in sorted(next_shares.items()) if share > 0}
 
 
-def _divide_by_remainder(amounts: Mapping[str, int], total_weight: int) -> Shares:
+def _divide_by_remainder(amounts: Mapping[str, int], total_weight: int) -> BasisPointsByCluster:
     return {name: share for name, share in largest_remainder(amounts, total_weight).items() if share > 0}
 
 

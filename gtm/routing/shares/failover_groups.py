@@ -23,7 +23,7 @@ from gtm.routing.shares.waterfall import panic_candidates
 OWN_REASONS = frozenset({Reason.NO_ENDPOINTS, Reason.NO_HEALTHY, Reason.FORCED_DOWN})
 Group = tuple[str, str]
 """Namespace and name of a group."""
-Place = tuple[str, Access]
+ClusterAccess = tuple[str, Access]
 
 
 def group_of(key: ServiceKey, resource: GlobalService | None) -> Group | None:
@@ -49,7 +49,7 @@ def apply_failover_groups(
     services: Sequence[tuple[ServiceInputs, CandidateClusters]],
     endpoints_needed: Callable[[ServiceInputs], float | None],
 ) -> list[tuple[ServiceInputs, CandidateClusters]]:
-    """Apply the group rules to the services' members, keeping the order. `services` must hold whole groups.
+    """Apply the group rules to the candidates, keeping the order. `services` must hold whole groups.
 
     `endpoints_needed` returns how many endpoints a service's demand needs, or None if unknown.
     """
@@ -71,8 +71,8 @@ def _apply_group(
     group_services: Sequence[tuple[ServiceInputs, CandidateClusters]],
     endpoints_needed: Callable[[ServiceInputs], float | None],
 ) -> list[CandidateClusters]:
-    absent: dict[Place, dict[ServiceKey, RoutingCandidate]] = {}
-    slowest: dict[Place, RoutingCandidate] = {}
+    absent: dict[ClusterAccess, dict[ServiceKey, RoutingCandidate]] = {}
+    slowest: dict[ClusterAccess, RoutingCandidate] = {}
     for service, candidates in group_services:
         served_accesses = {
             access for (_, access), candidate in candidates.items() if candidate.rank is FallbackRank.ABLE
@@ -99,7 +99,7 @@ def _places_in_panic(
     service: ServiceInputs,
     candidates: CandidateClusters,
     endpoints_needed: Callable[[ServiceInputs], float | None],
-) -> set[Place]:
+) -> set[ClusterAccess]:
     """Return the places that a service uses in panic, now or once its failures are recorded.
 
     This is evaluated for callers with no failed links.
@@ -111,7 +111,7 @@ def _places_in_panic(
     } | service.ledger.declined
     if len(below_half_since) < 2 or service.spec.routing.all_down == "noData":
         return set()
-    places: set[Place] = set()
+    places: set[ClusterAccess] = set()
     for remote_access in (Access.PUBLIC, Access.INGRESS):
         members = [candidate for (_, access), candidate in candidates.items() if access is remote_access]
         if is_in_panic(members, below_half_since, endpoints_needed(service)):
@@ -125,8 +125,8 @@ def _places_in_panic(
 def _exclude_unless_last(
     service: ServiceInputs,
     candidates: CandidateClusters,
-    out_of_rotation: Mapping[Place, Mapping[ServiceKey, RoutingCandidate]],
-    least_ramped_by_place: Mapping[Place, RoutingCandidate],
+    out_of_rotation: Mapping[ClusterAccess, Mapping[ServiceKey, RoutingCandidate]],
+    least_ramped_by_place: Mapping[ClusterAccess, RoutingCandidate],
 ) -> CandidateClusters:
     """Apply the group's exclusions to a service, unless they would leave it without any cluster."""
     adjusted = {

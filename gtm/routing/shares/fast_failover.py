@@ -17,7 +17,7 @@ from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shares.rounding import apportion
 from gtm.routing.shares.waterfall import exclusion_of
 
-Gone = Mapping[str, RoutingCandidate]
+RemovedClusters = Mapping[str, RoutingCandidate]
 """Clusters that are out of rotation, by name."""
 
 
@@ -49,7 +49,7 @@ def remove_failed_clusters(
     rows_without_targets: list[int] = []
     for row, (origin, route) in enumerate(zip(traffic_sources, routes, strict=True)):
         caller = origin.caller_cluster
-        removed: Gone = out_by_access[Access.PUBLIC if caller is None else Access.INGRESS]
+        removed: RemovedClusters = out_by_access[Access.PUBLIC if caller is None else Access.INGRESS]
         if caller is not None and (caller in removed or caller in out_by_access[Access.LOCAL]):
             removed = {name: candidate for name, candidate in removed.items() if name != caller}
             if caller in out_by_access[Access.LOCAL]:
@@ -72,7 +72,9 @@ def remove_failed_clusters(
     return tuple(new_routes)
 
 
-def _without_clusters(route: Route, removed_clusters: Gone, remaining_targets: Sequence[Target]) -> Route:
+def _without_clusters(
+    route: Route, removed_clusters: RemovedClusters, remaining_targets: Sequence[Target]
+) -> Route:
     """Remove clusters from a route. Those that are drained or awaiting failback become its last fallbacks."""
     targets = route.targets
     if len(remaining_targets) < len(targets):
@@ -115,7 +117,9 @@ def _without_clusters(route: Route, removed_clusters: Gone, remaining_targets: S
 _by_name = attrgetter("cluster")
 
 
-def _remaining_fallbacks(fallbacks: tuple[Fallback, ...], removed_clusters: Gone) -> tuple[Fallback, ...]:
+def _remaining_fallbacks(
+    fallbacks: tuple[Fallback, ...], removed_clusters: RemovedClusters
+) -> tuple[Fallback, ...]:
     """Remove clusters from the fallbacks. The others keep their rank numbers until the full plan."""
     remaining = [fallback for fallback in fallbacks if fallback.cluster not in removed_clusters]
     return tuple(remaining) if len(remaining) < len(fallbacks) else fallbacks

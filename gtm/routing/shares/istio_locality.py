@@ -134,7 +134,7 @@ def distribute_weights(
 
 @dataclass(frozen=True, slots=True)
 class TieredCandidates:
-    """One source's members and their tiers. The strategy becomes `weighted` if `distribute` applies."""
+    """One source's candidates and their tiers. The strategy becomes `weighted` if `distribute` applies."""
 
     routing: Routing
     candidates: tuple[RoutingCandidate, ...]

@@ -34,7 +34,7 @@ MAX_SHARED_TABLE = 500
 _MAX_PLAIN_COSTS = 100
 """A fleet with at most this many costs is ranked without NumPy, which only pays off for larger arrays."""
 _Ranking = tuple[list[list[RoutingCandidate]], list[list[Fallback]]]
-"""Each source's members as it would reach them remotely, nearest first, and each source's fallbacks."""
+"""Each source's candidates as it would reach them remotely, nearest first, and each source's fallbacks."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,7 +42,7 @@ class RankedCandidates:
     """A service's candidate clusters as each source sees them."""
 
     candidates_by_source_row: Mapping[int, tuple[RoutingCandidate, ...]]
-    """Each source's members, nearest first, by row."""
+    """Each source's candidates, nearest first, by row."""
     fallback_chains: Mapping[int, tuple[Fallback, ...]]
     """Each source's fallbacks for when the nearest takes all traffic and all are in rotation."""
 
@@ -70,7 +70,7 @@ def rank_candidates(
     costs: Matrix | None,
     source_rows: Sequence[int],
 ) -> RankedCandidates:
-    """Rank a service's members for the sources in `source_rows`. `costs` defaults to `costs_of`."""
+    """Rank a service's candidates for the sources in `source_rows`. `costs` defaults to `costs_of`."""
     if not source_rows:
         return RankedCandidates(candidates_by_source_row={}, fallback_chains={})
     policy = service.spec.routing.policy
@@ -135,7 +135,7 @@ def _rank_with_arrays(
 def _as_seen_by(
     service: ServiceInputs, candidates: CandidateClusters, source_cluster: str, candidate: RoutingCandidate
 ) -> RoutingCandidate:
-    """Return a member as a calling cluster sees it: locally, or over the link between the two."""
+    """Return a candidate as a calling cluster sees it: locally, or over the link between the two."""
     if source_cluster == candidate.cluster:
         return candidates[candidate.cluster, Access.LOCAL]
     if source_cluster in service.cluster_views[candidate.cluster].ledger.links:
@@ -149,7 +149,7 @@ def _apply_residency(
     traffic_source: TrafficSource,
     candidates: Sequence[RoutingCandidate],
 ) -> list[RoutingCandidate]:
-    """Exclude the members that the residency policy forbids for the source's region."""
+    """Exclude the candidates that the residency policy forbids for the source's region."""
     source_region = traffic_source.locality.region
     return [
         candidate

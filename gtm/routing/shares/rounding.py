@@ -5,7 +5,7 @@ from collections.abc import Mapping
 
 TOTAL = 100
 MIN_SHARE_DIVISOR = 200
-"""A share below 1/KEEP is dropped."""
+"""A share below 1/200 of the total is dropped."""
 
 
 def shares_of(amounts: Mapping[str, int]) -> dict[str, int]:

@@ -54,16 +54,16 @@ class StrategyRules:
     """One row of the strategy table."""
 
     build_route: Callable[[RouteInputs, Sequence[RoutingCandidate], Sequence[RoutingCandidate]], Route]
-    """Builds a route when capacity is unknown, from all members in fallback order and those in rotation."""
+    """Builds a route if capacity is unknown, from all candidates in fallback order and those in rotation."""
     priority_of: Callable[[RouteInputs, RoutingCandidate, int], int] | None
-    """The optimizer's priority for a member at a position, 0 first. None means that cost is by distance."""
+    """The optimizer's priority for a candidate at a position, 0 first. With None, cost is by distance."""
     explain_share: Callable[[RouteInputs, RoutingCandidate, str], Because]
-    """Explains a member's share, given the name of the first-choice cluster."""
+    """Explains a candidate's share, given the name of the first-choice cluster."""
     assign_tiers: AssignTiers | None = None
-    """Assigns members to locality tiers for one source. None puts all members in one tier."""
+    """Assigns candidates to locality tiers for one source. None puts all candidates in one tier."""
     fill: Fill = Fill.CHEAPEST_FIRST
     uses_order: bool = False
-    """Whether the optimizer ranks members by `routing.order`."""
+    """Whether the optimizer ranks candidates by `routing.order`."""
     uses_weights: bool = False
     """Whether the optimizer divides demand by weight."""
     allows_fast_path: bool = False
@@ -157,7 +157,7 @@ def route_source(route_inputs: RouteInputs) -> Route:
 
 
 def _shares_if_healthy(route_inputs: RouteInputs, candidates: Sequence[RoutingCandidate]) -> dict[str, int]:
-    """Return the strategy's shares if these members, in cost order, were healthy and had no others."""
+    """Return the strategy's shares if these candidates, in cost order, were healthy and had no others."""
     healthy = tuple(
         replace(
             member,
@@ -177,10 +177,7 @@ def _shares_if_healthy(route_inputs: RouteInputs, candidates: Sequence[RoutingCa
 def share_reason(
     route_inputs: RouteInputs, candidate: RoutingCandidate, first_choice_cluster: str
 ) -> Because:
-    """Return the reason for a cluster's share when no limit binds.
-
-    `first_choice_cluster` is the first-choice cluster.
-    """
+    """Return the reason for a cluster's share when no limit binds."""
     because = candidate.because or route_inputs.weight_override_reasons.get(candidate.cluster)
     return because or STRATEGIES[route_inputs.routing.strategy].explain_share(
         route_inputs, candidate, first_choice_cluster
@@ -193,7 +190,7 @@ def allows_fast_path(routing: Routing) -> bool:
 
 
 def can_use_nearest_route(routing: Routing, candidates: Iterable[RoutingCandidate]) -> bool:
-    """Return whether the nearest member in rotation takes all traffic and the others follow by distance."""
+    """Return whether the nearest candidate in rotation takes all traffic and the rest follow by distance."""
     return allows_fast_path(routing) and all(map(is_fully_in_or_out, candidates))
 
 

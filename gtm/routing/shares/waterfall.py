@@ -40,9 +40,9 @@ class RouteInputs(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     tier_by_cluster: Mapping[str, int] = {}
     """Each cluster's locality tier, for strategies that use tiers."""
     all_eligible: bool = False
-    """Whether `all_fully_eligible` holds for the members."""
+    """Whether `all_fully_eligible` holds for the candidates."""
     fallback_chain: tuple[Fallback, ...] | None = None
-    """The precomputed fallbacks, if any, for when the nearest member takes all traffic."""
+    """The precomputed fallbacks, if any, for when the nearest candidate takes all traffic."""
     service_has_targets: bool = False
     """Whether the service has targets."""
 
@@ -59,7 +59,7 @@ def is_fully_in_or_out(candidate: RoutingCandidate) -> bool:
 
 
 def all_fully_eligible(members: Iterable[RoutingCandidate]) -> bool:
-    """Return whether all members are in rotation, with no ramp, drain or special reason."""
+    """Return whether all candidates are in rotation, with no ramp, drain or special reason."""
     return not [
         candidate
         for candidate in members
@@ -79,7 +79,7 @@ def nearest_route(
 ) -> Route | None:
     """Return the same route as `route_source`, much faster, when `can_use_nearest_route` holds.
 
-    Returns None if no member is in rotation. `fallback_chain` holds the fallbacks to use when `all_eligible`
+    Returns None if no candidate is in rotation. `fallback_chain` has the fallbacks to use when `all_eligible`
     is true.
     """
     if all_eligible:
@@ -186,7 +186,7 @@ def shares_by_tier(
 ) -> dict[str, int]:
     """Fill locality tiers in order, like Envoy priorities, and split each tier by endpoint count.
 
-    A tier's health is measured against the endpoints of its members in `counted`, or in
+    A tier's health is measured against the endpoints of its candidates in `counted`, or in
     `candidates_in_rotation` if empty.
     """
     caps = _override_caps(route_inputs, candidates_in_rotation)
@@ -410,7 +410,7 @@ def plain_fallback(cluster: str, position: int) -> Fallback:
 
 
 def in_failover_order(route_inputs: RouteInputs) -> list[RoutingCandidate]:
-    """Return the members in failover and fallback order: the configured order first, then by cost."""
+    """Return the candidates in failover and fallback order: the configured order first, then by cost."""
     if not route_inputs.routing.order:
         return list(route_inputs.candidates)
     position_of = {name: index for index, name in enumerate(route_inputs.routing.order)}
@@ -431,18 +431,17 @@ def _override_caps(route_inputs: RouteInputs, candidates: Sequence[RoutingCandid
         for candidate in candidates
         if candidate.cluster in route_inputs.weight_override_reasons
     }
-    has_traffic = any(
-        (candidate.healthy_capacity_percent * cap // 100 + candidate.degraded_capacity_percent * cap // 100)
-        for candidate in candidates
-        for cap in (caps.get(candidate.cluster, 100),)
-    )
-    return caps if has_traffic else {}
+    for candidate in candidates:
+        cap = caps.get(candidate.cluster, 100)
+        if candidate.healthy_capacity_percent * cap // 100 + candidate.degraded_capacity_percent * cap // 100:
+            return caps
+    return {}
 
 
 def apply_weight_overrides(
     route_inputs: RouteInputs, candidates: Sequence[RoutingCandidate]
 ) -> list[RoutingCandidate]:
-    """Return the members with their availability capped by weight overrides."""
+    """Return the candidates with their availability capped by weight overrides."""
     caps = _override_caps(route_inputs, candidates)
     return [
         _capped(candidate, caps[candidate.cluster]) if candidate.cluster in caps else candidate

@@ -52,7 +52,8 @@ def after_loss(
         )
     }
     for name in lost_clusters:
-        after = after if fleet.cluster_views[name].is_agentless else mark_cluster_lost(after, name)
+        if not fleet.cluster_views[name].is_agentless:
+            after = mark_cluster_lost(after, name)
     for key, resource in fleet.services.items():
         detected = [name for name in lost_clusters if (key, name) not in undetected]
         after = _fail_targets(after, fleet, key, detected) if resource.spec.targets else after

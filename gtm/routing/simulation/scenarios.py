@@ -27,7 +27,7 @@ R = TypeVar("R")
 
 MAX_SETTLE_ROUNDS = 10
 """The maximum number of rounds to reach a fixed point. A ledger write causes only a few further writes."""
-Wanted = Mapping[str, Mapping[str, float]]
+RpsByServiceAndSource = Mapping[str, Mapping[str, float]]
 """Requests per second by service and source."""
 SCENARIO_SHARD = "whatif"
 """The name of the load report that holds hypothetical demand."""
@@ -137,7 +137,7 @@ def _without_history(ledger: ServiceLedger, clusters: Container[str]) -> Service
     return replace(ledger, **{name: without_clusters_facts(getattr(ledger, name)) for name in field_names})
 
 
-def with_demand(world: World, demand: Wanted) -> World:
+def with_demand(world: World, demand: RpsByServiceAndSource) -> World:
     """Return the settled state with this demand. Demand that `demand` does not name is unchanged.
 
     `demand` holds requests/s by service (`namespace/name`) and source (`cluster:eu`, `clients:us`). Client

@@ -211,7 +211,7 @@ async def test_rejected_messages_are_set_aside_once_a_later_one_is_accepted(tmp_
     )
     await notifier._check_cursors()
     (alert,) = notifier.faults
-    assert "ops kept rejecting a notification of type test.1 (status 422). Set aside: 2." in alert
+    assert "ops kept rejecting a notification of type test.1 (status 422). Skipped: 2." in alert
 
 
 @pytest.mark.parametrize("status", [400, 401, 403, 404, 410, 422, 429, 500])

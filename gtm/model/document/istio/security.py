@@ -67,7 +67,7 @@ def _check_jwks_uri(value: str) -> str:
         raise ValueError(f"{value!r} is not an https URL; use one, or put the keys in jwks")
     host, _, port = value.split("/")[2].partition(":")
     if len(host) > 253:
-        raise ValueError(f"has a host of {len(host)} characters; names have 253 at most")
+        raise ValueError(f"has a host of {len(host)} characters; the limit is 253")
     if port and not 0 < int(port) < 1 << 16:
         raise ValueError(f"has port {port}; ports are 1 to 65535")
     return value

@@ -31,9 +31,9 @@ from gtm.model.telemetry import (
     IstioMetrics,
     ListenerTelemetry,
     Log,
+    LogOrMetrics,
     Metric,
     Metrics,
-    Record,
     WorkloadMode,
 )
 from gtm.xds.resource import CLUSTER, Resource, make_resource
@@ -254,14 +254,14 @@ def collector_clusters(fleet_telemetry: FleetTelemetry) -> Iterator[Resource]:
 
 
 @lru_cache(maxsize=1 << 10)
-def _logger_id(record: Record) -> str:
+def _logger_id(record: LogOrMetrics) -> str:
     """Return an ID for a logger that is the same on all manager replicas."""
     kind = record.provider if isinstance(record, Log) else "metrics"
     return f"{kind}-{hashlib.sha256(repr(record).encode()).hexdigest()[:8]}"
 
 
 def _access_log_filter(
-    record: Record, direction: WorkloadMode, *, include_unrouted: bool
+    record: LogOrMetrics, direction: WorkloadMode, *, include_unrouted: bool
 ) -> accesslog_pb2.AccessLogFilter:
     when = record.when if isinstance(record, Log) else ""
     if isinstance(record, IstioMetrics):

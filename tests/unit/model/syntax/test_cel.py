@@ -61,7 +61,7 @@ def test_any_text_is_judged(text: str) -> None:
         ('[%START_TIME%] "%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PATH?:PATH)%" %RESPONSE_CODE%\n', None),
         ("%START_TIME(%Y-%m-%d)% 50%% %UPSTREAM_METADATA(gtm:reason)% %CEL(response.code > 1)%", None),
         ("100% sure", "a single %"),
-        ("%NONSENSE%", "not all gateways know"),
+        ("%NONSENSE%", "not all gateways support"),
         ("%REQ(Authorization)%", "carries secrets"),
         ("%REQ(X?Cookie)%", "carries secrets"),
         ("%CEL(request.headers['authorization'])%", "carries secrets"),

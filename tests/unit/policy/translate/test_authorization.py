@@ -178,7 +178,7 @@ def told(*texts: str) -> list[str]:
 @pytest.mark.parametrize(
     ("kind", "spec", "message"),
     [
-        ("AuthorizationPolicy", "{}", "spec.rules: has no rules, so it denies all that no other"),
+        ("AuthorizationPolicy", "{}", "spec.rules: has no rules, so it denies every request that no other"),
         (
             "AuthorizationPolicy",
             "{rules: [{to: [{operation: {ports: ['81']}}]}]}",

@@ -10,16 +10,16 @@ from gtm.model.telemetry import (
     FleetTelemetry,
     ListenerTelemetry,
     Log,
+    LogOrMetrics,
     Metric,
     Metrics,
-    Record,
     ServiceTelemetry,
 )
 from gtm.xds.gateway.capabilities import adapt_to_extensions
 from gtm.xds.resource import LISTENER, Resource, XdsSnapshot
 from gtm.xds.resources.listener import listeners
 
-RECORDS: frozenset[Record] = frozenset(
+RECORDS: frozenset[LogOrMetrics] = frozenset(
     {Log(provider="file", target="/var/log/access"), Metrics(metrics=(Metric(name="REQUEST_COUNT"),))}
 )
 TOLD = FleetTelemetry(
