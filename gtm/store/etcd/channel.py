@@ -227,6 +227,7 @@ class EtcdChannelPool:
     def drop_token(self) -> None:
         """Discard the auth token, so that the next call fetches a new one."""
         self._token = None
+        self._is_auth_disabled = not self.options.username  # etcd may have enabled authentication since
 
     async def request(self, method: str, request_message: object, *, is_idempotent: bool) -> Any:
         """Send a request and return the response, failing over between endpoints until the request timeout.

@@ -19,19 +19,23 @@ from tests.support.ports import free_port
 pytestmark = pytest.mark.integration
 
 
+async def _enable_authentication(etcd: EtcdCluster) -> None:
+    for command in (
+        "user add root:r00t",
+        "user grant-role root root",
+        "role add gtm",
+        "role grant-permission gtm --prefix=true readwrite /gtm/v1/",
+        "user add manager:s3cret",
+        "user grant-role manager gtm",
+        "auth enable",
+    ):
+        await etcd.ctl(*command.split())
+
+
 @asynccontextmanager
 async def _with_passwords() -> AsyncIterator[EtcdCluster]:
     async with EtcdCluster() as etcd:
-        for command in (
-            "user add root:r00t",
-            "user grant-role root root",
-            "role add gtm",
-            "role grant-permission gtm --prefix=true readwrite /gtm/v1/",
-            "user add manager:s3cret",
-            "user grant-role manager gtm",
-            "auth enable",
-        ):
-            await etcd.ctl(*command.split())
+        await _enable_authentication(etcd)
         yield etcd
 
 
@@ -84,12 +88,14 @@ async def test_a_wrong_password_and_a_foreign_prefix_are_refused_with_their_reme
             await opened.close()
 
 
-async def test_a_user_is_no_hindrance_where_etcd_asks_for_none(tmp_path: Path) -> None:
+async def test_a_user_works_before_and_after_authentication_is_enabled(tmp_path: Path) -> None:
     password = tmp_path / "password"
     password.write_text("s3cret")
     async with EtcdCluster() as etcd:
         store = _with_user(etcd, password)
         await store.commit([], [Put("a", b"1")])
+        await _enable_authentication(etcd)
+        await store.commit([], [Put("a", b"2")])
         await store.close()
 
 
