@@ -238,6 +238,11 @@ def _unknown_variable_error(model: type[BaseModel], setting_path: tuple[str, ...
     return ""
 
 
+def _is_yaml_collection(text: str) -> bool:
+    """Return whether `text` starts a YAML list or mapping. `[::]` and `[::1]:8080` are IPv6 addresses."""
+    return text.startswith(("[", "{")) and not re.fullmatch(r"\[::\]|\[[^\]]+\]:\d+", text)
+
+
 def _set_value(
     merged_settings: dict[str, Raw],
     setting_path: tuple[str, ...],
@@ -246,7 +251,7 @@ def _set_value(
     origin_by_path: dict[tuple[str, ...], tuple[SettingOrigin, str]],
 ) -> str:
     """Set one value. Return an error if it cannot be parsed or its parent is not a section."""
-    if isinstance(value, str) and value.lstrip()[:1] in {"[", "{"} and value.strip() != "[::]":
+    if isinstance(value, str) and _is_yaml_collection(value.strip()):
         documents, parse_errors = yaml_parser.read_text(value)
         if parse_errors:
             return f"{origin[0]} {origin[1]}: {parse_errors[0].reason} ({parse_errors[0].fix_hint})"
