@@ -155,11 +155,7 @@ def _from_validator(path: Path, detail: ErrorDetails, raw_input: Raw) -> Iterato
     node = _value_at(raw_input, path)
     for line in message.split("\n"):
         field, colon, rest = line.partition(": ")
-        if (
-            colon
-            and isinstance(node, dict)
-            and field.replace(".", "").replace("[", "").replace("]", "").isalnum()
-        ):
+        if colon and isinstance(node, dict) and field.translate(str.maketrans("", "", "._[]")).isalnum():
             first, *others = field.split(".")
             yield FieldError(path=(*path, first, *others), reason=rest)
         else:

@@ -307,3 +307,15 @@ def test_a_mapping_in_gtm_etcd_sets_the_section(tmp_path) -> None:
     environment = {"GTM_ETCD": " {endpoints: [127.0.0.1:1]}"}
     settings = load_settings(ManagerSettings, written(tmp_path, MANAGER), environment)
     assert [each.pair for each in settings.etcd.endpoints] == [("127.0.0.1", 1)]
+
+
+def test_an_ipv6_address_in_a_variable_is_not_a_list(tmp_path: Path) -> None:
+    environment = {"GTM_API__LISTEN": "[::1]:8080", "GTM_ETCD__ENDPOINTS": "[127.0.0.1:1]"}
+    settings = load_settings(ManagerSettings, written(tmp_path, MANAGER), environment)
+    assert settings.api.listen.pair == ("::1", 8080)
+    assert [endpoint.pair for endpoint in settings.etcd.endpoints] == [("127.0.0.1", 1)]
+
+
+def test_a_snake_case_field_is_part_of_the_error_path(tmp_path: Path) -> None:
+    errors = faults_of(ManagerSettings, written(tmp_path, MANAGER), {"GTM_ETCD__USERNAME": "gtm"})
+    assert "etcd.password_file: " in errors[0]
