@@ -184,6 +184,8 @@ def _matches_chain(chain: listener_components_pb2.FilterChain, patch: Patch) -> 
 
 def _patch_filter_chains(message: listener_pb2.Listener, patch: Patch) -> str | None:
     matching = [chain for chain in message.filter_chains if _matches_chain(chain, patch)]
+    if not matching:
+        return None
     if patch.operation == "REMOVE":
         return write_filters(
             message, "filter_chains", [chain for chain in message.filter_chains if chain not in matching]
@@ -195,7 +197,7 @@ def _patch_filter_chains(message: listener_pb2.Listener, patch: Patch) -> str | 
                 return reason
         elif reason := merge_patch_value(chain, patch):
             return reason
-    return "" if matching else None
+    return ""
 
 
 def _add_chain(message: listener_pb2.Listener, patch: Patch) -> str:

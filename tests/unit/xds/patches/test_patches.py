@@ -414,3 +414,10 @@ def test_patches_leave_listeners_of_non_http_services_unchanged(fleet: Fleet) ->
     own = {name: found for name, found in built(with_it).snapshot.of(LISTENER).items() if name not in SIDES}
     assert own
     assert {name: patched[name] for name in own} == own
+
+
+def test_removing_an_absent_filter_chain_changes_nothing(fleet: Fleet) -> None:
+    removal = patch("FILTER_CHAIN", "REMOVE", listener={"filterChain": {"name": "absent"}})
+    assembly = built(fleet, envoy_filter(removal))
+    assert assembly.snapshot.of(LISTENER) == built(fleet).snapshot.of(LISTENER)
+    assert "changes nothing" in told(assembly)[0]
