@@ -74,6 +74,7 @@ def _copy_filter_configs_to_route(
     if (
         ACCESS_FILTER in host.typed_per_filter_config
         and ACCESS_FILTER not in port_host.typed_per_filter_config
+        and ACCESS_FILTER not in route.typed_per_filter_config
     ):
         route.typed_per_filter_config[ACCESS_FILTER].CopyFrom(pack(rbac_pb2.RBACPerRoute()))
 

@@ -7,12 +7,16 @@ import pytest
 from envoy.config.cluster.v3 import cluster_pb2
 from envoy.config.endpoint.v3 import endpoint_pb2
 from envoy.config.listener.v3 import listener_pb2
-from envoy.config.route.v3 import route_pb2
+from envoy.config.route.v3 import route_components_pb2, route_pb2
+from envoy.extensions.filters.http.rbac.v3 import rbac_pb2
 
 from gtm.model.ids import ServiceKey
 from gtm.model.report import LocalityHealth, ServicePort, ServiceReport
 from gtm.xds.gateway.localize import LocalEndpoint, add_local_endpoints, read_subsets
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot
+from gtm.xds.resources.http_filters.jwt_authn_rbac import ACCESS_FILTER
+from gtm.xds.resources.multi_port import port_header_matcher, prepend_port_routes
+from gtm.xds.resources.proto import pack
 from gtm.xds.snapshot import assemble_assignment, build_snapshot, check_snapshot, prepare_translation
 from tests.support.gateway_world import Fleet, policy_document, service_document
 from tests.unit.xds.patched import built, envoy_filter, patch, told
@@ -184,3 +188,15 @@ def test_patches_for_a_port_change_its_envoy_clusters_alone(fleet: Fleet) -> Non
     assert patched(cluster={"portNumber": 80}) == {f"{WEB}|egress", f"{WEB}|local"}
     assert patched(cluster={"name": "outbound|9090||web.shop.svc.cluster.local"}) == {f"{WEB}@9090|egress"}
     assert len(patched(context="SIDECAR_OUTBOUND")) == 2
+
+
+def test_a_route_of_an_open_port_keeps_the_access_policy_of_its_destination() -> None:
+    deny_all = pack(rbac_pb2.RBACPerRoute(rbac={"rules": {}}))
+    host = route_components_pb2.VirtualHost(typed_per_filter_config={ACCESS_FILTER: deny_all})
+    port_host = route_components_pb2.VirtualHost()
+    port_host.routes.add(name="protected", typed_per_filter_config={ACCESS_FILTER: deny_all})
+    port_host.routes.add(name="open")
+    matcher = port_header_matcher(9090, accepts_plaintext=False)
+    prepend_port_routes(host, port_host, matcher, is_non_http_host=False)
+    configs = {route.name: route.typed_per_filter_config[ACCESS_FILTER] for route in host.routes}
+    assert configs == {"protected": deny_all, "open": pack(rbac_pb2.RBACPerRoute())}
