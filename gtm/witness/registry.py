@@ -99,7 +99,9 @@ class WitnessView:
         async for update in self._store.follow(prefix):
             if isinstance(update, Listing):
                 same_history = (
-                    update.cluster_id == (cluster_id or update.cluster_id) and update.revision >= revision
+                    not update.history_regressed
+                    and update.cluster_id == (cluster_id or update.cluster_id)
+                    and update.revision >= revision
                 )
                 cluster_id = update.cluster_id
                 self._apply_listing(prefix, update, remove_absent=same_history)
