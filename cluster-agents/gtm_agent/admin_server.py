@@ -13,7 +13,7 @@ Conditions = Callable[[], Mapping[str, bool]]
 
 
 class AdminServer:
-    """Serves the admin routes. /readyz lists `conditions` and returns 200 only if all are true.
+    """Serves the admin routes. /readyz lists `ready_conditions` and returns 200 only if all are true.
 
     /healthz returns 503 unless `is_alive`, so that a kubelet restarts the agent and a standby takes over.
     """

@@ -84,7 +84,7 @@ def _check(settings: AgentSettings) -> int:
             errors += error.faults
     if errors:
         raise ConfigError(errors)
-    sys.stdout.write(f"{settings.cluster}: settings, services and identities are good\n")
+    sys.stdout.write(f"{settings.cluster}: settings, services and identities are valid\n")
     return EXIT_STOPPED
 
 

@@ -85,7 +85,7 @@ class GatewayServer:
         domain = self._identity.current().spiffe_id.trust_domain
         expected = str(gateway_id(domain, self._settings.cluster))
         if peer.spiffe_ids != (expected,):
-            raise PermissionError(f"{', '.join(peer.spiffe_ids) or 'nobody'} is not {expected}")
+            raise PermissionError(f"{', '.join(peer.spiffe_ids) or 'an anonymous peer'} is not {expected}")
         gateway = self.replicas.get(gateway_of(node.id))
         if gateway is None:
             raise PermissionError(f"no gateway is named {node.id!r} here; known: {', '.join(self.replicas)}")

@@ -45,7 +45,7 @@ def config(tmp_path: Path) -> Path:
 
 def test_check_finds_nothing(config: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--config", str(config), "--check"]) == 0
-    assert capsys.readouterr().out == "eu: settings, services and identities are good\n"
+    assert capsys.readouterr().out == "eu: settings, services and identities are valid\n"
 
 
 def test_without_gateways_one_identity_is_enough(config: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -54,7 +54,7 @@ def read_file(path: Path, max_bytes: int = MAX_BYTES) -> str:
             with path.open(encoding="utf-8") as file:
                 text = file.read(max_bytes + 1)
     except OSError as error:
-        raise ConfigError([f"{path}: {error.strerror}; name a file that exists and can be read"]) from error
+        raise ConfigError([f"{path}: {error.strerror}; specify a readable file"]) from error
     except UnicodeDecodeError as error:
         raise ConfigError([f"{path}: isn't UTF-8 text ({error.reason}); name a YAML or JSON file"]) from error
     if len(text) > max_bytes:

@@ -173,7 +173,7 @@ def _read_file(path: Path) -> tuple[dict[str, Raw], Mapping[yaml_parser.Path, in
     try:
         content = path.read_text(encoding="utf-8")
     except OSError as error:
-        raise ConfigError([f"{path}: {error.strerror} (name a file that exists and can be read)"]) from error
+        raise ConfigError([f"{path}: {error.strerror} (specify a readable file)"]) from error
     except UnicodeDecodeError as error:
         raise ConfigError([f"{path}: is not UTF-8 text: {error.reason} at byte {error.start}"]) from error
     documents, parse_errors = yaml_parser.read_text(content)

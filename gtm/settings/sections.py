@@ -55,10 +55,10 @@ class EtcdSettings(SettingsPart):
             remote = [endpoint for endpoint in self.endpoints if not endpoint.is_loopback]
             if remote:
                 errors.append(
-                    f"tls: is missing, and {remote[0]} is not on this machine; name ca, certificate and key"
+                    f"tls: is missing, and {remote[0]} is not on this machine; set ca, certificate and key"
                 )
         if (self.username is None) != (self.password_file is None):
-            errors.append("password_file: goes together with username; set both or neither")
+            errors.append("password_file: must be set together with username")
         if errors:
             raise ValueError("\n".join(errors))
         return self
@@ -138,7 +138,7 @@ class WitnessSettings(SettingsPart):
     def _ordered(self) -> Self:
         errors = []
         if self.lease != int(self.lease):
-            errors.append("lease: etcd counts whole seconds")
+            errors.append("lease: must be a whole number of seconds")
         if self.heartbeat * 3 > self.lease:
             errors.append(
                 "heartbeat: must be at most a third of lease, or one lost heartbeat could expire the lease"

@@ -256,7 +256,7 @@ class _YamlBuilder:
             anchored = self._anchors.get(event.anchor or "")
             if anchored is None:
                 raise _ParseError(
-                    f"alias *{event.anchor} has no finished anchor", "define it above", self._line(event)
+                    f"alias *{event.anchor} is undefined or recursive", "define it above", self._line(event)
                 )
             self._count_alias(anchored, event)
             return anchored.value
@@ -267,7 +267,7 @@ class _YamlBuilder:
         if not isinstance(event, yaml.ScalarEvent | yaml.CollectionStartEvent):
             raise _ParseError("the text ends too early", "finish the document", self._line(event))
         if event.tag is not None and event.tag not in _PLAIN_TAGS and event.tag != "!":
-            raise _ParseError(f"tag {event.tag} is not understood", "remove the tag", self._line(event))
+            raise _ParseError(f"tag {event.tag} is not supported", "remove the tag", self._line(event))
         value = self._build(event, path, depth)
         if event.anchor is not None:
             self._anchors[event.anchor] = _AnchoredValue(
@@ -300,7 +300,7 @@ class _YamlBuilder:
 
     def _key(self, event: yaml.Event) -> str:
         if not isinstance(event, yaml.ScalarEvent):
-            raise _ParseError("a key is not a plain word", "write keys as words", self._line(event))
+            raise _ParseError("a mapping key is not a scalar", "use strings as keys", self._line(event))
         if event.value == "<<" and event.implicit[0]:
             raise _ParseError("merge key << is not supported", "write the fields out", self._line(event))
         self._count(1, len(event.value), event)

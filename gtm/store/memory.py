@@ -110,7 +110,7 @@ class MemoryStore:
             if isinstance(operation, Put) and operation.lease_id
         } - self._leases.keys()
         if unknown_leases:
-            raise StaleWrite(f"lease {min(unknown_leases)} is gone; take a new one and write again")
+            raise StaleWrite(f"lease {min(unknown_leases)} has expired; request a new lease and retry")
         self._apply(operations)
         return Committed(self._revision, self._cluster_id)
 

@@ -35,7 +35,7 @@ async def read_range(
 async def read_values(
     store: Store, listed_entries: Sequence[Entry], known_keys: Container[str] = ()
 ) -> AsyncIterator[tuple[str, list[Entry]]]:
-    """Read the values of a keys-only listing in chunks, from its end, leaving out the `known_keys` keys.
+    """Read the values of a keys-only listing in chunks, from its end, leaving out `known_keys`.
 
     Yields each chunk in key order, with the lowest key covered so far. Keys deleted meanwhile are left out.
     """

@@ -80,7 +80,7 @@ class SqliteStore(MemoryStore):
             self._save_needed.set()
             if save_error := await saved:
                 raise NotSaved(
-                    f"{save_error}. The change is in effect, but until then a restart would undo it"
+                    f"{save_error}. The change is in effect, but a restart would undo it until it is saved"
                 )
         return committed
 

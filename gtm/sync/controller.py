@@ -24,7 +24,7 @@ from gtm.model.ids import DocumentKey
 from gtm.retry import Backoff
 from gtm.sync.kubernetes_client import ClusterObjects, ClusterRefused
 from gtm.sync.object_cache import ObjectCache, Standing, SyncedKind
-from gtm.sync.reconcile import IN_EFFECT, SyncDiff, SyncResult, Tree, compare, key_of, source_of
+from gtm.sync.reconcile import IN_EFFECT, JsonObject, SyncDiff, SyncResult, compare, key_of, source_of
 from gtm.sync.rollouts import (
     START,
     conflicting_rollouts,
@@ -131,7 +131,7 @@ class SyncController:
 
     async def _sync_rollouts(
         self,
-        objects: Sequence[tuple[ObjectCache, Tree]],
+        objects: Sequence[tuple[ObjectCache, JsonObject]],
         results: Mapping[DocumentKey, SyncResult],
         now_timestamp: str,
     ) -> None:
@@ -185,14 +185,14 @@ class SyncController:
                     results[key] = await self._apply_one(diff.to_write[key])
         return results
 
-    async def _apply_one(self, document: Tree) -> SyncResult:
+    async def _apply_one(self, document: JsonObject) -> SyncResult:
         try:
             await self._apply([document])
         except (ConfigError, GuardRefused) as error:
             return SyncResult(accepted=False, reason_code="Refused", message=str(error))
         return IN_EFFECT
 
-    async def _apply(self, documents: Sequence[Tree]) -> None:
+    async def _apply(self, documents: Sequence[JsonObject]) -> None:
         text = "\n---\n".join(json.dumps(document) for document in documents)
         response = await self._managers.post("documents", {"text": text, "reason": self._reason})
         if response["written"]:
@@ -208,7 +208,7 @@ class SyncController:
         except GuardRefused as error:
             self._warn_once("deletion_refused", str(error), documents=[str(key) for key in keys])
 
-    async def _analyze(self, stored_resources: Sequence[Tree]) -> None:
+    async def _analyze(self, stored_resources: Sequence[JsonObject]) -> None:
         """Refresh the findings if the resources changed. A dry run of any resource returns them all."""
         own_resource = next(
             (manifest for manifest in stored_resources if source_of(manifest) == self._source), None
@@ -219,7 +219,7 @@ class SyncController:
             )
             self._findings, self._analyzed = findings_by_document(response["findings"]), stored_resources
 
-    async def _write_status(self, cache: ObjectCache, manifest: Tree, status: Tree) -> None:
+    async def _write_status(self, cache: ObjectCache, manifest: JsonObject, status: JsonObject) -> None:
         if status != manifest.get("status"):
             try:
                 await self._cluster.tell(cache.group_version_plural, manifest, status)
@@ -243,7 +243,9 @@ class SyncController:
         self._last_warning = reason
 
 
-def _status_fields(manifest: Tree, cluster_statuses: Sequence[Tree], services: Mapping[str, Tree]) -> Tree:
+def _status_fields(
+    manifest: JsonObject, cluster_statuses: Sequence[JsonObject], services: Mapping[str, JsonObject]
+) -> JsonObject:
     """Return the status fields of an accepted object; empty for a service that has no plan yet."""
     key = key_of(manifest)
     if key.kind == "Cluster":

@@ -14,12 +14,12 @@ import msgspec
 from gtm.kubernetes.client import JSON, NOT_FOUND, Decoded, KubernetesApi, KubernetesApiError, watch_path
 from gtm.kubernetes.informer import WATCH_S
 from gtm.model.errors import ConfigError, GtmError
-from gtm.sync.reconcile import Tree
+from gtm.sync.reconcile import JsonObject
 
 if TYPE_CHECKING:
     from kubernetes.aio.client import ApiClient
 
-Place = tuple[str, str, str]
+GroupVersionPlural = tuple[str, str, str]
 """Group, version and plural of a kind."""
 
 
@@ -33,11 +33,11 @@ class ClusterRefused(GtmError):
 class ObjectListing:
     """A list of objects, and the revision from which to watch them."""
 
-    items: list[Tree]
+    items: list[JsonObject]
     revision: str
 
 
-def collection_path(group_version_plural: Place) -> str:
+def collection_path(group_version_plural: GroupVersionPlural) -> str:
     """Return the API path of a kind's objects in all namespaces."""
     return "/".join(("/apis", *group_version_plural))
 
@@ -54,19 +54,21 @@ class ClusterObjects:
         is_unmodified = (type(self).list, type(self).changes) == (ClusterObjects.list, ClusterObjects.changes)
         return self._api if is_unmodified else _SubclassAdapter(self)
 
-    async def list(self, place: Place, selector: str) -> ObjectListing | None:
+    async def list(self, place: GroupVersionPlural, selector: str) -> ObjectListing | None:
         """Return the objects that match a label selector, or None if the cluster does not serve the kind."""
         with _translate_errors():
             try:
                 return ObjectListing(
-                    *await self._api.list(collection_path(place), Tree, label_selector=selector)
+                    *await self._api.list(collection_path(place), JsonObject, label_selector=selector)
                 )
             except KubernetesApiError as error:
                 if error.code == NOT_FOUND:
                     return None
                 raise
 
-    async def changes(self, place: Place, selector: str, revision: str) -> AsyncIterator[Tree]:
+    async def changes(
+        self, place: GroupVersionPlural, selector: str, revision: str
+    ) -> AsyncIterator[JsonObject]:
         """Yield the events after a revision until the watch ends."""
         path = watch_path(collection_path(place), selector, revision, WATCH_S)
         with _translate_errors():
@@ -74,7 +76,7 @@ class ClusterObjects:
                 async for line in lines:
                     yield json.loads(line)
 
-    async def tell(self, place: Place, tree: Tree, status: Tree) -> None:
+    async def tell(self, place: GroupVersionPlural, tree: JsonObject, status: JsonObject) -> None:
         """Write an object's status, unless the object has been deleted."""
         (group, version, plural), metadata = place, tree["metadata"]
         scope = f"namespaces/{metadata['namespace']}/" if metadata.get("namespace") else ""
@@ -112,7 +114,7 @@ class _SubclassAdapter(KubernetesApi):
             raise KubernetesApiError(0, str(error), error.retry_after_s) from error
 
 
-def _parse_path(path: str) -> tuple[Place, str, str]:
+def _parse_path(path: str) -> tuple[GroupVersionPlural, str, str]:
     collection, _, text = path.partition("?")
     (group, version, plural), query = collection.split("/")[2:], dict(parse_qsl(text))
     return (group, version, plural), query.get("labelSelector", ""), query.get("resourceVersion", "")

@@ -8,8 +8,8 @@ from enum import StrEnum
 from gtm.kubernetes.informer import Informer, WatchedResource
 from gtm.kubernetes.objects import ObjectChange
 from gtm.model.ids import ServiceKey
-from gtm.sync.kubernetes_client import ClusterObjects, Place, collection_path
-from gtm.sync.reconcile import Tree, plural_of
+from gtm.sync.kubernetes_client import ClusterObjects, GroupVersionPlural, collection_path
+from gtm.sync.reconcile import JsonObject, plural_of
 
 MISSING_KIND_POLL_S = 60.0
 """How often to check whether the CRD of a missing kind has been installed."""
@@ -26,7 +26,7 @@ class SyncedKind:
     label_selector: str = ""
     """A label selector. Empty selects all objects."""
 
-    def group_version_plural(self, version: str) -> Place:
+    def group_version_plural(self, version: str) -> GroupVersionPlural:
         """Group, version and plural."""
         return self.group, version, plural_of(self.name)
 
@@ -47,14 +47,14 @@ class ObjectCache:
     ) -> None:
         self.kind = kind
         self._on_change = on_change
-        self._objects: dict[ServiceKey, Tree] = {}
+        self._objects: dict[ServiceKey, JsonObject] = {}
         self._places = {
             collection_path(place): place for place in map(kind.group_version_plural, kind.versions)
         }
         resource = WatchedResource(
             f"{plural_of(kind.name)}.{kind.group}",
             tuple(self._places),
-            Tree,
+            JsonObject,
             may_be_absent=True,
             label_selector=kind.label_selector,
             missing_crd_poll_s=MISSING_KIND_POLL_S,
@@ -69,19 +69,19 @@ class ObjectCache:
         return {None: Standing.ASKED, True: Standing.KNOWN, False: Standing.UNKNOWN}[self._informer.is_served]
 
     @property
-    def group_version_plural(self) -> Place:
+    def group_version_plural(self) -> GroupVersionPlural:
         """The kind, in the version that the cluster serves."""
         return self._places[self._informer.path]
 
     @property
-    def objects(self) -> Collection[Tree]:
+    def objects(self) -> Collection[JsonObject]:
         """The last known objects, or none while the cluster does not serve the kind."""
         return self._objects.values() if self._informer.is_served else ()
 
     async def run(self) -> None:
         await self._informer.run()
 
-    def _update(self, changes: list[ObjectChange[Tree]]) -> None:
+    def _update(self, changes: list[ObjectChange[JsonObject]]) -> None:
         header = {"apiVersion": "/".join(self.group_version_plural[:2]), "kind": self.kind.name}
         for change in changes:
             if change.object is None:

@@ -13,7 +13,7 @@ from gtm.model.ids import DocumentKey
 from gtm.policy.finding import Severity
 from gtm.policy.load import load_documents
 
-Tree = View
+JsonObject = View
 
 SOURCE = "gtm.internal/source"
 """Resource annotation that names the cluster from which it is synced."""
@@ -47,7 +47,7 @@ IN_EFFECT = SyncResult(
 class SyncDiff:
     """The resources to write (in stored form) and to delete, and the results that are already known."""
 
-    to_write: Mapping[DocumentKey, Tree] = field(default_factory=dict)
+    to_write: Mapping[DocumentKey, JsonObject] = field(default_factory=dict)
     to_delete: tuple[DocumentKey, ...] = ()
     results: Mapping[DocumentKey, SyncResult] = field(default_factory=dict)
 
@@ -57,14 +57,14 @@ def plural_of(kind: str) -> str:
     return _PLURALS.get(kind, f"{kind.lower()}{'es' if kind.endswith('s') else 's'}")
 
 
-def key_of(manifest: Tree) -> DocumentKey:
+def key_of(manifest: JsonObject) -> DocumentKey:
     metadata = manifest.get("metadata") or {}
     return DocumentKey(str(manifest.get("kind")), metadata.get("namespace") or "", str(metadata.get("name")))
 
 
 def compare(
-    cluster_manifests: Collection[Tree],
-    stored_resources: Iterable[Tree],
+    cluster_manifests: Collection[JsonObject],
+    stored_resources: Iterable[JsonObject],
     source_cluster: str,
     listed_kinds: Collection[str],
 ) -> SyncDiff:
@@ -75,7 +75,7 @@ def compare(
     A cluster without any objects deletes nothing, because it may be new or restored.
     """
     stored_by_key = {key_of(manifest): manifest for manifest in stored_resources}
-    write: dict[DocumentKey, Tree] = {}
+    write: dict[DocumentKey, JsonObject] = {}
     results: dict[DocumentKey, SyncResult] = {}
     oldest, duplicates = _by_name(cluster_manifests)
     for key, manifest in oldest.items():
@@ -105,10 +105,12 @@ def compare(
     return SyncDiff(to_write=write, to_delete=tuple(sorted(deleted)), results=results)
 
 
-def _by_name(cluster_manifests: Iterable[Tree]) -> tuple[dict[DocumentKey, Tree], dict[DocumentKey, Tree]]:
+def _by_name(
+    cluster_manifests: Iterable[JsonObject],
+) -> tuple[dict[DocumentKey, JsonObject], dict[DocumentKey, JsonObject]]:
     """Return the oldest object for each key, and any newer duplicate (a `Gateway` of the other API)."""
-    oldest: dict[DocumentKey, Tree] = {}
-    duplicates: dict[DocumentKey, Tree] = {}
+    oldest: dict[DocumentKey, JsonObject] = {}
+    duplicates: dict[DocumentKey, JsonObject] = {}
     for manifest in cluster_manifests:
         key = key_of(manifest)
         if key in oldest:
@@ -117,11 +119,11 @@ def _by_name(cluster_manifests: Iterable[Tree]) -> tuple[dict[DocumentKey, Tree]
     return oldest, duplicates
 
 
-def _age_sort_key(manifest: Tree) -> tuple[str, str]:
+def _age_sort_key(manifest: JsonObject) -> tuple[str, str]:
     return str((manifest.get("metadata") or {}).get("creationTimestamp")), str(manifest.get("apiVersion"))
 
 
-def _duplicate_result(manifest: Tree, duplicate: Tree) -> SyncResult:
+def _duplicate_result(manifest: JsonObject, duplicate: JsonObject) -> SyncResult:
     message = (
         f"the {manifest['apiVersion']} object is in effect; "
         f"the newer {duplicate['apiVersion']} object is ignored"
@@ -129,7 +131,7 @@ def _duplicate_result(manifest: Tree, duplicate: Tree) -> SyncResult:
     return SyncResult(accepted=True, reason_code="Accepted", message=f"{message}. Give it another name")
 
 
-def _document(manifest: Tree, source_cluster: str) -> tuple[Tree | None, list[str]]:
+def _document(manifest: JsonObject, source_cluster: str) -> tuple[JsonObject | None, list[str]]:
     """Return the object in stored form, or its validation errors."""
     metadata = dict(manifest.get("metadata") or {})
     annotations = {
@@ -147,18 +149,18 @@ def _document(manifest: Tree, source_cluster: str) -> tuple[Tree | None, list[st
     return documents[0].model_dump(mode="json", by_alias=True), []
 
 
-def source_of(stored_resource: Tree) -> str:
+def source_of(stored_resource: JsonObject) -> str:
     """Return the cluster from which a resource is synced, or '' if it was applied directly."""
     return str(((stored_resource.get("metadata") or {}).get("annotations") or {}).get(SOURCE, ""))
 
 
-def _may_adopt(manifest: Tree, desired: Tree, stored_resource: Tree) -> bool:
+def _may_adopt(manifest: JsonObject, desired: JsonObject, stored_resource: JsonObject) -> bool:
     """Return whether the object may take over a resource: it asks to, or matches an unowned one."""
     asks_to_adopt = ((manifest.get("metadata") or {}).get("annotations") or {}).get(ADOPT) == "true"
     return asks_to_adopt or (not source_of(stored_resource) and desired["spec"] == stored_resource["spec"])
 
 
-def _conflict_message(key: DocumentKey, stored_resource: Tree) -> str:
+def _conflict_message(key: DocumentKey, stored_resource: JsonObject) -> str:
     source = source_of(stored_resource)
     origin = f"it is synced from cluster {source}" if source else "it was applied directly"
     return f"{key}: {origin}. Delete it there, or take it over with the annotation {ADOPT}: 'true'"

@@ -12,7 +12,7 @@ from typing import Literal
 from gtm.control.views.rollouts import NOT_STARTED
 from gtm.model.document.status import RolloutStatus
 from gtm.model.rollout import RolloutPhase
-from gtm.sync.reconcile import SyncResult, Tree, key_of
+from gtm.sync.reconcile import JsonObject, SyncResult, key_of
 from gtm.sync.status import accepted_condition, condition
 
 START = "gtm.internal/start"
@@ -25,13 +25,13 @@ _RESULTS: Mapping[str, Literal["True", "False"]] = {
 }
 
 
-def rollout_name(manifest: Tree) -> str:
+def rollout_name(manifest: JsonObject) -> str:
     """Return the object's `namespace/name`."""
     key = key_of(manifest)
     return f"{key.namespace}/{key.name}"
 
 
-def pending_trigger(manifest: Tree, run_view: Tree) -> str:
+def pending_trigger(manifest: JsonObject, run_view: JsonObject) -> str:
     """Return the annotation's value if it has not started a run yet, or else ''."""
     trigger = _annotation(manifest)
     return (
@@ -39,7 +39,7 @@ def pending_trigger(manifest: Tree, run_view: Tree) -> str:
     )
 
 
-def conflicting_rollouts(pending_manifests: Sequence[Tree]) -> set[str]:
+def conflicting_rollouts(pending_manifests: Sequence[JsonObject]) -> set[str]:
     """Return the pending objects that share a service. None may start, because no order is defined."""
     services = {
         rollout_name(manifest): (key_of(manifest).namespace, manifest["spec"]["service"])
@@ -50,14 +50,14 @@ def conflicting_rollouts(pending_manifests: Sequence[Tree]) -> set[str]:
 
 
 def render_rollout_status(
-    manifest: Tree,
+    manifest: JsonObject,
     result: SyncResult,
-    run_view: Tree,
+    run_view: JsonObject,
     *,
     start_error: str,
     findings: Sequence[str],
     now_timestamp: str,
-) -> Tree:
+) -> JsonObject:
     """Return the object's new `status`. `start_error` says why its annotation could not start a run."""
     before = manifest.get("status") or {}
     fields = {"phase": NOT_STARTED, "trigger": before.get("trigger", "")}
@@ -88,5 +88,5 @@ def render_rollout_status(
     return status.model_dump(mode="json", by_alias=True)
 
 
-def _annotation(manifest: Tree) -> str:
+def _annotation(manifest: JsonObject) -> str:
     return str(((manifest.get("metadata") or {}).get("annotations") or {}).get(START, ""))

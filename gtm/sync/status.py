@@ -8,13 +8,15 @@ from collections.abc import Iterable, Mapping
 from typing import Literal
 
 from gtm.model.document.status import ClusterSharePart, ConditionPart, DocumentStatus
-from gtm.sync.reconcile import SyncResult, Tree
+from gtm.sync.reconcile import JsonObject, SyncResult
 
 ACCEPTED = "Accepted"
 _MAX_FINDINGS = 20
 
 
-def render_status(manifest: Tree, result: SyncResult, status_fields: Tree, now_timestamp: str) -> Tree:
+def render_status(
+    manifest: JsonObject, result: SyncResult, status_fields: JsonObject, now_timestamp: str
+) -> JsonObject:
     """Return the object's new `status`."""
     status = DocumentStatus(
         conditions=(accepted_condition(manifest, result, now_timestamp),), **status_fields
@@ -22,14 +24,14 @@ def render_status(manifest: Tree, result: SyncResult, status_fields: Tree, now_t
     return status.model_dump(mode="json", by_alias=True)
 
 
-def accepted_condition(manifest: Tree, result: SyncResult, now_timestamp: str) -> ConditionPart:
+def accepted_condition(manifest: JsonObject, result: SyncResult, now_timestamp: str) -> ConditionPart:
     """Return the condition that says whether the object is in effect."""
     condition_status: Literal["True", "False"] = "True" if result.accepted else "False"
     return condition(manifest, ACCEPTED, condition_status, result.reason_code, result.message, now_timestamp)
 
 
 def condition(
-    manifest: Tree,
+    manifest: JsonObject,
     condition_type: str,
     condition_status: Literal["True", "False", "Unknown"],
     reason: str,
@@ -37,7 +39,7 @@ def condition(
     now_timestamp: str,
 ) -> ConditionPart:
     """Return a condition of the object. `lastTransitionTime` changes only with the condition's status."""
-    before: Tree = next(
+    before: JsonObject = next(
         (
             entry
             for entry in (manifest.get("status") or {}).get("conditions") or ()
@@ -67,12 +69,12 @@ def findings_by_document(findings: Iterable[str]) -> dict[str, tuple[str, ...]]:
     return by_resource
 
 
-def cluster_state(cluster_statuses: Iterable[Tree], name: str) -> Tree:
+def cluster_state(cluster_statuses: Iterable[JsonObject], name: str) -> JsonObject:
     """Return the status fields of a Cluster: its agent's liveness."""
     return next(({"agent": row["liveness"] or ""} for row in cluster_statuses if row["name"] == name), {})
 
 
-def service_state(clusters: Mapping[str, Tree]) -> Tree:
+def service_state(clusters: Mapping[str, JsonObject]) -> JsonObject:
     """Return the status fields of a GlobalService: shares and endpoints by cluster, from `shares`.
 
     The shares are not weighted by demand, because every drift of it would then cause a write. Older managers

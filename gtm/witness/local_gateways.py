@@ -92,7 +92,8 @@ class LocalGatewayProbes:
         results = dict[str, dict[str, AddressVote]]()
         for target in self._prober.local_errors:
             if isinstance(target, ListenerTarget) and target.gateway in self.results.get(target.cluster, ()):
-                cluster, gateway = key = target.cluster, target.gateway
+                key = target.cluster, target.gateway
+                cluster, gateway = key
                 states[key] = self._states[key]
                 results.setdefault(cluster, {})[gateway] = self.results[cluster][gateway]
         for key, outcome in best.items():

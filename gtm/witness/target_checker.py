@@ -9,6 +9,7 @@ import operator
 from collections import Counter as Tally
 from collections.abc import Callable, Mapping
 from functools import partial
+from typing import NamedTuple
 
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
@@ -20,7 +21,7 @@ from gtm.checks.settings import CheckSettings
 from gtm.checks.target import AddressHealth as CheckResult
 from gtm.checks.target import CheckTarget
 from gtm.health.target_checks import WantedCheck, wanted_checks
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.vote import UNRESOLVED, AddressVote, TargetVotes
 from gtm.model.world import World
@@ -28,8 +29,17 @@ from gtm.model.world import World
 _log = structlog.get_logger()
 
 _MIN_UPDATE_INTERVAL_S = 0.1
-_Key = tuple[ServiceKey, str]
+_ServiceAndTarget = tuple[ServiceKey, str]
 _Results = dict[str, AddressVote]
+
+
+class _Inputs(NamedTuple):
+    """The parts of the state that select the checks. They are compared by identity."""
+
+    documents: object
+    profiles: object
+    cluster_ledgers: object
+    services: object
 
 
 class TargetChecker:
@@ -52,18 +62,19 @@ class TargetChecker:
         self._name = witness_name
         self._world = get_world
         self._allowed_networks = settings.allowed_networks
-        self._inputs: tuple[tuple[object, ...], object] | None = None
+        self._inputs: _Inputs | None = None
+        self._exporters: dict[ServiceKey, set[ClusterName]] = {}
         self._has_new_inputs = asyncio.Event()
         self._checked: list[ServiceKey] = []
         self._results: dict[ServiceKey, dict[str, _Results]] = {}
         self._votes: dict[ServiceKey, TargetVotes] = {}
         self._changed: set[ServiceKey] = set()
-        self._errors: dict[_Key, str] = {}
+        self._errors: dict[_ServiceAndTarget, str] = {}
         self._resolver = Resolver(lookup)
-        self._lookups: dict[_Key, asyncio.Task[None]] = {}
+        self._lookups: dict[_ServiceAndTarget, asyncio.Task[None]] = {}
         outcomes = Counter("gtm_witness_checks", "Health checks of targets", ["result"], registry=registry)
         counters = {result: outcomes.labels(result) for result in ("passed", "failed", "local_error")}
-        self._scheduler = CheckScheduler[_Key](
+        self._scheduler = CheckScheduler[_ServiceAndTarget](
             settings,
             self._on_check_change,
             on_outcome=lambda result: counters[result].inc(),
@@ -116,22 +127,30 @@ class TargetChecker:
 
     def on_state_change(self) -> None:
         """Update the checks soon, if the current state may need other ones."""
-        if self._inputs is None or any(map(operator.is_not, _inputs_of(self._world()), self._inputs[0])):
+        if self._inputs is None or any(map(operator.is_not, _inputs_of(self._world()), self._inputs)):
             self._has_new_inputs.set()
 
     def _inputs_changed(self, world: World) -> bool:
         """Return whether the set of checks may have changed. Reports matter only by their presence."""
         before = self._inputs
         inputs = _inputs_of(world)
-        if before and all(map(operator.is_, inputs, before[0])):
+        if before and all(map(operator.is_, inputs, before)):
             return False
-        if before is None or world.documents is not before[0][0]:
+        if before is None or world.documents is not before.documents:
             self._checked = [
                 key for key, resource in world.global_services().items() if resource.spec.health_check
             ]
         exporters = {key: set(world.services[key]) for key in self._checked if key in world.services}
-        self._inputs = inputs, exporters
-        return before is None or exporters != before[1] or any(map(operator.is_not, inputs[:3], before[0]))
+        exporters_changed = exporters != self._exporters
+        self._inputs = inputs
+        self._exporters = exporters
+        return (
+            before is None
+            or exporters_changed
+            or inputs.documents is not before.documents
+            or inputs.profiles is not before.profiles
+            or inputs.cluster_ledgers is not before.cluster_ledgers
+        )
 
     def _update(self, world: World, group: asyncio.TaskGroup) -> None:
         checks_by_key = {
@@ -177,7 +196,7 @@ class TargetChecker:
         vote = self.saved_votes.get(service, stored)
         return vote.targets.get(target, {}) if vote else {}
 
-    def _update_lookups(self, hosts: Mapping[_Key, str], group: asyncio.TaskGroup) -> None:
+    def _update_lookups(self, hosts: Mapping[_ServiceAndTarget, str], group: asyncio.TaskGroup) -> None:
         """Resolve the host names that have no health check, because DNS answers with their addresses."""
         for key in self._lookups.keys() - hosts.keys():
             self._lookups.pop(key).cancel()
@@ -187,7 +206,7 @@ class TargetChecker:
             watch = self._resolver.watch(hosts[key], partial(self._on_resolution, key), known)
             self._lookups[key] = group.create_task(watch)
 
-    def _on_resolution(self, key: _Key, resolution: Resolution) -> None:
+    def _on_resolution(self, key: _ServiceAndTarget, resolution: Resolution) -> None:
         addresses, error = resolution
         self._record_error(key, error)
         if addresses:
@@ -195,7 +214,7 @@ class TargetChecker:
         elif not error:
             self._set_results(key, {UNRESOLVED: AddressVote(False, "host name not found")})
 
-    def _on_check_change(self, key: _Key) -> None:
+    def _on_check_change(self, key: _ServiceAndTarget) -> None:
         results = self._scheduler.results(key)
         self._record_error(key, max((health.local_error for health in results.values()), default=""))
         unconfirmed = self._scheduler.unconfirmed(key)
@@ -210,13 +229,13 @@ class TargetChecker:
         if decided:
             self._set_results(key, decided)
 
-    def _record_error(self, key: _Key, error: str) -> None:
+    def _record_error(self, key: _ServiceAndTarget, error: str) -> None:
         if error:
             self._errors[key] = error
         else:
             self._errors.pop(key, None)
 
-    def _set_results(self, key: _Key, results: _Results) -> None:
+    def _set_results(self, key: _ServiceAndTarget, results: _Results) -> None:
         service, target = key
         before = self._results[service][target]
         if results == before:
@@ -250,8 +269,8 @@ class TargetChecker:
         return counts
 
 
-def _inputs_of(world: World) -> tuple[object, ...]:
-    return world.documents, world.profiles, world.cluster_ledgers, world.services
+def _inputs_of(world: World) -> _Inputs:
+    return _Inputs(world.documents, world.profiles, world.cluster_ledgers, world.services)
 
 
 def _check_target(check: WantedCheck) -> CheckTarget | None:

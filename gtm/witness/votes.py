@@ -22,7 +22,7 @@ RTT_WINDOW_ROUNDS = 10
 class WitnessProbeResult:
     """The result of one probe. The round-trip time excludes handshakes.
 
-    A `is_tentative_failure` failure counts only if the target has responded before. A `is_local_error`, such
+    A tentative failure counts only if the target has responded before. A local error, such
     as a lack of file descriptors, says nothing about the target.
     """
 

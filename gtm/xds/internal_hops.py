@@ -33,7 +33,7 @@ from gtm.xds.resources.listener import internal
 from gtm.xds.resources.listener.pool_selection import choose_pool
 from gtm.xds.resources.proto import as_field
 
-Named = Mapping[str, Resource]
+ResourcesByName = Mapping[str, Resource]
 _HASHING = (cluster_pb2.Cluster.RING_HASH, cluster_pb2.Cluster.MAGLEV)
 
 
@@ -59,13 +59,13 @@ class _RewrittenResource:
 class InternalHops:
     """Rewrites one gateway's snapshots. It remembers the last one, so only changed resources are parsed."""
 
-    _source_clusters: Named | None = None
+    _source_clusters: ResourcesByName | None = None
     _clusters: dict[str, _RewrittenResource] = field(default_factory=dict)
     _endpoints: dict[str, _RewrittenResource] = field(default_factory=dict)
-    _all_clusters: Named = field(default_factory=dict)
-    _source_endpoints: Named = field(default_factory=dict)
-    _all_endpoints: Named = field(default_factory=dict)
-    _listeners: Named = field(default_factory=dict)
+    _all_clusters: ResourcesByName = field(default_factory=dict)
+    _source_endpoints: ResourcesByName = field(default_factory=dict)
+    _all_endpoints: ResourcesByName = field(default_factory=dict)
+    _listeners: ResourcesByName = field(default_factory=dict)
 
     def apply(self, snapshot: XdsSnapshot) -> XdsSnapshot:
         """Return the snapshot with its endpoints redirected and the internal listeners that they need."""
@@ -92,7 +92,7 @@ class InternalHops:
         }
         return XdsSnapshot(position=snapshot.position, resources=resources)
 
-    def _update_clusters(self, clusters: Named) -> None:
+    def _update_clusters(self, clusters: ResourcesByName) -> None:
         previous = self._clusters
         self._source_clusters = clusters
         self._clusters = {}

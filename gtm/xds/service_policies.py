@@ -133,7 +133,7 @@ class _FleetSettings(NamedTuple):
 class _TranslatedRoutes(TrackedTables):
     """The translated routes by service; `tcp_routes` also by port.
 
-    `attached_hosts` maps each host to whether it is a stray.
+    `attached_hosts` maps each host to whether it has no backend.
     """
 
     http_routes: Mapping[ServiceKey, tuple[HostRules, ...]]
@@ -214,10 +214,8 @@ def _read_claims(documents: Sequence[GlobalService]) -> _HostAndPortClaims:
                 )
             elif host not in internal:
                 hosts.append(host)
-        claims.public_hosts[key], claims.lost_gateway_ports[key] = (
-            requested if len(hosts) == len(requested) else tuple(hosts),
-            (),
-        )
+        claims.public_hosts[key] = requested if len(hosts) == len(requested) else tuple(hosts)
+        claims.lost_gateway_ports[key] = ()
         if not listening:
             continue
         for _, port, first in conflicting_ports(document, listening):

@@ -62,7 +62,7 @@ __all__ = [
     "prepare_translation",
 ]
 
-Named = Mapping[str, Resource]
+ResourcesByName = Mapping[str, Resource]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,7 +84,7 @@ def build_snapshot(world: World, plan: RoutingPlan, cluster: ClusterName) -> Xds
     return assemble_assignment(prepare_translation(world, plan), cluster).snapshot
 
 
-def build_listeners(catalog: Catalog, cluster: ClusterName) -> Named:
+def build_listeners(catalog: Catalog, cluster: ClusterName) -> ResourcesByName:
     """Build the listeners of a cluster that is not drained. They do not depend on the plan."""
     return _resources_without_endpoints(catalog, cluster, {}, Memo())[LISTENER]
 
@@ -203,20 +203,20 @@ def _scope_translation(
     ), scoped
 
 
-def add_marker(position: Position, resources_by_type: Mapping[str, Named]) -> XdsSnapshot:
+def add_marker(position: Position, resources_by_type: Mapping[str, ResourcesByName]) -> XdsSnapshot:
     """Return a snapshot with its marker, which an agent waits for before it applies the assignment."""
     return _with_marker(
         marker_of(XdsSnapshot(position=position, resources=resources_by_type)), resources_by_type
     )
 
 
-def _with_marker(marker: Marker, resources_by_type: Mapping[str, Named]) -> XdsSnapshot:
+def _with_marker(marker: Marker, resources_by_type: Mapping[str, ResourcesByName]) -> XdsSnapshot:
     with_marker = {**resources_by_type, ASSIGNMENT: {names.MARKER: write_marker(marker)}}
     return XdsSnapshot(position=marker.position, resources=with_marker)
 
 
 def _finish_snapshot(
-    position: Position, resources_by_type: Mapping[str, Named], previous: AssembledAssignment | None
+    position: Position, resources_by_type: Mapping[str, ResourcesByName], previous: AssembledAssignment | None
 ) -> tuple[XdsSnapshot, Marker | None]:
     # A type that is absent now, such as SIDECAR, is a change too.
     if (
@@ -246,7 +246,7 @@ def _services_served_by(catalog: Catalog, cluster: ClusterName) -> list[ServiceP
 
 def _resources_without_endpoints(
     catalog: Catalog, cluster: ClusterName, subset_split_hosts: Mapping[ServiceKey, VirtualHosts], memo: Memo
-) -> dict[str, Named]:
+) -> dict[str, ResourcesByName]:
     services = catalog.services.values()
     exported = _services_served_by(catalog, cluster)
     hosts = [subset_split_hosts.get(key, parts.hosts) for key, parts in catalog.services.items()]
@@ -348,7 +348,7 @@ def _envoy_clusters(
     ]
 
 
-def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> dict[str, Named]:
+def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> dict[str, ResourcesByName]:
     domain = catalog.trust_bundles.trust_domains.get(cluster)
     if catalog.sidecars is None or domain is None:
         return {}

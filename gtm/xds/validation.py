@@ -65,11 +65,11 @@ def check_snapshot(snapshot: XdsSnapshot, last_valid: XdsSnapshot | None = None)
     return messages
 
 
-Named = Mapping[str, Resource]
+ResourcesByName = Mapping[str, Resource]
 Groups = Sequence["_LocalityGroup"]
 
 
-def _updated_endpoints(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> Named | None:
+def _updated_endpoints(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> ResourcesByName | None:
     """Return the changed load assignments, or None if any other resource may have changed."""
     current, before = snapshot.resources, last_valid.resources
     if current.keys() != before.keys():
@@ -98,13 +98,13 @@ def _listeners_unchanged(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> bool
     )
 
 
-def _resources_to_check(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> dict[str, Named]:
+def _resources_to_check(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> dict[str, ResourcesByName]:
     """Return the resources, by type, that differ from `last_valid` or depend on a resource that does."""
     type_urls = (SECRET, CLUSTER, ENDPOINT, ROUTE)
     current = {type_url: snapshot.of(type_url) for type_url in type_urls}
     before = {type_url: last_valid.of(type_url) for type_url in type_urls}
     removed = {type_url: removed_names(before[type_url], current[type_url]) for type_url in type_urls}
-    to_check: dict[str, Named] = {
+    to_check: dict[str, ResourcesByName] = {
         type_url: changed_resources(before[type_url], current[type_url]) for type_url in type_urls
     }
 
@@ -121,7 +121,7 @@ def _resources_to_check(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> dict[
     return to_check
 
 
-def _check_clusters(snapshot: XdsSnapshot, resources_to_check: Named) -> Iterator[str]:
+def _check_clusters(snapshot: XdsSnapshot, resources_to_check: ResourcesByName) -> Iterator[str]:
     if not resources_to_check:
         return
     assigned = snapshot.of(ENDPOINT)
@@ -136,7 +136,7 @@ def _check_clusters(snapshot: XdsSnapshot, resources_to_check: Named) -> Iterato
                 yield f"EnvoyCluster {name}: {match} refers to the missing secret {secret}"
 
 
-def _check_assignments(snapshot: XdsSnapshot, resources_to_check: Named) -> Iterator[str]:
+def _check_assignments(snapshot: XdsSnapshot, resources_to_check: ResourcesByName) -> Iterator[str]:
     clusters = snapshot.of(CLUSTER)
     for name, resource in resources_to_check.items():
         # The manager builds load assignments in parts and shares them. An agent's are large and its own.
@@ -421,7 +421,7 @@ def _check_listeners(snapshot: XdsSnapshot) -> Iterator[str]:
         yield f"route configuration {route}: no listener refers to it"
 
 
-def _check_routes(snapshot: XdsSnapshot, resources_to_check: Named) -> Iterator[str]:
+def _check_routes(snapshot: XdsSnapshot, resources_to_check: ResourcesByName) -> Iterator[str]:
     cluster_names = set(snapshot.of(CLUSTER) if resources_to_check else ())
     for name, resource in resources_to_check.items():
         hosts = read_outlines(resource)
@@ -436,7 +436,7 @@ def _check_routes(snapshot: XdsSnapshot, resources_to_check: Named) -> Iterator[
                     yield (f"route configuration {name}: {host.name} routes to the missing cluster {cluster}")
 
 
-def _check_secrets(resources_to_check: Named) -> Iterator[str]:
+def _check_secrets(resources_to_check: ResourcesByName) -> Iterator[str]:
     for name, resource in resources_to_check.items():
         secret = secret_pb2.Secret.FromString(resource.body)
         custom = secret.validation_context.custom_validator_config

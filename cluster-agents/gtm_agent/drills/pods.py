@@ -49,7 +49,7 @@ async def kill_pods(api: KubernetesApi, services: Iterable[ServiceKey], *, only_
     except UNREACHABLE as error:
         raise OrderRejected(f"the API server does not respond: {error}{_describe_deleted(killed)}") from error
     if not pods:
-        raise OrderRejected("no pod is behind these services")
+        raise OrderRejected("these Services have no pods")
     return killed
 
 

@@ -84,7 +84,9 @@ class ConfigMerger:
         self.assignment: XdsSnapshot | None = cached[0] if cached else None
         self.region = cached[1] if cached else ""
         self._merge_duration = Histogram(
-            "gtm_relay_merge_seconds", "Duration of a merge for all own gateways", registry=registry
+            "gtm_relay_merge_seconds",
+            "Time to build the configuration of all local gateways",
+            registry=registry,
         )
         self._errors = Counter("gtm_relay_errors", "Failed merges and cache writes", registry=registry)
         self.public_keys = PublicCertificateWatcher(gateways, self._errors.inc)

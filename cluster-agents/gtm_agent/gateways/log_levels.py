@@ -140,7 +140,7 @@ class LogLevelService:
             gateway = self._gateways[gateway_of(self._identify(peer, NodeInfo(id=poll.node_id)))]
         except (ValueError, KeyError, PermissionError) as error:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
-        if poll.levels_by_logger and poll.request_id == gateway.request_revision != 0:
+        if poll.levels_by_logger and gateway.request_revision and poll.request_id == gateway.request_revision:
             gateway.levels_by_node_id[poll.node_id] = EnvoyLogLevels(levels=poll.levels_by_logger)
             gateway.request_or_reply_received.set()
         override = gateway.active

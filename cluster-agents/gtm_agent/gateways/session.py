@@ -27,7 +27,13 @@ from gtm.xds.nack.recovery import (
     revert_rejected,
     reverted_resources,
 )
-from gtm.xds.phased_updates.phases import Acknowledged, PhaseState, Waiting, advance_rollout, services_served
+from gtm.xds.phased_updates.phases import (
+    AckedVersions,
+    PhaseState,
+    SwitchKey,
+    advance_rollout,
+    services_served,
+)
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import ASSIGNMENT, LISTENER, ROUTE, XdsSnapshot
 from gtm.xds.resources.listener.drain import is_drained_listener
@@ -74,7 +80,7 @@ class GatewaySession:
         self.serving = ServicesByListener()
         """The services that the gateway is known to serve."""
         self._confirmed_listeners: set[Side] = set()
-        self._overdue: tuple[Waiting, ...] = ()
+        self._overdue: tuple[SwitchKey, ...] = ()
         self._timer: asyncio.TimerHandle | None = None
         self._withheld_reason = ""
         self._traffic_by_listener: Mapping[str, SideTraffic] = {}
@@ -162,7 +168,7 @@ class GatewaySession:
             return
         self.close()
         loop = asyncio.get_running_loop()
-        acknowledged: Acknowledged = self._client.acked_versions_by_type
+        acknowledged: AckedVersions = self._client.acked_versions_by_type
         target, self.nack_state = revert_rejected(self._target, self.nack_state)
         step = advance_rollout(
             self._state, target, acknowledged, loop.time(), rejected_virtual_hosts(self.nack_state)

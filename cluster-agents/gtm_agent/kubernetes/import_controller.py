@@ -31,7 +31,7 @@ from gtm_agent.kubernetes.service_import import (
     ImportedObject,
     ImportObjectKind,
     ImportWrite,
-    Tree,
+    JsonObject,
     contains_desired,
     plan_import_writes,
     with_transition_times,
@@ -279,7 +279,7 @@ class Importer:
         self._last_error = reason
 
 
-def _dict(value: object) -> Tree:
+def _dict(value: object) -> JsonObject:
     assert isinstance(value, dict)
     return value
 

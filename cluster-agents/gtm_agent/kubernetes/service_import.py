@@ -19,7 +19,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.multicluster_service import DirectEndpoints, Import, ImportedPort, PublicGatewayPort
 from gtm_agent.kubernetes.service_export import Condition, with_transition_time
 
-Tree = dict[str, object]
+JsonObject = dict[str, object]
 GROUP = "multicluster.x-k8s.io"
 IMPORTED_LABEL = "gtm.internal/imported"
 """Label on every object that the agent writes. Other ServiceImports are left alone."""
@@ -46,7 +46,7 @@ class ImportedObject(Object, frozen=True, rename="camel"):
         return self._spec.get("clusterIP") == _NO_IP
 
     @property
-    def addresses(self) -> Tree:
+    def addresses(self) -> JsonObject:
         """Return the Service's addresses as ServiceImport fields. The result is empty until it has one."""
         fields = {"ips": self._spec.get("clusterIPs"), "ipFamilies": self._spec.get("ipFamilies")}
         return {name: value for name, value in fields.items() if value and not self.is_headless}
@@ -67,7 +67,7 @@ class ImportedObject(Object, frozen=True, rename="camel"):
             return ()
 
     @property
-    def _spec(self) -> Tree:
+    def _spec(self) -> JsonObject:
         return self.spec if isinstance(self.spec, dict) else {}
 
 
@@ -91,7 +91,7 @@ class ImportWrite:
 
     kind: ImportObjectKind
     name: str
-    manifest: Tree | None = None
+    manifest: JsonObject | None = None
     existing: ImportedObject | None = None
 
     @property
@@ -146,7 +146,7 @@ def _waits_for_gateway(service_import: Import, egress_endpoints: EgressEndpoints
     return not service_import.headless and egress_endpoints == ()
 
 
-def _needs_recreation(existing: ImportedObject, desired_manifest: Tree) -> bool:
+def _needs_recreation(existing: ImportedObject, desired_manifest: JsonObject) -> bool:
     """Return whether the Service must be recreated, because being headless is immutable."""
     spec = desired_manifest["spec"]
     return isinstance(spec, dict) and existing.is_headless is not (spec.get("clusterIP") == _NO_IP)
@@ -158,10 +158,10 @@ def _wanted_manifests(
     existing_objects: Objects,
     egress_endpoints: EgressEndpoints,
     api_version: str,
-) -> dict[ImportObjectKind, dict[str, Tree]]:
+) -> dict[ImportObjectKind, dict[str, JsonObject]]:
     root = existing_objects[ImportObjectKind.ROOT].get(key.name)
     derived = existing_objects[ImportObjectKind.SERVICE].get(derived_service_name(key.name))
-    wanted: dict[ImportObjectKind, dict[str, Tree]] = {}
+    wanted: dict[ImportObjectKind, dict[str, JsonObject]] = {}
     if root is not None:
         owner = owner_reference_to(root, api_version)
         wanted[ImportObjectKind.SERVICE] = {
@@ -173,7 +173,7 @@ def _wanted_manifests(
         or (_waits_for_gateway(service_import, egress_endpoints) and existing_objects[ImportObjectKind.SLICE])
     )
     addresses = derived.addresses if derived is not None and not service_import.headless else {}
-    status: Tree = {
+    status: JsonObject = {
         "clusters": [{"cluster": name} for name in service_import.clusters],
         "endpointSliceObjects": "Present" if has_slices else "Absent",
         "conditions": [
@@ -195,7 +195,7 @@ def _ready_condition(
     service_import: Import,
     derived_service: ImportedObject | None,
     existing_slices: Iterable[ImportedObject] | None,
-) -> Tree:
+) -> JsonObject:
     """Return the `Ready` condition: whether the objects that route to the service exist.
 
     `existing_slices` is None if there will be no slices. The condition ignores the service's health, slice
@@ -220,7 +220,9 @@ def _ready_condition(
     return {"type": "Ready", "status": str(reason == "Ready"), "reason": reason, "message": message}
 
 
-def with_transition_times(manifest: Tree, existing: ImportedObject | None, now_timestamp: str) -> Tree:
+def with_transition_times(
+    manifest: JsonObject, existing: ImportedObject | None, now_timestamp: str
+) -> JsonObject:
     """Add transition times to the object's conditions. They are not part of the hash."""
     status = manifest.get("status")
     if not isinstance(status, dict):
@@ -242,15 +244,15 @@ def derived_service_name(import_name: str) -> str:
 
 
 def build_service_import(
-    key: ServiceKey, service_import: Import, api_version: str, address_fields: Tree, status: Tree
-) -> Tree:
+    key: ServiceKey, service_import: Import, api_version: str, address_fields: JsonObject, status: JsonObject
+) -> JsonObject:
     """Build the ServiceImport with the `address_fields` of its Service."""
     policies = {
         "ipFamilies": list(service_import.ip_families),
         "internalTrafficPolicy": service_import.internal_traffic_policy,
         "trafficDistribution": service_import.traffic_distribution,
     }
-    spec: Tree = {
+    spec: JsonObject = {
         "type": "Headless" if service_import.headless else "ClusterSetIP",
         "ports": [_port(port, port.name) for port in service_import.ports],
         **_affinity(service_import),
@@ -273,9 +275,9 @@ def build_service_import(
     )
 
 
-def build_service(key: ServiceKey, service_import: Import, owner_reference: Tree) -> Tree:
+def build_service(key: ServiceKey, service_import: Import, owner_reference: JsonObject) -> JsonObject:
     """Build the Service through which callers reach the import."""
-    spec: Tree = {
+    spec: JsonObject = {
         "ports": [_port(port, _port_name(port, service_import)) for port in service_import.ports],
         **_affinity(service_import),
     }
@@ -295,8 +297,8 @@ def build_service(key: ServiceKey, service_import: Import, owner_reference: Tree
 
 
 def build_slices(
-    key: ServiceKey, service_import: Import, owner_reference: Tree, egress_endpoints: EgressEndpoints
-) -> dict[str, Tree]:
+    key: ServiceKey, service_import: Import, owner_reference: JsonObject, egress_endpoints: EgressEndpoints
+) -> dict[str, JsonObject]:
     """Build the EndpointSlices by name. Each has one source cluster and one IP family."""
     manifests = {}
     for cluster in service_import.clusters:
@@ -330,7 +332,7 @@ def build_slices(
     return manifests
 
 
-def owner_reference_to(import_object: ImportedObject, api_version: str) -> Tree:
+def owner_reference_to(import_object: ImportedObject, api_version: str) -> JsonObject:
     """Return the owner reference that deletes an object with its ServiceImport."""
     return {
         "apiVersion": f"{GROUP}/{api_version}",
@@ -358,7 +360,7 @@ def contains_desired(actual: object, desired: object) -> bool:
     return actual == desired
 
 
-def is_up_to_date(existing: ImportedObject, desired_manifest: Tree) -> bool:
+def is_up_to_date(existing: ImportedObject, desired_manifest: JsonObject) -> bool:
     """Return whether an object was written with the wanted content and is unmodified."""
     annotations = (existing.metadata.annotations or {}) if existing.metadata else {}
     if annotations.get(CONTENT_HASH_ANNOTATION) != _annotations(desired_manifest)[CONTENT_HASH_ANNOTATION]:
@@ -376,20 +378,22 @@ def is_up_to_date(existing: ImportedObject, desired_manifest: Tree) -> bool:
     )
 
 
-def _annotations(manifest: Tree) -> dict[str, str]:
+def _annotations(manifest: JsonObject) -> dict[str, str]:
     metadata = manifest["metadata"]
     assert isinstance(metadata, dict)
     annotations: dict[str, str] = metadata["annotations"]
     return annotations
 
 
-def _with_content_hash(manifest: Tree) -> Tree:
+def _with_content_hash(manifest: JsonObject) -> JsonObject:
     digest = hashlib.sha256(msgspec.json.encode(manifest, order="deterministic")).hexdigest()[:16]
     _annotations(manifest)[CONTENT_HASH_ANNOTATION] = digest
     return manifest
 
 
-def _metadata(namespace: str, name: str, owner_reference: Tree, labels: Mapping[str, str]) -> Tree:
+def _metadata(
+    namespace: str, name: str, owner_reference: JsonObject, labels: Mapping[str, str]
+) -> JsonObject:
     return {
         "namespace": namespace,
         "name": name,
@@ -399,8 +403,8 @@ def _metadata(namespace: str, name: str, owner_reference: Tree, labels: Mapping[
     }
 
 
-def _port(port: ImportedPort, name: str) -> Tree:
-    fields: Tree = {"port": port.port, "protocol": port.transport}
+def _port(port: ImportedPort, name: str) -> JsonObject:
+    fields: JsonObject = {"port": port.port, "protocol": port.transport}
     if name:
         fields["name"] = name
     if port.app_protocol:
@@ -413,14 +417,14 @@ def _port_name(port: ImportedPort, service_import: Import) -> str:
     return port.name or (f"port-{port.port}" if len(service_import.ports) > 1 else "")
 
 
-def _affinity(service_import: Import) -> Tree:
+def _affinity(service_import: Import) -> JsonObject:
     if not service_import.affinity_s or service_import.headless:
         return {"sessionAffinity": "None"}
     config = {"clientIP": {"timeoutSeconds": service_import.affinity_s}}
     return {"sessionAffinity": "ClientIP", "sessionAffinityConfig": config}
 
 
-_SliceContent = tuple[str, int, list[Tree], list[Tree]]
+_SliceContent = tuple[str, int, list[JsonObject], list[JsonObject]]
 """IP family, slice number within the family, ports and endpoints."""
 
 
@@ -429,7 +433,7 @@ def _gateway_slices(
 ) -> Iterator[_SliceContent]:
     """Yield the slices for the gateways, without the ports that they cannot carry."""
     for number, gateway_port in enumerate(gateway_ports):
-        ports: list[Tree] = [
+        ports: list[JsonObject] = [
             {
                 "name": _port_name(port, service_import),
                 "protocol": port.transport,
@@ -448,7 +452,7 @@ def _direct_slices(
     service_import: Import, direct_endpoints: DirectEndpoints | None
 ) -> Iterator[_SliceContent]:
     if direct_endpoints is not None:
-        ports: list[Tree] = [
+        ports: list[JsonObject] = [
             {
                 "name": _port_name(port, service_import),
                 "protocol": port.transport,
@@ -461,12 +465,12 @@ def _direct_slices(
 
 
 def _slices_by_ip_family(
-    ports: list[Tree], named_addresses: Iterable[tuple[str, str]], first_slice_number: int = 0
+    ports: list[JsonObject], named_addresses: Iterable[tuple[str, str]], first_slice_number: int = 0
 ) -> Iterator[_SliceContent]:
-    families: dict[str, list[Tree]] = {}
+    families: dict[str, list[JsonObject]] = {}
     for name, address in named_addresses:
         family = f"IPv{ip_address(address).version}"
-        endpoint: Tree = {"addresses": [address], "conditions": {"ready": True}}
+        endpoint: JsonObject = {"addresses": [address], "conditions": {"ready": True}}
         families.setdefault(family, []).append({**endpoint, "hostname": name} if name else endpoint)
     for family, endpoints in sorted(families.items()):
         for number, start in enumerate(range(0, len(endpoints), MAX_ENDPOINTS_PER_SLICE), first_slice_number):

@@ -71,7 +71,7 @@ async def read_pages(
     regressed = False
     kvs: list[KeyValue] = []
     pending = list(ranges if reverse else reversed(ranges))
-    while pending and not 0 < limit <= len(kvs):
+    while pending and (limit <= 0 or len(kvs) < limit):
         key, end = pending[-1]
         page_size.key_count = min(page_size.key_count, limit - len(kvs)) if limit else page_size.key_count
         request = etcdrpc.RangeRequest(

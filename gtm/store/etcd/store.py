@@ -152,7 +152,7 @@ class EtcdStore:
             try:
                 response = await self._pool.request("Txn", transaction, is_idempotent=False)
             except LeaseGone as error:
-                raise StaleWrite("the lease is gone; take a new one and write again") from error
+                raise StaleWrite("the lease has expired; request a new lease and retry") from error
             except OutcomeUnknown as error:
                 unknown_reason = str(error)
             else:

@@ -83,7 +83,7 @@ class Rebalancer:
             self._ranking = placement.ranking
             rank = self._rank(placement.manager)
             # One search also tells a well-placed agent where its next-ranked manager is.
-            if rank == 0 and (self._has_searched or not self._ranking[2:]):
+            if rank == 0 and (self._has_searched or len(self._ranking) <= 2):
                 self._search_count = max(0, self._search_count - 1)
                 continue
             self._search_count = min(self._search_count + 1, _MAX_DOUBLINGS)

@@ -135,10 +135,8 @@ def render_bootstrap(
     """
     spire: list[Json] = []
     if isinstance(identity_source, SpireAgent):
-        common, spire = (
-            _spire_identity(cluster, trust_domain),
-            [_http2_cluster(_SPIRE, f"unix:{identity_source.socket}")],
-        )
+        common = _spire_identity(cluster, trust_domain)
+        spire = [_http2_cluster(_SPIRE, f"unix:{identity_source.socket}")]
     elif secrets_directory is None:
         common = _static_identity(
             cluster, trust_domain, _identity_files(identity_source, is_kubernetes_secret)
@@ -282,10 +280,8 @@ def render_file_secrets(
 
     Envoy reloads the key, certificate and trust bundle whenever a file in `identity_directory` is renamed.
     """
-    watched, files = (
-        {"path": str(identity_directory)},
-        _identity_files(identity_directory, is_kubernetes_secret),
-    )
+    watched = {"path": str(identity_directory)}
+    files = _identity_files(identity_directory, is_kubernetes_secret)
     certificate: Json = {
         "@type": f"{_TLS}.Secret",
         "name": _CERTIFICATE,

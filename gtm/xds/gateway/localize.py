@@ -121,7 +121,7 @@ class _Zone:
     weight: int
 
 
-Services = Mapping[ServiceKey, tuple[LocalEndpoint, ...]]
+EndpointsByService = Mapping[ServiceKey, tuple[LocalEndpoint, ...]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -140,7 +140,7 @@ class LocalizedAssignment:
 
 def add_local_endpoints(
     assignment: XdsSnapshot,
-    services: Services,
+    services: EndpointsByService,
     before: LocalizedAssignment | None = None,
     changed_services: Collection[ServiceKey] = (),
 ) -> LocalizedAssignment:
@@ -237,7 +237,9 @@ def _endpoint_selectors(assignment: XdsSnapshot) -> dict[str, EndpointSelector]:
 
 
 def _matching_endpoints(
-    envoy_cluster_name: str, services: Services, selectors_by_cluster: Mapping[str, EndpointSelector]
+    envoy_cluster_name: str,
+    services: EndpointsByService,
+    selectors_by_cluster: Mapping[str, EndpointSelector],
 ) -> tuple[LocalEndpoint, ...]:
     """Return the local endpoints of an Envoy cluster, with the target port for that cluster."""
     endpoints = services.get(names.service_of(envoy_cluster_name), ())

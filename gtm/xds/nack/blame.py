@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import combinations, islice
+from typing import NamedTuple
 
 from envoy.config.cluster.v3 import cluster_pb2
 from envoy.config.core.v3 import base_pb2, extension_pb2
@@ -32,8 +33,13 @@ MESSAGE_TYPES = {
 }
 _MAX_COMBINED_TRIALS = 256
 """How many combinations of documents to try, after each single document, before reverting all of them."""
-Unit = tuple[str, str, str]
-"""(type URL, resource name, part). A part is a virtual host, JWT issuer, log file or document; '' = all."""
+
+
+class PartKey(NamedTuple):
+    type_url: str
+    resource_name: str
+    part_name: str
+    """A virtual host, JWT issuer, log file or document. Empty means the whole resource."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,10 +51,10 @@ class Blame:
     changed_documents: tuple[str, ...]
     is_confirmed: bool = True
     """False if other parts changed too. This part is then retried with the rest of its bisection group."""
-    bisection_group: frozenset[Unit] = frozenset()
+    bisection_group: frozenset[PartKey] = frozenset()
 
 
-Blames = Mapping[Unit, Blame]
+Blames = Mapping[PartKey, Blame]
 
 
 def error_for_resource(resource: Resource, nack_message: str) -> str:
@@ -57,7 +63,7 @@ def error_for_resource(resource: Resource, nack_message: str) -> str:
     return match[1] if match and resource.type_url == LISTENER else nack_message
 
 
-def bisect_suspects(suspect_parts: Blames) -> dict[Unit, Blame]:
+def bisect_suspects(suspect_parts: Blames) -> dict[PartKey, Blame]:
     """Confirm a single suspect, or split several suspects into two halves for bisection."""
     units = sorted(suspect_parts)
     halves = map(frozenset, (units[: len(units) // 2], units[len(units) // 2 :]))
@@ -70,13 +76,13 @@ def bisect_suspects(suspect_parts: Blames) -> dict[Unit, Blame]:
 
 def blame_parts_named_in_nack(
     listener: Resource, last_acked: Resource | None, nack_message: str
-) -> Iterator[tuple[Unit, Blame]]:
+) -> Iterator[tuple[PartKey, Blame]]:
     """Blame the log files and JWT issuers that the NACK names, except issuers ACKed in the same form."""
     if listener.type_url != LISTENER and not is_jwt_config(listener):
         return
     listener_error = error_for_resource(listener, nack_message)
     for file in sorted(revert_access_logs.log_files_in_nack(nack_message)):
-        unit = (LISTENER, listener.name, file)
+        unit = PartKey(LISTENER, listener.name, file)
         if content := content_of(listener, unit):
             documents = tuple(sorted(footprints.envoy_filters_with_footprint(listener, "access_log")))
             yield (
@@ -91,10 +97,10 @@ def blame_parts_named_in_nack(
                 nack_message=listener_error,
                 changed_documents=(issuer.rpartition("/")[0],),
             )
-            yield (listener.type_url, listener.name, issuer), blame
+            yield PartKey(listener.type_url, listener.name, issuer), blame
 
 
-def blame_parts(resource: Resource, last_acked: Resource | None, nack_message: str) -> dict[Unit, Blame]:
+def blame_parts(resource: Resource, last_acked: Resource | None, nack_message: str) -> dict[PartKey, Blame]:
     """Blame the patched parts that differ from the last ACKed version."""
     if resource.type_url == CLUSTER:
         return {}
@@ -105,7 +111,7 @@ def blame_parts(resource: Resource, last_acked: Resource | None, nack_message: s
 
 def _blame_patches(
     listener: Resource, last_acked: Resource | None, nack_message: str
-) -> Iterator[tuple[Unit, Blame]]:
+) -> Iterator[tuple[PartKey, Blame]]:
     hashes = _patch_hashes(LISTENER, listener.body)
     acked_hashes = _patch_hashes(LISTENER, last_acked.body) if last_acked else {}
     # Patches that apply to all services can be reverted only if an earlier listener is known.
@@ -119,12 +125,12 @@ def _blame_patches(
                 nack_message=nack_message,
                 changed_documents=(document,),
             )
-            yield (LISTENER, listener.name, document), blame
+            yield PartKey(LISTENER, listener.name, document), blame
 
 
 def _blame_hosts(
     resource: Resource, last_acked: Resource | None, nack_message: str
-) -> Iterator[tuple[Unit, Blame]]:
+) -> Iterator[tuple[PartKey, Blame]]:
     acked_hosts = parse_route_config(last_acked).hosts if last_acked is not None else {}
     for name, host in parse_route_config(resource).hosts.items():
         acked_host = acked_hosts.get(name)
@@ -134,7 +140,7 @@ def _blame_hosts(
         acked_hashes = _host_patch_hashes(acked_host) if acked_host else {}
         if documents := _changed_documents(hashes, acked_hashes):
             yield (
-                (ROUTE, resource.name, name),
+                PartKey(ROUTE, resource.name, name),
                 Blame(rejected_content=host.body, nack_message=nack_message, changed_documents=documents),
             )
 
@@ -152,7 +158,7 @@ def blame_services(resource: Resource, last_acked: Resource | None, nack_message
         host for name, host in parse_route_config(resource).hosts.items() if host != acked_hosts.get(name)
     ]
     return {
-        (ROUTE, resource.name, host.name): Blame(
+        PartKey(ROUTE, resource.name, host.name): Blame(
             rejected_content=host.body,
             nack_message=nack_message,
             changed_documents=(
@@ -168,7 +174,7 @@ def blame_whole_resource(
 ) -> Blames:
     """Blame the whole resource because reverting parts did not help. Empty if no document is involved."""
     type_url = resource.type_url
-    unit = (type_url, resource.name, "")
+    unit = PartKey(type_url, resource.name, "")
     hashes = _patch_hashes(type_url, resource.body)
     acked_hashes = _patch_hashes(type_url, last_acked.body) if last_acked else {}
     documents = _changed_documents(hashes, acked_hashes)
@@ -189,7 +195,7 @@ def blame_whole_resource(
 
 def revert_trials(suspect_parts: Blames, spared_documents: set[str]) -> list[Blames]:
     """Return the sets of parts to try reverting: those of one document, then of two, and finally of all."""
-    units_by_document: dict[str, set[Unit]] = {}
+    units_by_document: dict[str, set[PartKey]] = {}
     for unit, blame in suspect_parts.items():
         for document in sorted(set(blame.changed_documents) - spared_documents):
             units_by_document.setdefault(document, set()).add(unit)
@@ -218,7 +224,7 @@ def widely_applied_filters(published: XdsSnapshot) -> set[str]:
     return {document for document in documents if document.startswith(f"EnvoyFilter/{ROOT_NAMESPACE}/")}
 
 
-def content_of(resource: Resource, unit: Unit) -> bytes | None:
+def content_of(resource: Resource, unit: PartKey) -> bytes | None:
     """Return the content of `unit` in this version of the resource. None or empty means that it is absent."""
     type_url, _, part = unit
     if type_url != ROUTE and part.startswith(revert_jwt.PART_PREFIX):

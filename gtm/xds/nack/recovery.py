@@ -22,7 +22,7 @@ from gtm.xds.nack.blame import (
     MESSAGE_TYPES,
     Blame,
     Blames,
-    Unit,
+    PartKey,
     all_patch_hashes,
     bisect_suspects,
     blame_parts,
@@ -107,13 +107,21 @@ def _record_ack(
     blamed = {
         unit: blame
         for unit, blame in state.blamed_parts.items()
-        if unit[0] != type_url
-        or unit[1] not in acked_resources
-        or content_of(acked_resources[unit[1]], unit) != blame.rejected_content
+        if unit.type_url != type_url
+        or unit.resource_name not in acked_resources
+        or content_of(acked_resources[unit.resource_name], unit) != blame.rejected_content
     }
-    for name in {unit[1] for unit in blamed if unit[0] == type_url and unit[1] in acked_resources}:
+    for name in {
+        unit.resource_name
+        for unit in blamed
+        if unit.type_url == type_url and unit.resource_name in acked_resources
+    }:
         for unit in _next_suspects(
-            {unit: blame for unit, blame in blamed.items() if unit[:2] == (type_url, name)}
+            {
+                unit: blame
+                for unit, blame in blamed.items()
+                if (unit.type_url, unit.resource_name) == (type_url, name)
+            }
         ):
             del blamed[unit]
     return NackRecoveryState(
@@ -130,15 +138,17 @@ def _record_ack(
     )
 
 
-def _next_suspects(blamed_parts: Blames) -> list[Unit]:
+def _next_suspects(blamed_parts: Blames) -> list[PartKey]:
     """Return the smallest half of a resource's suspects. If a whole listener is reverted, it goes first."""
     whole_listeners = {
-        unit: blame for unit, blame in blamed_parts.items() if unit[0] == LISTENER and not unit[2]
+        unit: blame
+        for unit, blame in blamed_parts.items()
+        if unit.type_url == LISTENER and not unit.part_name
     }
     confirmed_counts = Counter(
         blame.changed_documents for blame in blamed_parts.values() if blame.is_confirmed
     )
-    halves: dict[frozenset[Unit], list[Unit]] = {}
+    halves: dict[frozenset[PartKey], list[PartKey]] = {}
     for unit, blame in (whole_listeners or blamed_parts).items():
         if not blame.is_confirmed and confirmed_counts[blame.changed_documents] < _MAX_CONFIRMED_HOSTS:
             halves.setdefault(blame.bisection_group, []).append(unit)
@@ -163,7 +173,7 @@ def _record_nack(
 ) -> NackRecoveryState:
     """Blame the suspects for one NACKed resource. The gateway may have any version of it, or none."""
 
-    def unblamed(suspect_parts: Blames) -> dict[Unit, Blame]:
+    def unblamed(suspect_parts: Blames) -> dict[PartKey, Blame]:
         return {unit: blame for unit, blame in suspect_parts.items() if unit not in state.blamed_parts}
 
     last_acked = state.acked_resources.get(resource.type_url, {}).get(resource.name)
@@ -173,7 +183,7 @@ def _record_nack(
         documents = () if is_shared else (plugin_document(resource.name),)
         blame = Blame(rejected_content=resource.body, nack_message=nack_message, changed_documents=documents)
         return replace(
-            state, blamed_parts={(resource.type_url, resource.name, ""): blame, **state.blamed_parts}
+            state, blamed_parts={PartKey(resource.type_url, resource.name, ""): blame, **state.blamed_parts}
         )
     nack_message = error_for_resource(resource, nack_message)
     if not new_blames and gateway_has_resource and last_acked is None:
@@ -184,7 +194,7 @@ def _record_nack(
         new_blames = {
             unit: replace(blame, is_confirmed=False)
             for unit, blame in _blamed_in(state, resource).items()
-            if unit[2]
+            if unit.part_name
         }
         services = bisect_suspects(unblamed(blame_services(resource, last_acked, nack_message)))
         new_blames |= services or blame_whole_resource(resource, last_acked, nack_message, new_blames)
@@ -223,8 +233,8 @@ def _blamed_in(state: NackRecoveryState, resource: Resource) -> Blames:
     return {
         unit: blame
         for unit, blame in state.blamed_parts.items()
-        if unit[:2] == (resource.type_url, resource.name)
-        and not unit[2].startswith((revert_jwt.PART_PREFIX, revert_access_logs.PART_PREFIX))
+        if (unit.type_url, unit.resource_name) == (resource.type_url, resource.name)
+        and not unit.part_name.startswith((revert_jwt.PART_PREFIX, revert_access_logs.PART_PREFIX))
     }
 
 
@@ -233,9 +243,9 @@ def revert_rejected(target: XdsSnapshot, state: NackRecoveryState) -> tuple[XdsS
     if not state.blamed_parts:
         return target, state
     resources = {type_url: dict(target.of(type_url)) for type_url in MESSAGE_TYPES}
-    still_blamed: dict[Unit, Blame] = {}
+    still_blamed: dict[PartKey, Blame] = {}
     # Revert parts first, because blame on a whole listener refers to its content after those reverts.
-    for unit, blame in sorted(state.blamed_parts.items(), key=lambda item: not item[0][2]):
+    for unit, blame in sorted(state.blamed_parts.items(), key=lambda item: not item[0].part_name):
         type_url, name, part = unit
         resource = resources[type_url].get(name)
         if (
@@ -249,7 +259,11 @@ def revert_rejected(target: XdsSnapshot, state: NackRecoveryState) -> tuple[XdsS
             )
     for name, target_routes in target.of(ROUTE).items():
         last_acked = state.acked_resources.get(ROUTE, {}).get(name)
-        filters = frozenset(unit[2] for unit in still_blamed if unit[:2] == (LISTENER, name) and unit[2])
+        filters = frozenset(
+            unit.part_name
+            for unit in still_blamed
+            if (unit.type_url, unit.resource_name) == (LISTENER, name) and unit.part_name
+        )
         routes = (
             _revert_filter_scopes(target_routes, last_acked, filters)
             if filters and last_acked
@@ -259,7 +273,7 @@ def revert_rejected(target: XdsSnapshot, state: NackRecoveryState) -> tuple[XdsS
         hosts = {unit: blame for unit, blame in blamed if content_of(routes, unit) == blame.rejected_content}
         still_blamed |= hosts
         resources[ROUTE][name] = (
-            _revert_virtual_hosts(routes, last_acked, frozenset(unit[2] for unit in hosts))
+            _revert_virtual_hosts(routes, last_acked, frozenset(unit.part_name for unit in hosts))
             if hosts
             else routes
         )
@@ -355,7 +369,7 @@ def reverted_resources(state: NackRecoveryState) -> Mapping[tuple[str, str], str
 def documents_by_nack(state: NackRecoveryState) -> dict[tuple[str, str], tuple[str, ...]]:
     """Return the responsible documents, if known, by type URL and NACK message."""
     documents = {
-        (unit[0], blame.nack_message): blame.changed_documents
+        (unit.type_url, blame.nack_message): blame.changed_documents
         for unit, blame in state.blamed_parts.items()
         if not blame.changed_documents
     }
@@ -367,6 +381,6 @@ def documents_by_nack(state: NackRecoveryState) -> dict[tuple[str, str], tuple[s
 
 def blamed_documents(state: NackRecoveryState, type_url: str) -> dict[str, str]:
     """Return the documents blamed for NACKs of one type, sorted, each with its NACK message."""
-    blames = [blame for unit, blame in state.blamed_parts.items() if unit[0] == type_url]
+    blames = [blame for unit, blame in state.blamed_parts.items() if unit.type_url == type_url]
     likeliest = [blame for blame in blames if blame.is_confirmed] or blames
     return dict(sorted((name, blame.nack_message) for blame in likeliest for name in blame.changed_documents))

@@ -41,7 +41,7 @@ BUILT_IN_FILTERS = frozenset(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PatchTarget:
-    """The matchable attributes of a service. `first_port` is its first port."""
+    """The matchable attributes of a service."""
 
     key: ServiceKey
     hosts: frozenset[str]

@@ -5,7 +5,7 @@ Each check returns the reason for rejecting a change, or '' if the change is all
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from math import inf
 
 from envoy.config.cluster.v3 import cluster_pb2
@@ -236,9 +236,7 @@ def connection_manager_change_error(
         before.early_header_mutation_extensions,
         after.early_header_mutation_extensions,
     )
-    if list(new_mappers)[: len(old_mappers)] != list(old_mappers) or list(new_mutations)[
-        : len(old_mutations)
-    ] != list(old_mutations):
+    if not _starts_with(new_mappers, old_mappers) or not _starts_with(new_mutations, old_mutations):
         return "changes local replies or early header mutations that gateways depend on"
     protected = [
         http_filter for http_filter in before.http_filters if http_filter.name not in _UNPROTECTED_FILTERS
@@ -326,3 +324,8 @@ def _worst_case_fetch_s(source: RemoteDataSource | RemoteJwks, *, default_retry_
 
 def _seconds(duration: Duration) -> float:
     return duration.seconds + duration.nanos / 1e9
+
+
+def _starts_with(items: Iterable[object], prefix: Iterable[object]) -> bool:
+    expected = list(prefix)
+    return list(items)[: len(expected)] == expected

@@ -114,7 +114,9 @@ def _validate_on_listeners(
 def _route_config_additions(
     listener_name: ListenerName, patches: Iterable[Patch], taken_domains: set[str], results: PatchResults
 ) -> bytes:
-    whole, acting, used = route_pb2.RouteConfiguration(), list[Patch](), set(taken_domains)
+    whole = route_pb2.RouteConfiguration()
+    acting = list[Patch]()
+    used = set(taken_domains)
     for patch in patches:
         match = patch.config.match.route_configuration
         if (

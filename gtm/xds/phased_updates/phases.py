@@ -60,11 +60,11 @@ PHASE_TIMEOUT_S = 15.0
 _MAX_IN_FLIGHT = 8
 _LISTENER = "listener"
 
-Acknowledged = Mapping[str, Mapping[str, str]]
+AckedVersions = Mapping[str, Mapping[str, str]]
 """ACKed versions by type URL and name. A type is absent if the gateway has not subscribed to it on its
 current stream. If the gateway has subscribed but lacks a resource, only that name is absent."""
 
-Waiting = tuple[str, str]
+SwitchKey = tuple[str, str]
 """(route configuration, virtual host) or ("listener", name). An empty host means the whole configuration."""
 
 
@@ -117,7 +117,7 @@ class PhaseState:
 
     published: XdsSnapshot | None = None
     route_states: Mapping[str, RouteState] = field(default_factory=dict)
-    waiting_since_s: Mapping[Waiting, float] = field(default_factory=dict)
+    waiting_since_s: Mapping[SwitchKey, float] = field(default_factory=dict)
     withdrawn_at_s_by_host: Mapping[str, float] = field(default_factory=dict)
     closing: frozenset[str] = frozenset()
 
@@ -128,7 +128,7 @@ class RolloutStep:
 
     state: PhaseState
     snapshot_to_publish: XdsSnapshot
-    overdue_switches: tuple[Waiting, ...] = ()
+    overdue_switches: tuple[SwitchKey, ...] = ()
     next_step_at_s: float | None = None
 
 
@@ -143,7 +143,7 @@ class AckedServices:
 def advance_rollout(
     state: PhaseState,
     target: XdsSnapshot,
-    acknowledged: Acknowledged,
+    acknowledged: AckedVersions,
     now_s: float,
     rejected_host_bodies: Collection[bytes] = (),
 ) -> RolloutStep:
@@ -155,7 +155,7 @@ def advance_rollout(
     state = _drop_rejected_hosts(state, rejected_host_bodies) if rejected_host_bodies else state
     withdrawn = _withdrawn_hosts(state, target, now_s)
     routes: dict[str, RouteState] = {}
-    waiting: dict[Waiting, float] = {}
+    waiting: dict[SwitchKey, float] = {}
     for name, resource in target.of(ROUTE).items():
         retained_hosts = [host for host, since in withdrawn.items() if now_s - since < WITHDRAWAL_HOLD_S]
         routes[name], stuck = _route_step(
@@ -201,7 +201,7 @@ def _drop_rejected_hosts(state: PhaseState, rejected_host_bodies: Collection[byt
     return replace(state, route_states=routes)
 
 
-def services_served(state: PhaseState, acknowledged: Acknowledged) -> AckedServices:
+def services_served(state: PhaseState, acknowledged: AckedVersions) -> AckedServices:
     """Return the services whose virtual host and Envoy clusters have been ACKed."""
     return AckedServices(
         ingress=_acked_services(state, acknowledged, Side.INGRESS),
@@ -209,7 +209,7 @@ def services_served(state: PhaseState, acknowledged: Acknowledged) -> AckedServi
     )
 
 
-def _acked_services(state: PhaseState, acknowledged: Acknowledged, listener: Side) -> frozenset[ServiceKey]:
+def _acked_services(state: PhaseState, acknowledged: AckedVersions, listener: Side) -> frozenset[ServiceKey]:
     routes = state.route_states.get(listener.value)
     if routes is None or routes.acked is None or listener.value not in acknowledged.get(LISTENER, {}):
         return frozenset()
@@ -222,14 +222,14 @@ def _acked_services(state: PhaseState, acknowledged: Acknowledged, listener: Sid
 
 
 def _is_host_ready(
-    host: ParsedVirtualHost, acknowledged: Acknowledged, published: XdsSnapshot | None
+    host: ParsedVirtualHost, acknowledged: AckedVersions, published: XdsSnapshot | None
 ) -> bool:
     """Return whether all clusters of a virtual host have been ACKed."""
     return _clusters_acked(host.clusters, acknowledged, published)
 
 
 def _clusters_acked(
-    envoy_cluster_names: Collection[str], acknowledged: Acknowledged, published: XdsSnapshot | None
+    envoy_cluster_names: Collection[str], acknowledged: AckedVersions, published: XdsSnapshot | None
 ) -> bool:
     """Return whether these Envoy clusters have been ACKed, with their endpoints if they use EDS."""
     assigned = published.of(ENDPOINT) if published is not None else {}
@@ -260,10 +260,10 @@ def _route_step(
     state: PhaseState,
     route_config_name: str,
     resource: Resource,
-    acknowledged: Acknowledged,
+    acknowledged: AckedVersions,
     retained_host_names: list[str],
     now_s: float,
-) -> tuple[RouteState, list[Waiting]]:
+) -> tuple[RouteState, list[SwitchKey]]:
     before = state.route_states.get(route_config_name)
     target = _parse_target(before, resource)
     presence = _route_presence(acknowledged, route_config_name, was_published=before is not None)
@@ -301,7 +301,7 @@ def _route_step(
 
 
 def _route_presence(
-    acknowledged: Acknowledged, route_config_name: str, *, was_published: bool
+    acknowledged: AckedVersions, route_config_name: str, *, was_published: bool
 ) -> RoutePresence:
     routes, clusters = acknowledged.get(ROUTE), acknowledged.get(CLUSTER)
     if routes is not None:
@@ -391,7 +391,7 @@ def _snapshot_to_publish(
     target: XdsSnapshot,
     route_states: Mapping[str, RouteState],
     listeners: Mapping[str, Resource],
-    acknowledged: Acknowledged,
+    acknowledged: AckedVersions,
 ) -> XdsSnapshot:
     configs = _extension_configs(state, target, route_states)
     resources: dict[str, Mapping[str, Resource]] = {

@@ -14,7 +14,7 @@ from gtm.xds.resources.cluster import endpoints
 from gtm.xds.translator.priorities import serialised_localities
 from gtm.xds.translator.translation_input import TranslationInput
 
-Named = Mapping[str, Resource]
+ResourcesByName = Mapping[str, Resource]
 _MAX_SHARED_ROUTES = 1024
 
 _shared_load_assignment = lru_cache(maxsize=1 << 12)(endpoints.load_assignment)
@@ -25,8 +25,8 @@ def load_assignments(
     translation: TranslationInput,
     cluster: ClusterName,
     previous_translation: TranslationInput | None,
-    previous_assignments: Named,
-) -> Named:
+    previous_assignments: ResourcesByName,
+) -> ResourcesByName:
     """Return the load assignments by Envoy cluster.
 
     `previous_assignments` came from `previous_translation`, and is returned if current.
@@ -48,7 +48,7 @@ def changed_load_assignments(
     translation: TranslationInput,
     cluster: ClusterName,
     services: Iterable[ServiceKey],
-    previous_assignments: Named,
+    previous_assignments: ResourcesByName,
 ) -> dict[str, Resource]:
     """Return the load assignments of these services that differ from those in `previous_assignments`."""
     return {

@@ -43,10 +43,10 @@ _NEVER_SERVES = frozenset({Reason.FORCED_DOWN, Reason.FORBIDDEN})
 DEFAULT_ROUTING = Routing()
 
 Priorities = Sequence[Sequence[WeightedLocality]]
-Places = Mapping[ClusterName, Locality]
+LocalityByCluster = Mapping[ClusterName, Locality]
 ClusterGateways = tuple[tuple[str, tuple[GatewayAddress, ...]], ...]
 GatewaysByCluster = Mapping[ClusterName, ClusterGateways]
-Peers = Callable[[ClusterName, tuple[str, ...]], ClusterLocality | None]
+PeerLookup = Callable[[ClusterName, tuple[str, ...]], ClusterLocality | None]
 """Returns a peer with the gateways that serve a service, or None if none has a usable address."""
 
 
@@ -67,7 +67,7 @@ class ServicePeers:
 def resolve_service_peers(
     service_plan: ServicePlan | None,
     trusted_clusters: Collection[ClusterName],
-    find_peer: Peers,
+    find_peer: PeerLookup,
     routing: Routing = DEFAULT_ROUTING,
 ) -> ServicePeers:
     """Resolve a service's peers, for all callers. Only `trusted_clusters` can be authenticated."""
@@ -90,7 +90,7 @@ def resolve_service_peers(
 def serialised_localities(
     service_peers: ServicePeers,
     cluster: ClusterName,
-    locality_by_cluster: Places,
+    locality_by_cluster: LocalityByCluster,
     unavailable_clusters: Collection[ClusterName] = (),
     *,
     keep_all_fallbacks: bool = False,
@@ -156,7 +156,7 @@ def _limit_fallbacks(
     routing: Routing,
     cluster: ClusterName,
     reachable_clusters: Collection[ClusterName],
-    locality_by_cluster: Places,
+    locality_by_cluster: LocalityByCluster,
 ) -> Route:
     """Keep the local cluster and `routing.maxFallbacks` peers, in the plan's order.
 
@@ -297,7 +297,9 @@ def gateway_addresses_by_cluster(plan: RoutingPlan) -> GatewaysByCluster:
     }
 
 
-def make_peer_lookup(locality_by_cluster: Places, gateway_addresses: GatewaysByCluster) -> Peers:
+def make_peer_lookup(
+    locality_by_cluster: LocalityByCluster, gateway_addresses: GatewaysByCluster
+) -> PeerLookup:
     """Return a cached peer lookup for one plan. Most of its services use the same gateways."""
 
     @cache

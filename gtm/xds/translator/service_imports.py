@@ -38,7 +38,7 @@ class _ImportInputs:
 class Imports:
     """All import resources by name. `resources` stays the same object until an import changes.
 
-    Only exports from `declared_clusters` clusters count. `lost_clusters` is a subset of `declared_clusters`.
+    Only exports from `declared_clusters` count. `lost_clusters` is a subset of `declared_clusters`.
     """
 
     resources: Mapping[str, Resource] = field(default_factory=dict)
@@ -64,10 +64,11 @@ def next_imports(
     The export of a lost or forbidden cluster stays in effect, but its directly reached endpoints are removed.
     """
     profiles = world.profiles
-    same_clusters = (declared_clusters, lost_clusters) == (
-        before.declared_clusters,
-        before.lost_clusters,
-    ) and profiles is before.profiles
+    same_clusters = (
+        declared_clusters == before.declared_clusters
+        and lost_clusters == before.lost_clusters
+        and profiles is before.profiles
+    )
     inputs_by_service: dict[ServiceKey, _ImportInputs] = {}
     resources: dict[str, Resource] = {}
     keys: Iterable[ServiceKey] = world.services

@@ -158,7 +158,8 @@ def _rebuild_catalog(
     changed_services: set[ServiceKey],
 ) -> Catalog:
     """Rebuild the catalog. `changed_services` lists the services whose exports differ from `before`."""
-    memo, bundles = before.memo.next_generation() if before else Memo(), read_gateway_trust_bundles(world)
+    memo = before.memo.next_generation() if before else Memo()
+    bundles = read_gateway_trust_bundles(world)
     partners = read_partners(world.federations(), bundles.partner_pem_by_domain)
     clients = read_client_localities(
         world.client_map(), client_ranges, before.client_localities if before else None

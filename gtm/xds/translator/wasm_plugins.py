@@ -48,7 +48,7 @@ _NONE: _Plugins = frozenset()
 class WasmPlugins:
     """The plugins in use, in order and with their phases.
 
-    `public_listener_plugins` ones handle every public request.
+    `public_listener_plugins` handle every public request.
     """
 
     ordered_with_phase: tuple[tuple[str, PluginSettings], ...] = ()
@@ -65,7 +65,7 @@ class WasmPlugins:
         """Return the route configuration with the plugins enabled."""
         if not self.by_service:
             return resource
-        enabled = self._enabled_parts[resource.name == ListenerName.PUBLIC]
+        enabled = self._public_parts if resource.name == ListenerName.PUBLIC else self._internal_parts
         return resource_from_bytes(ROUTE, resource.name, [enabled[chunk] for chunk in resource.parts])
 
     def close_passthrough(self, service: Service) -> Service:
@@ -90,12 +90,14 @@ class WasmPlugins:
             return _NONE
 
     @cached_property
-    def _enabled_parts(self) -> tuple[SizeBoundedMemo[bytes], ...]:
-        """Caches for the parts of the other route configurations, and for those of the public one."""
-        return tuple(
-            SizeBoundedMemo(partial(_enable_in_part, self, always_enabled))
-            for always_enabled in (_NONE, self.public_listener_plugins)
-        )
+    def _public_parts(self) -> SizeBoundedMemo[bytes]:
+        """The parts of the public route configuration, with their plugins enabled."""
+        return SizeBoundedMemo(partial(_enable_in_part, self, self.public_listener_plugins))
+
+    @cached_property
+    def _internal_parts(self) -> SizeBoundedMemo[bytes]:
+        """The parts of the other route configurations, with their plugins enabled."""
+        return SizeBoundedMemo(partial(_enable_in_part, self, _NONE))
 
 
 _NO_PLUGINS = WasmPlugins()
@@ -202,7 +204,7 @@ def _enable_in_part(plugins: WasmPlugins, always_enabled: _Plugins, serialised_r
 
 
 def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always_enabled: _Plugins) -> bool:
-    """Enable each destination's plugins, except the `always_enabled` enabled ones.
+    """Enable each destination's plugins, except those in `always_enabled`.
 
     Return whether it has any.
     """

@@ -41,7 +41,7 @@ async def test_pods_behind_a_service_are_told_to_go(cluster: Cluster) -> None:
     try:
         with pytest.raises(OrderRejected, match="give the agent the role gtm-agent-drills"):
             await kill_pods(nobody, [DOOMED], only_one=False)
-        with pytest.raises(OrderRejected, match="no pod is behind"):
+        with pytest.raises(OrderRejected, match="have no pods"):
             await kill_pods(agent, [ServiceKey("shop", "unknown")], only_one=False)
         assert await kill_pods(agent, [DOOMED], only_one=True) == ["shop/doomed-0"]
         assert [await is_going(number) for number in range(2)] == [True, False]

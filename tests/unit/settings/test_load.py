@@ -271,7 +271,7 @@ def test_no_secret_is_ever_part_of_a_tree(tmp_path: Path) -> None:
     loaded = load_with_origins(ManagerSettings, written(tmp_path, text), {})
     assert "hunter2" not in repr(loaded) + repr(loaded.show())
     alone = text.replace("username: gtm, ", "")
-    assert "goes together with username" in faults_of(ManagerSettings, written(tmp_path, alone))[0]
+    assert "must be set together with username" in faults_of(ManagerSettings, written(tmp_path, alone))[0]
 
 
 @pytest.mark.parametrize(

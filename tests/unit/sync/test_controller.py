@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 
 from gtm.api.client import ApiClient
 from gtm.sync.controller import SyncController
-from gtm.sync.kubernetes_client import ClusterObjects, ClusterRefused, ObjectListing, Place
+from gtm.sync.kubernetes_client import ClusterObjects, ClusterRefused, GroupVersionPlural, ObjectListing
 from tests.support.waiting import until
 
 Tree = dict[str, Any]
@@ -21,7 +21,7 @@ class Cluster(ClusterObjects):
     def __init__(self) -> None:
         self.told: list[str] = []
 
-    async def list(self, place: Place, selector: str) -> ObjectListing | None:
+    async def list(self, place: GroupVersionPlural, selector: str) -> ObjectListing | None:
         kinds = {
             "globalservices": [
                 _object("cart", {"ports": [{"name": "http", "port": 80}]}),
@@ -31,11 +31,11 @@ class Cluster(ClusterObjects):
         }
         return ObjectListing(kinds[place[2]], "1") if place[2] in kinds else None
 
-    async def changes(self, place: Place, selector: str, revision: str) -> AsyncIterator[Tree]:
+    async def changes(self, place: GroupVersionPlural, selector: str, revision: str) -> AsyncIterator[Tree]:
         await asyncio.Event().wait()
         yield {}
 
-    async def tell(self, place: Place, tree: Tree, status: Tree) -> None:
+    async def tell(self, place: GroupVersionPlural, tree: Tree, status: Tree) -> None:
         if tree["metadata"]["name"] == "cart":
             raise ClusterRefused("HTTP 422")
         self.told.append(status["conditions"][0]["reason"])

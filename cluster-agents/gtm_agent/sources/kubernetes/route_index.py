@@ -249,7 +249,7 @@ def _export_label(kube_object: Object | None) -> bool | None:
 def _missing_host_or_backend(parsed_route: ParsedRoute) -> Iterator[str]:
     """Yield the reason why a valid object serves nothing."""
     if not (parsed_route.hosts and parsed_route.backends):
-        yield f"has no {'Service behind it' if parsed_route.hosts else 'host'}, so it isn't exported"
+        yield f"has no {'backend Service' if parsed_route.hosts else 'host'}, so it isn't exported"
 
 
 def _build_entry(

@@ -236,7 +236,7 @@ def test_what_can_t_be_exported_is_told() -> None:
         [ingress("web", rules=[{"host": "x.example.com"}, {"host": "no_host"}])]
     )
     assert told(made) is None
-    assert "has no Service behind it" in made.errors[SHOP][-1]
+    assert "has no backend Service" in made.errors[SHOP][-1]
     outside = {"type": "ExternalName", "externalName": "example.net"}
     made.update_services([change({"metadata": meta("web"), "spec": outside}, Service)])
     made.route_index.update_ingresses([ingress("web")])

@@ -94,7 +94,7 @@ class ClusterLocality:
         return serialised
 
     def without(self, excluded_addresses: Collection[GatewayAddress]) -> "ClusterLocality | None":
-        """Return the locality without the `excluded_addresses` addresses, or None if no address remains."""
+        """Return the locality without `excluded_addresses`, or None if no address remains."""
         if self.addresses.isdisjoint(excluded_addresses):
             return self
         remaining = endpoint_components_pb2.LocalityLbEndpoints()

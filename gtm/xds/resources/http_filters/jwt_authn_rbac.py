@@ -410,10 +410,8 @@ def _metadata_input(filter_name: str, *path: str) -> network_inputs_pb2.DynamicM
 
 def _path_regex(check: AttributeMatch) -> str:
     """Return a regular expression that matches the path without its query string."""
-    any_rest, text = (
-        "[^?#]*",
-        check.match_value if check.match_type == "regex" else re.escape(check.match_value),
-    )
+    any_rest = "[^?#]*"
+    text = check.match_value if check.match_type == "regex" else re.escape(check.match_value)
     before = any_rest if check.match_type in {"suffix", "present"} else ""
     return before + text + (any_rest if check.match_type == "prefix" else "")
 

@@ -47,9 +47,9 @@ _SET_PREFIX = f"{JWT_FILTER} "
 _HEADERS_FILTER = f"{JWT_FILTER}.headers"
 _RETAINED = "retained "
 
-_Sets = frozenset[str]
+_FilterNames = frozenset[str]
 """The names of the assignment's JWT filters that apply to a request."""
-_Filters = Mapping[str, Sequence[JwtAuthentication]]
+_ConfigsByFilter = Mapping[str, Sequence[JwtAuthentication]]
 """The configs of the assignment's JWT filters, by name."""
 
 
@@ -81,7 +81,7 @@ def move_providers_to_ecds(
         if network_filter.typed_config.Unpack(manager):
             filters |= _replace_filters(manager, names)
             network_filter.typed_config.CopyFrom(pack(manager))
-    required: dict[str, set[_Sets]] = {name: set() for name in names}
+    required: dict[str, set[_FilterNames]] = {name: set() for name in names}
     if _SET_PREFIX.encode() in route_config.body:
         table = RouteConfiguration.FromString(route_config.body)
         for host in table.virtual_hosts:
@@ -125,7 +125,9 @@ def _replace_filters(
     return configs
 
 
-def _config_levels(host: VirtualHost) -> Iterator[tuple[VirtualHost | RouteTarget, _Sets, _Sets]]:
+def _config_levels(
+    host: VirtualHost,
+) -> Iterator[tuple[VirtualHost | RouteTarget, _FilterNames, _FilterNames]]:
     """Yield the host, its routes and their weighted clusters, each with its own and its parent's sets."""
     on_host = _enabled_filter_names(host, frozenset())
     yield host, on_host, frozenset()
@@ -136,7 +138,9 @@ def _config_levels(host: VirtualHost) -> Iterator[tuple[VirtualHost | RouteTarge
             yield cluster, _enabled_filter_names(cluster, on_route), on_route
 
 
-def _enabled_filter_names(host_or_route: VirtualHost | RouteTarget, inherited_filter_names: _Sets) -> _Sets:
+def _enabled_filter_names(
+    host_or_route: VirtualHost | RouteTarget, inherited_filter_names: _FilterNames
+) -> _FilterNames:
     disabled = {
         name: PerRouteConfig.FromString(config.value).disabled
         for name, config in host_or_route.typed_per_filter_config.items()
@@ -146,7 +150,7 @@ def _enabled_filter_names(host_or_route: VirtualHost | RouteTarget, inherited_fi
 
 
 def _configure_host(
-    host: VirtualHost, filters: _Filters, requirements_by_filter: Mapping[str, set[_Sets]]
+    host: VirtualHost, filters: _ConfigsByFilter, requirements_by_filter: Mapping[str, set[_FilterNames]]
 ) -> None:
     """Configure the fixed filters on a virtual host, and add its requirements to `requirements_by_filter`.
 
@@ -179,7 +183,7 @@ def _configure_host(
         host.typed_per_filter_config[_HEADERS_FILTER].CopyFrom(pack(_move_headers(sorted(headers))))
 
 
-def _requirement_name(sets: _Sets) -> str:
+def _requirement_name(sets: _FilterNames) -> str:
     """Return a name that contains no other requirement's name, so that a byte search can find it."""
     return f"[{', '.join(name.removeprefix(_SET_PREFIX) for name in sorted(sets))}]"
 
@@ -206,7 +210,7 @@ def _move_headers(header_names: Sequence[str]) -> header_mutation_pb2.HeaderMuta
 
 
 def _merge_filters(
-    required_filter_sets: set[_Sets], filters: _Filters, *, is_reroute_filter: bool
+    required_filter_sets: set[_FilterNames], filters: _ConfigsByFilter, *, is_reroute_filter: bool
 ) -> JwtAuthentication:
     """Build one config with these requirements. One that lacks a filter is omitted, so it fails closed."""
     merged = JwtAuthentication(bypass_cors_preflight=True)

@@ -78,7 +78,7 @@ def _rate_limit(limit: RateLimitRule) -> parts.RateLimit:
 
 def _actions(limit: RateLimitRule) -> Iterator[parts.RateLimit.Action]:
     """Yield the actions that build a request's descriptor. Requests that fail a condition do not count."""
-    # The entry is the same with and without `when`, so limits with one account share a bucket.
+    # The entry is the same with and without `matches`, so limits in one bucket group share a bucket.
     bucket_name = limit.bucket_group or limit.name
     if limit.matches:
         yield _header_match_action("limit", bucket_name, limit.matches, expect_match=True)

@@ -223,7 +223,7 @@ def _passthrough_chain(service: Service, port: Port, subset: str) -> FilterChain
 def _authorized_ingress_chain(
     service: Service, port: Port, subset: str, gateway_spiffe_ids: Collection[str]
 ) -> FilterChain:
-    """Build a dedicated version of the `arriving` filter chain for a service with authorization policies."""
+    """Build a dedicated version of the wildcard ingress chain for a service with authorization policies."""
     host = names.tcp_host(service.key, port.number, subset)
     checks = _rbac_filters(port, has_certificate=True)
     return _peer_gateway_chain(host, gateway_spiffe_ids, [*checks, _proxy_to_local(service, port, subset)])

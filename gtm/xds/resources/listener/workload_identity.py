@@ -150,7 +150,7 @@ def _read_source_header(connection_manager: hcm_pb2.HttpConnectionManager) -> No
 def record_sidecar_caller(
     connection_manager: hcm_pb2.HttpConnectionManager, gateway_spiffe_id: str, trust_domain: str
 ) -> None:
-    """Record the workload that the cluster's `gateway_spiffe_id` names, or else the peer if it is a workload.
+    """Record the workload that the cluster's gateway names, or else the peer if it is a workload.
 
     As at the egress listener, a peer's path is recorded under the cluster's trust domain.
     """

@@ -122,7 +122,9 @@ def _round_ranges(address_ranges: Sequence[LocalityRange], block_size_bits: int)
     """
     last: LocalityRange | None = None
     deficit: Counter[str] = Counter()
-    size, half, next_free = 1 << block_size_bits, 1 << block_size_bits >> 1, 0
+    size = 1 << block_size_bits
+    half = size // 2
+    next_free = 0
     for low, high, locality in address_ranges:
         first, end = (
             max(next_free, (low + half) >> block_size_bits << block_size_bits),
