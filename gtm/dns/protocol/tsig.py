@@ -25,7 +25,7 @@ ALGORITHMS: Mapping[bytes, str] = {name_from_text(name + "."): name for name in 
 _BLOCK = re.compile(r'\bkey\s+"?([^\s"{]+)"?\s*\{(.*?)\}\s*;', re.DOTALL)
 _ALGORITHM = re.compile(r'\balgorithm\s+"?([A-Za-z0-9-]+)"?\s*;')
 _SECRET = re.compile(r'\bsecret\s+"?([A-Za-z0-9+/=]+)"?\s*;')
-_COMMENT = re.compile(r"/\*.*?\*/|//[^\n]*|#[^\n]*", re.DOTALL)
+_STRING_OR_COMMENT = re.compile(r'("[^"\n]*")|/\*.*?\*/|//[^\n]*|#[^\n]*', re.DOTALL)
 
 
 class TsigError(IntEnum):
@@ -60,7 +60,7 @@ def parse_keys(text: str, source_name: str) -> tuple[TsigKey, ...]:
     Raises ConfigError, which names `source_name` and the key but never the secret.
     """
     keys, errors = [], []
-    for name, body in _BLOCK.findall(_COMMENT.sub("", text)):
+    for name, body in _BLOCK.findall(_STRING_OR_COMMENT.sub(r"\1", text)):
         algorithm, secret = _ALGORITHM.search(body), _SECRET.search(body)
         algorithm_name = algorithm[1].lower() if algorithm else ""
         error_prefix = f"{source_name}: key {name}"

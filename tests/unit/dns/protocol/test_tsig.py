@@ -145,3 +145,8 @@ def test_keys_are_read_as_their_generator_writes_them() -> None:
     assert "c2VjcmV0" not in str(fault.value)
     with pytest.raises(ConfigError, match="contains no key"):
         parse_keys("c2VjcmV0", "keys.conf")
+
+
+def test_slashes_in_a_quoted_secret_do_not_start_a_comment() -> None:
+    text = '# a "comment\nkey "k" { /* "x" */ algorithm hmac-sha256; // secret "AAAA";\nsecret "////"; };'
+    assert [key.secret for key in parse_keys(text, "keys.conf")] == [b"\xff\xff\xff"]
