@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from gtm.dns.dnssec.key_timing import KeyTimes, ZoneKey
 from gtm.dns.dnssec.records import Algorithm
-from gtm.dns.protocol.name import name_from_text, name_to_text
+from gtm.dns.protocol.name import InvalidNameError, name_from_text, name_to_text
 from gtm.model.errors import ConfigError
 
 PrivateKey = EllipticCurvePrivateKey | Ed25519PrivateKey
@@ -88,7 +88,11 @@ def _parse_stem(file_stem: str) -> tuple[bytes, int, int]:
     match = _STEM.fullmatch(file_stem)
     if match is None:
         raise ConfigError([f"{file_stem}.private: isn't named K<zone>.+<algorithm>+<tag>.private"])
-    return name_from_text(match[1]).lower(), int(match[2]), int(match[3])
+    try:
+        zone = name_from_text(match[1]).lower()
+    except InvalidNameError:
+        raise ConfigError([f"{file_stem}.private: invalid zone name"]) from None
+    return zone, int(match[2]), int(match[3])
 
 
 def _private_key_from_bytes(algorithm: int, key_bytes: bytes) -> PrivateKey:
@@ -115,7 +119,8 @@ def _read_times(fields: Mapping[str, str]) -> KeyTimes:
 
 
 def _parse_time(text: str) -> int:
-    return int(datetime.strptime(text.split(maxsplit=1)[0], "%Y%m%d%H%M%S").replace(tzinfo=UTC).timestamp())
+    digits = next(iter(text.split()), "")
+    return int(datetime.strptime(digits, "%Y%m%d%H%M%S").replace(tzinfo=UTC).timestamp())
 
 
 def write_private(pair: KeyPair) -> str:

@@ -78,6 +78,8 @@ def test_a_key_without_times_is_active() -> None:
         ("Kexample.net.+008+55648", BIND_KEY.replace("13 (", "8 ("), "unsupported algorithm"),
         ("Kexample.net+55648", BIND_KEY, "isn't named"),
         ("Kexample.net.+013+55648", "", "unsupported algorithm"),
+        ("Kexample.net.+013+55648", BIND_KEY + "Delete:\n", "invalid private key or timestamp"),
+        ("Kexample..net.+013+55648", BIND_KEY, "invalid zone name"),
     ],
 )
 def test_what_is_no_key_is_told_without_its_content(stem: str, text: str, told: str) -> None:
