@@ -204,7 +204,7 @@ async def export(
         await export_endpoints(name, locality, output, access.connect())
         return
     default_locality = ""
-    pairs = KeyDirectory(dnssec_keys).read().key_pairs if dnssec_keys else ()
+    pairs = _read_key_pairs(dnssec_keys) if dnssec_keys else ()
     if zone:
         table = _compile_zone_files(zone, pairs)
     else:
@@ -217,7 +217,7 @@ async def export(
     selected_locality = locality or default_locality
     if selected_locality not in localities:
         raise ConfigError([f"--locality: {selected_locality!r} is not one of {', '.join(localities)}"])
-    if pairs and table.zones[origin].signing is None:
+    if dnssec_keys and table.zones[origin].signing is None:
         raise ConfigError(
             [f"--dnssec-keys: {dnssec_keys} has no key for {name}, or its DnsZone has no `dnssec`"]
         )
@@ -227,6 +227,13 @@ async def export(
         emit(exported.to_text())
     else:
         show(exported, output, lambda console: None)
+
+
+def _read_key_pairs(directory: Path) -> Sequence[KeyPair]:
+    loaded = KeyDirectory(directory).read()
+    if loaded.errors:
+        raise ConfigError([f"--dnssec-keys: {error}" for error in loaded.errors])
+    return loaded.key_pairs
 
 
 def _compile_zone_files(zone_flags: Sequence[str], key_pairs: Sequence[KeyPair]) -> AnswerTable:
