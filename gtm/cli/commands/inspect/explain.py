@@ -9,11 +9,11 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from gtm.api.client import ApiClient
+from gtm.api.client import ApiClient, ApiUnreachable
 from gtm.cli.completion import complete_cluster, complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, invalid_value, make_grid, show
-from gtm.model.errors import ConfigError
+from gtm.model.errors import ConfigError, GtmError
 
 _TIMING_STEPS = {"ttl", "next"}
 Row = dict[str, Any]
@@ -78,7 +78,8 @@ async def explain(
 
 async def _source_of(client: ApiClient, client_ip: str) -> str:
     """Look up an address's client locality in the fleet's ClientMap."""
-    from gtm.dns.geo.client_map import compile_client_map
+    from gtm.dns.geo.client_map import compile_client_map, geography_of_place
+    from gtm.dns.geo.record_layouts import Place
     from gtm.model.document import ClientMap
 
     with invalid_value("--client"):
@@ -88,7 +89,19 @@ async def _source_of(client: ApiClient, client_ip: str) -> str:
         raise ConfigError(
             [("--client: there is no ClientMap, so all clients are one source; omit the option")]
         )
-    localities = compile_client_map(client_maps[0].spec)
+    spec = client_maps[0].spec
+    geography = None
+    if spec.maxmind:
+        try:
+            location = await client.get("client-location", address=str(address))
+        except ApiUnreachable:
+            raise
+        except GtmError as error:
+            typer.echo(f"warning: the GeoIP lookup failed, so the locality may be wrong: {error}", err=True)
+        else:
+            place = Place(location["continent"], location["country"], tuple(location["subdivisions"]))
+            geography = geography_of_place(spec, place)
+    localities = compile_client_map(spec, geography)
     return f"clients:{localities.names[localities.locate(address)]}"
 
 
