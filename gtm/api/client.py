@@ -304,7 +304,7 @@ def _describe_connection_error(error: BaseException) -> str:
     os_error = next(
         (cause for cause in _causes(error) if isinstance(cause, OSError) and cause.strerror), None
     )
-    return str(os_error.strerror if isinstance(os_error, OSError) else error or type(error).__name__)
+    return str(os_error.strerror if isinstance(os_error, OSError) else error) or type(error).__name__
 
 
 def _decode_or_raise(status: int, body: bytes, retry_after: str | None = None) -> Any:

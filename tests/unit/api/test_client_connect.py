@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from gtm.api.client import ApiClient, ApiUnreachable
+from gtm.api.client import ApiClient, ApiUnreachable, _describe_connection_error
 from gtm.federation.mtls.ssl_context import server_ssl_context
 from gtm.model.errors import StoreUnavailable
 from tests.support.pki import make_pki
@@ -89,3 +89,7 @@ async def test_the_next_manager_gets_a_request_after_a_503_only_if_nothing_chang
     async with RawTestServer(unavailable) as first, RawTestServer(healthy) as second:
         assert await send(first, second) == ("done" if is_repeated else "etcd is unreachable")
         assert await send(first, first) == "etcd is unreachable"
+
+
+def test_an_error_without_a_message_is_described_by_its_type() -> None:
+    assert _describe_connection_error(ConnectionResetError()) == "ConnectionResetError"

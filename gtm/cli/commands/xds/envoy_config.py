@@ -147,7 +147,7 @@ async def _config_dump(admin_address: str) -> dict[str, Any]:
         async with aiohttp.ClientSession(timeout=timeout) as session, session.get(url) as response:
             dump: dict[str, Any] = json.loads(await response.read())
     except (aiohttp.ClientError, TimeoutError, ValueError) as error:
-        raise ApiUnreachable(f"{url}: {error or type(error).__name__}") from error
+        raise ApiUnreachable(f"{url}: {str(error) or type(error).__name__}") from error
     return dump
 
 
