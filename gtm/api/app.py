@@ -44,7 +44,7 @@ __all__ = ["MAX_BODY_BYTES", "api_application", "health_application"]
 
 
 def health_application(manager: Manager, registry: CollectorRegistry) -> web.Application:
-    """Return the application for kubelets and Prometheus. It has no decisions, so it needs no identity."""
+    """Return the application for kubelets and Prometheus. It is public and has no routing data."""
     application = _base_application([])
     _add_health(application, manager, registry)
     return application

@@ -42,7 +42,7 @@ def system_lookup(hostname: str) -> list[str]:
 def system_resolve(hostname: str, known_addresses: tuple[str, ...]) -> Resolution:
     """Look a name up again.
 
-    A family whose lookup fails keeps its `known_addresses` addresses. Blocks; raises OSError.
+    A family whose lookup fails keeps its `known_addresses`. Blocks; raises OSError.
 
     A lookup of both families hides the failure of one, so a family that has disappeared is looked up alone.
     Always doing that would bypass /etc/hosts, and could mix the addresses of two search domains.

@@ -4,10 +4,10 @@
 import typer
 
 from gtm import __version__
-from gtm.cli.lazy_commands import Verbs, group_of
+from gtm.cli.lazy_commands import CommandTable, group_of
 from gtm.telemetry.responsive import collect_garbage_less_often
 
-_SECTIONS: dict[str, Verbs] = {
+_SECTIONS: dict[str, CommandTable] = {
     "Inspect the fleet": {
         "status": (
             "commands.inspect.status",
@@ -192,7 +192,7 @@ _SECTIONS: dict[str, Verbs] = {
         "version": ("commands.install.version", "version", "Print the version of this program."),
     },
 }
-VERBS: Verbs = {name: command for section in _SECTIONS.values() for name, command in section.items()}
+VERBS: CommandTable = {name: command for section in _SECTIONS.values() for name, command in section.items()}
 
 
 app = typer.Typer(

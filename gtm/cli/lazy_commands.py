@@ -11,7 +11,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 from typer.main import get_command, get_group
 
-Verbs = Mapping[str, tuple[str, str, str]]
+CommandTable = Mapping[str, tuple[str, str, str]]
 """Maps a command name to its module in gtm.cli, its function or Typer group, and its summary."""
 _TyperObject = Any
 """A command, context or formatter. Typer does not export their base types."""
@@ -72,7 +72,9 @@ class FileListCommand(TyperCommand):
         return super().parse_args(ctx, expanded)
 
 
-def group_of(command_table: Verbs, help_sections: Mapping[str, Verbs] | None = None) -> type[TyperGroup]:
+def group_of(
+    command_table: CommandTable, help_sections: Mapping[str, CommandTable] | None = None
+) -> type[TyperGroup]:
     """Return a group class with these commands, in this order. Its help lists them under `help_sections`."""
 
     class Group(TyperGroup):
@@ -117,7 +119,7 @@ class _LazyCommand(TyperCommand):
 class _Commands(MutableMapping[str, _TyperObject]):
     """Commands by name, each loaded on first access."""
 
-    def __init__(self, command_table: Verbs) -> None:
+    def __init__(self, command_table: CommandTable) -> None:
         self._command_table = command_table
         self._loaded: dict[str, _TyperObject] = {}
 

@@ -23,7 +23,7 @@ FILE_OPTION = typer.Option(
     "--file",
     "-f",
     metavar="PATH...",
-    help="Manifests in YAML or JSON. A directory stands for its .yaml, .yml and .json files, without "
+    help="Manifests in YAML or JSON. A directory expands to its .yaml, .yml and .json files, without "
     "subdirectories. '-' reads standard input.",
 )
 DefaultNamespaceOption = Annotated[

@@ -275,7 +275,7 @@ class Restores:
                 )
             except (StoreUnavailable, StaleWrite) as error:
                 raise _interrupted_restore_error(error, len(restored), count) from error
-            if guards[1]:
+            if overrides:
                 world = world.evolve(revisions=world.revisions.set(keys.OVERRIDES_REVISION, revision))
             restored += [*(str(document.key) for document in documents), *(put.key for put in absent)]
             restored += [str(key) for key in deleted]

@@ -181,9 +181,8 @@ class ChangeHandlers:
         await require_if_match(request, partial(documents_response, request, world))
         file_errors = check_file_owned(self._manager, (), targets, dry_run=body.dry_run)
         warnings: list[str] = []
-        with log_and_suppress(
-            "deletion_warnings_failed"
-        ):  # a resource that breaks the gateways must stay deletable
+        # A resource that breaks the gateways must stay deletable.
+        with log_and_suppress("deletion_warnings_failed"):
             warnings = await asyncio.to_thread(deletion_warnings, world, set(targets))
         findings = {"findings": warnings} if warnings else {}
         if actor is None:

@@ -60,5 +60,5 @@ def page_headers(request: web.Request, total_rows: int, next_cursor: str) -> dic
 
 
 def unknown_cursor_error(cursor: str) -> NotFound:
-    """The error for an `cursor` that names no row."""
+    """The error for a `cursor` that names no row."""
     return NotFound([f"after: {cursor[:100]!r} matches no row; start again from the first page"])

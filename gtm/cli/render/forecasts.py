@@ -70,7 +70,7 @@ def problems_of(forecast: Row, impact: Row) -> list[tuple[str, str]]:
 
 
 def show_problems(problems: Sequence[tuple[str, str]], console: Console) -> None:
-    """Print up to MOST_ROWS problems in red."""
+    """Print up to MAX_ROWS problems in red."""
     if problems:
         console.print(
             make_grid(*((Text(kind, style="red"), description) for kind, description in problems[:MAX_ROWS]))

@@ -48,7 +48,7 @@ def database_risks(database: Database | None) -> Iterator[tuple[str, str]]:
         yield problem
     if database.compaction == "missing":
         yield (
-            "etcd's history grows without limit: etcd does not compact it, and does not let gtm",
+            "etcd's history grows without limit: auto-compaction is off, and gtm is not permitted to compact",
             _AUTO_COMPACT,
         )
 

@@ -240,7 +240,7 @@ def ports_unserved(fleet: ReportedState) -> Iterator[Finding]:
                 {reported_port.port for report in service.reports.values() for reported_port in report.ports}
             )
             path = f"spec.ports[{index}].port"
-            hint = f"they have {', '.join(map(str, served_ports))}"
+            hint = f"the clusters export ports {', '.join(map(str, served_ports))}"
             if index:
                 routes = [
                     route
@@ -287,7 +287,8 @@ def _policy_at(rules: Sequence[DestinationRule], subset: str) -> tuple[str, str]
         for index, definition in enumerate(rule.spec.subsets or ())
         if definition.name == subset
     ]
-    for rule, index, definition in defined[:1]:
+    if defined:
+        rule, index, definition = defined[0]
         if definition.traffic_policy is not None:
             return str(rule.key), f"spec.subsets[{index}].trafficPolicy"
     return next(((str(rule.key), "spec.trafficPolicy") for rule in rules if has_endpoint_policy(rule)), None)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from gtm.control.drills.agent_orders import Allowed, disallowed_faults
+from gtm.control.drills.agent_orders import AllowedFaults, disallowed_faults
 from gtm.control.views.fleet import View
 from gtm.drill import safety_checks
 from gtm.drill.forecast import Forecast, drill_baseline, forecast_from, serving_clusters
@@ -34,7 +34,7 @@ def assess_drill(
     world: World,
     plan: RoutingPlan,
     spec: DrillPlanSpec,
-    allowed_faults: Allowed,
+    allowed_faults: AllowedFaults,
     *,
     etcd_connected: bool,
     is_lab: bool,

@@ -144,5 +144,5 @@ class LocalControl:
         return (
             unserved_sources(fleet.to_json_value(service_plan)["routes"])
             if service_plan is not None
-            else ["anybody"]
+            else ["all sources"]
         )

@@ -118,9 +118,7 @@ class DrillRepository:
         try:
             await transactions.commit(store, world, compares, puts, actor, "begin-drill", details)
         except StaleWrite:
-            text = (
-                "another drill began at this moment, or a rollout or an override did; see `gtm drill status`"
-            )
+            text = "another drill, rollout or override started at the same time; see `gtm drill status`"
             raise GuardRefused(text) from None
         return state
 

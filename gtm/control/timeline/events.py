@@ -17,6 +17,7 @@ MAX_AGE_S = 30 * 86_400
 MAX_STEPS = 40
 MAX_SERVICES = 500
 _FIRST_STEPS_KEPT = 5
+_LAST_STEPS_KEPT = MAX_STEPS - _FIRST_STEPS_KEPT
 _EVENTS_PER_WRITE = 12
 _SAME_STEP_S = 2.0
 
@@ -132,7 +133,7 @@ class TimelineUpdate:
             TimelineStep(round(at_s, 3), text) for text in distinct_lines(step_texts) if text not in recent
         ]
         steps = sorted([*event.steps, *added], key=lambda step: step.at_s)
-        del steps[_FIRST_STEPS_KEPT : _FIRST_STEPS_KEPT - MAX_STEPS]
+        del steps[_FIRST_STEPS_KEPT:-_LAST_STEPS_KEPT]
         event = replace(
             event,
             steps=tuple(steps),

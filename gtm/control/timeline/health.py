@@ -66,7 +66,7 @@ def record_changes(
 ) -> ConditionChanges:
     """Add the changes since `recorded_changes` to the draft. Those that do not fit stay in the result.
 
-    Only a `is_backfill` takes the times from the ledger, because plan time lags for a moment after an outage.
+    Only a backfill takes the times from the ledger, because plan time lags for a moment after an outage.
     """
     changes = track_conditions(recorded_changes, world, plan)
     for cluster in sorted(changes.waiting()):

@@ -50,7 +50,7 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The reason that the caller gave."""
     documents: tuple[str, ...] = ()
     deleted: tuple[str, ...] = ()
-    """The names of the deleted resources."""
+    """The store keys of the deleted resources."""
     resources: int = 0
     """The size of a bulk change, whose `documents` may be incomplete."""
     override: str = ""

@@ -353,9 +353,9 @@ def _gateway_state(
         state, since_s, reason = "UNKNOWN", 0.0, "this manager can't reach etcd"
     elif liveness_of(world, cluster) is not Liveness.FRESH:
         state, since_s, reason = "UNKNOWN", 0.0, "its agent is silent"
-    elif (unserved_s := control_plane.unserved_s(heartbeat := world.heartbeats[cluster])) > AGENT_RECONNECT_S:
+    elif (unserved_s := control_plane.unserved_s(world.heartbeats[cluster])) > AGENT_RECONNECT_S:
         state = "PENDING"
-        since_s = heartbeat.wall_time_s - unserved_s
+        since_s = world.heartbeats[cluster].wall_time_s - unserved_s
         reason = "its agent is not connected to a manager"
     elif assignment_digest and status.assignment not in {"", assignment_digest}:
         state, since_s, reason = "PENDING", 0.0, "its agent's assignment differs from this manager's"

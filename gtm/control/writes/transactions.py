@@ -262,7 +262,9 @@ def _encode(
     old_values = {previous_value.key: previous_value.value for previous_value in previous}
     before = audit_log.pack_previous_values(old_values)
     # Replacing what only a bulk change could store must be possible to roll back too.
-    return writes, previous, before if before or size_of(old_values.items()) <= MAX_INLINE_BYTES else None
+    if not before and size_of(old_values.items()) > MAX_INLINE_BYTES:
+        return writes, previous, None
+    return writes, previous, before
 
 
 async def _commit_after_bulk(
@@ -473,5 +475,5 @@ def _oversized_error(operations: Sequence[Put | Delete], error: RecordError) -> 
         f"{len(operations)} changes don't fit into one transaction: {error}. They have "
         f"{sum(sizes.values())} bytes, the largest is {largest} with {sizes.get(largest, 0)} "
         "bytes. By default etcd allows 1572864 bytes and 128 changes (--max-request-bytes, "
-        "--max-txn-ops). Change less at once"
+        "--max-txn-ops). Split the change into smaller ones"
     )

@@ -170,7 +170,7 @@ def _weighted_rotation(weights: tuple[int, ...]) -> tuple[int, ...]:
 
 
 def rotate(rdatas: tuple[bytes, ...], positions: int, max_records: int | None = None) -> tuple[bytes, ...]:
-    """Rotate the records left by `positions` positions and return at most `max_records` of them."""
+    """Rotate the records left by `positions` and return at most `max_records` of them."""
     if len(rdatas) > 1:
         positions %= len(rdatas)
         rdatas = rdatas[positions:] + rdatas[:positions]

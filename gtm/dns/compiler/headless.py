@@ -62,8 +62,8 @@ def _is_in_rotation(cluster: str, plan: RoutingPlan, service_plan: ServicePlan) 
 def endpoint_records(owner_name: bytes, service: ServiceDns) -> Iterator[tuple[bytes, int, Records]]:
     """Yield the owner, type and data of each RRset of the headless service named `owner_name`.
 
-    `owner_name` has every address, and `<hostname>.<cluster>.<key>` has one endpoint's addresses.
-    `_port._tcp.<key>` has an SRV record for each endpoint. Names that would be too long are skipped.
+    `owner_name` has every address, and `<hostname>.<cluster>.<owner_name>` has one endpoint's addresses.
+    `_port._tcp.<owner_name>` has an SRV record for each endpoint. Names that would be too long are skipped.
     """
     addresses: dict[tuple[bytes, int], dict[bytes, None]] = defaultdict(dict)
     targets: dict[bytes, None] = {}

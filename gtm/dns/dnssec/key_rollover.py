@@ -129,7 +129,7 @@ def start_rollover(
         raise ConfigError([f"a rollover is under way and waits for {state.transition.exit_condition}"])
     ksks = [key for key in keys if key.is_ksk]
     if not ksks:
-        raise ConfigError(["there is no key to replace; make one: gtm dns keys generate ZONE --keys DIR"])
+        raise ConfigError(["there is no key to replace; generate one: gtm dns keys generate ZONE --keys DIR"])
     old_keys = [key for key in keys if key.is_ksk == is_ksk and phase_of(key, now) is not KeyPhase.GONE]
     if is_ksk and not old_keys:
         old_keys = [max(ksks, key=lambda key: key.times.delete or 0)]

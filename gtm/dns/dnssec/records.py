@@ -79,7 +79,7 @@ def rrsig_head(
     inception: int,
     expiration: int,
 ) -> bytes:
-    """Return RRSIG RDATA without the signature (RFC 4034 section 3.1). `original_ttl` is the original TTL."""
+    """Return RRSIG RDATA without the signature (RFC 4034 section 3.1)."""
     labels = count_labels(rrset.owner)
     return (
         _RRSIG_HEAD.pack(rrset.rtype, algorithm, labels, original_ttl, expiration, inception, tag)

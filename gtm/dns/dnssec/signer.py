@@ -123,7 +123,7 @@ class SignatureCache:
 class Signer:
     """Signs RRsets during one time step. `keys` maps DNSKEY RDATA to signing functions.
 
-    `step_start` is wall time. The cache `cache` is shared between steps. `budgets` are the UDP and TCP rate
+    `step_start` is wall time. `cache` is shared between steps. `budgets` are the UDP and TCP rate
     limits for nonexistent names.
     """
 

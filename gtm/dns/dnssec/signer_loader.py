@@ -60,4 +60,4 @@ def _missing_keys_error(table: AnswerTable, signer: Signer) -> str:
             continue
         tags = [key.tag for key in zone.signing.keys if key.dnskey not in signer.keys]
         missing += [f"{name_to_text(zone.origin)} {tag}" for tag in tags]
-    return f"no private key here for {', '.join(missing)}" if missing else ""
+    return f"this node has no private key for {', '.join(missing)}" if missing else ""

@@ -39,7 +39,7 @@ class PlaceLocalityIndex:
     locality_by_subdivision: Mapping[str, int]
 
     def find(self, continent: str, country: str, subdivisions: Iterable[str]) -> int:
-        """Return the index of the locality, or NOWHERE."""
+        """Return the index of the locality, or NO_LOCALITY."""
         for subdivision in subdivisions:
             if (locality := self.locality_by_subdivision.get(f"{country}-{subdivision}")) is not None:
                 return locality

@@ -101,7 +101,7 @@ def _missing_fields(path: Path, seen_places: Collection[Place], places: PlaceLoc
 def _append(
     interval_starts: list[tuple[int, int]], network: IPv4Network | IPv6Network, locality_index: int
 ) -> None:
-    """Append a network. Networks arrive in ascending order, and gaps between them map to NOWHERE."""
+    """Append a network. Networks arrive in ascending order, and gaps between them map to NO_LOCALITY."""
     start = int(network.network_address)
     if interval_starts[-1][0] == start:
         interval_starts.pop()

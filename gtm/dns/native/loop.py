@@ -135,7 +135,7 @@ def _declare_signatures(library: ctypes.CDLL) -> ctypes.CDLL:
 class CompiledLoop:
     """One server's state in C.
 
-    `seed` is a random hash seed. `table_rejected` means that C rejected the table's format, so Python answers
+    `hash_seed` must be random. `table_rejected` means that C rejected the table's format, so Python answers
     all queries.
     """
 
@@ -313,10 +313,9 @@ class CompiledLoop:
             if len(packed) == 4
             else (host, unhandled_query.port, unhandled_query.flow, unhandled_query.scope_id)
         )
-        return query, (
-            *peer,
-            bytes(unhandled_query.asked[: unhandled_query.asked_size]),
-        ) if unhandled_query.asked_size else peer
+        if unhandled_query.asked_size:
+            return query, (*peer, bytes(unhandled_query.asked[: unhandled_query.asked_size]))
+        return query, peer
 
 
 class CompiledRateLimiter:

@@ -59,7 +59,9 @@ class _Failure(msgspec.Struct):
 
 
 class Cloudflare(Provider):
-    title, extra, sdk_module = "Cloudflare", "cloudflare", "cloudflare"
+    title = "Cloudflare"
+    extra = "cloudflare"
+    sdk_module = "cloudflare"
 
     def __init__(self, spec: DnsPublicationSpec, settings: CloudflarePart) -> None:
         super().__init__(settings.timeout)

@@ -107,7 +107,7 @@ def with_valid_ttls(
 ) -> DesiredName:
     """Limit TTLs to Cloudflare's range.
 
-    An explicit `explicit_ttl` may be lower, as Enterprise zones allow.
+    `explicit_ttl` may be lower, as Enterprise zones allow.
     """
     proxied = _is_proxied(name, registry_name(name, registry_label) or b"", zone)
     minimum = min(CLOUDFLARE_MIN_TTL_S, int(explicit_ttl or CLOUDFLARE_MIN_TTL_S))

@@ -99,10 +99,7 @@ def compare(
     adopt_existing: bool = False,
     allow_mass_deletion: bool = False,
 ) -> PublicationDiff:
-    """Return the changes from `contents` to `desired`, sorted by name.
-
-    `allow_mass_deletion` allows mass deletion.
-    """
+    """Return the changes from `contents` to `desired`, sorted by name."""
     registered = registrations(contents, registry_label)
     owned_names = {
         name
@@ -175,7 +172,7 @@ def _diff_name(
         ownership = (
             f"belongs to owner {claim.owner_id}" if claim else "has an owner record that can't be read"
         )
-        return ForeignName(name=name, reason=f"{ownership}; it is left alone")
+        return ForeignName(name=name, reason=f"{ownership}; gtm does not update it")
     present = contents.get(name, {})
     registered = registration.rdatas if registration else ()
     owned_types = claim.owned_types if claim else ()
@@ -215,7 +212,10 @@ def _diff_name(
 def _exclusive_types(desired: DesiredName) -> Iterator[int]:
     """Yield the types that would conflict at the name: the desired types, and CNAME or else addresses."""
     yield from desired.owned_types
-    yield from (int(Type.A), int(Type.AAAA)) if Type.CNAME in desired.owned_types else (int(Type.CNAME),)
+    if Type.CNAME in desired.owned_types:
+        yield from (int(Type.A), int(Type.AAAA))
+    else:
+        yield int(Type.CNAME)
 
 
 def _conflict_reason(

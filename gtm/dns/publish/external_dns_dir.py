@@ -59,7 +59,7 @@ class DirectoryPublication:
                     if endpoint_object.manifest_text == texts.get(name)
                 },
                 foreign_reasons={
-                    name: f"{name}.yaml: has another owner; it is left alone"
+                    name: f"{name}.yaml: has another owner; gtm does not update it"
                     for name in foreign_names & desired.keys()
                 },
                 findings=findings,

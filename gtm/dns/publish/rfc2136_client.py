@@ -167,7 +167,7 @@ class ZoneServer:
                 f"{self._server_label}: doesn't know key {name} (BADKEY); add it there"
             ) from error
         except dns.tsig.PeerBadSignature as error:
-            text = f"{self._server_label}: has another secret for key {name} (BADSIG); fix secretFile"
+            text = f"{self._server_label}: has a different secret for key {name} (BADSIG); fix secretFile"
             raise PublishFault(text) from error
         except dns.tsig.PeerBadTime as error:
             text = "its clock and ours differ by more than 5 min (BADTIME); synchronize them"

@@ -61,7 +61,10 @@ class _ChangeResult(msgspec.Struct, rename="pascal"):
 
 
 class Route53(Provider):
-    title, extra, sdk_module, has_weights = "Route 53", "route53", "botocore", True
+    title = "Route 53"
+    extra = "route53"
+    sdk_module = "botocore"
+    has_weights = True
 
     def __init__(self, spec: DnsPublicationSpec, settings: Route53Part) -> None:
         super().__init__(settings.timeout)

@@ -3,9 +3,9 @@
 
 import typer
 
-from gtm.cli.lazy_commands import Verbs, group_of
+from gtm.cli.lazy_commands import CommandTable, group_of
 
-VERBS: Verbs = {
+VERBS: CommandTable = {
     "query": (
         "commands.dns.query",
         "query",

@@ -186,7 +186,7 @@ def roll(
     next_step = _describe_rollover(
         rollover_state([new_pair.key, *(pair.key for pair in changed)], now, is_ksk=not zone_key)
     )
-    emit(f"{zone} {next_step or f'is signed by it from {_format_time(times.activate or now)} on'}\n")
+    emit(f"{zone} {next_step or f'is signed by the new key from {_format_time(times.activate or now)} on'}\n")
 
 
 @command

@@ -115,5 +115,6 @@ def _format_interval(point: ForecastPoint) -> str:
 def _format_duration(seconds: float) -> str:
     """Format a duration with its two largest units."""
     hours, minutes = divmod(round(seconds / 60), 60)
-    amounts = zip(divmod(hours, 24), "dh", strict=True) if hours >= 24 else ((hours, "h"), (minutes, "m"))
+    days, hours = divmod(hours, 24)
+    amounts = ((days, "d"), (hours, "h")) if days else ((hours, "h"), (minutes, "m"))
     return "".join(f"{count}{unit}" for count, unit in amounts if count)

@@ -208,10 +208,10 @@ def _parse_time(text: str, now_s: float) -> float:
     with suppress(ValueError):
         return now_s + (0.0 if cleaned == "now" else float(parse_duration(cleaned.removeprefix("+"))))
     is_daily = re.match(r"\d\d?:", cleaned)
+    if is_daily and cleaned[1] == ":":
+        cleaned = f"0{cleaned}"
     try:
-        parsed = datetime.fromisoformat(
-            f"{now:%F}T{'0' * (cleaned[1] == ':')}{cleaned}" if is_daily else cleaned
-        )
+        parsed = datetime.fromisoformat(f"{now:%F}T{cleaned}" if is_daily else cleaned)
     except ValueError:
         raise ConfigError([f"--at: {text!r} is not a time such as 6h, 18:00 or 2027-03-05T18:00Z"]) from None
     parsed = parsed.replace(tzinfo=parsed.tzinfo or UTC)

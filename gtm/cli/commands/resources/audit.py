@@ -104,7 +104,9 @@ async def _latest_undoable(client: ApiClient) -> list[Row]:
     rows: list[Row] = await client.get("audit", limit=str(_DEFAULT_LIMIT))
     limit = _DEFAULT_LIMIT
     while (
-        len(rows) == limit < _MAX_SEARCHED_RECORDS and sum(row["undoable"] for row in rows) < _DEFAULT_LIMIT
+        len(rows) == limit
+        and limit < _MAX_SEARCHED_RECORDS
+        and sum(row["undoable"] for row in rows) < _DEFAULT_LIMIT
     ):
         limit = min(2 * limit, _MAX_SEARCHED_RECORDS)
         rows = await client.get("audit", limit=str(limit))

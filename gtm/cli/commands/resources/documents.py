@@ -75,9 +75,8 @@ def _validate(files: list[Path], file_contents: list[str]) -> set[str]:
     if errors:
         raise ConfigError(errors)
     if len(set(keys)) < len(keys) or len(keys) > MAX_DOCUMENTS:
-        findings = load_documents(SEPARATOR.join(file_contents))[
-            1
-        ]  # errors that only show in all files together
+        # Some errors only show in all files together.
+        _, findings = load_documents(SEPARATOR.join(file_contents))
         if errors := [str(finding) for finding in findings if finding.severity is Severity.ERROR]:
             raise ConfigError(errors)
     return {str(key) for key in keys}

@@ -282,7 +282,7 @@ def test_a_workers_signer_follows_the_hour_and_the_folder(tmp_path: Path) -> Non
     table = compile_table(signed(zones, [first, second]))
     found = hands.signer(table, NOW)
     assert found is not None
-    assert hands.error == f"no private key here for b.test. {second.key.tag}"
+    assert hands.error == f"this node has no private key for b.test. {second.key.tag}"
     assert hands.signer(table, NOW + 60) is found, "nothing is new"
     write_keys(tmp_path, [second], HOUR)
     complete = hands.signer(table, NOW + 60)

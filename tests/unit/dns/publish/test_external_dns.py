@@ -134,7 +134,7 @@ async def test_files_come_change_and_go_and_others_stay(tmp_path: Path) -> None:
         ("corp.s0.example.com", "withdraw"),
         ("corp.s1.example.com", "withdraw"),
     ]
-    assert proposal.foreign == ("corp.web.shop.example.com.yaml: has another owner; it is left alone",)
+    assert proposal.foreign == ("corp.web.shop.example.com.yaml: has another owner; gtm does not update it",)
     assert proposal.changes[1].before == (
         "A 20 eu:100 203.0.113.1 203.0.113.2",
         "A 20 us:0 203.0.113.11",

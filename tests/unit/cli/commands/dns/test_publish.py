@@ -15,7 +15,7 @@ HELD = {"name": "old.e.test.", "action": "withdraw", "before": ["A 60 192.0.2.9"
 PROPOSAL: dict[str, Any] = {
     "changes": [LINE],
     "held": [HELD],
-    "foreign": ["x.e.test.: belongs to owner test; it is left alone"],
+    "foreign": ["x.e.test.: belongs to owner test; gtm does not update it"],
     "findings": [],
     "written": False,
     "owned": 4,
