@@ -122,7 +122,10 @@ def markdown(report: Report) -> str:
 
 def junit(report: Report) -> str:
     """Render a test case for the drill and one per expectation: https://github.com/testmoapp/junitxml"""
-    cases = [(report.title, report.outcome in {Outcome.PASSED, Outcome.FAILED}, report.why)]
+    # A missed expectation fails its own test case. Any other failure belongs to the drill's test case.
+    has_missed_expectation = not all(expectation.holds for expectation in report.expectations)
+    is_reported_separately = report.outcome is Outcome.FAILED and has_missed_expectation
+    cases = [(report.title, report.outcome is Outcome.PASSED or is_reported_separately, report.why)]
     cases += [
         (expectation.what, expectation.holds, f"wanted {expectation.wanted}, measured {expectation.measured}")
         for expectation in report.expectations

@@ -152,3 +152,10 @@ def test_two_drills_stand_side_by_side_and_what_got_worse_is_marked() -> None:
     assert worse(report(Outcome.ABORTED)) == [("outcome", "passed", "aborted")]
     ((what, _, now),) = worse(report(requests=Counts(total=100, failed=50)))
     assert (what, now) == ("failed requests", "50 % of 100")
+
+
+@pytest.mark.parametrize("is_met", [True, False])
+def test_junit_counts_a_failed_drill_once(is_met: bool) -> None:
+    expectation = Expectation(what="moved", wanted="w", measured="m", holds=is_met)
+    suite = ET.fromstring(junit(report(Outcome.FAILED, expectations=(expectation,))))
+    assert suite.get("failures") == "1"
