@@ -101,7 +101,7 @@ def encode_timestamp(field: Token, _: bytes) -> bytes:
     date, clock = divmod(digits, 1_000_000)
     year, month, day = date // 10_000, date // 100 % 100, date % 100
     hour, minute, second = clock // 10_000, clock // 100 % 100, clock % 100
-    if not (1 <= month <= 12 and 1 <= day <= 31 and hour < 24 and minute < 60 and second < 60):
+    if not (year >= 1 and 1 <= month <= 12 and 1 <= day <= 31 and hour < 24 and minute < 60 and second < 60):
         raise RdataError(f"{text}: is not a time of the form YYYYMMDDHHmmSS")
     return (timegm((year, month, day, hour, minute, second)) % (1 << 32)).to_bytes(4, "big")
 

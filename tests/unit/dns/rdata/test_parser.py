@@ -157,6 +157,7 @@ def test_an_address_prefix_keeps_its_host_bits_rfc3123_4() -> None:
         ("LOC", "91 N 0 E 0", "up to 90"),
         ("LOC", "1 N 0 E 0 1 2 3 4", "up to three"),
         ("RRSIG", "A 13 3 300 20261302030405 1 1 . AAAA", "not a time"),
+        ("RRSIG", "A 13 3 300 00000101000000 1 1 . AAAA", "not a time"),
         ("TLSA", "3 1 1 abc", "hexadecimal"),
         ("DNSKEY", "257 3 13 a", "base 64"),
         ("NSEC3", "1 0 0 - !!", "base 32"),
