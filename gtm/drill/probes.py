@@ -115,8 +115,9 @@ class Probes:
             self.samples.append(sample)
             return failure
         unserved_sources = await self._get_unserved_sources(probe.provider.service)
-        if bool(probe.tolerance) is not bool(unserved_sources):
+        is_served = not unserved_sources
+        if is_served == bool(probe.tolerance):
             return ""
-        return (
-            f"{probe.provider.service} has no healthy cluster for {', '.join(unserved_sources) or 'anybody'}"
-        )
+        if is_served:
+            return f"{probe.provider.service} is served for every source, but the probe expects it not to be"
+        return f"{probe.provider.service} has no healthy cluster for {', '.join(unserved_sources)}"
