@@ -235,7 +235,10 @@ class FaultServer:
         if dry_run:
             return ""
         original_specs = [processes.specs[name] for name in names]
-        skewed_specs = [replace(spec, environment=clock_environment(fault.ahead)) for spec in original_specs]
+        skewed_specs = [
+            replace(spec, environment={**spec.environment, **clock_environment(fault.ahead)})
+            for spec in original_specs
+        ]
 
         async def start(specs: Sequence[ProcessSpec]) -> None:
             await processes.kill(*names, with_descendants=True)

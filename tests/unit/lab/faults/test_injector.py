@@ -4,18 +4,20 @@
 import asyncio
 import os
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
-from gtm.lab.faults.clock_skew import remove_faketime_leftovers
+from gtm.lab.faults.clock_skew import clock_skew_unsupported_reason, remove_faketime_leftovers
 from gtm.lab.faults.injector import FaultServer, LabFaults
 from gtm.lab.faults.network_partition import ClusterLinks
 from gtm.lab.process import LabError, ProcessSpec, ProcessTable
 from gtm.lab.setup.config_files import LabPaths
 from gtm.lab.topology import Topology, make_topology
-from gtm.model.document.drill_plan import DrainFault, FaultPart, ProcessFault
+from gtm.model.document.drill_plan import ClockFault, DrainFault, FaultPart, ProcessFault
 from gtm.model.errors import GuardRefused
 from tests.support.waiting import until
 
@@ -136,3 +138,24 @@ def test_what_killed_processes_shared_is_swept_up(tmp_path: Path) -> None:
         f"faketime_shm_{running}",
         f"sem.faketime_sem_{running}",
     }
+
+
+@pytest.mark.skipif(bool(clock_skew_unsupported_reason()), reason="needs libfaketime")
+async def test_a_clock_fault_keeps_the_environment(sleepers: Sleepers, tmp_path: Path) -> None:
+    async def ready(_request: web.BaseRequest) -> web.Response:
+        return web.Response()
+
+    processes = sleepers.processes
+    spec = replace(processes.specs["c"], name="agent-us", site="us", environment={"PYTHONPATH": "bundled"})
+    faults = LabFaults(tmp_path / "faults.sock")
+    async with RawTestServer(ready) as server:
+        site = replace(sleepers.topology.clusters[0], name="us", agent_api_address=f"127.0.0.1:{server.port}")
+        sleepers.topology = replace(sleepers.topology, clusters=(site,))
+        await processes.start(spec)
+        try:
+            await faults.inject(ClockFault(fault="clock", process="agent", cluster="us"))
+            environment = processes.specs[spec.name].environment
+            await faults.lift()
+        finally:
+            await processes.kill(spec.name)
+    assert (environment.get("PYTHONPATH"), environment["FAKETIME"]) == ("bundled", "+3600")
