@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from gtm.api.client import ApiClient
-from gtm.drill.manager_api import ManagerStatus, Targets, unserved_sources
+from gtm.drill.manager_api import ManagerStatus, SharesBySource, unserved_sources
 from gtm.drill.records import Event, State
 
 
@@ -49,7 +49,7 @@ class ApiControl:
     async def status(self) -> ManagerStatus:
         return msgspec.convert(await self._client.get("status"), type=ManagerStatus)
 
-    async def targets(self) -> Targets:
+    async def targets(self) -> SharesBySource:
         rows = await self._client.get("services")
         return {f"{row['service']} from {row['source']}": row["targets"] for row in rows}
 

@@ -19,7 +19,7 @@ REQUEST_INTERVAL_S = 0.1
 
 
 class HttpProbeTraffic:
-    """A `Traffic` that sends up to ten sequential requests per second for each probe."""
+    """A `TrafficGenerator` that sends up to ten sequential requests per second for each probe."""
 
     def __init__(self, probes: Sequence[ProbePart]) -> None:
         self.samples: list[Sample] = []

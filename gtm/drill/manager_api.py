@@ -20,7 +20,7 @@ RESTORED_TOLERANCE_POINTS = 3
 """A share counts as restored within this many percentage points of its original value."""
 MANAGER_TIMEOUT_S = 4.0
 """Timeout for a manager request, after which the drill tries another manager."""
-Targets = Mapping[str, Mapping[str, int]]
+SharesBySource = Mapping[str, Mapping[str, int]]
 """Percent by `service from source` and cluster."""
 
 
@@ -55,7 +55,7 @@ class ManagerStatus(msgspec.Struct, frozen=True, kw_only=True):
     ) -> list[tuple[str, Incident | None]]:
         """Return the alerts that make a drill unsafe, each with its incident if the manager sent one.
 
-        The `accepted_incidents` incidents are left out, unless they have become worse.
+        The `accepted_incidents` are omitted, unless they have become worse.
         """
         pairs = zip_longest(self.alarms, self.incidents[: len(self.alarms)])
         return [
@@ -117,7 +117,7 @@ class DrillControl(Protocol):
 
     async def status(self) -> ManagerStatus: ...
 
-    async def targets(self) -> Targets:
+    async def targets(self) -> SharesBySource:
         """Return the current traffic split of every source."""
         ...
 
@@ -203,7 +203,9 @@ def may_disrupt_managers(spec: DrillPlanSpec, *, is_lab: bool) -> bool:
     )
 
 
-def unrestored_shares(shares_before: Targets, current_shares: Targets, clusters: Iterable[str]) -> list[str]:
+def unrestored_shares(
+    shares_before: SharesBySource, current_shares: SharesBySource, clusters: Iterable[str]
+) -> list[str]:
     """Describe each share of `clusters` that has not returned to its value in `shares_before`."""
     descriptions = []
     for label, shares in shares_before.items():

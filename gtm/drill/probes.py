@@ -20,7 +20,7 @@ from gtm.model.document.drill_plan import (
 )
 from gtm.model.errors import GuardRefused
 
-Unserved = Callable[[str], Awaitable[Sequence[str]]]
+GetUnservedSources = Callable[[str], Awaitable[Sequence[str]]]
 """Sources of a service for which the plan has no healthy cluster."""
 
 
@@ -88,7 +88,10 @@ class Probes:
     """Runs a scenario's probes and records each HTTP probe as a sample."""
 
     def __init__(
-        self, probes: Sequence[ProbePart], session: aiohttp.ClientSession, get_unserved_sources: Unserved
+        self,
+        probes: Sequence[ProbePart],
+        session: aiohttp.ClientSession,
+        get_unserved_sources: GetUnservedSources,
     ) -> None:
         self.samples: list[Sample] = []
         self._probes = tuple(probes)

@@ -162,7 +162,7 @@ def check_links(
     checkpoint, head = heads
     if stored_head is None and (reports or checkpoint.count):
         last = reports[max(reports)][0] if reports else report_key(checkpoint.drill)
-        errors.append(f"{HEAD}: is missing, so that reports may be missing after {last}")
+        errors.append(f"{HEAD}: is missing, so reports may be missing after {last}")
     last_sequence = checkpoint.count
     digest = checkpoint.digest
     for sequence, (key, link) in sorted(reports.items()):

@@ -20,12 +20,12 @@ from gtm.drill.http_traffic import HttpProbeTraffic
 from gtm.drill.manager_api import (
     MANAGER_TIMEOUT_S,
     DrillControl,
-    Targets,
+    SharesBySource,
     may_disrupt_managers,
     unexplained_alerts,
     unrestored_shares,
 )
-from gtm.drill.probes import FaultInjector, Probes, TrafficGenerator, Unserved
+from gtm.drill.probes import FaultInjector, GetUnservedSources, Probes, TrafficGenerator
 from gtm.drill.records import Event, State
 from gtm.drill.report import measurements
 from gtm.drill.report.build import DrillRunObservations, build_drill_report
@@ -116,7 +116,7 @@ class Runner:
 
     async def _run_to_report(self, drill: "_Drill") -> Report:
         outcome, reason = Outcome.PASSED, ""
-        shares_before: Targets = {}
+        shares_before: SharesBySource = {}
         counts_before: dict[str, measurements.GatewayCounts] = {}
         try:
             shares_before = await self._wait_for_steady_state(drill)
@@ -162,7 +162,7 @@ class Runner:
 
     # Before.
 
-    async def _wait_for_steady_state(self, drill: "_Drill") -> Targets:
+    async def _wait_for_steady_state(self, drill: "_Drill") -> SharesBySource:
         """Wait up to 15 s for the steady state and return the shares. Raise DrillEnded on timeout."""
         if self._needs_approval:
             await self._wait_for_approval(drill)
@@ -279,7 +279,7 @@ class Runner:
         if abort_reason:
             raise DrillEnded(Outcome.ABORTED, abort_reason)
 
-    def _service_probe(self, spec: DrillPlanSpec) -> Unserved:
+    def _service_probe(self, spec: DrillPlanSpec) -> GetUnservedSources:
         """Return a service probe that tolerates manager outages caused by the drill."""
 
         async def get_unserved_sources(service: str) -> Sequence[str]:
@@ -331,7 +331,7 @@ class Runner:
         errors.append(f"overrides could not be removed ({last_error}); they expire within 30 s")
         return "; ".join(errors)
 
-    async def _wait_until_restored(self, drill: "_Drill", shares_before: Targets) -> float | None:
+    async def _wait_until_restored(self, drill: "_Drill", shares_before: SharesBySource) -> float | None:
         """Return the seconds until the original state is back and stable, or None on timeout.
 
         A drill that ends early skips this wait.
@@ -386,7 +386,7 @@ class Runner:
         drill: "_Drill",
         outcome: Outcome,
         outcome_reason: str,
-        shares_before: Targets,
+        shares_before: SharesBySource,
         restored_s: float | None,
     ) -> Report:
         watch = self._watch

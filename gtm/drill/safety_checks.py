@@ -137,12 +137,10 @@ def operator_overrides(world: World) -> Sequence[tuple[str, Override]]:
 
 def _check_overrides(world: World, spec: DrillPlanSpec) -> list[str]:
     """Check each override on top of the previous ones, ignoring overrides from earlier phases."""
-    unrelated = {
-        key: override for key, override in world.overrides.items() if not key.startswith(DRILL_PREFIX)
-    }
     overrides = world.overrides
     for key in world.overrides:
-        overrides = overrides if key in unrelated else overrides.delete(key)
+        if key.startswith(DRILL_PREFIX):
+            overrides = overrides.delete(key)
     world = world.evolve(overrides=overrides)
     rejections = []
     drill_overrides = overrides_of(spec, 1.0, owner="drill", now=world.clock, duration_s=1e9)

@@ -36,9 +36,8 @@ def replace_files(path_content_mode_triples: Sequence[tuple[Path, bytes, int]]) 
     microseconds. Raises OSError, and leaves no temporary file behind.
     """
     with ExitStack() as renames:
-        for path, content, mode in reversed(
-            path_content_mode_triples
-        ):  # the stack renames the last entry first
+        # The stack renames the last entry first.
+        for path, content, mode in reversed(path_content_mode_triples):
             write_file(renames.enter_context(replacing(path)), content, mode)
 
 

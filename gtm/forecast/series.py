@@ -37,7 +37,7 @@ class Series:
 def merge(histories: Sequence[Series], now_step: int) -> Series | None:
     """Combine series into the history up to step `now_step`, from its first value to its last.
 
-    Later parts win.
+    Later series win.
     """
     first = now_step - HISTORY_STEPS + 1
     values = np.full(HISTORY_STEPS, np.nan)

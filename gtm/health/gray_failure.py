@@ -44,9 +44,9 @@ def wilson_interval(count: float, total: float, z_score: float) -> tuple[float, 
         return 0.0, 1.0
     count = max(0.0, min(count, total))
     spread = z_score * math.sqrt(count * (total - count) / total + z_score * z_score / 4)
-    return (count + z_score * z_score / 2 - spread) / (total + z_score * z_score), (
-        count + z_score * z_score / 2 + spread
-    ) / (total + z_score * z_score)
+    center = count + z_score * z_score / 2
+    denominator = total + z_score * z_score
+    return (center - spread) / denominator, (center + spread) / denominator
 
 
 def pool_signals(signals: Iterable[Signal]) -> Signal:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Keeps a cluster's usual latency in its `baseline_record` record. Pure.
+"""Keeps a cluster's usual latency in its `baseline` record. Pure.
 
 A cluster is slow only if it is also slower than its own past. The record is written when the cluster first
 has a sample, and then only when its latency halves or doubles, so a healthy fleet causes almost no writes.
@@ -42,7 +42,7 @@ def shared_slowdown(
 def next_baseline(
     detector: GrayFailureDetector, record: Impairment | None, signal: Signal, now: float
 ) -> Impairment | None:
-    """Return a `baseline_record` or `recovered` record after a new sample.
+    """Return a `baseline` or `recovered` record after a new sample.
 
     After a comparison with an idle cluster, the evidence holds the bad numbers, so that the comparison is not
     repeated at once. They are dropped when the traffic improves.

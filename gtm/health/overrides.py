@@ -52,7 +52,7 @@ def address_drains(overrides: Iterable[Override], service: str, plan_time: float
 def resolve_overrides(
     id_override_pairs: Sequence[tuple[str, Override]], service: str, plan_time: float
 ) -> ActiveOverrides:
-    """Resolve one cluster's `id_override_pairs`, given with their ids, for one service."""
+    """Resolve one cluster's overrides for one service."""
     active = [
         override
         for _, override in sorted(id_override_pairs, key=lambda item: (item[1].created_at, item[0]))

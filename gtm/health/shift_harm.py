@@ -37,7 +37,7 @@ def client_error_outliers(
 ) -> Iterator[tuple[str, Signal]]:
     """Yield each cluster that answers far more 4xx than the others, with the others' pooled sample.
 
-    A `known_outliers` outlier needs no new proof, because any change of the traffic briefly shortens the
+    A cluster in `known_outliers` needs no new proof, because any change of the traffic briefly shortens the
     samples.
     """
     for name, own in signal_by_cluster.items():

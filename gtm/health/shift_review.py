@@ -51,7 +51,7 @@ def error_follow_window_s(record: Impairment) -> float:
 
 
 class ShiftReview:
-    """The reasons against one cluster's shift. `others` holds the other clusters' records."""
+    """The reasons against one cluster's shift. `peer_impairments` holds the other clusters' records."""
 
     def __init__(
         self,
@@ -60,12 +60,10 @@ class ShiftReview:
         record: Impairment,
         peer_impairments: Mapping[str, Impairment],
     ) -> None:
-        self._context, self._cluster, self._record, self._peer_records = (
-            context,
-            cluster,
-            record,
-            peer_impairments,
-        )
+        self._context = context
+        self._cluster = cluster
+        self._record = record
+        self._peer_records = peer_impairments
         self._detector, self._settings = context.detector, context.detector.settings
         self._signal = context.signal_by_cluster.get(cluster, NO_TRAFFIC)
 

@@ -249,7 +249,10 @@ class _ClusterSteps:
             name: signal for name, signal in self._context.signal_by_cluster.items() if name != self._cluster
         }
         shifted = {name for name, record in self._peer_records.items() if record.percent < 100}
-        rates = [peers[name].requests_per_second for name in peers.keys() - shifted or peers]
+        unshifted = peers.keys() - shifted
+        if unshifted:
+            peers = {name: peers[name] for name in unshifted}
+        rates = [signal.requests_per_second for signal in peers.values()]
         slowest = max(1e-9, min(cluster_signal.requests_per_second, median_low(rates)))
         return max(CONFIRM_S, min(MAX_CONFIRM_S, CONFIRM_REQUESTS / slowest))
 

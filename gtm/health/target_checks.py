@@ -96,7 +96,7 @@ def undetected_loss_reason(
 ) -> str | None:
     """Return why DNS would keep returning a lost cluster's targets, or None if it would not.
 
-    Of the fleet's witness `site_count`, `surviving_site_count` survive the loss.
+    Both counts are of sites that have a witness.
     """
     if spec.health_check is None:
         return "the service has no healthCheck"

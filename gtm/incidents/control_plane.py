@@ -2,6 +2,7 @@
 """Incidents of gtm itself: etcd, stored records, and the processes that send heartbeats."""
 
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from msgspec import UNSET
 
@@ -75,15 +76,15 @@ def process_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
     heartbeats = sorted(world.heartbeats.items()) if facts.is_etcd_connected else []
     for name, heartbeat in heartbeats:
         clusters = () if heartbeat.roles else (name,)
-        for kind, subject, summary, effect, next_step in _heartbeat_problems(name, heartbeat, facts):
+        for problem in _heartbeat_problems(name, heartbeat, facts):
             yield Incident(
-                id=f"{kind}/{subject}",
-                kind=kind,
+                id=f"{problem.kind}/{problem.subject}",
+                kind=problem.kind,
                 severity=IncidentSeverity.WARNING,
-                summary=summary,
+                summary=problem.summary,
                 clusters=clusters,
-                effect=effect,
-                next_step=next_step,
+                effect=problem.effect,
+                next_step=problem.next_step,
             )
     for error in facts.errors:
         path, is_file, _ = error.partition(FILE_REJECTED)
@@ -137,21 +138,31 @@ def incident_from_text(kind: str, subject: str, text: str, next_step: str = "") 
     )
 
 
+class _HeartbeatProblem(NamedTuple):
+    kind: str
+    subject: str
+    summary: str
+    effect: str
+    next_step: str
+
+
 def _heartbeat_problems(
     process_name: str, heartbeat: Heartbeat, facts: ProcessFacts
-) -> Iterator[tuple[str, str, str, str, str]]:
-    """Yield (kind, subject, summary, effect, next step)."""
+) -> Iterator[_HeartbeatProblem]:
+    """Yield the problems that a process's heartbeat shows."""
     ahead_s = (
         heartbeat.wall_time_s - facts.now_s if heartbeat.wall_time_s and facts.now_s is not None else 0.0
     )
     if not -ALERT_CLOCK_SKEW_S - LONGEST_LEASE_S <= ahead_s <= ALERT_CLOCK_SKEW_S:
         direction = "ahead of" if ahead_s > 0 else "behind"
         summary = f"{process_name}: its clock is {abs(ahead_s):.0f} s {direction} this process's"
-        yield "clock-skew", process_name, summary, "Certificates may be rejected.", "Run NTP on both."
+        yield _HeartbeatProblem(
+            "clock-skew", process_name, summary, "Certificates may be rejected.", "Run NTP on both."
+        )
     if unserved_s(heartbeat) > UNSERVED_S:
         summary = f"{process_name}: its agent has had no manager for {unserved_s(heartbeat):.0f} s"
         next_step = "Check the managers' xds port and the network path to it."
-        yield (
+        yield _HeartbeatProblem(
             "agent-unserved",
             process_name,
             summary,
@@ -163,7 +174,7 @@ def _heartbeat_problems(
             f"{process_name}: its new identity is invalid, so it uses the previous one: "
             f"{heartbeat.identity_fault}"
         )
-        yield (
+        yield _HeartbeatProblem(
             "identity-invalid",
             process_name,
             summary,
@@ -173,12 +184,14 @@ def _heartbeat_problems(
     if heartbeat.check_error:
         summary = f"witness {process_name} cannot check {heartbeat.check_error}"
         next_step = "Check its `checks` settings and its resolver."
-        yield "check-error", process_name, summary, "It would not see that target fail.", next_step
+        yield _HeartbeatProblem(
+            "check-error", process_name, summary, "It would not see that target fail.", next_step
+        )
     if process_name == facts.process_name:
         return  # This process reports the remaining problems as its own errors.
     for alert in (heartbeat.secondary_alerts or {}).values():
         subject = f"{process_name}/{fingerprint(alert)}"
-        yield (
+        yield _HeartbeatProblem(
             "process-fault",
             subject,
             f"DNS node {process_name}: {alert}",
@@ -187,4 +200,6 @@ def _heartbeat_problems(
         )
     for alert in heartbeat.task_alerts or ():
         summary = f"{process_name if heartbeat.roles else f'the agent of {process_name}'}: {alert}"
-        yield "process-fault", f"{process_name}/{fingerprint(alert)}", summary, "", "Its log has the details."
+        yield _HeartbeatProblem(
+            "process-fault", f"{process_name}/{fingerprint(alert)}", summary, "", "Its log has the details."
+        )

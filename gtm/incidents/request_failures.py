@@ -183,7 +183,7 @@ def error_incidents(
             clusters=tuple(failing),
             effect=f"About {ratio * rate:.1f} of {rate:.1f} requests/s failed in the last {window_s:.0f} s. "
             "Health checks pass.",
-            reaction="No traffic moves for this, because no other cluster is known to do clearly better.",
+            reaction="gtm shifts no traffic, because no other cluster is clearly healthier.",
             next_step=f"Check the service's last release and its dependencies. `gtm explain {name}` has each "
             f"cluster's numbers. {advice}".rstrip(),
         )

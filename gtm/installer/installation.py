@@ -225,7 +225,7 @@ async def _read_removed_state(fleet: FleetFile, member: FleetMember, states: Fle
         problem = "now points to another cluster or installation"
     raise ConfigError(
         [
-            f"cluster {member.name} has left the file, and its context {problem}",
+            f"cluster {member.name} was removed from the fleet file, and its context {problem}",
             f"Restore access to remove it cleanly. If it is gone for good, pass `--forget {member.name}`.",
         ]
     )

@@ -75,9 +75,8 @@ async def _install_control_plane(installation: Installation) -> None:
     )
     await _create_etcd_users(installation)
     for member in installation.pending_removals:
-        if (
-            member.name in installation.options.forgotten_clusters
-        ):  # etcd accepts no new member while one is down.
+        # etcd accepts no new member while one is down.
+        if member.name in installation.options.forgotten_clusters:
             await remove_etcd_member(installation, member)
     for site in new_sites:
         if site.name in plan.clusters_joining_etcd:

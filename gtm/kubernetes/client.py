@@ -3,11 +3,11 @@
 
     async with KubernetesApi(kubeconfig) as api:
         await api.create("/api/v1/namespaces/shop/configmaps", dict, {"metadata": {"name": "web"}})
-        items, revision = await api.list("/api/v1/configmaps", dict, selector="app=web")
+        items, revision = await api.list("/api/v1/configmaps", dict, label_selector="app=web")
 
 Every request raises KubernetesApiError or one of UNREACHABLE if it fails. The client repeats a request only
-once, and
-only with reloaded credentials. Callers retry everything else, and pass `retry_after(error)` to their backoff.
+once, and only with reloaded credentials. Callers retry everything else, and pass `retry_after(error)` to
+their backoff.
 """
 
 import builtins
@@ -162,8 +162,9 @@ class KubernetesApi:
         # Repeating is safe for writes too: the server has not acted after a 401 or a failed handshake.
         for may_repeat in (True, False):
             access = await self._connections.access()
+            _, credential = access
             authorization = (
-                {"Authorization": access[1].authorization_header} if access[1].authorization_header else {}
+                {"Authorization": credential.authorization_header} if credential.authorization_header else {}
             )
             async with AsyncExitStack() as stack:
                 pool = await stack.enter_async_context(self._connections.pool(access))

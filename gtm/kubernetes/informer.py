@@ -65,7 +65,7 @@ class InformerMetrics:
         self.errors = Counter(
             "gtm_kubernetes_errors", "Requests and objects that failed", ["kind"], registry=registry
         )
-        self.objects = Gauge("gtm_kubernetes_objects", "Objects held", ["kind"], registry=registry)
+        self.objects = Gauge("gtm_kubernetes_objects", "Objects being tracked", ["kind"], registry=registry)
         self.using_last_known = Gauge(
             "gtm_kubernetes_held",
             "1 while the last known state is kept without confirmation from the API server",

@@ -59,7 +59,8 @@ class LabStartError(LabError):
 class Lab:
     """A lab in `paths`. Use it as an async context manager, which stops and removes everything on exit.
 
-    With `capacity`, its services declare a capacity. With `enable_sidecars`, it also runs three sidecars.
+    With `with_capacity`, its services declare a capacity.
+    With `enable_sidecars`, it also runs three sidecars.
     """
 
     gateway_memory_bytes = 2 << 30
@@ -281,7 +282,7 @@ class Lab:
         await self._launch(backend.name, cluster.name, role, [*command, *endpoints])
 
     async def start_load(self) -> None:
-        """Start the load process; its lines go to `folder.records`."""
+        """Start the load process; it writes to the request log."""
         self.paths.records.touch()
         command = [sys.executable, "-m", "gtm.lab.load", str(self.paths.load_config)]
         await self._launch("load", "outside", "load", command)

@@ -54,7 +54,7 @@ class BackendSite:
 class SidecarSite:
     """A workload's sidecar.
 
-    With an `inbound_port` port, it serves the `application_port` port of 127.0.0.1.
+    With an `inbound_port`, it forwards to `application_port` on 127.0.0.1.
     """
 
     workload: str

@@ -17,7 +17,7 @@ from gtm.control.manager_protocol import Manager
 from gtm.control.views import fleet
 from gtm.control.views.alerts import active_incidents
 from gtm.control.writes.transactions import Actor
-from gtm.drill.manager_api import ManagerStatus, Targets, unserved_sources
+from gtm.drill.manager_api import ManagerStatus, SharesBySource, unserved_sources
 from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.records import Event, State
 from gtm.drill.report.result import Report
@@ -135,7 +135,7 @@ class LocalControl:
         }
         return msgspec.convert(value, type=ManagerStatus)
 
-    async def targets(self) -> Targets:
+    async def targets(self) -> SharesBySource:
         rows = fleet.service_views(self._manager.plan)
         return {f"{row['service']} from {row['source']}": row["targets"] for row in rows}
 

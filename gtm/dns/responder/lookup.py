@@ -179,11 +179,8 @@ def _answer_node(
     steered = request.table.steered(node, request.qtype) if request.qtype != Type.CNAME else None
     cnames = _cnames_in_use(request, node)
     if cnames is not None:
-        result.rotation_key = (
-            node_name,
-            request.qtype if steered else Type.CNAME,
-            request.locality_index,
-        )  # other types share one cycle
+        # Types that are not steered share one cycle.
+        result.rotation_key = (node_name, request.qtype if steered else Type.CNAME, request.locality_index)
         _answer_with_cnames(request, cnames, steered, name, result)
         return None
     if request.qtype == Type.ANY and (node.sets or node.steered):

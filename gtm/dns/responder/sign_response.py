@@ -30,10 +30,9 @@ def sign_lookup_result(
     for previous, rrset in pairwise((None, *result.answer)):
         assert rrset is not None
         answer.append(rrset)
+        # A synthesized CNAME is unsigned (RFC 6672 section 5.3.1).
         if previous is None or previous.rtype != Type.DNAME or rrset.rtype != Type.CNAME:
-            answer += response_signer.of_answer(
-                rrset
-            )  # a synthesized CNAME is unsigned (RFC 6672 section 5.3.1)
+            answer += response_signer.of_answer(rrset)
     result.answer = answer
     zone = result.zone
     if zone is None or zone.signing is None:

@@ -101,7 +101,8 @@ class ServedTable:
     def answer_tcp(self, query: bytes, client_ip: str) -> bytes | Iterator[bytes] | None:
         """Answer a TCP query. Only a zone transfer returns several messages."""
         response_cache = self.cache
-        if query[2:3] < b"\x08" and self._journal.has_zones():
+        is_standard_query = query[2:3] < b"\x08"
+        if is_standard_query and self._journal.has_zones():
             client = ip_address(client_ip.partition("%")[0])
             messages = transfer(
                 query,

@@ -156,7 +156,8 @@ class Secondaries:
         min_serial = watch.state.observe(
             poll, version, time.monotonic(), is_local_state_outdated=self._is_outdated()
         )
-        watch.sample_index += not poll.differing_name
+        if not poll.differing_name:
+            watch.sample_index += 1
         if min_serial is not None:
             self._min_serials[zone_origin] = later_serial(
                 min_serial, self._min_serials.get(zone_origin, min_serial)

@@ -23,7 +23,7 @@ _log = structlog.get_logger()
 
 
 class TableSaver:
-    """Writes the table file. `current_at` is the monotonic time when the source data was last current."""
+    """Writes the table file. `up_to_date_at` is the monotonic time when the source data was last current."""
 
     def __init__(self, state_dir: Path) -> None:
         self._state_dir = state_dir

@@ -38,7 +38,7 @@ Target = tuple[str, int, bytes]
 class Notifier:
     """Notifies secondaries of changes in published tables, with TSIG if their rule names a key.
 
-    Messages leave from one of `sources`, because secondaries accept them only from their primaries.
+    Messages leave from one of `source_addresses`, because secondaries accept them only from their primaries.
     """
 
     def __init__(self, registry: CollectorRegistry, source_addresses: Sequence[str] = ()) -> None:

@@ -44,7 +44,7 @@ class SecondaryState:
     ) -> int | None:
         """Record a poll at monotonic time `now`, and return the serial that this node must reach, if any.
 
-        A node whose state is `is_local_state_outdated` never overrules another node.
+        With `is_local_state_outdated`, the node never overrules another node.
         """
         min_serial = None
         if poll.error:

@@ -73,7 +73,7 @@ class ZoneSerials:
     ) -> AnswerTable:
         """Return `table` with a serial for each zone that allows transfers.
 
-        `min_serials` holds the serials that zones must reach. A node whose state is `is_local_state_outdated`
+        `min_serials` holds the serials that zones must reach. With `is_local_state_outdated`, the node
         stays an hour behind the clock, so that secondaries prefer the other nodes.
         """
         versions, zones = {}, {}

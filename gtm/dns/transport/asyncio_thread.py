@@ -58,7 +58,7 @@ class AsyncioTransportThread:
         self._draws = itertools.count(random.SystemRandom().randrange(1 << 20))
         self._query_counts: Counter[QueryLabels] = Counter()
         self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(target=self._run, name="beside", daemon=True)
+        self._thread = threading.Thread(target=self._run, name="dns-quic-https", daemon=True)
 
     def start(self) -> None:
         """Start serving. Raises OSError on failure."""

@@ -30,7 +30,7 @@ _MAX_BODY_BYTES = 65535
 _MAX_STREAMS = 256
 _IDLE_S = 30.0
 
-Answer = Callable[[bytes, str], bytes | None]
+QueryHandler = Callable[[bytes, str], bytes | None]
 """Returns the response to a query from a client address."""
 
 
@@ -45,7 +45,7 @@ class _Request:
 class HttpsConnection(asyncio.Protocol):
     """One client connection. Reading pauses while the client does not read its responses."""
 
-    def __init__(self, answer: Answer, limiter: ConnectionLimiter) -> None:
+    def __init__(self, answer: QueryHandler, limiter: ConnectionLimiter) -> None:
         self._answer = answer
         self._limiter = limiter
         self._is_counted = False

@@ -24,13 +24,13 @@ _PROTOCOL_ERROR, _EXCESSIVE_LOAD = 0x2, 0x4
 MAX_STREAM_BYTES = 2 + 65535
 _MAX_STREAMS = 256
 
-Answer = Callable[[bytes, str], bytes | None]
+QueryHandler = Callable[[bytes, str], bytes | None]
 """Returns the response to a query from a client address."""
 IDLE_S = 30.0
 
 
 async def quic_server(
-    answer: Answer, configuration: QuicConfiguration, sock: socket.socket, limiter: ConnectionLimiter
+    answer: QueryHandler, configuration: QuicConfiguration, sock: socket.socket, limiter: ConnectionLimiter
 ) -> None:
     """Serve on `sock` until the event loop stops. Client addresses are validated with a Retry packet before
     the handshake (RFC 9000 section 8.1.2).
@@ -49,7 +49,7 @@ class _Connection(QuicConnectionProtocol):
 
     def __init__(
         self,
-        answer: Answer,
+        answer: QueryHandler,
         limiter: ConnectionLimiter,
         quic: QuicConnection,
         stream_handler: QuicStreamHandler | None,

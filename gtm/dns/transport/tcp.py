@@ -25,7 +25,7 @@ _MAX_INPUT = 2 + 65535
 _MAX_QUERIES_PER_ITERATION = 64
 _READ_EVENTS = select.EPOLLIN | select.EPOLLRDHUP
 
-Answer = Callable[[bytes, str], bytes | Iterator[bytes] | None]
+QueryHandler = Callable[[bytes, str], bytes | Iterator[bytes] | None]
 """Returns a response, a lazy iterator over the messages of a transfer, or None for no response."""
 
 
@@ -141,7 +141,7 @@ class TcpConnections:
     """A worker's TCP connections. At the limit, the longest idle one is closed (RFC 9210 section 4)."""
 
     def __init__(
-        self, poller: select.epoll, answer: Answer, limits: TcpLimits, offload: TcpOffload | None = None
+        self, poller: select.epoll, answer: QueryHandler, limits: TcpLimits, offload: TcpOffload | None = None
     ) -> None:
         self._poller = poller
         self._offload = offload

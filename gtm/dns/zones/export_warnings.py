@@ -7,7 +7,7 @@ from itertools import islice
 
 from gtm.dns.protocol.message import TARGET_OFFSET, Type, name_end
 from gtm.dns.protocol.name import is_within, name_to_text
-from gtm.dns.zones.validation import Sets, record_message
+from gtm.dns.zones.validation import RrsetsByOwner, record_message
 from gtm.dns.zones.zonefile import ZoneRecord
 
 _MAX_WARNINGS_PER_KIND = 20
@@ -17,9 +17,12 @@ _NAME_OFFSET = {**TARGET_OFFSET, Type.CNAME: 0, Type.ALIAS: 0, Type.DNAME: 0}
 
 
 def export_warnings(
-    records: Sequence[ZoneRecord], out_of_zone_records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes
+    records: Sequence[ZoneRecord],
+    out_of_zone_records: Sequence[ZoneRecord],
+    rrsets: RrsetsByOwner,
+    apex: bytes,
 ) -> Iterator[str]:
-    """Yield the warnings for a valid zone. `out_of_zone_records` holds its out-of-zone records."""
+    """Yield the warnings for a valid zone."""
     out_of_zone_text = f"is outside the zone {name_to_text(apex)} and is ignored"
     for warnings in (
         (record_message(record, out_of_zone_text) for record in out_of_zone_records),
@@ -33,7 +36,9 @@ def export_warnings(
             yield f"has {remaining} more records with the same warning"
 
 
-def _inherited_ttl_warnings(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> Iterator[str]:
+def _inherited_ttl_warnings(
+    records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: bytes
+) -> Iterator[str]:
     """Report the first record that takes an unusual TTL from another RRset. BIND and Windows DNS would give
     it the SOA minimum if the SOA states no TTL."""
     soa_ttl = rrsets[apex][Type.SOA].ttl

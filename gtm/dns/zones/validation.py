@@ -26,7 +26,7 @@ class RecordSet:
     rdatas: tuple[bytes, ...]
 
 
-Sets = Mapping[bytes, Mapping[int, RecordSet]]
+RrsetsByOwner = Mapping[bytes, Mapping[int, RecordSet]]
 
 
 def record_message(record: ZoneRecord, reason: str) -> str:
@@ -40,7 +40,7 @@ def served_ttl(ttl: int) -> int:
     return ttl if ttl <= MAX_TTL else 0
 
 
-def zone_errors(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> list[str]:
+def zone_errors(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: bytes) -> list[str]:
     """Return every error that makes the zone invalid. `apex` must be lowercase."""
     return [
         *_apex_errors(records, rrsets, apex),
@@ -50,7 +50,7 @@ def zone_errors(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> lis
     ]
 
 
-def zone_warnings(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> list[str]:
+def zone_warnings(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: bytes) -> list[str]:
     """Return warnings about records that are served but are probably mistakes."""
     return [
         *_repair_warnings(records, rrsets),
@@ -61,7 +61,7 @@ def zone_warnings(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> l
     ]
 
 
-def _apex_errors(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> Iterator[str]:
+def _apex_errors(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: bytes) -> Iterator[str]:
     apex_rrsets = rrsets.get(apex, {})
     if Type.SOA not in apex_rrsets:
         yield "has no SOA record at its apex"
@@ -74,7 +74,7 @@ def _apex_errors(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> It
             yield record_message(record, "is only allowed at the zone apex")
 
 
-def _cname_errors(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> Iterator[str]:
+def _cname_errors(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: bytes) -> Iterator[str]:
     reported: set[bytes] = set()
     for record in records:
         if record.rtype != Type.CNAME or record.owner in reported:
@@ -93,7 +93,7 @@ def _cname_errors(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> I
             )
 
 
-def _alias_errors(rrsets: Sets) -> Iterator[str]:
+def _alias_errors(rrsets: RrsetsByOwner) -> Iterator[str]:
     for owner, types in rrsets.items():
         if Type.ALIAS not in types:
             continue
@@ -103,7 +103,7 @@ def _alias_errors(rrsets: Sets) -> Iterator[str]:
             yield f"{name_to_text(owner)} ALIAS: there are several; a name can have only one"
 
 
-def _dname_errors(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> Iterator[str]:
+def _dname_errors(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: bytes) -> Iterator[str]:
     dnames = {owner for owner, types in rrsets.items() if Type.DNAME in types}
     if not dnames:
         return
@@ -120,7 +120,7 @@ def _dname_errors(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> I
             yield f"{name_to_text(owner)} DNAME: conflicts with NS below the apex (RFC 6672 section 2.3)"
 
 
-def _repair_warnings(records: Sequence[ZoneRecord], rrsets: Sets) -> Iterator[str]:
+def _repair_warnings(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner) -> Iterator[str]:
     first_records: dict[tuple[bytes, int], ZoneRecord] = {}
     seen: set[tuple[bytes, int, bytes]] = set()
     for record in records:
@@ -142,7 +142,7 @@ def _repair_warnings(records: Sequence[ZoneRecord], rrsets: Sets) -> Iterator[st
         seen.add(identity)
 
 
-def _server_warnings(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> Iterator[str]:
+def _server_warnings(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: bytes) -> Iterator[str]:
     """Warn about NS targets that are CNAMEs, or that are in-domain and have no glue (RFC 9471)."""
     for record in records:
         if record.rtype != Type.NS:
@@ -157,11 +157,11 @@ def _server_warnings(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -
             yield record_message(record, f"{name_to_text(target)} has no address record in the zone")
 
 
-def _is_delegated(rrsets: Sets, name: bytes, apex: bytes) -> bool:
+def _is_delegated(rrsets: RrsetsByOwner, name: bytes, apex: bytes) -> bool:
     return any(ancestor != apex and Type.NS in rrsets.get(ancestor, {}) for ancestor in ancestors(name, apex))
 
 
-def _target_warnings(records: Sequence[ZoneRecord], rrsets: Sets) -> Iterator[str]:
+def _target_warnings(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner) -> Iterator[str]:
     """Warn about MX and SRV targets that are CNAMEs (RFC 2181 section 10.3, RFC 2782), and AliasMode
     parameters.
     """
@@ -177,7 +177,7 @@ def _target_warnings(records: Sequence[ZoneRecord], rrsets: Sets) -> Iterator[st
                 yield record_message(record, f"{name_to_text(target)} is a CNAME (RFC 2181 section 10.3)")
 
 
-def _loop_warnings(rrsets: Sets) -> Iterator[str]:
+def _loop_warnings(rrsets: RrsetsByOwner) -> Iterator[str]:
     reported: set[bytes] = set()
     aliases = {
         owner: types[Type.CNAME].rdatas[0].lower() for owner, types in rrsets.items() if Type.CNAME in types
@@ -214,7 +214,7 @@ def _dname_loops(start_owner: bytes, dname_target_by_owner: Mapping[bytes, bytes
     return False
 
 
-def _delegation_warnings(rrsets: Sets, apex: bytes) -> Iterator[str]:
+def _delegation_warnings(rrsets: RrsetsByOwner, apex: bytes) -> Iterator[str]:
     for owner, types in rrsets.items():
         if Type.DS in types and (owner == apex or Type.NS not in types):
             yield f"{name_to_text(owner)} DS: there is no delegation (RFC 4035 section 2.4)"

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from gtm.drill.manager_api import Targets
+from gtm.drill.manager_api import SharesBySource
 from gtm.drill.records import Event, State
 from gtm.drill.report import measurements
 from gtm.drill.report.measurements import GatewayCounts, Sample
@@ -28,7 +28,7 @@ class DrillRunObservations(msgspec.Struct, frozen=True, kw_only=True):
     """When the fault ended."""
     ended_at: float
     """When the drill ended."""
-    shares_before: Targets
+    shares_before: SharesBySource
     """The shares before the fault."""
     observed_times: Times
     """The detection and restore times, without those derived from requests."""
@@ -149,7 +149,7 @@ def _counts_after_shift(observations: DrillRunObservations, times: Times) -> mea
 
 
 def _settled_after(
-    times: Times, shares_before: Targets, forecast_shares: Mapping[str, Mapping[str, int]]
+    times: Times, shares_before: SharesBySource, forecast_shares: Mapping[str, Mapping[str, int]]
 ) -> float:
     """Return the seconds from the fault until the forecast must hold.
 

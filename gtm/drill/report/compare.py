@@ -60,4 +60,8 @@ def _format_seconds(seconds: float | None) -> str:
 
 def _format_failed_share(report: Report) -> str:
     requests = report.requests
-    return f"{100 * requests.failed_share:.3g} % of {requests.total}" if requests.total else "none was sent"
+    return (
+        f"{100 * requests.failed_share:.3g} % of {requests.total}"
+        if requests.total
+        else "no requests were sent"
+    )

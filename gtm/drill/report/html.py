@@ -55,7 +55,7 @@ def page(report: Report) -> str:
             f"by {escape(format_owner(report))}: "
             f"{escape(report.reason)}. <code>{escape(report.id)}</code></p>"
         ),
-        table_section("Expectations", ("expected", "wanted", "measured", "holds"), expectation_rows),
+        table_section("Expectations", ("expectation", "target", "measured", "met"), expectation_rows),
         table_section("Forecast", ("what", "during the fault"), forecast_rows(report)),
         _charts(report),
         table_section("Requests by phase", PHASE_HEADERS, phase_rows(report)),

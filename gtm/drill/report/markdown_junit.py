@@ -99,7 +99,7 @@ def markdown(report: Report) -> str:
             f"{_cell(report.reason)}. `{report.id}`"
         ),
         _table(
-            ("expected", "wanted", "measured", "holds"),
+            ("expectation", "target", "measured", "met"),
             [
                 (
                     expectation.what,

@@ -230,28 +230,24 @@ def by_second(
         edges += [
             round(begin + (until - begin) * index / interval_count, 3) for index in range(interval_count)
         ]
-    return tuple(
-        Second(
-            at_s=int(begin),
-            start_s=begin,
-            total=len(interval_requests),
-            failed=sum(not request.ok for request in interval_requests),
-            on_target=round(
-                100
-                * _share(
-                    [
-                        sample
-                        for sample in samples_of_services(interval_requests, services)
-                        if sample.clusters
-                    ],
-                    affected_clusters,
-                ),
-                1,
-            ),
+    intervals = []
+    for begin, until in pairwise([*edges, end]):
+        interval_requests = requests[bisect_left(times, begin) : bisect_left(times, until)]
+        if not interval_requests:
+            continue
+        served_requests = [
+            sample for sample in samples_of_services(interval_requests, services) if sample.clusters
+        ]
+        intervals.append(
+            Second(
+                at_s=int(begin),
+                start_s=begin,
+                total=len(interval_requests),
+                failed=sum(not request.ok for request in interval_requests),
+                on_target=round(100 * _share(served_requests, affected_clusters), 1),
+            )
         )
-        for begin, until in pairwise([*edges, end])
-        if (interval_requests := requests[bisect_left(times, begin) : bisect_left(times, until)])
-    )
+    return tuple(intervals)
 
 
 def samples_of_services(samples: Iterable[Sample], services: Collection[str]) -> list[Sample]:

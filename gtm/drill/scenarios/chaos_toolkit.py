@@ -17,7 +17,7 @@ from gtm.model.syntax.quantity import render_duration
 from gtm.settings.yaml_parser import Raw
 
 EXTENSION = "gtm"
-Reader = Callable[[dict[str, Raw]], dict[str, Raw] | str]
+ActivityConverter = Callable[[dict[str, Raw]], dict[str, Raw] | str]
 """Converts an activity, or returns the reason why it is unsupported."""
 STATUS_PROBE: dict[str, object] = {
     "type": "probe",
@@ -106,7 +106,7 @@ def _export_probe(probe: ProbePart) -> dict[str, object]:
 
 
 def _convert_activities(
-    activities: list[dict[str, Raw]], skip_messages: list[str], convert: Reader
+    activities: list[dict[str, Raw]], skip_messages: list[str], convert: ActivityConverter
 ) -> list[Raw]:
     converted: list[Raw] = []
     for activity in activities:

@@ -47,7 +47,7 @@ def read_scenario(text: str, source_name: str = "scenario") -> ParsedScenario:
             spec = _validate(TextDocument(value=converted), source_name)
         except ConfigError as error:  # the ignored parts may explain why the rest is invalid
             raise ConfigError(
-                [*error.faults, *(f"{source_name}: left out: {description}" for description in left_out)]
+                [*error.faults, *(f"{source_name}: ignored: {description}" for description in left_out)]
             ) from error
         return ParsedScenario(spec=spec, ignored_parts=tuple(left_out))
     return ParsedScenario(spec=_validate(documents[0], source_name))

@@ -37,8 +37,8 @@ DNS_CYCLE_QUERIES = 200  # a multiple of every cycle of a weight that divides 10
 POLL_S = 0.2
 SAMPLING_MS = 1000.0  # how long the load can take to hit a share of 25 %, at 8 queries/s for each source
 _RECENT_ANSWERS = 8
-Say = Callable[[str], None]
-Api = dict[str, Any]
+Progress = Callable[[str], None]
+JsonObject = dict[str, Any]
 
 
 class StepFailed(GtmError):
@@ -84,11 +84,11 @@ class MeasuredStep:
 class DemoRunner:
     """Helpers that all steps share for measuring, waiting and querying the managers.
 
-    `slack` multiplies the limits on how soon DNS and the gateways must follow a report.
+    `slack_factor` multiplies the limits on how soon DNS and the gateways must follow a report.
     """
 
     def __init__(
-        self, lab: Lab, observations: Observations, on_progress: Say, *, slack_factor: float = 1.0
+        self, lab: Lab, observations: Observations, on_progress: Progress, *, slack_factor: float = 1.0
     ) -> None:
         self.lab = lab
         self.observations = observations
@@ -284,7 +284,7 @@ class DemoRunner:
 
     async def weights(self, service: str, source: str) -> dict[str, int]:
         """The plan's weights now; `source` as `cluster:eu` or `clients:eu`."""
-        plan: Api = await self.api_get("plan")
+        plan: JsonObject = await self.api_get("plan")
         return weights_for(plan["services"][service]["routes"], source)
 
     async def settled(self) -> bool:
@@ -294,7 +294,7 @@ class DemoRunner:
         is_healthy = all(status["settled"] and status["etcd_connected"] for status in statuses)
         return bool(statuses) and is_healthy and len(digests) == 1
 
-    async def statuses(self) -> list[Api]:
+    async def statuses(self) -> list[JsonObject]:
         """`status` of every manager and DNS node that runs."""
         statuses = []
         for node in (*self.lab.topology.managers, *self.lab.topology.dns_nodes):
@@ -305,12 +305,12 @@ class DemoRunner:
 
     async def steady(self) -> bool:
         """Return whether everything is healthy and routed locally, with no ramp in progress."""
-        status: Api = await self.api_get("status")
+        status: JsonObject = await self.api_get("status")
         if not status["etcd_connected"]:
             return False
         all_fresh = all(row["liveness"] == "FRESH" and not row["sides_out"] for row in status["clusters"])
         all_witnesses_healthy = all(row["may_vote"] and not row["unreachable"] for row in status["witnesses"])
-        services: Api = (await self.api_get("plan"))["services"]
+        services: JsonObject = (await self.api_get("plan"))["services"]
         is_routed_locally = all(
             weights_for(services[WEB]["routes"], f"{kind}:{cluster.name}") == {cluster.name: 100}
             for cluster in self.lab.topology.clusters
@@ -327,7 +327,7 @@ class DemoRunner:
             and await self.settled()
         )
 
-    def _all_gateways_served(self, plan_clusters: Api) -> bool:
+    def _all_gateways_served(self, plan_clusters: JsonObject) -> bool:
         return all(
             {gateway.name for gateway in cluster.gateways}
             == set(plan_clusters.get(cluster.name, {}).get("public_gateways", ()))
@@ -354,7 +354,7 @@ class DemoRunner:
 
     async def expect_dns_shares(self, step: MeasuredStep) -> None:
         """Compare the plan's weights with a run of answers from every DNS node to every locality."""
-        plan: Api = await self.api_get("plan")
+        plan: JsonObject = await self.api_get("plan")
         routes = plan["services"][CHECKOUT]["routes"]
         topology = self.lab.topology
         cluster_by_address = {
@@ -398,7 +398,7 @@ class DemoRunner:
         self.lab.processes.signal(process_name, signal.SIGCONT)
 
 
-def weights_for(routes: list[Api], source: str) -> dict[str, int]:
+def weights_for(routes: list[JsonObject], source: str) -> dict[str, int]:
     for route in routes:
         if f"{route['source']['kind']}:{route['source']['name']}" == source:
             return {target["cluster"]: target["weight"] for target in route.get("targets", ())}
@@ -412,7 +412,7 @@ def _digest(event: ObservedEvent) -> str:
 def _first_new_sample(
     moves: ExpectedFaultEffects, fault_at: float, time_is_new_pairs: Sequence[tuple[float, bool]]
 ) -> float | None:
-    """Return the time of the first new sample; with `entirely`, the first after the last old one."""
+    """Return the time of the first new sample; with `had_partly_moved`, the first after the last old one."""
     since = (
         max((at for at, is_new in time_is_new_pairs if not is_new), default=fault_at)
         if moves.had_partly_moved

@@ -74,7 +74,9 @@ class AnswerOutput:
         self._differences: tuple[LocalAnswer, ...] = ()
         self._state_age_s = state_age_s
         self._cycle: Cycle | None = None
-        self._zones: tuple[object, list[Zone], tuple[str, ...]] = (None, [], ())
+        self._compiled_resources: object = None
+        self._zones: list[Zone] = []
+        self._zone_findings: tuple[str, ...] = ()
         self._created: object = None
         self._parsed_zones: ParsedZones = {}
         self._alias_targets = frozenset[bytes]()
@@ -112,7 +114,11 @@ class AnswerOutput:
         geography_findings = (f"ClientMap: {self.geography_error}",) if self.geography_error else ()
         table_findings = self._table.findings + self._table.warnings if self._table else ()
         return (
-            self._zones[2] + self._keys.findings + geography_findings + self._aliases.errors + table_findings
+            self._zone_findings
+            + self._keys.findings
+            + geography_findings
+            + self._aliases.errors
+            + table_findings
         )
 
     def publish(self, cycle: Cycle) -> None:
@@ -205,7 +211,7 @@ class AnswerOutput:
         served_table = await self._secondaries.assign_serials(table) if self._secondaries else table
         await self._pool.publish(served_table, age_s=self._state_age_s())
         if self._secondaries:
-            self._secondaries.published(served_table, self._zones[1])
+            self._secondaries.published(served_table, self._zones)
         self.published_digest = table.digest
         if self._local_answers:
             self._local_answers.report(self._differences)
@@ -217,11 +223,12 @@ class AnswerOutput:
         self, cycle: Cycle, alias_results: Mapping[bytes, Outside], own_results: LocalCheckResults
     ) -> AnswerTable:
         world = cycle.world
-        if self._zones[0] is not world.documents or self._created is not world.created:
-            self._zones = (world.documents, *compile_zones(world, self._zones[1], self._parsed_zones))
+        if self._compiled_resources is not world.documents or self._created is not world.created:
+            self._zones, self._zone_findings = compile_zones(world, self._zones, self._parsed_zones)
+            self._compiled_resources = world.documents
             self._created = world.created
-            self._alias_targets = external_alias_targets(self._zones[1])
-        zones = self._keys.sign(self._zones[1])
+            self._alias_targets = external_alias_targets(self._zones)
+        zones = self._keys.sign(self._zones)
         loaded_origins = {zone.key for zone in zones}
         origins = (document.spec.origin for document in world.dns_zones())
         client_map = world.client_map()

@@ -351,9 +351,8 @@ class _Runner:
         while True:
             if await wait_for_event(self._wake, self._pause_s()):
                 await asyncio.sleep(DEBOUNCE_S)  # batch changes that arrive together
-            elif (
-                self.document.spec.hosted_provider is None
-            ):  # a hosted target wakes more often, and times itself
+            elif self.document.spec.hosted_provider is None:
+                # A hosted target wakes more often, and schedules its own rechecks.
                 self._recheck = True
             if (throttled_s := self._not_before_s - asyncio.get_running_loop().time()) > 0:
                 await asyncio.sleep(throttled_s)

@@ -151,7 +151,7 @@ async def test_a_service_that_fails_everywhere(views, store):
     await store.commit([], [put for name in fleet.CLUSTERS for put in fleet.signals(name, failing="web")])
     (incident,), _ = await views.agree_on("service-errors")
     assert incident["summary"] == "shop/web fails 35 % of its requests, in all 4 clusters"
-    assert incident["reaction"].startswith("No traffic moves")
+    assert incident["reaction"].startswith("gtm shifts no traffic")
 
 
 async def test_frozen_backends_whose_traffic_has_moved(views, store):
