@@ -174,6 +174,8 @@ def group_uniform_sources(
             forbidden[:, column] = [
                 name in local_only and origin.caller_cluster != name for origin in origins
             ]
+    all_are_usable = len(in_rotation) - len(local_only) >= len(service.cluster_names)
+    possibly_excluded = () if all_are_usable else service.cluster_names
     return UniformSources(
         cost_matrix_rows=rows,
         demand_rps=tuple([rps_by_source_row[row] for row in rows]),
@@ -188,11 +190,7 @@ def group_uniform_sources(
         excluded_by_access={
             access: {
                 name: candidates[name, access]
-                for name in (
-                    service.cluster_names
-                    if len(in_rotation) - len(local_only) < len(service.cluster_names)
-                    else ()
-                )
+                for name in possibly_excluded
                 if name not in in_rotation or (name in local_only and access is not Access.LOCAL)
             }
             for access in ACCESSES
