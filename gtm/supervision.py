@@ -47,14 +47,17 @@ class ContainedResult:
 @dataclass(frozen=True, slots=True)
 class _Failure:
     at_s: float
-    count: int
+    recent_count: int
     error_summary: str
     restarted: bool
 
     def alert(self, task_or_item_name: str, *, with_message: bool) -> str:
         state = "failed and was restarted" if self.restarted else "failed"
         cause = self.error_summary if with_message else self.error_summary.partition(":")[0]
-        return f"{task_or_item_name} {'keeps failing' if self.count >= _PERSISTENT_AFTER else state}: {cause}"
+        return (
+            f"{task_or_item_name} "
+            f"{'keeps failing' if self.recent_count >= _PERSISTENT_AFTER else state}: {cause}"
+        )
 
 
 @contextmanager
@@ -82,7 +85,7 @@ class TaskSupervisor:
             "gtm_part_failures", "Failures of background tasks", ["part"], registry=registry
         )
         Gauge("gtm_tasks_failing", "Background tasks with an active alert", registry=registry).set_function(
-            lambda: len(self._recent())
+            lambda: len(self._recent_failures())
         )
         Gauge(
             "gtm_essential_tasks_failing", "Essential background tasks that keep failing", registry=registry
@@ -91,19 +94,19 @@ class TaskSupervisor:
     @property
     def alerts(self) -> list[str]:
         """One alert for each task that failed recently."""
-        return [failure.alert(name, with_message=True) for name, failure in self._recent().items()]
+        return [failure.alert(name, with_message=True) for name, failure in self._recent_failures().items()]
 
     def heartbeat_alerts(self) -> list[str]:
         """Return `alerts` without the errors' messages, which may be long or quote a secret."""
-        return [failure.alert(name, with_message=False) for name, failure in self._recent().items()]
+        return [failure.alert(name, with_message=False) for name, failure in self._recent_failures().items()]
 
     @property
     def failing_essential_tasks(self) -> list[str]:
         """The names of the essential tasks that keep failing."""
         return [
             name
-            for name, failure in self._recent().items()
-            if name in self._essential and failure.count >= _PERSISTENT_AFTER
+            for name, failure in self._recent_failures().items()
+            if name in self._essential and failure.recent_count >= _PERSISTENT_AFTER
         ]
 
     @asynccontextmanager
@@ -142,7 +145,10 @@ class TaskSupervisor:
             supervised.close()
 
     async def keep_running(
-        self, name: str, run: Callable[[], Awaitable[None]], on_restart: Callable[[], object] = lambda: None
+        self,
+        task_name: str,
+        run: Callable[[], Awaitable[None]],
+        on_restart: Callable[[], object] = lambda: None,
     ) -> None:
         """Run a task until it returns, restarting it after each failure. Raises FatalError."""
         backoff = Backoff(_FIRST_BACKOFF_S, _MAX_BACKOFF_S)
@@ -153,14 +159,16 @@ class TaskSupervisor:
             await run()
 
         def report(error: Exception) -> None:
-            _log.exception("part_failed", part=name)
-            if self._record(name, name, error, restarted=True).count == 1:
+            _log.exception("part_failed", part=task_name)
+            if self._record_failure(task_name, task_name, error, restarted=True).recent_count == 1:
                 backoff.reset()
 
         while True:
             has_returned = False
             with _catching(report):
-                await _run_to_end(asyncio.create_task(attempt(is_restart=backoff.failures > 0), name=name))
+                await _run_to_end(
+                    asyncio.create_task(attempt(is_restart=backoff.failures > 0), name=task_name)
+                )
                 has_returned = True
             if has_returned:
                 return
@@ -176,25 +184,25 @@ class TaskSupervisor:
         """
 
         def report(error: Exception) -> None:
-            previous = self._recent().get(item_name)
-            failure = self._record(task_name, item_name, error, restarted=False)
+            previous = self._recent_failures().get(item_name)
+            failure = self._record_failure(task_name, item_name, error, restarted=False)
             if previous is None or previous.error_summary != failure.error_summary:
                 _log.exception("part_failed", part=task_name, item=item_name)
 
         with _catching(report, reraise):
             yield
 
-    def _record(
+    def _record_failure(
         self, task_name: str, task_or_item_name: str, error: Exception, *, restarted: bool
     ) -> _Failure:
         self._counter.labels(task_name).inc()
-        failures = self._recent()
-        count = failures[task_or_item_name].count + 1 if task_or_item_name in failures else 1
+        failures = self._recent_failures()
+        count = failures[task_or_item_name].recent_count + 1 if task_or_item_name in failures else 1
         failures[task_or_item_name] = _Failure(self._clock(), count, _summary(error), restarted)
         self._failures = failures
         return failures[task_or_item_name]
 
-    def _recent(self) -> dict[str, _Failure]:
+    def _recent_failures(self) -> dict[str, _Failure]:
         since_s = self._clock() - _HEALTHY_AFTER_S
         return {name: failure for name, failure in sorted(self._failures.items()) if failure.at_s > since_s}
 

@@ -63,18 +63,18 @@ class Agent:
 
     def _tasks(self, store: Store) -> Iterator[Task]:
         """Yield the background tasks that the leader and a standby both run."""
-        view = WitnessView(self._settings.cluster, store, self._registry)
+        etcd_view = WitnessView(self._settings.cluster, store, self._registry)
         yield Task("lag", LoopLag(self._registry).run)
         yield from self._local.tasks()
-        yield Task("etcd watch", view.run, is_essential=True)
-        yield Task("leadership", partial(self._become_leader, store, view), is_essential=True)
+        yield Task("etcd watch", etcd_view.run, is_essential=True)
+        yield Task("leadership", partial(self._become_leader, store, etcd_view), is_essential=True)
         for source in identity_sources(self._settings):
             yield Task("identity source", source.run)
         yield from self._identity_watchers()
         if self._settings.managers:
             yield Task("assignments", self._receive_assignments, is_essential=True)
 
-    async def _become_leader(self, store: Store, view: WitnessView) -> None:
+    async def _become_leader(self, store: Store, etcd_view: WitnessView) -> None:
         """Start the tasks that report and vote, once this agent is the leader."""
         if self._election:
             await self._election.wait()
@@ -83,7 +83,7 @@ class Agent:
             self._identities,
             self._local,
             store,
-            view,
+            etcd_view,
             self.supervisor,
             self._registry,
             unserved_since_s=self._managers.unserved_since_s,

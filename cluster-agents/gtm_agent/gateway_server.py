@@ -32,20 +32,20 @@ class GatewayServer:
     def __init__(
         self,
         settings: AgentSettings,
-        identity: IdentityFiles,
+        cluster_identity: IdentityFiles,
         observed_services: Callable[[], Mapping[ServiceKey, ObservedService]],
         on_change: Callable[[], None],
         registry: CollectorRegistry,
     ) -> None:
         self._settings = settings
-        self._identity = identity
+        self._identity = cluster_identity
         self._port: int | None = None
         snapshots = SnapshotCache()
         names = [gateway.name for gateway in settings.gateways if not gateway.external]
         self.replicas = {name: GatewayReplicas(name, snapshots, on_change) for name in names}
-        self.load = LoadTracker(settings.cluster, names)
+        self.load_tracker = LoadTracker(settings.cluster, names)
         self.load_callbacks: list[Callable[[GatewayLoad], None]] = []
-        self.signals = SignalTracker(
+        self.signal_tracker = SignalTracker(
             self.replicas, observed_services, Prometheus(settings.prometheus), registry
         )
         self.log_levels = LogLevelService(settings.cluster, self.replicas, self._identify)
@@ -115,11 +115,11 @@ class GatewayServer:
         gateway = self.replicas[gateway_of(view_name)]
         gateway.record_status(view_name, status)
         if not gateway.has_replica(view_name):
-            self.load.forget(view_name)
+            self.load_tracker.forget(view_name)
 
     def _on_load(self, node_id: str, load: GatewayLoad) -> None:
-        self.load.record(node_id, load, asyncio.get_running_loop().time())
-        self.signals.record(node_id, load)
+        self.load_tracker.record(node_id, load, asyncio.get_running_loop().time())
+        self.signal_tracker.record(node_id, load)
         self.replicas[gateway_of(node_id)].record_traffic(node_id, load.listener_traffic)
         self.replicas[gateway_of(node_id)].record_ejected(node_id, load.ejected_by_service)
         for callback in self.load_callbacks:

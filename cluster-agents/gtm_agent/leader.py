@@ -30,15 +30,15 @@ _REGION_POLL_INTERVAL_S = 1.0
 
 
 class Leader:
-    """Reports the state of `local` and votes as a witness."""
+    """Reports the state of `local_cluster` and votes as a witness."""
 
     def __init__(
         self,
         settings: AgentSettings,
         identities: Identities,
-        local: LocalCluster,
+        local_cluster: LocalCluster,
         store: Store,
-        view: WitnessView,
+        etcd_view: WitnessView,
         supervisor: TaskSupervisor,
         registry: CollectorRegistry,
         *,
@@ -46,35 +46,35 @@ class Leader:
     ) -> None:
         self._settings = settings
         self._identities = identities
-        self._local = local
+        self._local = local_cluster
         self._store = store
-        self._view = view
+        self._etcd_view = etcd_view
         self._supervisor = supervisor
         self._witness = WitnessLoop(
             settings.cluster,
             settings.cluster,
             store,
             identities.control,
-            lambda: view.world,
+            lambda: etcd_view.world,
             witness_timing(settings.witness),
             registry,
             other_identities=(identities.cluster, identities.gateway),
             check_settings=settings.checks,
         )
-        view.change_callbacks.append(self._witness.checker.on_state_change)
+        etcd_view.change_callbacks.append(self._witness.checker.on_state_change)
         heartbeat = self._witness.heartbeat_lease
         heartbeat.unserved_since_s = unserved_since_s
-        heartbeat.task_alerts = lambda: [*local.alerts(), *supervisor.heartbeat_alerts()]
-        heartbeat.pods_without_sidecar = local.pods_without_sidecar
-        heartbeat.empty_signals = local.gateway_server.signals.empty_signals
+        heartbeat.task_alerts = lambda: [*local_cluster.alerts(), *supervisor.heartbeat_alerts()]
+        heartbeat.pods_without_sidecar = local_cluster.pods_without_sidecar
+        heartbeat.empty_signals = local_cluster.gateway_server.signal_tracker.empty_signals
         self._publisher = ReportPublisher(settings.cluster, store, heartbeat, registry)
         self._reporter = Reporter(
             settings.cluster,
-            local.gateway_addresses.gateways,
-            local.gateway_server.replicas,
-            local.self_probe.is_up,
-            lambda: local.observer.observed_services,
-            local.balancers,
+            local_cluster.gateway_addresses.gateways,
+            local_cluster.gateway_server.replicas,
+            local_cluster.self_probe.is_up,
+            lambda: local_cluster.observer.observed_services,
+            local_cluster.balancers,
             self._publisher,
         )
         self._drill_orders = self._open_drill_orders(registry) if settings.drills.allow else None
@@ -92,7 +92,7 @@ class Leader:
             yield Task("service imports", local.importer.run)
 
     def _tasks_after_first_report(self) -> Iterator[Task]:
-        signals = self._local.gateway_server.signals
+        signals = self._local.gateway_server.signal_tracker
         yield Task("region", self._follow_region)
         yield Task("signals", partial(signals.run, self._settings.cluster, self._publisher))
         if self._drill_orders:
@@ -131,7 +131,7 @@ class Leader:
         await publisher.listed.wait()
         if isinstance(local.source, StaticSource):
             local.source.set_has_reports(has_reports=reporter.has_stored_services())
-        await self._view.listed.wait()
+        await self._etcd_view.listed.wait()
         await local.observer.settled.wait()
         await local.gateway_addresses.refresh()
         await local.balancers.refresh()
@@ -145,7 +145,7 @@ class Leader:
             reporter.publish_bundle(self._identities.cluster.current().bundle)
         reporter.publish_services(local.observer.observed_services)
         local.report_updates.start(reporter, local.merger.version)
-        local.gateway_server.load.open(publisher, asyncio.get_running_loop().time())
+        local.gateway_server.load_tracker.open(publisher, asyncio.get_running_loop().time())
         publisher.open()
         _log.info("reporting", services=len(local.observer.observed_services), region=local.merger.region)
         for task in self._tasks_after_first_report():
@@ -157,7 +157,7 @@ class Leader:
             self._update_region()
 
     def _update_region(self) -> None:
-        cluster = self._view.world.clusters().get(self._settings.cluster)
+        cluster = self._etcd_view.world.clusters().get(self._settings.cluster)
         region = cluster.spec.locality.region if cluster else self._local.merger.region
         self._local.set_region(region)
         self._reporter.set_region(region)

@@ -108,6 +108,7 @@ class DesiredService:
     endpoints: tuple[DesiredEndpoint, ...] = ()
     probe: ProbeSpec | None = None
     generation: int = 0
+    """Counts the changes to a static service since the agent started; 0 for Kubernetes."""
     headless: bool = False
     export: Export | None = None
     load_balancers: tuple[LoadBalancerAddress, ...] | None = None

@@ -379,11 +379,11 @@ class ProbeSettings(SettingsPart):
 
     @model_validator(mode="before")
     @classmethod
-    def _query_defaults(cls, fields: object) -> object:
+    def _query_defaults(cls, raw_settings: object) -> object:
         """Use slower defaults for a query, because Prometheus data changes only with each scrape."""
-        if isinstance(fields, dict) and fields.get("prometheus") is not None:
-            return {"interval": "15s", "timeout": "5s", **fields}
-        return fields
+        if isinstance(raw_settings, dict) and raw_settings.get("prometheus") is not None:
+            return {"interval": "15s", "timeout": "5s", **raw_settings}
+        return raw_settings
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:

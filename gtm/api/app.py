@@ -109,8 +109,8 @@ def _add_health(application: web.Application, manager: Manager, registry: Collec
         return web.Response(text=state + "\n", status=200 if manager.ready else 503)
 
     async def metrics(_request: web.Request) -> web.Response:
-        services = await manager.service_metrics() if isinstance(manager, ExportsServices) else b""
-        body = generate_latest(registry) + services
+        service_metrics = await manager.service_metrics() if isinstance(manager, ExportsServices) else b""
+        body = generate_latest(registry) + service_metrics
         return web.Response(body=body, content_type="text/plain", charset="utf-8")
 
     application.router.add_get("/healthz", _ok)

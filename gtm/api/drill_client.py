@@ -10,7 +10,7 @@ from gtm.drill.manager_api import ManagerStatus, SharesBySource, unserved_source
 from gtm.drill.records import Event, State
 
 
-class ApiControl:
+class ApiDrillControl:
     """Controls one drill. The body of `POST drills` has the scenario, the reason and `force`."""
 
     def __init__(self, client: ApiClient, request_body: Mapping[str, object]) -> None:

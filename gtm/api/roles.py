@@ -46,7 +46,7 @@ class Role(StrEnum):
         return order.index(self) >= order.index(other)
 
 
-class Proof(StrEnum):
+class AuthMethod(StrEnum):
     """How a caller authenticated."""
 
     CERTIFICATE = "certificate"
@@ -62,18 +62,18 @@ class Caller:
 
     name: str
     role: Role
-    auth_method: Proof
+    auth_method: AuthMethod
 
     def __str__(self) -> str:
         return f"{self.name} ({self.role.value}, by {self.auth_method.value})"
 
 
-def role_error(caller: Caller, required_role: Role, action: str) -> str:
-    """Return why `caller` may not do `action`, naming the required role, or "" if it may."""
+def role_error(caller: Caller, required_role: Role, action_description: str) -> str:
+    """Return why `caller` may not do `action_description`, naming the required role, or "" if it may."""
     if caller.role.includes(required_role):
         return ""
     problem = "has read-only access" if caller.role is Role.VIEWER else "may not do that"
-    return f"{caller} {problem}: {action} needs the role {required_role.value}"
+    return f"{caller} {problem}: {action_description} needs the role {required_role.value}"
 
 
 def role_for_documents(document_keys: Iterable[DocumentKey]) -> tuple[Role, str]:

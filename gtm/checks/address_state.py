@@ -37,9 +37,9 @@ class AddressState:
 def apply_result(state: AddressState, failure_reason: str | None, thresholds: Thresholds) -> None:
     """Apply one result to an address that is in no group."""
     after = next_probe_state(
-        ProbeState(up=state.confirmed, streak=state.streak), failure_reason is None, thresholds
+        ProbeState(up=state.confirmed, contrary_streak=state.streak), failure_reason is None, thresholds
     )
-    state.confirmed, state.streak = after.up, after.streak
+    state.confirmed, state.streak = after.up, after.contrary_streak
     state.health = AddressHealth(
         after.up, failure_reason if failure_reason and after.up is False else state.health.last_failure_reason
     )

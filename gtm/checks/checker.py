@@ -55,7 +55,7 @@ class AddressCheck:
         self._check = target.check
         self._address = address
         self._port = target.port
-        self._forbidden = why_forbidden(address, checker.settings.allowed_networks)
+        self._forbidden_reason = why_forbidden(address, checker.settings.allowed_networks)
         self._authority = _authority(target)
         host = _host_of(self._authority)
         self._tls = TlsClient(target.check, host, checker.secrets) if target.check.uses_tls else None
@@ -70,8 +70,8 @@ class AddressCheck:
 
     async def run(self) -> str | None:
         """Return None if the check passes, or else the reason. Raises LocalCheckError."""
-        if self._forbidden:
-            raise LocalCheckError(self._forbidden)
+        if self._forbidden_reason:
+            raise LocalCheckError(self._forbidden_reason)
         with unexpected_errors_are_local():
             return await self._run()
 
@@ -94,16 +94,16 @@ class AddressCheck:
             self._idle_connection = None
             self._checker.free_connections += 1
 
-    async def _attempt(self, check: Callable[[list[tuple[str, str]]], Awaitable[None]]) -> str | None:
+    async def _attempt(self, send_check: Callable[[list[tuple[str, str]]], Awaitable[None]]) -> str | None:
         checker = self._checker
         if checker.free_connections <= 0:
             raise LocalCheckError(NO_DESCRIPTORS)
         headers = self._headers()
-        stalls = checker.stalls.long_stalls
+        long_stalls_before = checker.stalls.long_stalls
         checker.free_connections -= 1
         try:
             async with checker.stalls.timeout(self._check.timeout):
-                await check(headers)
+                await send_check(headers)
         except CheckFailedError as error:
             reason = str(error)
         except OSError as error:
@@ -114,7 +114,7 @@ class AddressCheck:
             return None
         finally:
             checker.free_connections += 1
-        if checker.stalls.long_stalls != stalls:
+        if checker.stalls.long_stalls != long_stalls_before:
             raise LocalCheckError("the process stalled during the check")
         return reason
 
@@ -166,8 +166,8 @@ class AddressCheck:
 
     async def _check_idle_connection(self, headers: list[tuple[str, str]]) -> None:
         # A server that has closed its listener may still serve its old connections.
-        with closing(Connection(self._address, self._port)) as listener:
-            await listener.connect()
+        with closing(Connection(self._address, self._port)) as new_connection:
+            await new_connection.connect()
         if self._idle_connection and await self._exchange(self._idle_connection, headers, keep_alive=True):
             self._idle_connection.pause()
         else:

@@ -20,7 +20,7 @@ class StallMeter:
 
     def __init__(self) -> None:
         self.long_stalls = 0
-        self._lost_s = 0.0
+        self._stalled_s = 0.0
         self._due_at = 0.0
         self._active_timeouts = 0
         self._timer: asyncio.TimerHandle | None = None
@@ -46,12 +46,12 @@ class StallMeter:
         """Return the loop's time without its stalls."""
         now = loop.time()
         if (late_s := now - self._due_at) > _TICK_S:
-            self._lost_s += late_s
+            self._stalled_s += late_s
             self._due_at = now
             if late_s >= STALL_S:
                 self.long_stalls += 1
                 _log.warning("health_checks_stalled", seconds=round(late_s, 1))
-        return now - self._lost_s
+        return now - self._stalled_s
 
     def _schedule(self, loop: asyncio.AbstractEventLoop) -> None:
         self._due_at = loop.time() + _TICK_S

@@ -55,10 +55,10 @@ async def check_http(
             await _find_in_body(connection, parser, check.expect.body.encode())
         except h11.RemoteProtocolError:
             raise CheckFailedError("malformed or truncated HTTP response") from None
-    return keep_alive and await _drain(connection, parser)
+    return keep_alive and await _drain_response(connection, parser)
 
 
-async def _drain(connection: Connection, parser: h11.Connection) -> bool:
+async def _drain_response(connection: Connection, parser: h11.Connection) -> bool:
     """Read the rest of a response if it arrives at once. The check has passed, so nothing can fail it."""
     with suppress(OSError, CheckFailedError, h11.RemoteProtocolError):
         for _ in range(16):
@@ -75,32 +75,32 @@ async def _read_head(connection: Connection, check: HealthCheck) -> bytes:
 
     This is more lenient than h11, because health endpoints are often a few lines of script.
     """
-    received = bytearray()
+    buffer = bytearray()
     for _ in range(_MAX_INTERIM_RESPONSES):
-        status = await _read_status(connection, received)
+        status = await _read_status(connection, buffer)
         interim = status < 200 and status != 101
         if not interim and not is_expected_status(status, check.expect.status):
             raise CheckFailedError(f"HTTP {status}")
-        searched = 0
-        while not (end := _END_OF_HEAD.search(received, searched)):
-            if len(received) > _MAX_HEAD_BYTES:
+        search_from = 0
+        while not (end := _END_OF_HEAD.search(buffer, search_from)):
+            if len(buffer) > _MAX_HEAD_BYTES:
                 raise CheckFailedError("response headers too large")
-            searched = max(0, len(received) - 2)
+            search_from = max(0, len(buffer) - 2)
             if not (data := await connection.receive()):
                 break
-            received += data
+            buffer += data
         if not interim:
-            return bytes(received)
-        del received[: end.end() if end else None]
+            return bytes(buffer)
+        del buffer[: end.end() if end else None]
     raise CheckFailedError("too many 1xx responses")
 
 
-async def _read_status(connection: Connection, received: bytearray) -> int:
-    while b"\n" not in received and len(received) <= 1024 and b"HTTP/1.".startswith(received[:7]):
+async def _read_status(connection: Connection, buffer: bytearray) -> int:
+    while b"\n" not in buffer and len(buffer) <= 1024 and b"HTTP/1.".startswith(buffer[:7]):
         if not (data := await connection.receive()):
             raise CheckFailedError("connection closed without a response")
-        received += data
-    if not (match := _STATUS_LINE.match(received)):
+        buffer += data
+    if not (match := _STATUS_LINE.match(buffer)):
         raise CheckFailedError("not an HTTP response")
     return int(match[1])
 

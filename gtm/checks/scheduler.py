@@ -34,20 +34,20 @@ Outcome = Literal["passed", "failed", "local_error"]
 
 
 @dataclass(slots=True, eq=False)
-class _Address(AddressState):
-    task: "asyncio.Task[None] | None" = None
+class _ScheduledAddress(AddressState):
+    check_task: "asyncio.Task[None] | None" = None
 
 
 @dataclass(slots=True)
 class _Target:
     spec: CheckTarget
-    state_by_address: dict[str, _Address]
+    state_by_address: dict[str, _ScheduledAddress]
     first_delay_s: float = 0.0
 
 
 @dataclass(slots=True)
 class _WatchedHost(Generic[Key]):
-    task: "asyncio.Task[None]"
+    resolve_task: "asyncio.Task[None]"
     target_keys: set[Key] = field(default_factory=set)
     resolution: Resolution | None = None
 
@@ -80,15 +80,15 @@ class CheckScheduler(Generic[Key]):
         self._first_within_s = first_check_within_s
         self._checker = Checker(settings, user_agent)
         self._resolver = Resolver(lookup)
-        self._group = asyncio.TaskGroup()
-        self._starts = asyncio.Semaphore(_STARTS_PER_ITERATION)
+        self._task_group = asyncio.TaskGroup()
+        self._start_slots = asyncio.Semaphore(_STARTS_PER_ITERATION)
         self._running = False
         self._targets: dict[Key, _Target] = {}
-        self._names: dict[str, _WatchedHost[Key]] = {}
-        self._logged: dict[str, float] = {}
+        self._watched_hosts: dict[str, _WatchedHost[Key]] = {}
+        self._next_log_at_by_error: dict[str, float] = {}
 
     async def __aenter__(self) -> Self:
-        await self._group.__aenter__()
+        await self._task_group.__aenter__()
         self._running = True
         self._start(list(self._targets))
         return self
@@ -104,9 +104,9 @@ class CheckScheduler(Generic[Key]):
             self._stop(key)
         self._drop_unused_names()
         try:
-            await self._group.__aexit__(error_type, error, traceback)
+            await self._task_group.__aexit__(error_type, error, traceback)
         finally:
-            self._group = asyncio.TaskGroup()
+            self._task_group = asyncio.TaskGroup()
 
     async def run(self) -> None:
         """Check until cancelled. `update` may be called before."""
@@ -131,18 +131,23 @@ class CheckScheduler(Generic[Key]):
             target = self._targets.get(key)
             if target is None:
                 saved = saved_health.get(key, {}) if saved_health else {}
-                before = {address: self._restore(health) for address, health in saved.items()}
+                state_by_address = {address: self._restore(health) for address, health in saved.items()}
             elif target.spec is spec or target.spec == spec:
                 continue
             else:
                 old_addresses = target.state_by_address if target.spec.host == spec.host else {}
-                before = {
-                    address: _Address(old.health, old.confirmed) for address, old in old_addresses.items()
+                state_by_address = {
+                    address: _ScheduledAddress(old.health, old.confirmed)
+                    for address, old in old_addresses.items()
                 }
                 self._stop(key)
             if is_address(spec.host):
-                before = {spec.host: before.get(spec.host) or _Address(AddressHealth())}
-            self._targets[key] = _Target(spec, before or {UNRESOLVED: _Address(AddressHealth())})
+                state_by_address = {
+                    spec.host: state_by_address.get(spec.host) or _ScheduledAddress(AddressHealth())
+                }
+            self._targets[key] = _Target(
+                spec, state_by_address or {UNRESOLVED: _ScheduledAddress(AddressHealth())}
+            )
             changed.append(key)
         if self._group_of is not None:
             self._keys_by_group = {}
@@ -166,10 +171,10 @@ class CheckScheduler(Generic[Key]):
         addresses = self._targets[key].state_by_address if key in self._targets else {}
         return {address for address, state in addresses.items() if state.confirmed is None}
 
-    def _restore(self, health: AddressHealth) -> _Address:
+    def _restore(self, health: AddressHealth) -> _ScheduledAddress:
         """In a group, a saved pass holds only until the first check, because it may be very old."""
         is_unconfirmed = health.healthy and self._group_of is not None
-        return _Address(health, None if is_unconfirmed else health.healthy)
+        return _ScheduledAddress(health, None if is_unconfirmed else health.healthy)
 
     def _start(self, target_keys: list[Key]) -> None:
         window_s = min(len(target_keys) / _FIRST_CHECKS_PER_S, self._first_within_s)
@@ -180,87 +185,89 @@ class CheckScheduler(Generic[Key]):
             host = target.spec.host
             if is_address(host):
                 continue
-            if host not in self._names:
+            if host not in self._watched_hosts:
                 watch = self._resolver.watch(host, partial(self._on_resolution, host), self.results(key))
-                self._names[host] = _WatchedHost(self._group.create_task(watch, name=f"resolve {host}"))
-            self._names[host].target_keys.add(key)
-            if self._names[host].resolution is not None:
+                self._watched_hosts[host] = _WatchedHost(
+                    self._task_group.create_task(watch, name=f"resolve {host}")
+                )
+            self._watched_hosts[host].target_keys.add(key)
+            if self._watched_hosts[host].resolution is not None:
                 asyncio.get_running_loop().call_soon(self._follow_name, key)
 
     def _start_addresses(self, key: Key, target: _Target) -> None:
         for address, state in target.state_by_address.items():
-            if state.task is None and address != UNRESOLVED:
+            if state.check_task is None and address != UNRESOLVED:
                 checks = self._check_forever(key, target, address, state)
-                state.task = self._group.create_task(checks, name=f"check {address}")
+                state.check_task = self._task_group.create_task(checks, name=f"check {address}")
 
     def _stop(self, key: Key) -> None:
         target = self._targets[key]
         for state in target.state_by_address.values():
-            if state.task:
-                state.task.cancel()
-                state.task = None
-        if name := self._names.get(target.spec.host):
-            name.target_keys.discard(key)
+            if state.check_task:
+                state.check_task.cancel()
+                state.check_task = None
+        if watched_host := self._watched_hosts.get(target.spec.host):
+            watched_host.target_keys.discard(key)
 
     def _drop_unused_names(self) -> None:
-        for host in [host for host, name in self._names.items() if not name.target_keys]:
-            self._names.pop(host).task.cancel()
+        for host in [host for host, name in self._watched_hosts.items() if not name.target_keys]:
+            self._watched_hosts.pop(host).resolve_task.cancel()
 
     def _on_resolution(self, host: str, resolution: Resolution) -> None:
-        name = self._names[host]
+        watched_host = self._watched_hosts[host]
         if resolution.error:
             self._log_local_error(resolution.error, host)
-        if resolution != name.resolution:
-            name.resolution = resolution
-            for key in list(name.target_keys):
+        if resolution != watched_host.resolution:
+            watched_host.resolution = resolution
+            for key in list(watched_host.target_keys):
                 self._follow_name(key)
 
     def _follow_name(self, key: Key) -> None:
         """Make a target's addresses match its name's. While the resolver fails, the addresses stay."""
         target = self._targets.get(key)
-        name = self._names.get(target.spec.host) if target else None
-        if target is None or name is None or name.resolution is None:
+        watched_host = self._watched_hosts.get(target.spec.host) if target else None
+        if target is None or watched_host is None or watched_host.resolution is None:
             return
         before = self.results(key)
         old = target.state_by_address
-        addresses, error = name.resolution
+        addresses, error = watched_host.resolution
         if addresses:
             # A name that moves between addresses while it is down must not look healthy after each move.
             down = [health for health in before.values() if health.healthy is False]
-            start = (
+            initial_health = (
                 AddressHealth(False, down[0].last_failure_reason)
                 if len(down) == len(before)
                 else AddressHealth()
             )
             target.state_by_address = {
-                address: old.get(address) or self._restore(start) for address in addresses
+                address: old.get(address) or self._restore(initial_health) for address in addresses
             }
         elif not error:
             target.state_by_address = {UNRESOLVED: self._restore(AddressHealth(False, "host name not found"))}
         elif state := old.get(UNRESOLVED):
             state.health = state.health._replace(local_error=error)
         for address, state in old.items():
-            if state.task and address not in target.state_by_address:
-                state.task.cancel()
+            if state.check_task and address not in target.state_by_address:
+                state.check_task.cancel()
         self._start_addresses(key, target)
         if self.results(key) != before:
             self._on_change(key)
 
-    async def _check_forever(self, key: Key, target: _Target, address: str, state: _Address) -> None:
+    async def _check_forever(self, key: Key, target: _Target, address: str, state: _ScheduledAddress) -> None:
         loop = asyncio.get_running_loop()
         check = target.spec.check
         due_at = loop.time() + target.first_delay_s
         batch_s = min(check.interval, 10.0) / _BATCHES_PER_INTERVAL
         # The second check moves to a random phase, which spreads all later checks over the interval.
         step_s = check.interval * SystemRandom().uniform(0.1, 1.1)
-        with closing(AddressCheck(self._checker, target.spec, address)) as attempts:
+        with closing(AddressCheck(self._checker, target.spec, address)) as address_check:
             while True:
                 await asyncio.sleep(due_at - due_at % batch_s - loop.time())
-                async with self._starts:
+                async with self._start_slots:
                     await asyncio.sleep(0)
                 started = loop.time()
                 try:
-                    failure = await attempts.run()
+                    failure = await address_check.run()
                 except LocalCheckError as error:
                     before, state.health = state.health, state.health._replace(local_error=str(error))
                     self._log_local_error(str(error), address)
@@ -277,7 +284,9 @@ class CheckScheduler(Generic[Key]):
                 # Skip the intervals that were missed entirely. The phase stays, so checks stay spread out.
                 due_at += max(0.0, (loop.time() - due_at) // step_s) * step_s
 
-    def _record_result(self, key: Key, state: _Address, failure_reason: str | None, now: float) -> None:
+    def _record_result(
+        self, key: Key, state: _ScheduledAddress, failure_reason: str | None, now: float
+    ) -> None:
         check = self._targets[key].spec.check
         thresholds = Thresholds(rise=check.rise, fall=check.fall)
         before = (state.health, state.confirmed)
@@ -293,16 +302,18 @@ class CheckScheduler(Generic[Key]):
         for changed_key in changed:
             self._on_change(changed_key)
 
-    def _checkable_addresses(self, target_keys: list[Key]) -> Iterator[_Address]:
+    def _checkable_addresses(self, target_keys: list[Key]) -> Iterator[_ScheduledAddress]:
         for key in target_keys:
             for address, state in self._targets[key].state_by_address.items():
                 if address != UNRESOLVED and not state.health.local_error:
                     yield state
 
-    def _log_local_error(self, error: str, target: str) -> None:
+    def _log_local_error(self, error: str, host: str) -> None:
         """Log each kind of error once a minute, because it may affect thousands of addresses."""
         now = asyncio.get_running_loop().time()
-        if now >= self._logged.get(error, now):
-            self._logged = {text: until for text, until in self._logged.items() if until > now}
-            self._logged[error] = now + _LOG_EVERY_S
-            _log.warning("health_check_not_run", error=error, target=target)
+        if now >= self._next_log_at_by_error.get(error, now):
+            self._next_log_at_by_error = {
+                text: until for text, until in self._next_log_at_by_error.items() if until > now
+            }
+            self._next_log_at_by_error[error] = now + _LOG_EVERY_S
+            _log.warning("health_check_not_run", error=error, target=host)

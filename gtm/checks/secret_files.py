@@ -22,7 +22,7 @@ class SecretFiles:
     def __init__(self, directory: Path | None) -> None:
         self._directory = directory
         self._values: dict[tuple[str, int], str] = {}
-        self._expires = 0.0
+        self._cache_expires_at = 0.0
 
     def read(self, name: str) -> str:
         """Return a file's single line. Raises LocalCheckError, whose message never contains the content."""
@@ -33,9 +33,9 @@ class SecretFiles:
         return self._cached(file_name, _MAX_CA_BYTES, require_ca_certificates)
 
     def _cached(self, file_name: str, max_bytes: int, validate: Callable[[str], str]) -> str:
-        if (now := time.monotonic()) >= self._expires:
+        if (now := time.monotonic()) >= self._cache_expires_at:
             self._values = {}
-            self._expires = now + _CACHE_S
+            self._cache_expires_at = now + _CACHE_S
         if (file_name, max_bytes) not in self._values:
             try:
                 self._values[file_name, max_bytes] = validate(self._read(file_name, max_bytes))

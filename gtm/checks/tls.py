@@ -26,7 +26,7 @@ _VERIFY_FAILURES = {
 """By OpenSSL's X509_V_ERR code."""
 
 
-class Offer(IntEnum):
+class HandshakeOffer(IntEnum):
     """What the client offers in a handshake, from the cheapest to the most compatible."""
 
     TLS12_P256 = 0
@@ -40,31 +40,35 @@ class TlsClient:
 
     def __init__(self, check: HealthCheck, server_name: str, secrets: SecretFiles | None = None) -> None:
         self._secrets = secrets or SecretFiles(None)
-        self._tls = check.tls or HealthCheckTls()
+        self._settings = check.tls or HealthCheckTls()
         self._alpn = {"GRPC": "h2", "HTTPS": "http/1.1"}.get(check.protocol)
-        self._server_name = self._tls.server_name or server_name
+        self._server_name = self._settings.server_name or server_name
         # A resumed TLS 1.2 session has no forward secrecy, so it carries no secrets.
-        self._cheapest = (
-            Offer.P256 if any(header.value_file for header in check.headers) else Offer.TLS12_P256
+        self._cheapest_offer = (
+            HandshakeOffer.P256
+            if any(header.value_file for header in check.headers)
+            else HandshakeOffer.TLS12_P256
         )
-        self._offer = self._cheapest
+        self._offer = self._cheapest_offer
         self._offer_until = 0.0
         self._session: tuple[ssl.SSLContext, TlsSession] | None = None
         self._session_until = 0.0
-        self._new_session: ssl.SSLSocket | None = None
+        self._new_session_socket: ssl.SSLSocket | None = None
         self._not_after = 0.0
 
-    def offers(self, *, is_checker_busy: bool) -> list[Offer]:
+    def offers(self, *, is_checker_busy: bool) -> list[HandshakeOffer]:
         """Return the offers to try in turn. A process that is not busy makes only ordinary handshakes."""
         if not is_checker_busy:
-            return [Offer.SYSTEM_DEFAULT]
-        first = self._offer if time.monotonic() < self._offer_until else self._cheapest
-        return [offer for offer in Offer if offer >= first]
+            return [HandshakeOffer.SYSTEM_DEFAULT]
+        first = self._offer if time.monotonic() < self._offer_until else self._cheapest_offer
+        return [offer for offer in HandshakeOffer if offer >= first]
 
-    async def handshake(self, connection: Connection, offer: Offer, *, is_checker_busy: bool) -> None:
+    async def handshake(
+        self, connection: Connection, offer: HandshakeOffer, *, is_checker_busy: bool
+    ) -> None:
         """Start TLS and check the certificate. Raises OSError, CheckFailedError or LocalCheckError."""
-        ca = self._secrets.read_ca(self._tls.ca_file) if self._tls.ca_file else self._tls.ca
-        context = _context(ca, self._tls.insecure_skip_verify, self._alpn, offer)
+        ca = self._secrets.read_ca(self._settings.ca_file) if self._settings.ca_file else self._settings.ca
+        context = _context(ca, self._settings.insecure_skip_verify, self._alpn, offer)
         saved_session, self._session = self._session, None
         now = time.monotonic()
         if not (saved_session and saved_session[0] is context and is_checker_busy and self.is_fresh()):
@@ -82,30 +86,32 @@ class TlsClient:
         if tls.session_reused:
             self._session = saved_session
             return
-        if self._tls.min_validity is not None or (is_checker_busy and not self._tls.insecure_skip_verify):
+        if self._settings.min_validity is not None or (
+            is_checker_busy and not self._settings.insecure_skip_verify
+        ):
             self._not_after = _not_after(tls)
-            if reason := self._expiring():
+            if reason := self._expiry_failure():
                 raise CheckFailedError(reason)
-        self._new_session = tls if is_checker_busy else None
+        self._new_session_socket = tls if is_checker_busy else None
 
     def is_fresh(self) -> bool:
         """Return whether a check may still rely on the certificate of the last full handshake."""
-        return time.monotonic() < self._session_until and not self._expiring()
+        return time.monotonic() < self._session_until and not self._expiry_failure()
 
     def finish(self, *, save_session: bool) -> None:
         """Call this after the response, because TLS 1.3 sends its session tickets after the handshake."""
-        tls, self._new_session = self._new_session, None
+        tls, self._new_session_socket = self._new_session_socket, None
         if tls is not None:
             if save_session and (session := session_of(tls)) is not None:
                 self._session = tls.context, session
             # The random age spreads the full handshakes of addresses that started together.
             self._session_until = time.monotonic() + MAX_SESSION_AGE_S * SystemRandom().uniform(0.5, 1)
 
-    def _expiring(self) -> str | None:
+    def _expiry_failure(self) -> str | None:
         """Return the failure reason if the last certificate has too little validity left."""
-        margin_s = self._tls.min_validity
+        margin_s = self._settings.min_validity
         remaining_s = self._not_after - time.time()
-        if remaining_s > (margin_s or 0) or (margin_s is None and self._tls.insecure_skip_verify):
+        if remaining_s > (margin_s or 0) or (margin_s is None and self._settings.insecure_skip_verify):
             return None
         if remaining_s <= 0:
             return "certificate expired"
@@ -126,14 +132,16 @@ def _not_after(tls: ssl.SSLSocket) -> float:
 
 
 @lru_cache(maxsize=1024)
-def _context(ca_pem: str | None, skip_verify: bool, alpn: str | None, offer: Offer) -> ssl.SSLContext:
+def _context(
+    ca_pem: str | None, skip_verify: bool, alpn: str | None, offer: HandshakeOffer
+) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.options |= ssl.OP_NO_RENEGOTIATION
     if alpn:
         context.set_alpn_protocols([alpn])
-    if offer < Offer.SYSTEM_DEFAULT:
+    if offer < HandshakeOffer.SYSTEM_DEFAULT:
         context.set_ecdh_curve("prime256v1")
-    if offer is Offer.TLS12_P256:
+    if offer is HandshakeOffer.TLS12_P256:
         context.maximum_version = ssl.TLSVersion.TLSv1_2
     if skip_verify:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE

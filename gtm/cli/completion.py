@@ -24,10 +24,10 @@ def complete_rollout(context: typer.Context, incomplete: str) -> list[str]:
     return _complete(context, "Rollout", incomplete)
 
 
-def _complete(context: typer.Context, kind: str, incomplete: str) -> list[str]:
+def _complete(context: typer.Context, resource_kind: str, incomplete: str) -> list[str]:
     """Return NAMESPACE/NAME for each resource, or NAME if the user has started to type that."""
     try:
-        resources = asyncio.run(_list_names(context, kind))
+        resources = asyncio.run(_list_names(context, resource_kind))
     except (GtmError, OSError):
         return []
     selected_namespace = context.params.get("namespace")
@@ -42,13 +42,13 @@ def _complete(context: typer.Context, kind: str, incomplete: str) -> list[str]:
     return sorted(matches)
 
 
-async def _list_names(context: typer.Context, kind: str) -> list[tuple[str, str]]:
+async def _list_names(context: typer.Context, resource_kind: str) -> list[tuple[str, str]]:
     def path_option(name: str) -> Path | None:
         return Path(context.params[name]).expanduser() if context.params.get(name) else None
 
     client = api_client(context.params.get("api"), path_option("identity"), path_option("token_file"))
     async with client, asyncio.timeout(_TIMEOUT_S):
-        resources = await client.get("documents", kind=kind, implied="true")
+        resources = await client.get("documents", kind=resource_kind, implied="true")
     return [
         (resource["metadata"].get("namespace", ""), resource["metadata"]["name"]) for resource in resources
     ]

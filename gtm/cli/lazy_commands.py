@@ -125,7 +125,7 @@ class _Commands(MutableMapping[str, _TyperObject]):
 
     def __getitem__(self, name: str) -> _TyperObject:
         if name not in self._loaded:
-            self._loaded[name] = _load(name, *self._command_table[name])
+            self._loaded[name] = _load_command(name, *self._command_table[name])
         return self._loaded[name]
 
     def __setitem__(self, name: str, command: _TyperObject) -> None:
@@ -141,7 +141,7 @@ class _Commands(MutableMapping[str, _TyperObject]):
         return len(self._command_table)
 
 
-def _load(name: str, module: str, attribute: str, summary: str) -> _TyperObject:
+def _load_command(name: str, module: str, attribute: str, summary: str) -> _TyperObject:
     target = getattr(import_module(f"gtm.cli.{module}"), attribute)
     if isinstance(target, typer.Typer):
         group = get_group(target)

@@ -23,9 +23,9 @@ def split_name(text: str, namespace: str) -> tuple[str, str]:
     return explicit_namespace or namespace, name
 
 
-def unique_namespace(name: str, namespaces: Iterable[str]) -> str:
+def unique_namespace(name: str, matching_namespaces: Iterable[str]) -> str:
     """Return the only namespace that has `name`, or '' if none does. Raises ConfigError if several do."""
-    candidates = sorted(set(namespaces))
+    candidates = sorted(set(matching_namespaces))
     if len(candidates) > 1:
         choices = ", ".join(f"{namespace}/{name}" for namespace in candidates)
         raise ConfigError([f"{name}: the name is ambiguous; use one of {choices}"])
@@ -54,10 +54,10 @@ async def resolve_service(client: ApiClient, service_or_host: str, namespace: st
     return ServiceKey(namespace, name)
 
 
-async def _service_of_host(client: ApiClient, text: str, namespace: str) -> ServiceKey:
+async def _service_of_host(client: ApiClient, host_name: str, namespace: str) -> ServiceKey:
     """Return the service that lists the host, or else the closest wildcard above it."""
     services = await client.get("documents", kind="GlobalService", implied="true")
-    labels = text.lower().removesuffix(".").split(".")
+    labels = host_name.lower().removesuffix(".").split(".")
     wildcards = (".".join(["*", *labels[start:]]) for start in range(1, len(labels)))
     for host in (".".join(labels), *wildcards):
         owners = [
@@ -67,7 +67,9 @@ async def _service_of_host(client: ApiClient, text: str, namespace: str) -> Serv
             and namespace in ("", service["metadata"]["namespace"])
         ]
         if len(owners) > 1:
-            raise ConfigError([f"{text}: several services list it; use one of {', '.join(map(str, owners))}"])
+            raise ConfigError(
+                [f"{host_name}: several services list it; use one of {', '.join(map(str, owners))}"]
+            )
         if owners:
             return owners[0]
-    raise ConfigError([f"{text}: no service lists this host; see `gtm services`"])
+    raise ConfigError([f"{host_name}: no service lists this host; see `gtm services`"])

@@ -125,9 +125,9 @@ def api_client(
     addresses: list[str] = [dial_address("--api", text) for text in split_addresses(api_addresses)]
     if identity_dir is None and (instance := local_instance(addresses)):
         return ApiClient([instance.api], None, token_file, token=instance.token)
-    context = read_context(default_lab_dir())
-    if not addresses and context:
-        addresses = list(context.managers)
+    lab_context = read_context(default_lab_dir())
+    if not addresses and lab_context:
+        addresses = list(lab_context.managers)
     directory = resolve_identity_dir(identity_dir)
     errors = []
     if not addresses:
@@ -215,10 +215,10 @@ def _break_glass_client(identity_dir: Path | None) -> "ApiClient":
 
 def resolve_identity_dir(identity_dir: Path | None) -> Path | None:
     """Return the given identity directory, or else the running lab's."""
-    context = read_context(default_lab_dir())
-    if identity_dir is None and context and local_instance():
+    lab_context = read_context(default_lab_dir())
+    if identity_dir is None and lab_context and local_instance():
         return None
-    return identity_dir or (Path(context.identity) if context else None)
+    return identity_dir or (Path(lab_context.identity) if lab_context else None)
 
 
 def split_addresses(option_values: Sequence[str] | None) -> list[str]:
@@ -330,10 +330,10 @@ def make_grid(*rows: Sequence[Any]) -> Table:
     return grid
 
 
-def fail(code: int, *lines: str) -> NoReturn:
+def fail(exit_status: int, *lines: str) -> NoReturn:
     for line in lines:
         print_stderr(line)
-    raise typer.Exit(code)
+    raise typer.Exit(exit_status)
 
 
 def print_stderr(line: str) -> None:

@@ -124,8 +124,8 @@ def print_lines(console: Console, line_by_item: dict[str, str]) -> None:
         console.print(_format_line(name, text))
 
 
-def _format_line(name: str, text: str) -> str:
-    return f"{name}: {text}" if text else name
+def _format_line(item_name: str, text: str) -> str:
+    return f"{item_name}: {text}" if text else item_name
 
 
 def status_lines(status: Row) -> dict[str, str]:
@@ -180,7 +180,7 @@ def describe_endpoints(cluster: Row, *, with_age: bool = True) -> str:
     return f"was {count}, " + (f"{humanize_duration(age_s)} ago" if age_s else "now unknown")
 
 
-def describe_absences(cluster: Row) -> list[str]:
+def describe_out_of_rotation(cluster: Row) -> list[str]:
     """Name the listeners, sources and services for which a cluster is out of rotation."""
     if cluster["liveness"] == "LOST":
         return ["all services"]
@@ -204,7 +204,7 @@ def cluster_lines(rows: list[Row]) -> dict[str, str]:
                 *(f"{listener} out of rotation" for listener in row["sides_out"]),
                 *(
                     f"out of rotation {absence}"
-                    for absence in describe_absences(row)
+                    for absence in describe_out_of_rotation(row)
                     if absence.startswith("for ")
                 ),
                 *(f"unreachable from {link}" for link in row["links_down"]),

@@ -137,7 +137,7 @@ def _key_name(text: str) -> bytes:
 def _build_zone_tables(
     zones: Sequence[Zone],
     plan: RoutingPlan | None,
-    services: Mapping[str, ServiceDns],
+    dns_by_service: Mapping[str, ServiceDns],
     inputs: TableInputs | None,
     locality_count: int,
     external_addresses: Mapping[bytes, Outside],
@@ -149,7 +149,7 @@ def _build_zone_tables(
     zones_by_key = {zone.key: zone for zone in zones}
     steered_names: Mapping[bytes, str] = {}
     if plan and inputs:
-        claims = HostClaims(tables, zones_by_key, inputs, services)
+        claims = HostClaims(tables, zones_by_key, inputs, dns_by_service)
         findings, steered_names = claims.assign(plan), claims.service_by_steered_name
     for table in tables.values():
         _fill_empty_non_terminals(table)

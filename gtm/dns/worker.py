@@ -34,7 +34,7 @@ from gtm.dns.serving.served_table import ServedTable
 from gtm.dns.serving.udp_responder import BATCH_SIZE, UdpResponder
 from gtm.dns.transport.tcp import TcpConnections
 from gtm.dns.transport.tls import Certificate
-from gtm.dns.transport.udp import Datagrams, bind_shared_socket, datagrams
+from gtm.dns.transport.udp import DatagramSocket, bind_shared_socket, wrap_if_wildcard
 from gtm.native.build import NotBuilt
 from gtm.telemetry.responsive import tune_interpreter_for_latency
 
@@ -72,22 +72,22 @@ class Worker:
         )
         self._control = ControlSocket(options, self._poller, self._execute)
         # `open` fills these.
-        self._udp_sockets: dict[int, Datagrams] = {}
-        self._proxied_sockets: dict[int, Datagrams] = {}
+        self._udp_sockets: dict[int, DatagramSocket] = {}
+        self._proxied_sockets: dict[int, DatagramSocket] = {}
         self._listeners: dict[int, tuple[socket.socket, Certificate | None, TrustedProxies | None]] = {}
         self._asyncio_thread: AsyncioTransportThread | None = None
 
     def open(self) -> None:
         """Bind every address, UDP and TCP. Raises OSError."""
         for host, port in self._options.listen:
-            udp = datagrams(bind_shared_socket(host, port, socket.SOCK_DGRAM), host)
+            udp = wrap_if_wildcard(bind_shared_socket(host, port, socket.SOCK_DGRAM), host)
             self._udp_sockets[udp.fileno()] = udp
             self._poller.register(udp.fileno(), select.EPOLLIN)
             self._listen(host, port)
         for host, port in self._options.server.tls.listen:
             self._listen(host, port, self._certificate)
         for host, port in self._options.server.proxied.listen:
-            udp = datagrams(bind_shared_socket(host, port, socket.SOCK_DGRAM), host)
+            udp = wrap_if_wildcard(bind_shared_socket(host, port, socket.SOCK_DGRAM), host)
             self._proxied_sockets[udp.fileno()] = udp
             self._poller.register(udp.fileno(), select.EPOLLIN)
             self._listen(host, port, None, self._trusted_proxies)

@@ -77,7 +77,7 @@ def parse_zone(text: str, origin: str, *, include: Include | None = None) -> Zon
     except InvalidNameError as error:
         raise ZoneError([f"origin: {error}"]) from None
     records, errors = _read_file(text, origin_wire, include)
-    return _build(origin_wire, records, errors)
+    return _build_zone(origin_wire, records, errors)
 
 
 def zone_from_document(resource: DnsZone) -> Zone:
@@ -108,7 +108,7 @@ def zone_from_document(resource: DnsZone) -> Zone:
                 records.append(ZoneRecord("", owner, rtype, int(record.ttl), rdata))
             except (InvalidNameError, RdataError) as error:
                 errors.append(f"spec.records[{index}] {record.name} {record.type} {value}: {error}")
-    zone = _build(origin, records, errors)
+    zone = _build_zone(origin, records, errors)
     return replace(
         zone,
         warnings=(*zone.warnings, *islice(_record_warnings(resource, zone), _MAX_RECORD_WARNINGS)),
@@ -144,24 +144,24 @@ def _soa_data(soa: SoaPart) -> bytes:
     return name_from_text(soa.mname + ".") + name_from_text(rname + ".") + _SOA_TIMES.pack(*times)
 
 
-def _build(origin: bytes, records: Sequence[ZoneRecord], errors: Iterable[str]) -> Zone:
-    key = origin.lower()
-    all_errors = list(errors)
+def _build_zone(origin: bytes, records: Sequence[ZoneRecord], parse_errors: Iterable[str]) -> Zone:
+    apex = origin.lower()
+    all_errors = list(parse_errors)
     in_zone: list[ZoneRecord] = []
     out_of_zone: list[ZoneRecord] = []
     for record in records:
-        if is_within(record.owner, key):
+        if is_within(record.owner, apex):
             in_zone.append(record)
         else:
             out_of_zone.append(record)
-    rrsets = _group_rrsets(in_zone, _fallback_ttl(in_zone, key))
-    all_errors += zone_errors(in_zone, rrsets, key)
+    rrsets = _group_rrsets(in_zone, _fallback_ttl(in_zone, apex))
+    all_errors += zone_errors(in_zone, rrsets, apex)
     if all_errors or not _can_ignore(out_of_zone, in_zone):
         all_errors += [
             record_message(record, f"is outside the zone {name_to_text(origin)}") for record in out_of_zone
         ]
         raise ZoneError([f"{name_to_text(origin)} {error}" for error in all_errors])
-    warnings = [*zone_warnings(in_zone, rrsets, key), *export_warnings(in_zone, out_of_zone, rrsets, key)]
+    warnings = [*zone_warnings(in_zone, rrsets, apex), *export_warnings(in_zone, out_of_zone, rrsets, apex)]
     return Zone(
         origin=origin,
         records=rrsets,

@@ -11,10 +11,10 @@ from gtm.model.errors import GtmError
 POLL_INTERVAL_S = 0.2
 
 
-class Watch:
+class DetectionTimer:
     """Polls the status five times a second. `status` is the latest result, or None at first.
 
-    Changes between `mark` and `release` are attributed to the fault.
+    Changes between `mark_fault_start` and `mark_fault_end` are attributed to the fault.
     """
 
     def __init__(self, control: DrillControl) -> None:
@@ -26,7 +26,7 @@ class Watch:
         self._control = control
         self._fault_start: tuple[float, ManagerStatus] | None = None
 
-    def mark(self) -> float:
+    def mark_fault_start(self) -> float:
         """Record that the fault starts, and return the current time."""
         now = time.monotonic()
         if self.status is not None:
@@ -35,7 +35,7 @@ class Watch:
             self.gateway_synced_s = {}
         return now
 
-    def release(self) -> None:
+    def mark_fault_end(self) -> None:
         """Stop attributing changes to the fault."""
         self._fault_start = None
 

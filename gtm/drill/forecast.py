@@ -114,7 +114,7 @@ def _expected_shifts(world: World, spec: DrillPlanSpec) -> Iterator[Override]:
 class DrillBaseline:
     """The current plan and baseline, computed once and shared by several forecasts."""
 
-    replanned: ReplanResult
+    current_plan_result: ReplanResult
     baseline: ForecastBaseline
     returning_percent: float
 
@@ -130,14 +130,14 @@ def forecast(world: World, spec: DrillPlanSpec, *, is_lab: bool = False) -> Fore
 
 
 def forecast_from(prepared_baseline: DrillBaseline, spec: DrillPlanSpec, *, is_lab: bool) -> Forecast:
-    after, replanned = settle_and_plan(
-        prepared_baseline.replanned.memory,
+    faulted_world, replanned = settle_and_plan(
+        prepared_baseline.current_plan_result.plan_cache,
         world_during(prepared_baseline.baseline.comparison.world, spec, is_lab=is_lab),
     )
     plan = replanned.plan
-    changes = compare_with_baseline(prepared_baseline.baseline.comparison, after, plan)
+    changes = compare_with_baseline(prepared_baseline.baseline.comparison, faulted_world, plan)
     return Forecast(
-        **asdict(compute_impact(prepared_baseline.baseline, after, plan, changes)),
+        **asdict(compute_impact(prepared_baseline.baseline, faulted_world, plan, changes)),
         changes=changes,
         shares=_without_callers(shares_of(plan), _cut_link_clusters(spec)),
         returning=prepared_baseline.returning_percent,
@@ -155,7 +155,7 @@ def trim_forecast(full_forecast: Forecast) -> Forecast:
     )
 
 
-def _returning_percent(baseline: ForecastBaseline, replanned: ReplanResult) -> float:
+def _returning_percent(baseline: ForecastBaseline, current_plan_result: ReplanResult) -> float:
     """Return the percentage of all traffic that will move before every ramp-up ends."""
     world = baseline.comparison.world
     ramped = {key: _after_ramps(ledger) for key, ledger in world.service_ledgers.items()}
@@ -163,7 +163,7 @@ def _returning_percent(baseline: ForecastBaseline, replanned: ReplanResult) -> f
     if not changed:
         return 0.0
     later = world.evolve(service_ledgers=world.service_ledgers.update(changed))
-    plan = replan(replanned.memory, later).plan
+    plan = replan(current_plan_result.plan_cache, later).plan
     return compute_impact(
         baseline, later, plan, compare_with_baseline(baseline.comparison, later, plan)
     ).moved.percent

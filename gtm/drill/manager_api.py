@@ -34,7 +34,9 @@ class ReportedGateway(msgspec.Struct, frozen=True, kw_only=True):
     """A gateway as the status shows it."""
 
     gateway: str
+    """The gateway's name."""
     state: str
+    """The gateway's sync state, such as `SYNCED`."""
     applied: str
     """Identifies the configuration that the gateway has accepted."""
 
@@ -43,7 +45,9 @@ class ManagerStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of a manager's status that a drill uses."""
 
     alarms: tuple[str, ...] = ()
+    """The text of each active alert."""
     settled: bool = False
+    """Whether the managers have converged."""
     digests: dict[str, object] = {}
     """Digests of the manager's plan and outputs, by name."""
     gateways: tuple[ReportedGateway, ...] = ()
@@ -204,12 +208,12 @@ def may_disrupt_managers(spec: DrillPlanSpec, *, is_lab: bool) -> bool:
 
 
 def unrestored_shares(
-    shares_before: SharesBySource, current_shares: SharesBySource, clusters: Iterable[str]
+    shares_before: SharesBySource, current_shares: SharesBySource, affected_clusters: Iterable[str]
 ) -> list[str]:
-    """Describe each share of `clusters` that has not returned to its value in `shares_before`."""
+    """Describe each share of `affected_clusters` that has not returned to its value in `shares_before`."""
     descriptions = []
     for label, shares in shares_before.items():
-        for name in clusters:
+        for name in affected_clusters:
             percent_before = shares.get(name, 0)
             percent_now = current_shares.get(label, {}).get(name, 0)
             if abs(percent_before - percent_now) > RESTORED_TOLERANCE_POINTS:

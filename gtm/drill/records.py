@@ -25,6 +25,7 @@ class DrillLock(msgspec.Struct, frozen=True, kw_only=True):
     drill: str
     """The ID of the running drill."""
     owner: str
+    """The user who started the drill."""
     expires_at: float
 
 
@@ -32,8 +33,10 @@ class DrillKillSwitch(msgspec.Struct, frozen=True, kw_only=True):
     """`drills/_stop`: the kill switch. It aborts running drills and blocks new ones."""
 
     owner: str
+    """The user who turned on the kill switch."""
     reason: str
     at: float
+    """The plan time at which the kill switch was turned on."""
 
 
 class Event(msgspec.Struct, frozen=True):
@@ -119,6 +122,7 @@ class ReportChainLink(msgspec.Struct, frozen=True):
     previous: str
     """The SHA-256 of the previous report."""
     digest: str = ""
+    """The SHA-256 of this report."""
 
 
 def link_of(encoded_report: bytes) -> ReportChainLink | str:
@@ -187,5 +191,5 @@ def _describe_missing(first_sequence: int, last_sequence: int) -> str:
     )
 
 
-def _digest(value: bytes) -> str:
-    return hashlib.sha256(value).hexdigest()
+def _digest(encoded_report: bytes) -> str:
+    return hashlib.sha256(encoded_report).hexdigest()

@@ -15,7 +15,7 @@ import aiohttp
 import msgspec
 from msgspec.structs import replace
 
-from gtm.drill.detection_times import Watch
+from gtm.drill.detection_times import DetectionTimer
 from gtm.drill.http_traffic import HttpProbeTraffic
 from gtm.drill.manager_api import (
     MANAGER_TIMEOUT_S,
@@ -68,7 +68,7 @@ class Runner:
     def __init__(
         self,
         control: DrillControl,
-        faults: FaultInjector,
+        fault_injector: FaultInjector,
         traffic: TrafficGenerator | None,
         on_event: Callable[[str], None],
         on_progress: Callable[[str, dict[str, object]], None] = lambda _phase, _progress: None,
@@ -76,12 +76,12 @@ class Runner:
         needs_approval: bool = False,
     ) -> None:
         self._control = control
-        self._faults = faults
+        self._fault_injector = fault_injector
         self._traffic = traffic
         self._on_event = on_event
         self._needs_approval = needs_approval
         self._on_progress = on_progress
-        self._watch = Watch(control)
+        self._detection_timer = DetectionTimer(control)
         self._traffic_task: asyncio.Task[None] | None = None
         self._events: list[Event] = []
         self._accepted_incidents: list[Incident] = []
@@ -96,7 +96,7 @@ class Runner:
         A failure to start raises an error, such as GuardRefused, and changes nothing. A started drill always
         rolls back.
         """
-        await self._faults.check([action.provider for action in spec.method])
+        await self._fault_injector.check([action.provider for action in spec.method])
         state = await self._control.begin()
         self._started_at = self._last_response_at = time.monotonic()
         self._record_event(f"{state.id} started: {state.title}")
@@ -105,7 +105,7 @@ class Runner:
             self._traffic = HttpProbeTraffic.of(spec)
         async with aiohttp.ClientSession() as session:
             probes = Probes(spec.steady_state_hypothesis.probes, session, self._service_probe(spec))
-            tasks = [asyncio.create_task(self._watch.run())]
+            tasks = [asyncio.create_task(self._detection_timer.run())]
             self._traffic_task = asyncio.create_task(self._traffic.run()) if self._traffic else None
             if self._traffic_task:
                 tasks.append(self._traffic_task)
@@ -136,7 +136,7 @@ class Runner:
             await self._undo(drill, counts_before)  # a bug: still roll back immediately
             raise
         self._fault_ended_at = time.monotonic()
-        self._watch.release()
+        self._detection_timer.mark_fault_end()
         if reason:
             self._record_event(f"{outcome}: {reason}")
         undo_error, was_cancelled = await _run_uncancellable(self._undo(drill, counts_before))
@@ -192,10 +192,10 @@ class Runner:
         self.phase = "steady"
 
     async def _steady_state_violations(self, drill: "_Drill") -> list[str]:
-        status = self._watch.status
+        status = self._detection_timer.status
         if status is None:
             return ["no manager has answered yet"]
-        self._accepted_incidents = status.accepted_incidents(drill.spec, is_lab=self._faults.lab)
+        self._accepted_incidents = status.accepted_incidents(drill.spec, is_lab=self._fault_injector.lab)
         violations = [
             *(alert for alert, _ in status.blocking_alerts(self._accepted_incidents)),
             *await drill.probes.run_all(),
@@ -209,7 +209,7 @@ class Runner:
         await self._hold(drill, sum(action.pauses.before for action in spec.method))
         for number, phase in enumerate(spec.phases, start=1):
             self.phase = str(number)
-            entered_at = self._watch.mark()
+            entered_at = self._detection_timer.mark_fault_start()
             if number == 1 or _has_overrides(spec):
                 self._fault_at = entered_at
             descriptions = await self._enter_phase(drill, number)
@@ -217,7 +217,7 @@ class Runner:
             action_names = ", ".join(action.name for action in spec.method)
             self._record_event(
                 f"phase {number} of {len(spec.phases)}: {share}{action_names}",
-                at=entered_at,  # Traffic can move before the managers have confirmed the phase.
+                occurred_at=entered_at,  # Traffic can move before the managers have confirmed the phase.
             )
             for description in descriptions:
                 self._record_event(description)
@@ -234,22 +234,22 @@ class Runner:
     async def _inject(self, drill: "_Drill") -> None:
         for action in drill.spec.method:
             fault = action.provider
-            is_agent_fault = agent_fault_name(fault, in_lab=self._faults.lab) is not None
+            is_agent_fault = agent_fault_name(fault, in_lab=self._fault_injector.lab) is not None
             if not is_agent_fault and not isinstance(fault, DrainFault | WithdrawFault):
-                self._record_event(await self._faults.inject(fault))
+                self._record_event(await self._fault_injector.inject(fault))
                 await self._send_heartbeat(drill)  # it may have taken a while
             await self._hold(drill, action.pauses.after)
 
-    async def _hold(self, drill: "_Drill", seconds: float) -> None:
-        """Wait for `seconds`, checking probes and alerts every second. Raise DrillEnded to abort."""
-        deadline = time.monotonic() + seconds
+    async def _hold(self, drill: "_Drill", duration_s: float) -> None:
+        """Wait for `duration_s`, checking probes and alerts every second. Raise DrillEnded to abort."""
+        deadline = time.monotonic() + duration_s
         while (remaining_s := deadline - time.monotonic()) > 0:
             started = time.monotonic()
-            broken, _ = await asyncio.gather(drill.probes.run_all(), self._send_heartbeat(drill))
-            if broken:
-                raise DrillEnded(Outcome.ABORTED, f"a probe failed: {'; '.join(broken)}")
-            status = self._watch.status
-            is_lab = self._faults.lab
+            probe_failures, _ = await asyncio.gather(drill.probes.run_all(), self._send_heartbeat(drill))
+            if probe_failures:
+                raise DrillEnded(Outcome.ABORTED, f"a probe failed: {'; '.join(probe_failures)}")
+            status = self._detection_timer.status
+            is_lab = self._fault_injector.lab
             alerts = (
                 unexplained_alerts(
                     status, drill.spec, is_lab=is_lab, accepted_incidents=self._accepted_incidents
@@ -270,7 +270,9 @@ class Runner:
                 abort_reason = await self._control.beat(drill.state.id, self.phase, self._events, progress)
         except (GtmError, TimeoutError) as error:
             silent_s = time.monotonic() - self._last_response_at
-            if silent_s > MAX_SILENCE_S and not may_disrupt_managers(drill.spec, is_lab=self._faults.lab):
+            if silent_s > MAX_SILENCE_S and not may_disrupt_managers(
+                drill.spec, is_lab=self._fault_injector.lab
+            ):
                 raise DrillEnded(
                     Outcome.ABORTED, f"no manager has responded for {silent_s:.0f} s: {error}"
                 ) from error
@@ -287,7 +289,7 @@ class Runner:
                 async with asyncio.timeout(MANAGER_TIMEOUT_S):
                     return await self._control.unserved(service)
             except (GtmError, TimeoutError):
-                if self.phase.isdigit() and may_disrupt_managers(spec, is_lab=self._faults.lab):
+                if self.phase.isdigit() and may_disrupt_managers(spec, is_lab=self._fault_injector.lab):
                     return ()
                 raise
 
@@ -297,7 +299,7 @@ class Runner:
         """Return the total request counts and the shares of the last five seconds."""
         samples = self._samples(drill)
         recent = [sample for sample in samples if sample.at > time.monotonic() - 5]
-        counts = measurements.count(samples)
+        counts = measurements.count_requests(samples)
         return {
             "requests": counts.total,
             "failed": counts.lost + counts.failed,
@@ -311,12 +313,12 @@ class Runner:
 
         `counts_before` holds the gateways' counts from before the first phase.
         """
-        drill.envoy = _counter_increases(counts_before, await self._gateway_counts())
+        drill.counts_by_gateway = _counter_increases(counts_before, await self._gateway_counts())
         self.phase = "restoring"
         self._record_event("restoring")
         errors = []
         try:
-            await self._faults.lift()
+            await self._fault_injector.lift()
         except (GtmError, OSError) as error:
             errors.append(f"a fault could not be removed: {error}")
         deadline = time.monotonic() + _UNDO_TIMEOUT_S
@@ -389,11 +391,11 @@ class Runner:
         shares_before: SharesBySource,
         restored_s: float | None,
     ) -> Report:
-        watch = self._watch
+        timer = self._detection_timer
         times = Times(
-            detected=watch.detected_s,
-            decided=watch.decided_s,
-            gateways=dict(sorted(watch.gateway_synced_s.items())),
+            detected=timer.detected_s,
+            decided=timer.decided_s,
+            gateways=dict(sorted(timer.gateway_synced_s.items())),
             restored=restored_s,
         )
         observations = DrillRunObservations(
@@ -408,20 +410,22 @@ class Runner:
             restore_error=self._restore_error,
             samples=self._samples(drill),
             events=self._events,
-            counts_by_gateway=drill.envoy,
+            counts_by_gateway=drill.counts_by_gateway,
         )
         return build_drill_report(observations, outcome, outcome_reason)
 
     async def _gateway_counts(self) -> dict[str, measurements.GatewayCounts]:
         with suppress(GtmError, OSError):
-            return dict(await self._faults.gateway_counts())
+            return dict(await self._fault_injector.gateway_counts())
         return {}
 
     def _samples(self, drill: "_Drill") -> list[measurements.Sample]:
         return [*(self._traffic.samples if self._traffic else ()), *drill.probes.samples]
 
-    def _record_event(self, description: str, at: float | None = None) -> None:
-        self._events.append(Event(round((at or time.monotonic()) - self._started_at, 3), description))
+    def _record_event(self, description: str, occurred_at: float | None = None) -> None:
+        self._events.append(
+            Event(round((occurred_at or time.monotonic()) - self._started_at, 3), description)
+        )
         with suppress(OSError):  # a closed terminal must not prevent the rollback
             self._on_event(description)
 
@@ -436,7 +440,7 @@ class _Drill:
         self.spec = spec
         self.probes = probes
         self.session = session
-        self.envoy: dict[str, measurements.GatewayCounts] = {}
+        self.counts_by_gateway: dict[str, measurements.GatewayCounts] = {}
 
 
 def _clear_cancellation() -> None:

@@ -66,7 +66,7 @@ def check_fresh(world: World, plan: RoutingPlan, clusters: Collection[str] | Non
     return rejections
 
 
-def check_returned(forecast: Forecast) -> list[str]:
+def check_failback_done(forecast: Forecast) -> list[str]:
     """Reject a drill during failback, which would distort its measurements."""
     if forecast.returning <= MAX_RETURNING_PERCENT:
         return []

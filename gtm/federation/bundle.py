@@ -173,8 +173,8 @@ def _reject_json_constant(name: str) -> object:
     raise WireError(f"bundle: {name} isn't JSON")
 
 
-def _check_depth(document: object) -> None:
-    level: list[object] = [document]
+def _check_depth(json_value: object) -> None:
+    level: list[object] = [json_value]
     for _ in range(MAX_DEPTH):
         children: list[object] = []
         for node in level:
@@ -188,25 +188,25 @@ def _check_depth(document: object) -> None:
     raise WireError(f"bundle: nested deeper than {MAX_DEPTH} levels")
 
 
-def _parse_bundle_object(document: Mapping[str, object], trust_domain: str) -> Bundle:
-    if "keys" not in document:
+def _parse_bundle_object(bundle_object: Mapping[str, object], trust_domain: str) -> Bundle:
+    if "keys" not in bundle_object:
         raise WireError("bundle: keys is missing (an empty list would revoke all)")
-    keys = document["keys"]
+    keys = bundle_object["keys"]
     if not isinstance(keys, list):
         raise WireError("bundle: keys must be a list")
     if len(keys) > MAX_KEYS:
         raise WireError(f"bundle: more than {MAX_KEYS} keys")
     authorities = [_parse_authority(index, element) for index, element in enumerate(keys)]
-    sequence = _integer(document, "spiffe_sequence")
+    sequence = _integer_member(bundle_object, "spiffe_sequence")
     if sequence is not None and sequence < 0:
         raise WireError("bundle: spiffe_sequence must not be negative")
-    hint = _integer(document, "spiffe_refresh_hint")
+    hint = _integer_member(bundle_object, "spiffe_refresh_hint")
     unique = tuple(dict.fromkeys(der for der in authorities if der is not None))
     return Bundle(trust_domain, unique, sequence, DEFAULT_REFRESH_HINT_S if hint is None else hint)
 
 
-def _integer(document: Mapping[str, object], member_name: str) -> int | None:
-    value = document.get(member_name)
+def _integer_member(bundle_object: Mapping[str, object], member_name: str) -> int | None:
+    value = bundle_object.get(member_name)
     if value is None:
         return None
     if isinstance(value, bool) or not isinstance(value, int):

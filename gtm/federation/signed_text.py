@@ -52,10 +52,10 @@ class SigningIdentity(Protocol):
         """The leaf's private key."""
 
 
-def sign(signer: SigningIdentity, purpose: str, text: str) -> SignedText:
-    """Sign `text`. The signature is bound to `purpose` and is invalid for any other."""
+def sign(signer: SigningIdentity, domain_separation_tag: str, text: str) -> SignedText:
+    """Sign `text`. The signature is bound to `domain_separation_tag` and is invalid for any other."""
     key = load_pem_private_key(signer.key_pem, password=None)
-    content = _bytes_to_sign(purpose, text)
+    content = _bytes_to_sign(domain_separation_tag, text)
     match key:
         case ec.EllipticCurvePrivateKey():
             signature = key.sign(content, ec.ECDSA(SHA256()))
@@ -69,8 +69,10 @@ def sign(signer: SigningIdentity, purpose: str, text: str) -> SignedText:
     return SignedText(text=text, chain=signer.chain_pem.decode(), signature=encoded)
 
 
-def verify_signed_text(signed: SignedText, purpose: str, bundle: Bundle, now: datetime) -> SpiffeId:
-    """Verify the signature for `purpose` and return the signer's SPIFFE ID.
+def verify_signed_text(
+    signed: SignedText, domain_separation_tag: str, bundle: Bundle, now: datetime
+) -> SpiffeId:
+    """Verify the signature for `domain_separation_tag` and return the signer's SPIFFE ID.
 
     Raises WireError unless the signer is in the bundle's trust domain, every certificate up to a CA in the
     bundle is valid at `now`, and the signature matches.
@@ -81,24 +83,24 @@ def verify_signed_text(signed: SignedText, purpose: str, bundle: Bundle, now: da
     signer = check_leaf(chain[0], now)
     if signer.trust_domain != bundle.trust_domain:
         raise WireError(f"{signer} is not in trust domain {bundle.trust_domain}")
-    for depth, authority in enumerate(chain[1:]):
-        check_authority(authority)
-        check_validity(authority, now)
-        _check_depth(authority, depth)
+    for depth, ca_certificate in enumerate(chain[1:]):
+        check_authority(ca_certificate)
+        check_validity(ca_certificate, now)
+        _check_path_length(ca_certificate, depth)
     ca_certificates = map(load_certificate, bundle.x509_authorities)
     if not chains_to_anchor(chain, [ca for ca in ca_certificates if _is_valid(ca, now)]):
         raise WireError(f"the certificate of {signer} does not chain to a CA of {bundle.trust_domain}")
-    _check_signature(chain[0], signed, purpose)
+    _check_signature(chain[0], signed, domain_separation_tag)
     return signer
 
 
-def _bytes_to_sign(purpose: str, text: str) -> bytes:
-    return f"gtm {purpose}\0{text}".encode()
+def _bytes_to_sign(domain_separation_tag: str, text: str) -> bytes:
+    return f"gtm {domain_separation_tag}\0{text}".encode()
 
 
-def _check_signature(leaf: x509.Certificate, signed: SignedText, purpose: str) -> None:
+def _check_signature(leaf: x509.Certificate, signed: SignedText, domain_separation_tag: str) -> None:
     key = leaf.public_key()
-    content = _bytes_to_sign(purpose, signed.text)
+    content = _bytes_to_sign(domain_separation_tag, signed.text)
     try:
         signature = base64.b64decode(signed.signature, validate=True)
         match key:
@@ -114,9 +116,9 @@ def _check_signature(leaf: x509.Certificate, signed: SignedText, purpose: str) -
         raise WireError("its signature is invalid") from error
 
 
-def _check_depth(authority: x509.Certificate, intermediate_count: int) -> None:
+def _check_path_length(ca_certificate: x509.Certificate, intermediate_count: int) -> None:
     """Raise WireError if the CA's path length constraint forbids `intermediate_count` CAs below it."""
-    max_depth = authority.extensions.get_extension_for_class(x509.BasicConstraints).value.path_length
+    max_depth = ca_certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.path_length
     if max_depth is not None and intermediate_count > max_depth:
         raise WireError("its chain violates a CA's path length constraint")
 

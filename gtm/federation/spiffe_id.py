@@ -87,9 +87,9 @@ class SpiffeId:
         return cls(trust_domain, slash + path)
 
     @classmethod
-    def of(cls, trust_domain: str, kind: str, name: str) -> Self:
+    def of(cls, trust_domain: str, identity_kind: str, identity_name: str) -> Self:
         """Build the ID of a gtm process: `spiffe://<trust domain>/gtm/<kind>/<name>`."""
-        return cls(trust_domain, f"/gtm/{kind}/{name}")
+        return cls(trust_domain, f"/gtm/{identity_kind}/{identity_name}")
 
     def role(self) -> tuple[str, str] | None:
         """Return (kind, name) if this is the ID of a gtm process, or None."""

@@ -74,17 +74,19 @@ class PathEvents:
         return watch >= 0
 
 
-def _components(path: Path, depth: int = 0) -> Iterator[Path]:
+def _components(path: Path, symlink_depth: int = 0) -> Iterator[Path]:
     """Yield each directory, symlink and file that the lookup of `path` passes."""
     for component in (*reversed(path.parents), path):
         yield component
-        if component.is_symlink() and depth < _MAX_SYMLINKS:
-            yield from _components(Path(os.path.realpath(component.parent), component.readlink()), depth + 1)
+        if component.is_symlink() and symlink_depth < _MAX_SYMLINKS:
+            yield from _components(
+                Path(os.path.realpath(component.parent), component.readlink()), symlink_depth + 1
+            )
 
 
-def _open_inotify(libc: ctypes.CDLL, owner: object) -> int:
-    """Return a descriptor that is closed with `owner`, or -1."""
+def _open_inotify(libc: ctypes.CDLL, descriptor_owner: object) -> int:
+    """Return a descriptor that is closed with `descriptor_owner`, or -1."""
     descriptor: int = libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
     if descriptor >= 0:
-        weakref.finalize(owner, os.close, descriptor)
+        weakref.finalize(descriptor_owner, os.close, descriptor)
     return descriptor

@@ -87,8 +87,8 @@ class Headroom:
 def headrooms(world: World, plan: RoutingPlan, services: Container[str]) -> Iterator[Headroom]:
     """Yield the headroom of each planned service in `services`."""
     demand = demand_of(world)
-    others = {str(key) for key in world.global_services() if str(key) not in services}
-    for service in all_service_inputs(world, view_fleet(world), others):
+    skipped_services = {str(key) for key in world.global_services() if str(key) not in services}
+    for service in all_service_inputs(world, view_fleet(world), skipped_services):
         service_name = str(service.key)
         if service_name in plan.services:
             routes = {str(route.source): route for route in plan.services[service_name].routes}

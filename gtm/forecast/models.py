@@ -20,7 +20,7 @@ _HORIZONS = (1, HOUR // 2, HOUR, 3 * HOUR, 6 * HOUR, 12 * HOUR, DAY, 3 * DAY, WE
 _RECENT_HALF_LIFE, _USUAL_HALF_LIFE = 3 * HOUR, 2 * DAY
 """The half-lives of a model's recent error and of its usual error."""
 _RECENT_POWER, _USUAL_POWER, _SURPRISE_POWER = 2.5, 8.0, 2.0
-"""How strongly each of the factors in `_weights` lowers a model's weight."""
+"""How strongly each of the factors in `_model_weights` lowers a model's weight."""
 _MIN_SCORED = HOUR // 2
 _MAX_LEVEL_RATIO = 10.0
 _AVERAGES = {
@@ -48,7 +48,7 @@ class Prediction:
     """
 
     steps: Steps
-    expected: Values
+    predicted_values: Values
     lower_bound: Values
     upper_bound: Values
     top_model_per_step: list[str]
@@ -68,11 +68,11 @@ def predict(series: Series, steps: Steps) -> Prediction:
     for horizon in np.unique(horizons).tolist():
         at_horizon = horizons == horizon
         tested = backtest(horizon)
-        weights = _weights(backtest(min(horizon, longest)), backtest(min(HOUR, longest)))
+        weights = _model_weights(backtest(min(horizon, longest)), backtest(min(HOUR, longest)))
         expected[at_horizon] = _blend(candidates[:, at_horizon], weights)
         best[at_horizon] = np.argmax(weights[:, None] * ~np.isnan(candidates[:, at_horizon]), axis=0)
         low[at_horizon], high[at_horizon] = _prediction_interval(
-            expected[at_horizon], _blend(tested.predicted, weights), tested.actual
+            expected[at_horizon], _blend(tested.model_predictions, weights), tested.actual
         )
     known = steps <= series.last_step
     expected[known] = low[known] = high[known] = series.values[-1]
@@ -84,7 +84,7 @@ def predict(series: Series, steps: Steps) -> Prediction:
 class _Backtest:
     """The models' predictions for the last week, the actual values, and each model's mean errors."""
 
-    predicted: Values
+    model_predictions: Values
     actual: Values
     recent_error: Values
     usual_error: Values
@@ -112,13 +112,15 @@ class _Models:
             seasonal_values = np.where(
                 earlier + steps_ahead >= 0, self._values[np.maximum(earlier + steps_ahead, 0)], np.nan
             )
-            rows.append(_median(seasonal_values))
+            rows.append(_column_medians(seasonal_values))
             for window in _LEVELS.values():
                 # Scale each period by itself, so that a level shift between two of them does no harm.
                 level = self._means[window]
                 earlier_level = np.where(earlier >= 0, level[np.maximum(earlier, 0)], np.nan)
                 ratio = (level[origin_steps] + _EPSILON) / (earlier_level + _EPSILON)
-                rows.append(_median(seasonal_values * np.clip(ratio, 1 / _MAX_LEVEL_RATIO, _MAX_LEVEL_RATIO)))
+                rows.append(
+                    _column_medians(seasonal_values * np.clip(ratio, 1 / _MAX_LEVEL_RATIO, _MAX_LEVEL_RATIO))
+                )
         return np.array(rows)
 
     def backtest(self, horizon_steps: int) -> _Backtest:
@@ -134,7 +136,7 @@ class _Models:
         errors = np.abs(predicted - actual)
         usable = np.where(np.sum(~np.isnan(errors), axis=1) >= _MIN_SCORED, 1.0, np.nan)
         # A model that lacks data in a step gets the median error, so that all are compared on the same steps.
-        errors = np.where(np.isnan(errors), _median(errors), errors)
+        errors = np.where(np.isnan(errors), _column_medians(errors), errors)
         ages = targets[known].max(initial=0) - targets[known]
         decays = (0.5 ** (ages / half_life) for half_life in (_RECENT_HALF_LIFE, _USUAL_HALF_LIFE))
         recent, usual = ((errors * decay).sum(axis=1) / max(1.0, decay.sum()) + _EPSILON for decay in decays)
@@ -153,7 +155,7 @@ def _moving_mean(values: Values, window_steps: int) -> Values:
     return means
 
 
-def _median(rows: Values) -> Values:
+def _column_medians(rows: Values) -> Values:
     """Return the median of each column's known values. It is much faster than `numpy.nanmedian`."""
     if len(rows) == 1:
         return rows.ravel()
@@ -164,7 +166,7 @@ def _median(rows: Values) -> Values:
     return median
 
 
-def _weights(backtest: _Backtest, short_horizon_backtest: _Backtest) -> Values:
+def _model_weights(backtest: _Backtest, short_horizon_backtest: _Backtest) -> Values:
     """Weigh the models by their errors at a horizon. Without evidence, use the latest value.
 
     The usual error ranks the models, and the recent error follows a change in the traffic. Errors at a long
@@ -183,22 +185,24 @@ def _weights(backtest: _Backtest, short_horizon_backtest: _Backtest) -> Values:
     return weights
 
 
-def _blend(model_predictions: Values, weights: Values) -> Values:
-    present = weights[:, None] * ~np.isnan(model_predictions)
-    blended: Values = np.nansum(present * model_predictions, axis=0) / present.sum(axis=0)
+def _blend(model_predictions: Values, model_weights: Values) -> Values:
+    usable_weights = model_weights[:, None] * ~np.isnan(model_predictions)
+    blended: Values = np.nansum(usable_weights * model_predictions, axis=0) / usable_weights.sum(axis=0)
     return blended
 
 
 def _prediction_interval(
-    expected: Values, backtest_predicted: Values, backtest_actual: Values
+    predicted_values: Values, backtest_predicted: Values, backtest_actual: Values
 ) -> tuple[Values, Values]:
-    """Return the bounds around `expected` that held in the backtest, with errors relative to the level."""
+    """Return the bounds around a forecast that held in the backtest, with errors relative to the level."""
     if len(backtest_actual) < _MIN_SCORED:
-        return np.full_like(expected, np.nan), np.full_like(expected, np.nan)
+        return np.full_like(predicted_values, np.nan), np.full_like(predicted_values, np.nan)
     floor = backtest_actual.mean() / 4 + _EPSILON
     tail = (100 - INTERVAL_PERCENT) / 2
     below, above = np.percentile(
         (backtest_actual - backtest_predicted) / (backtest_predicted + floor), (tail, 100 - tail)
     )
-    scale = expected + floor
-    return np.maximum(0.0, expected + min(below, 0.0) * scale), expected + max(above, 0.0) * scale
+    scale = predicted_values + floor
+    return np.maximum(0.0, predicted_values + min(below, 0.0) * scale), predicted_values + max(
+        above, 0.0
+    ) * scale

@@ -24,19 +24,21 @@ def source_fractions(
 
     Today's fractions apply unless every source with demand has a history.
     """
-    today = {
+    current_fractions = {
         source: np.full(len(steps), fraction) for source, fraction in headroom.demand_fractions().items()
     }
-    if not today.keys() <= source_histories.keys():
-        return today
+    if not current_fractions.keys() <= source_histories.keys():
+        return current_fractions
     rates = {
-        name: predict(history, steps).expected
+        name: predict(history, steps).predicted_values
         for name, history in source_histories.items()
         if name in headroom.route_by_source
     }
     total = np.sum(list(rates.values()), axis=0)
     return {
-        source: np.where(total > 0, rate / np.where(total > 0, total, 1.0), today.get(source, 0.0))
+        source: np.where(
+            total > 0, rate / np.where(total > 0, total, 1.0), current_fractions.get(source, 0.0)
+        )
         for source, rate in rates.items()
     }
 
@@ -67,33 +69,39 @@ def fleet_overloads(headroom: Headroom, prediction: Prediction, now_s: float) ->
 
 def forecast_demand(
     headroom: Headroom,
-    history: Series,
+    total_demand_history: Series,
     source_histories: Mapping[str, Series],
     now_s: float,
     horizon_s: float,
 ) -> DemandForecast:
     """Forecast one service from the history of its total demand and those of its sources."""
-    total = predict(history, steps_between(now_s, now_s + horizon_s))
-    shares = headroom.loads(source_fractions(headroom, source_histories, total.steps))
-    clusters = [
+    total_demand = predict(total_demand_history, steps_between(now_s, now_s + horizon_s))
+    shares = headroom.loads(source_fractions(headroom, source_histories, total_demand.steps))
+    cluster_overloads = [
         PredictedOverload(
-            "cluster", name, limit, *_limit_crossing_times(total, shares.get(name, 0.0), limit, now_s)
+            "cluster", name, limit, *_limit_crossing_times(total_demand, shares.get(name, 0.0), limit, now_s)
         )
         for name, limit in (headroom.max_rps_by_cluster or {}).items()
     ]
     rows = np.round(
-        [total.steps * STEP_S, total.expected, total.lower_bound, total.upper_bound], 3
+        [
+            total_demand.steps * STEP_S,
+            total_demand.predicted_values,
+            total_demand.lower_bound,
+            total_demand.upper_bound,
+        ],
+        3,
     ).T.tolist()
     return DemandForecast(
         service=headroom.service,
-        history_from=history.first_step * STEP_S,
-        history_until=history.last_step * STEP_S,
+        history_from=total_demand_history.first_step * STEP_S,
+        history_until=total_demand_history.last_step * STEP_S,
         interval_percent=INTERVAL_PERCENT,
         points=[
             ForecastPoint(at, expected, _none_if_nan(low), _none_if_nan(high), model)
-            for (at, expected, low, high), model in zip(rows, total.top_model_per_step, strict=True)
+            for (at, expected, low, high), model in zip(rows, total_demand.top_model_per_step, strict=True)
         ],
-        overloads=[*fleet_overloads(headroom, total, now_s), *clusters],
+        overloads=[*fleet_overloads(headroom, total_demand, now_s), *cluster_overloads],
     )
 
 
@@ -105,7 +113,7 @@ def drain_warning(headroom: Headroom, prediction: Prediction, cluster: str, now_
     expected_at, earliest_at = _limit_crossing_times(prediction, 1.0, remaining_limit, now_s)
     limit = f"the limit of {remaining_limit:.0f}/s without {cluster}"
     if expected_at is not None:
-        peak = f"peak at {prediction.expected.max():.0f}/s"
+        peak = f"peak at {prediction.predicted_values.max():.0f}/s"
         return (
             f"{headroom.service}: demand is expected to exceed {limit} from "
             f"{format_utc_minute(expected_at)}, and {peak}"
@@ -146,8 +154,8 @@ def _limit_crossing_times(
         over = total_demand.steps[values * demand_fraction > limit_rps]
         return max(now_s, float(over[0] * STEP_S)) if len(over) else None
 
-    return first_crossing(total_demand.expected), first_crossing(
-        np.fmax(total_demand.expected, total_demand.upper_bound)
+    return first_crossing(total_demand.predicted_values), first_crossing(
+        np.fmax(total_demand.predicted_values, total_demand.upper_bound)
     )
 
 

@@ -39,13 +39,17 @@ def merge(histories: Sequence[Series], now_step: int) -> Series | None:
 
     Later series win.
     """
-    first = now_step - HISTORY_STEPS + 1
+    first_step = now_step - HISTORY_STEPS + 1
     values = np.full(HISTORY_STEPS, np.nan)
     for series in histories:
-        window = series.window(first, now_step)
+        window = series.window(first_step, now_step)
         np.copyto(values, window, where=~np.isnan(window))
-    known = np.flatnonzero(~np.isnan(values))
-    return Series(first + int(known[0]), values[known[0] : known[-1] + 1]) if len(known) else None
+    known_indexes = np.flatnonzero(~np.isnan(values))
+    return (
+        Series(first_step + int(known_indexes[0]), values[known_indexes[0] : known_indexes[-1] + 1])
+        if len(known_indexes)
+        else None
+    )
 
 
 def resample(time_rate_pairs: Sequence[tuple[float, float]], now_step: int) -> Series | None:
@@ -55,16 +59,16 @@ def resample(time_rate_pairs: Sequence[tuple[float, float]], now_step: int) -> S
     usual spacing. Longer gaps stay empty.
     """
     times, rates = np.array(time_rate_pairs, dtype=np.float64).reshape(-1, 2).T
-    first = now_step - HISTORY_STEPS + 1
-    steps = times // STEP_S - first
-    inside = (steps >= 0) & (steps < HISTORY_STEPS)
-    index = steps[inside].astype(np.int64)
+    first_step = now_step - HISTORY_STEPS + 1
+    steps = times // STEP_S - first_step
+    is_in_history = (steps >= 0) & (steps < HISTORY_STEPS)
+    index = steps[is_in_history].astype(np.int64)
     counts = np.bincount(index, minlength=HISTORY_STEPS)
-    means = np.bincount(index, rates[inside], HISTORY_STEPS) / np.where(counts, counts, np.nan)
-    spacings = np.diff(np.unique(times[inside]))
+    means = np.bincount(index, rates[is_in_history], HISTORY_STEPS) / np.where(counts, counts, np.nan)
+    spacings = np.diff(np.unique(times[is_in_history]))
     steps_per_sample = max(1, np.ceil(np.median(spacings) / STEP_S)) if len(spacings) else 1
     all_steps = np.arange(HISTORY_STEPS)
     latest = np.maximum.accumulate(np.where(counts, all_steps, 0))
     return merge(
-        [Series(first, np.where(all_steps - latest < steps_per_sample, means[latest], np.nan))], now_step
+        [Series(first_step, np.where(all_steps - latest < steps_per_sample, means[latest], np.nan))], now_step
     )

@@ -70,21 +70,21 @@ class ClusterView:
 def view_fleet(world: World) -> dict[str, ClusterView]:
     """Return the views of all clusters, declared or only named in `targets`, sorted by name."""
     declared, agentless = world.clusters(), world.agentless_clusters()
-    views = {name: _view(world, name, cluster) for name, cluster in declared.items()}
+    views = {name: _cluster_view(world, name, cluster) for name, cluster in declared.items()}
     for name in agentless:
-        views[name] = without_agent(views[name]) if name in views else _implicit_view(name)
+        views[name] = without_agent(views[name]) if name in views else _undeclared_cluster_view(name)
     return dict(sorted(views.items())) if agentless else views
 
 
-def without_agent(view: ClusterView) -> ClusterView:
+def without_agent(cluster_view: ClusterView) -> ClusterView:
     """Return the view that applies to a cluster's targets. They depend on no agent, so they need not join."""
-    if view.is_agentless:
-        return view
-    active = view.lifecycle_state != "leaving"
+    if cluster_view.is_agentless:
+        return cluster_view
+    active = cluster_view.lifecycle_state != "leaving"
     return replace(
-        view,
+        cluster_view,
         active=active,
-        lifecycle_state="active" if active else view.lifecycle_state,
+        lifecycle_state="active" if active else cluster_view.lifecycle_state,
         ledger=ClusterLedger(),
         verdict=ClusterVerdict(liveness=Liveness.FRESH, active=active, agentless=True),
         ramps_paused_at=None,
@@ -93,12 +93,12 @@ def without_agent(view: ClusterView) -> ClusterView:
     )
 
 
-def _implicit_view(name: str) -> ClusterView:
+def _undeclared_cluster_view(cluster_name: str) -> ClusterView:
     return ClusterView(
-        name=name,
+        name=cluster_name,
         active=True,
         lifecycle_state="active",
-        site=name,
+        site=cluster_name,
         region="",
         locality=Locality(),
         labels={},
@@ -131,15 +131,15 @@ def reachable(vantage: Vantage | None, gateway_names: tuple[str, ...], side: Sid
     return any(results) if results else None
 
 
-def _view(world: World, name: str, cluster: Cluster) -> ClusterView:
-    profile = world.profiles.get(name, ClusterProfile())
-    ledger = world.cluster_ledgers.get(name, ClusterLedger())
-    state = liveness(world, name)
-    own_vantage = world.vantages[name].get(name) if name in world.vantages else None
+def _cluster_view(world: World, cluster_name: str, cluster: Cluster) -> ClusterView:
+    profile = world.profiles.get(cluster_name, ClusterProfile())
+    ledger = world.cluster_ledgers.get(cluster_name, ClusterLedger())
+    state = liveness(world, cluster_name)
+    own_vantage = world.vantages[cluster_name].get(cluster_name) if cluster_name in world.vantages else None
     usable = {side: _usable_gateways(profile, ledger, own_vantage, side) for side in Side}
     coordinates = cluster.spec.coordinates
     return ClusterView(
-        name=name,
+        name=cluster_name,
         active=cluster.spec.state == "active",
         lifecycle_state=cluster.spec.state,
         site=cluster.site,

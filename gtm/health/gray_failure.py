@@ -38,14 +38,16 @@ class TrafficHealth(Enum):
     HEALTHY = auto()
 
 
-def wilson_interval(count: float, total: float, z_score: float) -> tuple[float, float]:
+def wilson_interval(event_count: float, sample_size: float, z_score: float) -> tuple[float, float]:
     """Return the Wilson score interval of a proportion, `z_score` standard deviations wide on each side."""
-    if total <= 0:
+    if sample_size <= 0:
         return 0.0, 1.0
-    count = max(0.0, min(count, total))
-    spread = z_score * math.sqrt(count * (total - count) / total + z_score * z_score / 4)
-    center = count + z_score * z_score / 2
-    denominator = total + z_score * z_score
+    event_count = max(0.0, min(event_count, sample_size))
+    spread = z_score * math.sqrt(
+        event_count * (sample_size - event_count) / sample_size + z_score * z_score / 4
+    )
+    center = event_count + z_score * z_score / 2
+    denominator = sample_size + z_score * z_score
     return (center - spread) / denominator, (center + spread) / denominator
 
 
@@ -154,11 +156,13 @@ class GrayFailureDetector:
 
     def is_marginal(self, signal: Signal, peer_signal: Signal) -> bool:
         """Return whether a sample fails to show twice the allowed errors or slow requests with confidence."""
-        errors = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
-        slow = _slow_fraction_interval(
+        error_lower_bound = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
+        slow_lower_bound = _slow_fraction_interval(
             signal, self.latency_limit_ms(peer_signal.latency_ms(QUANTILE)), STRICT_Z
         )[0]
-        return errors <= 2 * self.error_limit(peer_signal.error_ratio) and slow <= 2 * (1 - QUANTILE)
+        return error_lower_bound <= 2 * self.error_limit(
+            peer_signal.error_ratio
+        ) and slow_lower_bound <= 2 * (1 - QUANTILE)
 
     def recheck(self, signal: Signal, peer_signal: Signal, evidence: ImpairmentEvidence) -> TrafficHealth:
         """Evaluate a cluster that was impaired. Without a sample of the peers, their old numbers apply.
@@ -213,7 +217,7 @@ class GrayFailureDetector:
             attempts, errors = max(signal.callers.values(), key=lambda counts: counts[1])
             rest_attempts = sum(n for n, _ in signal.callers.values()) - attempts
             rest_errors = sum(n for _, n in signal.callers.values()) - errors
-            if self._is_spared(rest_errors, rest_attempts, errors / max(1, attempts)):
+            if self._is_unaffected(rest_errors, rest_attempts, errors / max(1, attempts)):
                 return ShiftBlocker.ONE_CALLER
         peers = [peer for cluster, peer in signal_by_cluster.items() if cluster != cluster_name]
         for subset, subset_signal in signal.subsets.items():
@@ -240,11 +244,11 @@ class GrayFailureDetector:
             )
             return has_most and subset_signal.error_ratio > 2 * cluster_signal.error_ratio
         if symptom is Symptom.ERRORS:
-            return self._is_spared(rest.errors, rest.attempts, subset_signal.error_ratio)
+            return self._is_unaffected(rest.errors, rest.attempts, subset_signal.error_ratio)
         limit = self.latency_limit_ms(rest.latency_ms(QUANTILE))
         return rest.attempts >= MIN_SAMPLE and (subset_signal.latency_ms(QUANTILE) or 0.0) > limit
 
-    def _is_spared(self, error_count: int, attempt_count: int, worst_error_ratio: float) -> bool:
+    def _is_unaffected(self, error_count: int, attempt_count: int, worst_error_ratio: float) -> bool:
         """Return whether a part of the traffic clearly does not share the error ratio `worst_error_ratio`."""
         return (
             attempt_count >= MIN_SAMPLE
@@ -273,8 +277,11 @@ def errors_followed(
 
     `moved_fraction` is the shifted fraction of the traffic. This catches errors that a large cluster dilutes.
     """
-    avoided = moved_fraction * evidence.error_ratio * evidence.requests_per_second
-    return evidence.symptom is Symptom.ERRORS and 2 * added_error_rate(receiver_signals, evidence) > avoided
+    avoided_errors_per_s = moved_fraction * evidence.error_ratio * evidence.requests_per_second
+    return (
+        evidence.symptom is Symptom.ERRORS
+        and 2 * added_error_rate(receiver_signals, evidence) > avoided_errors_per_s
+    )
 
 
 def added_error_rate(receiver_signals: Collection[Signal], evidence: ImpairmentEvidence) -> float:

@@ -28,10 +28,13 @@ class Thresholds:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProbeState:
-    """`up` is None until decided. `streak` counts consecutive contrary results, or failures until then."""
+    """`up` is None until decided.
+
+    `contrary_streak` counts consecutive contrary results, or failures until then.
+    """
 
     up: bool | None = None
-    streak: int = 0
+    contrary_streak: int = 0
 
 
 UNKNOWN = ProbeState()
@@ -46,8 +49,8 @@ def next_probe_state(state: ProbeState, probe_passed: bool, thresholds: Threshol
     if state.up is None and probe_passed:
         return ProbeState(up=True)
     if probe_passed == state.up:
-        return ProbeState(up=state.up) if state.streak else state
-    streak = state.streak + 1
+        return ProbeState(up=state.up) if state.contrary_streak else state
+    streak = state.contrary_streak + 1
     if streak >= (thresholds.rise if probe_passed else thresholds.fall):
         return ProbeState(up=probe_passed)
-    return ProbeState(up=state.up, streak=streak)
+    return ProbeState(up=state.up, contrary_streak=streak)

@@ -32,15 +32,15 @@ def shared_slowdown(
 ) -> float:
     """Return how many times slower than usual a typical one of these clusters is, but at least 1."""
     slowdowns = []
-    for name, record in impairment_by_cluster.items():
+    for name, impairment in impairment_by_cluster.items():
         latency_ms = signal_by_cluster[name].latency_ms(QUANTILE) if name in signal_by_cluster else None
-        if latency_ms is not None and record.usual_latency_ms:
-            slowdowns.append(latency_ms / record.usual_latency_ms)
+        if latency_ms is not None and impairment.usual_latency_ms:
+            slowdowns.append(latency_ms / impairment.usual_latency_ms)
     return max(1.0, median_low(slowdowns)) if slowdowns else 1.0
 
 
 def next_baseline(
-    detector: GrayFailureDetector, record: Impairment | None, signal: Signal, now: float
+    detector: GrayFailureDetector, impairment: Impairment | None, signal: Signal, now: float
 ) -> Impairment | None:
     """Return a `baseline` or `recovered` record after a new sample.
 
@@ -50,28 +50,32 @@ def next_baseline(
     settings = detector.settings
     has_latency = sum(signal.latency) >= settings.min_requests
     latency_ms = round(signal.latency_ms(QUANTILE) or 0.0, 1) if has_latency else None
-    if record is None:
+    if impairment is None:
         return baseline_record(latency_ms, now) if has_latency else None
-    usual_ms, evidence = record.usual_latency_ms, record.evidence
+    usual_ms, evidence = impairment.usual_latency_ms, impairment.evidence
     if usual_ms is None and latency_ms is not None:
-        return replace(record, usual_latency_ms=latency_ms)
-    if record.state is not ImpairmentState.BASELINE:
-        return record
+        return replace(impairment, usual_latency_ms=latency_ms)
+    if impairment.state is not ImpairmentState.BASELINE:
+        return impairment
     if signal.error_ratio < CLEAR_BELOW * settings.error_rate < evidence.error_ratio:
         return baseline_record(usual_ms, now)
     if usual_ms is None or latency_ms is None:
-        return record
+        return impairment
     if _DRIFT * latency_ms < max(usual_ms, evidence.latency_ms or 0.0):
-        return _with_new_baseline(record, min(usual_ms, latency_ms), now)
-    if record.unsure_since is None:
-        return replace(record, unsure_since=now) if latency_ms > _DRIFT * usual_ms else record
+        return _with_new_baseline(impairment, min(usual_ms, latency_ms), now)
+    if impairment.unsure_since is None:
+        return replace(impairment, unsure_since=now) if latency_ms > _DRIFT * usual_ms else impairment
     if latency_ms < _DRIFT_ENDS * usual_ms:
-        return replace(record, unsure_since=None)
-    return _with_new_baseline(record, latency_ms, now) if now - record.unsure_since >= ADOPT_S else record
+        return replace(impairment, unsure_since=None)
+    return (
+        _with_new_baseline(impairment, latency_ms, now)
+        if now - impairment.unsure_since >= ADOPT_S
+        else impairment
+    )
 
 
-def _with_new_baseline(record: Impairment, usual_latency_ms: float, now: float) -> Impairment:
-    if record.evidence.symptom is Symptom.LATENCY:
+def _with_new_baseline(impairment: Impairment, usual_latency_ms: float, now: float) -> Impairment:
+    if impairment.evidence.symptom is Symptom.LATENCY:
         return baseline_record(usual_latency_ms, now)
-    evidence = replace(record.evidence, latency_ms=usual_latency_ms)
-    return replace(record, evidence=evidence, usual_latency_ms=usual_latency_ms, unsure_since=None)
+    evidence = replace(impairment.evidence, latency_ms=usual_latency_ms)
+    return replace(impairment, evidence=evidence, usual_latency_ms=usual_latency_ms, unsure_since=None)

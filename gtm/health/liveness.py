@@ -44,7 +44,7 @@ class HeartbeatLossWatch:
     """
 
     def __init__(self, heartbeat_timeout_s: float = SILENCE_AFTER_S) -> None:
-        self._silence_after_s = heartbeat_timeout_s
+        self._heartbeat_timeout_s = heartbeat_timeout_s
         self._last_heartbeats: dict[str, _LastHeartbeat] = {}
         self._stopwatch = _Stopwatch()
 
@@ -65,7 +65,7 @@ class HeartbeatLossWatch:
                 writes.append(write)
         return tuple(writes)
 
-    def quiet_s(self, witness_name: str) -> float:
+    def heartbeat_age_s(self, witness_name: str) -> float:
         """Return the seconds since this watch last saw a new heartbeat from a witness."""
         last = self._last_heartbeats.get(witness_name)
         return last.age_s if last is not None else 0.0
@@ -82,16 +82,18 @@ class HeartbeatLossWatch:
             last.age_s += elapsed_s
         return last
 
-    def _propose(self, world: World, witness_name: str, last: _LastHeartbeat) -> LedgerWrite | None:
+    def _propose(self, world: World, witness_name: str, last_heartbeat: _LastHeartbeat) -> LedgerWrite | None:
         ledger = world.cluster_ledgers.get(witness_name, ClusterLedger())
         if ledger.silent is None:
-            if last.age_s < self._silence_after_s:
+            if last_heartbeat.age_s < self._heartbeat_timeout_s:
                 return None
             rounds = {witness: heartbeat.round for witness, heartbeat in sorted(world.heartbeats.items())}
-            record = replace(ledger, silent=HeartbeatLoss(at=world.clock, rounds=rounds))
-            return _liveness_write(world, witness_name, record, f"{witness_name} stopped sending heartbeats")
+            new_ledger = replace(ledger, silent=HeartbeatLoss(at=world.clock, rounds=rounds))
+            return _liveness_write(
+                world, witness_name, new_ledger, f"{witness_name} stopped sending heartbeats"
+            )
         heartbeat_revision = world.revisions.get(keys.heartbeat(witness_name), 0)
-        if last.heartbeat is not None and heartbeat_revision > world.revisions.get(
+        if last_heartbeat.heartbeat is not None and heartbeat_revision > world.revisions.get(
             keys.cluster_ledger(witness_name), 0
         ):
             return _liveness_write(
@@ -103,11 +105,11 @@ class HeartbeatLossWatch:
         return None
 
 
-def _liveness_write(world: World, witness_name: str, record: ClusterLedger, reason: str) -> LedgerWrite:
+def _liveness_write(world: World, witness_name: str, new_ledger: ClusterLedger, reason: str) -> LedgerWrite:
     ledger_key, heartbeat_key = keys.cluster_ledger(witness_name), keys.heartbeat(witness_name)
     return LedgerWrite(
         key=ledger_key,
-        record=record,
+        record=new_ledger,
         compares=(
             (ledger_key, world.revisions.get(ledger_key, 0)),
             (heartbeat_key, world.revisions.get(heartbeat_key, 0)),

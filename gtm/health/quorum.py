@@ -188,19 +188,19 @@ def tally(
     )
 
 
-def _spans_failure_domains(electorate: Electorate, voters: Sequence[RegisteredWitness]) -> bool:
+def _spans_failure_domains(electorate: Electorate, agreeing_witnesses: Sequence[RegisteredWitness]) -> bool:
     if len(electorate.witnesses_by_region) > 1:
-        return len({witness.region for witness in voters}) > 1
-    return len({witness.site for witness in voters}) > 1
+        return len({witness.region for witness in agreeing_witnesses}) > 1
+    return len({witness.site for witness in agreeing_witnesses}) > 1
 
 
 def _round_began_after_loss(heartbeat_loss: HeartbeatLoss | None, witness: str, completed_round: int) -> bool:
     if heartbeat_loss is None:
         return False
-    base = heartbeat_loss.rounds.get(witness, 0)
-    if completed_round < base:  # the witness restarted, which reset its round counter
-        base = 0
-    return completed_round >= base + ROUNDS_AFTER_SILENCE
+    round_at_loss = heartbeat_loss.rounds.get(witness, 0)
+    if completed_round < round_at_loss:  # the witness restarted, which reset its round counter
+        round_at_loss = 0
+    return completed_round >= round_at_loss + ROUNDS_AFTER_SILENCE
 
 
 @lru_cache(maxsize=1 << 15)

@@ -65,7 +65,7 @@ IN = RotationStatus(is_in_rotation=True, is_usable_when_all_down=True)
 # For the cluster's own callers (access `local`) the rows on votes and gateways don't apply: their traffic
 # passes no gateway of another site. Drain and weight never change eligibility: routing applies them.
 def evaluate_rotation(
-    view: ClusterView,
+    cluster_view: ClusterView,
     report: ServiceReport | None,
     access: Access,
     overrides: ActiveOverrides,
@@ -76,15 +76,15 @@ def evaluate_rotation(
     `source_cluster` is the calling cluster for `ingress` access.
     """
     side = SIDES.get(access)
-    out_reason = _unaddressable_reason(view, report, side)
+    out_reason = _unaddressable_reason(cluster_view, report, side)
     if out_reason is None and side is not None and report is not None:
-        out_reason = _vote_withdrawal_reason(view, side, source_cluster) or _no_usable_gateway_reason(
-            view, report, side
+        out_reason = _vote_withdrawal_reason(cluster_view, side, source_cluster) or _no_usable_gateway_reason(
+            cluster_view, report, side
         )
     if out_reason is None and (down := overrides.down(side)) is not None:
-        out_reason = _override_reason(Reason.FORCED_DOWN, view, down)
+        out_reason = _override_reason(Reason.FORCED_DOWN, cluster_view, down)
     if out_reason is not None or report is None:
-        is_last_resort = side is Side.PUBLIC and _is_only_unreachable(view, report, overrides)
+        is_last_resort = side is Side.PUBLIC and _is_only_unreachable(cluster_view, report, overrides)
         return RotationStatus(
             is_in_rotation=False,
             is_usable_when_all_down=False,
@@ -95,43 +95,45 @@ def evaluate_rotation(
         return RotationStatus(
             is_in_rotation=True,
             is_usable_when_all_down=True,
-            because=_override_reason(Reason.FORCED_UP, view, overrides.force_up),
+            because=_override_reason(Reason.FORCED_UP, cluster_view, overrides.force_up),
         )
     if report.healthy <= 0 and report.degraded <= 0:
-        out_reason = Because(Reason.NO_HEALTHY, {"cluster": view.name, "total": str(report.total)})
+        out_reason = Because(Reason.NO_HEALTHY, {"cluster": cluster_view.name, "total": str(report.total)})
         return RotationStatus(is_in_rotation=False, is_usable_when_all_down=True, because=out_reason)
-    if view.verdict.liveness is Liveness.FRESH:
+    if cluster_view.verdict.liveness is Liveness.FRESH:
         return IN
     return RotationStatus(
         is_in_rotation=True,
         is_usable_when_all_down=True,
-        because=Because(Reason.STALE, {"cluster": view.name}),
+        because=Because(Reason.STALE, {"cluster": cluster_view.name}),
     )
 
 
 def evaluate_targets(
-    view: ClusterView, destinations: ClusterDestinations, overrides: ActiveOverrides
+    cluster_view: ClusterView, destinations: ClusterDestinations, overrides: ActiveOverrides
 ) -> RotationStatus:
-    """Decide whether DNS may return a cluster's targets. `view` is the cluster without its agent."""
-    details = {"cluster": view.name}
+    """Decide whether DNS may return a cluster's targets. `cluster_view` is the cluster without its agent."""
+    details = {"cluster": cluster_view.name}
     addressable = any(address.address_or_cname for address in destinations.all)
-    if not view.active:
-        out_reason = Because(Reason.NOT_ACTIVE, details | {"state": view.lifecycle_state})
+    if not cluster_view.active:
+        out_reason = Because(Reason.NOT_ACTIVE, details | {"state": cluster_view.lifecycle_state})
     elif (down := overrides.down(Side.PUBLIC)) is not None:
-        out_reason = _override_reason(Reason.FORCED_DOWN, view, down)
+        out_reason = _override_reason(Reason.FORCED_DOWN, cluster_view, down)
     elif not addressable and not any(address.voting_site_count for address in destinations.all):
         out_reason = Because(Reason.UNRESOLVED, details)
     elif addressable and overrides.force_up is not None:
-        forced = _override_reason(Reason.FORCED_UP, view, overrides.force_up)
+        forced = _override_reason(Reason.FORCED_UP, cluster_view, overrides.force_up)
         return RotationStatus(is_in_rotation=True, is_usable_when_all_down=True, because=forced)
     else:
-        return IN if destinations.healthy else all_failing_status(view, destinations)
+        return IN if destinations.healthy else all_failing_status(cluster_view, destinations)
     return RotationStatus(is_in_rotation=False, is_usable_when_all_down=False, because=out_reason)
 
 
-def all_failing_status(view: ClusterView, destinations: ClusterDestinations) -> RotationStatus:
+def all_failing_status(cluster_view: ClusterView, destinations: ClusterDestinations) -> RotationStatus:
     """Return the status of a cluster whose targets or external gateways all fail their health check."""
-    out_reason = Because(Reason.NO_HEALTHY, {"cluster": view.name, "total": str(len(destinations.all))})
+    out_reason = Because(
+        Reason.NO_HEALTHY, {"cluster": cluster_view.name, "total": str(len(destinations.all))}
+    )
     return RotationStatus(
         is_in_rotation=False,
         is_usable_when_all_down=any(address.address_or_cname for address in destinations.all),
@@ -140,65 +142,71 @@ def all_failing_status(view: ClusterView, destinations: ClusterDestinations) -> 
 
 
 def _unaddressable_reason(
-    view: ClusterView, report: ServiceReport | None, side: Side | None
+    cluster_view: ClusterView, report: ServiceReport | None, side: Side | None
 ) -> Because | None:
-    if not view.active:
-        return Because(Reason.NOT_ACTIVE, {"cluster": view.name, "state": view.lifecycle_state})
+    if not cluster_view.active:
+        return Because(
+            Reason.NOT_ACTIVE, {"cluster": cluster_view.name, "state": cluster_view.lifecycle_state}
+        )
     if report is None:
-        return Because(Reason.NOT_EXPORTED, {"cluster": view.name})
+        return Because(Reason.NOT_EXPORTED, {"cluster": cluster_view.name})
     if report.total <= 0:
-        return Because(Reason.NO_ENDPOINTS, {"cluster": view.name})
+        return Because(Reason.NO_ENDPOINTS, {"cluster": cluster_view.name})
     if side is None:
         return None
-    if not view.offers(side):
-        return Because(Reason.NO_GATEWAY, {"cluster": view.name})
+    if not cluster_view.offers(side):
+        return Because(Reason.NO_GATEWAY, {"cluster": cluster_view.name})
     if not _acknowledged_gateways(report, side):
-        return Because(Reason.NOT_SERVED, {"cluster": view.name})
+        return Because(Reason.NOT_SERVED, {"cluster": cluster_view.name})
     return None
 
 
-def _is_only_unreachable(view: ClusterView, report: ServiceReport | None, overrides: ActiveOverrides) -> bool:
+def _is_only_unreachable(
+    cluster_view: ClusterView, report: ServiceReport | None, overrides: ActiveOverrides
+) -> bool:
     side = Side.PUBLIC
-    has_addresses = _unaddressable_reason(view, report, None) is None and view.offers(side)
+    has_addresses = _unaddressable_reason(cluster_view, report, None) is None and cluster_view.offers(side)
     return (
         has_addresses
         and overrides.down(side) is None
-        and _vote_withdrawal_reason(view, side, None) is not None
+        and _vote_withdrawal_reason(cluster_view, side, None) is not None
     )
 
 
-def usable_gateways(view: ClusterView, report: ServiceReport, side: Side) -> tuple[str, ...]:
+def usable_gateways(cluster_view: ClusterView, report: ServiceReport, side: Side) -> tuple[str, ...]:
     """Return the gateways that are not withdrawn and have acknowledged this service's routes."""
-    served, names = _acknowledged_gateways(report, side), view.gateways(side)
-    return names if names == served else tuple([name for name in names if name in served])
+    acknowledged, names = _acknowledged_gateways(report, side), cluster_view.gateways(side)
+    return names if names == acknowledged else tuple([name for name in names if name in acknowledged])
 
 
 def _acknowledged_gateways(report: ServiceReport, side: Side) -> tuple[str, ...]:
     return report.served.ingress if side is Side.INGRESS else report.served.public
 
 
-def _vote_withdrawal_reason(view: ClusterView, side: Side, source_cluster: str | None) -> Because | None:
-    ledger, self_probe = view.ledger, view.self_probe_failed_listeners
+def _vote_withdrawal_reason(
+    cluster_view: ClusterView, side: Side, source_cluster: str | None
+) -> Because | None:
+    ledger, self_probe = cluster_view.ledger, cluster_view.self_probe_failed_listeners
     if ledger.lost is None and not (ledger.sides or ledger.links or self_probe):
         return None
-    details = {"cluster": view.name}
-    if view.verdict.liveness is Liveness.LOST:
+    details = {"cluster": cluster_view.name}
+    if cluster_view.verdict.liveness is Liveness.LOST:
         return Because(Reason.LOST, details)
-    if side.value in view.ledger.sides:
-        voters = ", ".join(view.ledger.sides[side.value].voters) or "nobody"
+    if side.value in cluster_view.ledger.sides:
+        voters = ", ".join(cluster_view.ledger.sides[side.value].voters) or "nobody"
         return Because(Reason.UNREACHABLE, details | {"voters": voters})
-    if side is Side.INGRESS and source_cluster is not None and source_cluster in view.ledger.links:
+    if side is Side.INGRESS and source_cluster is not None and source_cluster in cluster_view.ledger.links:
         return Because(Reason.LINK_DOWN, details | {"source": source_cluster})
-    if side.value in view.self_probe_failed_listeners:
+    if side.value in cluster_view.self_probe_failed_listeners:
         return Because(Reason.UNREACHABLE, details | {"voters": "its own agent"})
     return None
 
 
-def _no_usable_gateway_reason(view: ClusterView, report: ServiceReport, side: Side) -> Because | None:
-    if usable_gateways(view, report, side):
+def _no_usable_gateway_reason(cluster_view: ClusterView, report: ServiceReport, side: Side) -> Because | None:
+    if usable_gateways(cluster_view, report, side):
         return None
-    return Because(Reason.NOT_SERVED, {"cluster": view.name})
+    return Because(Reason.NOT_SERVED, {"cluster": cluster_view.name})
 
 
-def _override_reason(reason: Reason, view: ClusterView, override: Override) -> Because:
-    return Because(reason, {"cluster": view.name, "owner": override.owner, "why": override.reason})
+def _override_reason(reason: Reason, cluster_view: ClusterView, override: Override) -> Because:
+    return Because(reason, {"cluster": cluster_view.name, "owner": override.owner, "why": override.reason})

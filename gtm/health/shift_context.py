@@ -18,7 +18,7 @@ class ShiftContext:
 
     now: float
     detector: GrayFailureDetector
-    ramp: RampPart
+    ramp_settings: RampPart
     clusters_in_rotation: Collection[str]
     signal_by_cluster: Mapping[str, Signal]
     forced_up_clusters: Collection[str]

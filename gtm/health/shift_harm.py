@@ -40,19 +40,19 @@ def client_error_outliers(
     A cluster in `known_outliers` needs no new proof, because any change of the traffic briefly shortens the
     samples.
     """
-    for name, own in signal_by_cluster.items():
-        if own.client_error_ratio <= FAR_MORE:
+    for name, cluster_signal in signal_by_cluster.items():
+        if cluster_signal.client_error_ratio <= FAR_MORE:
             continue
-        peers = pool_signals(
+        peer_signal = pool_signals(
             signal for cluster, signal in signal_by_cluster.items() if cluster != name and signal.by_outcome
         )
         if name in known_outliers:
-            is_outlier = own.client_error_ratio > peers.client_error_ratio + FAR_MORE / 2
+            is_outlier = cluster_signal.client_error_ratio > peer_signal.client_error_ratio + FAR_MORE / 2
         else:
-            has_sample = own.attempts >= detector.settings.min_requests
-            is_outlier = has_sample and _has_far_more_client_errors(detector, own, peers)
+            has_sample = cluster_signal.attempts >= detector.settings.min_requests
+            is_outlier = has_sample and _has_far_more_client_errors(detector, cluster_signal, peer_signal)
         if is_outlier:
-            yield name, peers
+            yield name, peer_signal
 
 
 def with_all_failures(detector: GrayFailureDetector, signal: Signal, reference_signal: Signal) -> Signal:
@@ -162,19 +162,19 @@ def _remote_counts(signals: Collection[Signal]) -> tuple[int, int]:
 
 
 def _has_far_more_client_errors(
-    detector: GrayFailureDetector, sample: Signal, reference_signal: Signal
+    detector: GrayFailureDetector, tested_signal: Signal, reference_signal: Signal
 ) -> bool:
     """Compare shares of the responses, because a request that fails or hangs cannot get a 4xx.
 
     If `reference_signal` has too few responses to show what is usual, only a majority of 4xx counts.
     """
     responses, reference_responses = (
-        signal.attempts - max(signal.errors, signal.hung) for signal in (sample, reference_signal)
+        signal.attempts - max(signal.errors, signal.hung) for signal in (tested_signal, reference_signal)
     )
     if reference_responses < MIN_SAMPLE <= reference_signal.attempts:
-        return wilson_interval(sample.client_errors, responses, STRICT_Z)[0] > 0.5
+        return wilson_interval(tested_signal.client_errors, responses, STRICT_Z)[0] > 0.5
     counts, reference_counts = (
-        (sample.client_errors, responses),
+        (tested_signal.client_errors, responses),
         (reference_signal.client_errors, reference_responses),
     )
     return reference_signal.by_outcome and _is_far_more(detector, counts, reference_counts)

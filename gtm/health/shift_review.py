@@ -44,9 +44,9 @@ QUEUE_SLOWDOWN = 2.0
 """Receiving clusters that fail requests are overloaded if they have also become this much slower."""
 
 
-def error_follow_window_s(record: Impairment) -> float:
+def error_follow_window_s(impairment: Impairment) -> float:
     """Return the time in which errors show in the clusters that the traffic has moved to, or has left."""
-    seconds = FOLLOW_REQUESTS / max(1e-3, record.evidence.requests_per_second)
+    seconds = FOLLOW_REQUESTS / max(1e-3, impairment.evidence.requests_per_second)
     return max(MIN_FOLLOW_S, min(FOLLOW_S - MIN_FOLLOW_S, seconds))
 
 
@@ -57,13 +57,13 @@ class ShiftReview:
         self,
         context: ShiftContext,
         cluster: str,
-        record: Impairment,
+        impairment: Impairment,
         peer_impairments: Mapping[str, Impairment],
     ) -> None:
         self._context = context
         self._cluster = cluster
-        self._record = record
-        self._peer_records = peer_impairments
+        self._impairment = impairment
+        self._peer_impairments = peer_impairments
         self._detector, self._settings = context.detector, context.detector.settings
         self._signal = context.signal_by_cluster.get(cluster, NO_TRAFFIC)
 
@@ -73,34 +73,36 @@ class ShiftReview:
             return ShiftBlocker.ALERT_ONLY
         if self._cluster in self._context.forced_up_clusters:
             return ShiftBlocker.FORCED_UP
-        shifted = [name for name, record in self._competing_records.items() if record.percent < 100]
+        shifted = [name for name, record in self._competing_impairments.items() if record.percent < 100]
         is_full = self._context.utilisation_without(self._cluster, shifted) > max_utilisation
         return ShiftBlocker.NO_CAPACITY if is_full else None
 
     def reason_not_to_start(self) -> ShiftBlocker | None:
         if (blocker := self.reason_to_stop(START_HEADROOM)) is not None:
             return blocker
-        if self.are_too_many():
+        if self.are_too_many_impaired():
             return ShiftBlocker.TOO_MANY
         if self._may_hold_moved_errors() or self._are_receivers_worse() or self._are_receivers_as_bad():
             return ShiftBlocker.PEERS_DEGRADED
         return self._detector.other_cause(
-            self._cluster, self._context.signal_by_cluster, self._record.evidence.symptom
+            self._cluster, self._context.signal_by_cluster, self._impairment.evidence.symptom
         )
 
     def reason_to_undo(self) -> ShiftBlocker | None:
         """Return a reason to undo the current shift, based on the receiving clusters' signals."""
-        record = self._record
-        age_s = self._context.now - record.stepped_at
-        moved_fraction = 1 - record.percent / 100
-        if record.state is ImpairmentState.IMPAIRED and age_s < FOLLOW_S:
+        impairment = self._impairment
+        age_s = self._context.now - impairment.stepped_at
+        moved_fraction = 1 - impairment.percent / 100
+        if impairment.state is ImpairmentState.IMPAIRED and age_s < FOLLOW_S:
             receivers = self._receivers_that_were_healthy
             adds_errors = age_s < OVERLOAD_S and self._adds_errors(moved_fraction)
-            has_new_errors = age_s < OVERLOAD_S and added_error_rate(receivers, record.evidence) > 0
-            if (adds_errors or (has_new_errors and self._are_receivers_worse())) and self._have_queues():
+            has_new_errors = age_s < OVERLOAD_S and added_error_rate(receivers, impairment.evidence) > 0
+            if (
+                adds_errors or (has_new_errors and self._are_receivers_worse())
+            ) and self._are_receivers_queueing():
                 return ShiftBlocker.NO_CAPACITY
-            may_follow = age_s < error_follow_window_s(record) and not local_callers_fail_too(receivers)
-            if may_follow and errors_followed(receivers, record.evidence, moved_fraction):
+            may_follow = age_s < error_follow_window_s(impairment) and not local_callers_fail_too(receivers)
+            if may_follow and errors_followed(receivers, impairment.evidence, moved_fraction):
                 return ShiftBlocker.FOLLOWED
             if adds_errors:
                 return ShiftBlocker.PEERS_DEGRADED
@@ -108,45 +110,47 @@ class ShiftReview:
 
     def is_follow_verdict_outdated(self) -> bool:
         """Return whether the errors that seemed to follow a shift have ended, or turn out to be shared."""
-        record, signal = self._record, self._signal
-        if record.blocker is not ShiftBlocker.FOLLOWED:
+        impairment, signal = self._impairment, self._signal
+        if impairment.blocker is not ShiftBlocker.FOLLOWED:
             return False
         if wilson_interval(signal.errors, signal.attempts, LENIENT_Z)[1] < self._settings.error_rate:
             return True
-        is_recent = self._context.now - record.stepped_at < error_follow_window_s(record) + MIN_FOLLOW_S
+        is_recent = (
+            self._context.now - impairment.stepped_at < error_follow_window_s(impairment) + MIN_FOLLOW_S
+        )
         receivers = self._receivers_that_were_healthy
         return (
             is_recent
-            and added_error_rate(receivers, record.evidence) > 0
+            and added_error_rate(receivers, impairment.evidence) > 0
             and local_callers_fail_too(receivers)
         )
 
-    def are_too_many(self) -> bool:
+    def are_too_many_impaired(self) -> bool:
         states = (ImpairmentState.SUSPECT, ImpairmentState.IMPAIRED)
-        impaired_count = 1 + sum(record.state in states for record in self._competing_records.values())
+        impaired_count = 1 + sum(record.state in states for record in self._competing_impairments.values())
         return impaired_count > max(1, self._settings.max_impaired * len(self._context.clusters_in_rotation))
 
     @cached_property
-    def _competing_records(self) -> dict[str, Impairment]:
+    def _competing_impairments(self) -> dict[str, Impairment]:
         """The other records that limit this shift. A slow cluster never holds back a failing one."""
-        loses_requests = self._loses_requests(self._cluster, self._record)
+        loses_requests = self._loses_requests(self._cluster, self._impairment)
         return {
             name: record
-            for name, record in self._peer_records.items()
+            for name, record in self._peer_impairments.items()
             if name in self._context.clusters_in_rotation
             and (not loses_requests or self._loses_requests(name, record))
         }
 
-    def _loses_requests(self, cluster: str, record: Impairment) -> bool:
+    def _loses_requests(self, cluster: str, impairment: Impairment) -> bool:
         signal = self._context.signal_by_cluster.get(cluster, NO_TRAFFIC)
         hangs = signal.hung > self._settings.error_rate * signal.attempts
         # An overloaded cluster is slow first, so its evidence can be older than its errors.
         error_ratio = wilson_interval(signal.errors, signal.attempts, LENIENT_Z)[0]
-        fails = error_ratio > CLEAR_BELOW * self._detector.error_limit(record.evidence.peer_error_ratio)
-        return record.evidence.symptom is Symptom.ERRORS or hangs or fails
+        fails = error_ratio > CLEAR_BELOW * self._detector.error_limit(impairment.evidence.peer_error_ratio)
+        return impairment.evidence.symptom is Symptom.ERRORS or hangs or fails
 
     @cached_property
-    def _receivers(self) -> dict[str, Signal]:
+    def _signal_by_receiver(self) -> dict[str, Signal]:
         signals = self._context.signal_by_cluster
         return {name: signals[name] for name in self._context.receivers_of(self._cluster) if name in signals}
 
@@ -155,18 +159,18 @@ class ShiftReview:
         """Receivers that were bad by themselves say nothing about this shift, and may be shifted too."""
         earlier = {
             name
-            for name, record in self._peer_records.items()
+            for name, record in self._peer_impairments.items()
             if record.state is ImpairmentState.IMPAIRED
-            or (record.state is ImpairmentState.SUSPECT and record.since <= self._record.since)
+            or (record.state is ImpairmentState.SUSPECT and record.since <= self._impairment.since)
         }
-        return [signal for name, signal in self._receivers.items() if name not in earlier]
+        return [signal for name, signal in self._signal_by_receiver.items() if name not in earlier]
 
     def _may_hold_moved_errors(self) -> bool:
         """Return whether this cluster's sample may still have the errors of another's undone shift."""
         return any(
             record.blocker is ShiftBlocker.FOLLOWED
             and self._context.now - record.stepped_at < error_follow_window_s(record) + MIN_FOLLOW_S
-            for record in self._peer_records.values()
+            for record in self._peer_impairments.values()
         )
 
     def _are_receivers_as_bad(self) -> bool:
@@ -177,27 +181,33 @@ class ShiftReview:
         """Return whether the receivers fail more than this cluster, or have become as slow as it is."""
         if self._signal.attempts < MIN_SAMPLE:
             return False
-        moved = pool_signals(map(for_moved_traffic, self._receivers.values()))
-        if fails_more(self._detector, moved, self._signal):
+        moved_traffic_signal = pool_signals(map(for_moved_traffic, self._signal_by_receiver.values()))
+        if fails_more(self._detector, moved_traffic_signal, self._signal):
             return True
-        if self._loses_requests(self._cluster, self._record):
+        if self._loses_requests(self._cluster, self._impairment):
             return False
-        if fails_more_than_slow_source(self._detector, moved, self._signal, self._record.evidence):
+        if fails_more_than_slow_source(
+            self._detector, moved_traffic_signal, self._signal, self._impairment.evidence
+        ):
             return True
         detector = dataclasses.replace(self._detector, baseline_p90_ms=self._receivers_usual_ms)
         receivers = [replace(signal, errors=0) for signal in self._receivers_that_were_healthy]
-        have_slowed = detector.have_degraded(receivers, self._record.evidence)
+        have_slowed = detector.have_degraded(receivers, self._impairment.evidence)
         return have_slowed and is_no_faster(detector, pool_signals(receivers), self._signal)
 
     @cached_property
     def _receivers_usual_ms(self) -> float:
-        records = [self._peer_records[name] for name in self._receivers if name in self._peer_records]
+        records = [
+            self._peer_impairments[name]
+            for name in self._signal_by_receiver
+            if name in self._peer_impairments
+        ]
         usual_ms = [record.usual_latency_ms or 0.0 for record in records]
-        return max([self._record.evidence.peer_latency_ms or 0.0, *usual_ms])
+        return max([self._impairment.evidence.peer_latency_ms or 0.0, *usual_ms])
 
     def _adds_errors(self, moved_fraction: float) -> bool:
         """Return whether the receivers have more new errors than the shift avoids."""
-        evidence = self._record.evidence
+        evidence = self._impairment.evidence
         # If moved requests fail less often than the receivers' own, the shift is not the cause.
         receivers = [
             min(signal, for_moved_traffic(signal), key=lambda sample: sample.errors)
@@ -210,6 +220,6 @@ class ShiftReview:
         is_above_floor = pool_signals(receivers).error_ratio > self._settings.error_rate
         return is_above_floor and added_error_rate(receivers, evidence) > avoided
 
-    def _have_queues(self) -> bool:
+    def _are_receivers_queueing(self) -> bool:
         latency_ms = pool_signals(self._receivers_that_were_healthy).latency_ms(QUANTILE) or 0.0
         return latency_ms > QUEUE_SLOWDOWN * self._receivers_usual_ms > 0

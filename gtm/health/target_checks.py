@@ -36,8 +36,8 @@ def wanted_checks(world: World, witness: str) -> dict[ServiceKey, tuple[WantedCh
     witnesses = electorate(world) if DocumentKey("Cluster", "", witness) in world.documents else None
     checks_all = witness in world.planners()
     checks_by_service = {}
-    for key, document in world.global_services().items():
-        wanted = {check.target_key: check for check in service_checks(world, document)}
+    for key, global_service in world.global_services().items():
+        wanted = {check.target_key: check for check in service_checks(world, global_service)}
         if wanted and (
             checks_all
             or witnesses is None
@@ -47,12 +47,12 @@ def wanted_checks(world: World, witness: str) -> dict[ServiceKey, tuple[WantedCh
     return checks_by_service
 
 
-def service_checks(world: World, document: GlobalService) -> Iterator[WantedCheck]:
+def service_checks(world: World, global_service: GlobalService) -> Iterator[WantedCheck]:
     """Yield the checks of one service: its external gateways, then its targets."""
-    spec = document.spec
+    spec = global_service.spec
     if spec.health_check is None and not spec.targets:
         return
-    reports: Mapping[str, ServiceReport] = world.services.get(document.service, {})
+    reports: Mapping[str, ServiceReport] = world.services.get(global_service.service, {})
     hosts = spec.hosts or sorted(host for report in reports.values() for host in report.hosts)
     check = _with_default_host(spec.health_check, hosts[0] if hosts else None)
     with_targets = {target.cluster for target in spec.targets or ()}
@@ -118,34 +118,40 @@ def undetected_loss_reason(
 
 
 def undetected_live_loss_reason(
-    world: World, voters: TargetVoters, document: GlobalService, cluster: str, lost_sites: Collection[str]
+    world: World,
+    voters: TargetVoters,
+    global_service: GlobalService,
+    cluster: str,
+    lost_sites: Collection[str],
 ) -> str | None:
     """Like `undetected_loss_reason`, for a running fleet.
 
     A witness that cannot run a check detects nothing.
     """
-    spec, votes = document.spec, world.target_votes.get(document.service)
-    checked = [target.key for target in spec.targets or () if target.cluster == cluster and target.check]
+    spec, votes = global_service.spec, world.target_votes.get(global_service.service)
+    checked_target_keys = [
+        target.key for target in spec.targets or () if target.cluster == cluster and target.check
+    ]
 
     def cannot_check(witness: str) -> bool:
         heartbeat = world.heartbeats.get(witness)
         vote = votes.get(witness) if votes else None
         return bool(heartbeat and heartbeat.check_error) and not all(
-            vote and key in vote.targets for key in checked
+            vote and key in vote.targets for key in checked_target_keys
         )
 
     surviving_voters = {
         name for name in voters.voting_witnesses if voters.site_by_witness[name] not in lost_sites
     }
-    unable = sorted(filter(cannot_check, surviving_voters)) if spec.health_check is not None else []
-    surviving_sites = {voters.site_by_witness[name] for name in surviving_voters.difference(unable)}
+    unable_witnesses = sorted(filter(cannot_check, surviving_voters)) if spec.health_check is not None else []
+    surviving_sites = {voters.site_by_witness[name] for name in surviving_voters.difference(unable_witnesses)}
     reason = undetected_loss_reason(
         spec,
         cluster,
         len(surviving_sites),
         len({voters.site_by_witness[name] for name in voters.voting_witnesses}),
     )
-    if unable and (reason or not surviving_sites):
-        cause = f"{', '.join(unable)} cannot check its targets (see `gtm status`)"
+    if unable_witnesses and (reason or not surviving_sites):
+        cause = f"{', '.join(unable_witnesses)} cannot check its targets (see `gtm status`)"
         return f"{reason}; {cause}" if reason else cause
     return reason

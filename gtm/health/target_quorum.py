@@ -87,13 +87,13 @@ class DnsDestination(msgspec.Struct, frozen=True, gc=False, kw_only=True):
             else f"{self.target_key} {self.address_or_cname}"
         )
 
-    def result_of(self, vote: TargetVotes) -> AddressVote | None:
+    def result_of(self, witness_votes: TargetVotes) -> AddressVote | None:
         """Return one witness's result, or None if it has none.
 
         Witnesses may resolve a name to different addresses. One that lacks this address has an opinion only
         if all of its addresses fail.
         """
-        results = vote.targets.get(self.target_key)
+        results = witness_votes.targets.get(self.target_key)
         if not results:
             return None
         if self.address_or_cname in results:
@@ -108,6 +108,7 @@ class ClusterDestinations(msgspec.Struct, frozen=True, gc=False):
     """What DNS can return for one cluster: its targets, or else the addresses of its public gateways."""
 
     all: tuple[DnsDestination, ...]
+    """Every destination, including the unhealthy, drained and unresolved ones."""
     are_targets: bool = True
 
     @property
@@ -160,27 +161,27 @@ class ClusterDestinations(msgspec.Struct, frozen=True, gc=False):
         return _best_of_each_family(others) if families else []
 
 
-def _best_of_each_family(addresses: Sequence[DnsDestination]) -> list[DnsDestination]:
+def _best_of_each_family(destinations: Sequence[DnsDestination]) -> list[DnsDestination]:
     """Prefer healthy addresses, then undrained ones, then those whose weight is not 0. Keep the order."""
 
     def rank(address: DnsDestination) -> tuple[bool, bool, bool]:
         return address.healthy, address.drain is None, address.weight != 0
 
-    resolved = [address for address in addresses if address.address_or_cname]
+    resolved = [address for address in destinations if address.address_or_cname]
     best = {":" in address.address_or_cname: rank(address) for address in sorted(resolved, key=rank)}
     return [address for address in resolved if rank(address) == best[":" in address.address_or_cname]]
 
 
-def _weights(addresses: Sequence[DnsDestination]) -> dict[str, float]:
+def _weights(destinations: Sequence[DnsDestination]) -> dict[str, float]:
     """Return the weights by address, heaviest first. Without any weight, the configured order stays.
 
     A host name's addresses of one family share its weight. Standbys that are in use have equal weights.
     """
-    if all(address.weight is None for address in addresses):
-        return dict.fromkeys((address.address_or_cname for address in addresses), 1.0)
-    sharing = Counter((address.target_key, ":" in address.address_or_cname) for address in addresses)
+    if all(address.weight is None for address in destinations):
+        return dict.fromkeys((address.address_or_cname for address in destinations), 1.0)
+    sharing = Counter((address.target_key, ":" in address.address_or_cname) for address in destinations)
     weights: dict[str, float] = {}
-    for address in addresses:
+    for address in destinations:
         share = (address.weight or 1) / sharing[address.target_key, ":" in address.address_or_cname]
         weights[address.address_or_cname] = weights.get(address.address_or_cname, 0) + share
     return dict(sorted(weights.items(), key=lambda item: -item[1]))
@@ -227,13 +228,13 @@ class ServiceVotes:
             for address in gateway.addresses
             if is_address(address)
         ]
-        return ClusterDestinations(tuple(map(self._decide, addresses)), are_targets=False)
+        return ClusterDestinations(tuple(map(self._with_voted_health, addresses)), are_targets=False)
 
     def _destinations(self, target: ServiceTargetPart) -> Iterator[DnsDestination]:
         key, checked = target.key, target.check and self.spec.health_check is not None
         if target.cname is not None or target.is_ip:
             is_cname = target.cname is not None
-            yield self._decide(
+            yield self._with_voted_health(
                 DnsDestination(
                     target_key=key, address_or_cname=target.name, is_cname=is_cname, has_health_check=checked
                 )
@@ -266,7 +267,7 @@ class ServiceVotes:
                     target_key=key, address_or_cname=address, has_health_check=checked, healthy=not checked
                 )
             else:
-                yield self._decide(
+                yield self._with_voted_health(
                     DnsDestination(target_key=key, address_or_cname=address, has_health_check=checked)
                 )
 
@@ -276,7 +277,7 @@ class ServiceVotes:
         )
         return [results for results in witness_results if results]
 
-    def _decide(self, destination: DnsDestination) -> DnsDestination:
+    def _with_voted_health(self, destination: DnsDestination) -> DnsDestination:
         if not destination.has_health_check:
             return destination
         results = [
@@ -294,18 +295,21 @@ class ServiceVotes:
             provisional = destination.id not in self.recorded_failed_ids and self._is_healthy(
                 destination, lenient
             )
-        sites = len({site for site, _ in results})
+        voting_site_count = len({site for site, _ in results})
         return msgspec.structs.replace(
-            destination, healthy=healthy, voting_site_count=sites, is_health_provisional=provisional
+            destination,
+            healthy=healthy,
+            voting_site_count=voting_site_count,
+            is_health_provisional=provisional,
         )
 
     def _is_healthy(self, destination: DnsDestination, site_passed_pairs: Iterable[tuple[str, bool]]) -> bool:
         """Count the results, each of which is a witness's site and whether the check passes."""
-        balance: dict[str, int] = {}
+        net_votes_by_site: dict[str, int] = {}
         for site, passes in site_passed_pairs:
-            balance[site] = balance.get(site, 0) + (1 if passes else -1)
-        failing = sum(net_votes < 0 for net_votes in balance.values())
-        passing = len(balance) - failing
+            net_votes_by_site[site] = net_votes_by_site.get(site, 0) + (1 if passes else -1)
+        failing = sum(net_votes < 0 for net_votes in net_votes_by_site.values())
+        passing = len(net_votes_by_site) - failing
         decides_alone = self.voters.is_single_site and self.spec.without_quorum != "hold"
         fails = failing > passing and (failing >= QUORUM_SITES or decides_alone)
         has_recovered = passing > 0 and passing >= failing

@@ -41,7 +41,7 @@ def unreachable_reports(world: World, previous: UnreachableReports | None = None
     return reports
 
 
-def cluster_writes(
+def cluster_ledger_writes(
     world: World, view_by_cluster: Mapping[str, ClusterView], reports: UnreachableReports | None = None
 ) -> tuple[LedgerWrite, ...]:
     """Return one write for each active cluster whose ledger needs to change.
@@ -53,7 +53,7 @@ def cluster_writes(
     unreachable_by_witness = {
         witness: clusters for witness, (_, clusters) in current_reports.items() if clusters
     }
-    if not unreachable_by_witness and not any(map(_has_record, view_by_cluster.values())):
+    if not unreachable_by_witness and not any(map(_has_withdrawal, view_by_cluster.values())):
         return ()
     witnesses = electorate(world)
     reporters: dict[str, set[str]] = {}
@@ -61,9 +61,9 @@ def cluster_writes(
         for cluster in unreachable_by_witness[witness]:
             reporters.setdefault(cluster, set()).add(witness)
     writes = [
-        _cluster_write(world, view_by_cluster, view, witnesses, reporters.get(view.name, ()))
+        _cluster_ledger_write(world, view_by_cluster, view, witnesses, reporters.get(view.name, ()))
         for view in view_by_cluster.values()
-        if view.active and (view.name in reporters or _has_record(view))
+        if view.active and (view.name in reporters or _has_withdrawal(view))
     ]
     return tuple(write for write in writes if write is not None)
 
@@ -76,30 +76,34 @@ def _unreachable_clusters(vantage_by_cluster: Map[str, Vantage]) -> frozenset[st
     )
 
 
-def _has_record(view: ClusterView) -> bool:
-    ledger = view.ledger
+def _has_withdrawal(cluster_view: ClusterView) -> bool:
+    ledger = cluster_view.ledger
     return bool(ledger.sides or ledger.gateways or ledger.links or ledger.lost)
 
 
 @dataclass(slots=True)
-class _ClusterVote:
+class _ClusterVoteCounter:
     """Counts the votes on one cluster, and collects the reasons and voters behind its ledger changes."""
 
     world: World
-    view: ClusterView
+    cluster_view: ClusterView
     electorate: Electorate
     counted_witnesses: tuple[RegisteredWitness, ...]
     profile: ClusterProfile
     change_reasons: list[str] = field(default_factory=list)
-    voters: set[str] = field(default_factory=set)
+    deciding_witnesses: set[str] = field(default_factory=set)
 
     @property
     def is_stale(self) -> bool:
-        return self.view.verdict.liveness is not Liveness.FRESH
+        return self.cluster_view.verdict.liveness is not Liveness.FRESH
 
     def probe_result(self, witness: str, gateway_names: tuple[str, ...], side: Side) -> bool | None:
         vantages = self.world.vantages.get(witness)
-        return reachable(vantages.get(self.view.name), gateway_names, side) if vantages is not None else None
+        return (
+            reachable(vantages.get(self.cluster_view.name), gateway_names, side)
+            if vantages is not None
+            else None
+        )
 
     def count(self, gateway_names: tuple[str, ...], side: Side) -> Tally:
         return tally(
@@ -107,135 +111,149 @@ class _ClusterVote:
             self.counted_witnesses,
             lambda witness: self.probe_result(witness, gateway_names, side),
             is_cluster_stale=self.is_stale,
-            heartbeat_loss=self.view.ledger.silent,
+            heartbeat_loss=self.cluster_view.ledger.silent,
         )
 
-    def withdraw(self, subject: str, voters: tuple[str, ...]) -> Withdrawal:
-        self.change_reasons.append(f"{self.view.name} {subject}: unreachable for {', '.join(voters)}")
-        self.voters.update(voters)
-        return Withdrawal(at=self.world.clock, voters=voters)
+    def withdraw(self, withdrawal_label: str, deciding_witnesses: tuple[str, ...]) -> Withdrawal:
+        self.change_reasons.append(
+            f"{self.cluster_view.name} {withdrawal_label}: unreachable for {', '.join(deciding_witnesses)}"
+        )
+        self.deciding_witnesses.update(deciding_witnesses)
+        return Withdrawal(at=self.world.clock, voters=deciding_witnesses)
 
-    def end(self, subject: str, voters: tuple[str, ...], reason: str = "reachable again") -> None:
-        self.change_reasons.append(f"{self.view.name} {subject}: {reason}")
-        self.voters.update(voters)
+    def end_withdrawal(
+        self, withdrawal_label: str, deciding_witnesses: tuple[str, ...], reason: str = "reachable again"
+    ) -> None:
+        self.change_reasons.append(f"{self.cluster_view.name} {withdrawal_label}: {reason}")
+        self.deciding_witnesses.update(deciding_witnesses)
 
 
-def _cluster_write(
+def _cluster_ledger_write(
     world: World,
     view_by_cluster: Mapping[str, ClusterView],
-    view: ClusterView,
+    cluster_view: ClusterView,
     witnesses: Electorate,
     reporting_witnesses: Collection[str],
 ) -> LedgerWrite | None:
-    vote = _ClusterVote(
+    vote_counter = _ClusterVoteCounter(
         world=world,
-        view=view,
+        cluster_view=cluster_view,
         electorate=witnesses,
-        counted_witnesses=counted_witnesses(witnesses, view.name, view.site, view.region),
-        profile=world.profiles.get(view.name, ClusterProfile()),
+        counted_witnesses=counted_witnesses(
+            witnesses, cluster_view.name, cluster_view.site, cluster_view.region
+        ),
+        profile=world.profiles.get(cluster_view.name, ClusterProfile()),
     )
     tallies = {
-        side: vote.count(names, side)
+        side: vote_counter.count(names, side)
         for side in Side
-        if (names := gateways_with_listener(vote.profile.gateways, side))
+        if (names := gateways_with_listener(vote_counter.profile.gateways, side))
     }
-    record = replace(
-        view.ledger,
-        sides=_listener_withdrawals(vote, tallies),
-        gateways=_gateway_withdrawals(vote),
-        links=_link_withdrawals(vote, view_by_cluster, reporting_witnesses),
-        lost=_lost_withdrawal(vote, tallies),
+    new_ledger = replace(
+        cluster_view.ledger,
+        sides=_listener_withdrawals(vote_counter, tallies),
+        gateways=_gateway_withdrawals(vote_counter),
+        links=_link_withdrawals(vote_counter, view_by_cluster, reporting_witnesses),
+        lost=_lost_withdrawal(vote_counter, tallies),
     )
-    if record == view.ledger:
+    if new_ledger == cluster_view.ledger:
         return None
     return LedgerWrite(
-        key=keys.cluster_ledger(view.name),
-        record=record,
-        compares=_revisions_to_compare(vote),
-        reason="; ".join(vote.change_reasons),
+        key=keys.cluster_ledger(cluster_view.name),
+        record=new_ledger,
+        compares=_revisions_to_compare(vote_counter),
+        reason="; ".join(vote_counter.change_reasons),
     )
 
 
-def _listener_withdrawals(vote: _ClusterVote, tallies: Mapping[Side, Tally]) -> dict[str, Withdrawal]:
+def _listener_withdrawals(
+    vote_counter: _ClusterVoteCounter, tallies: Mapping[Side, Tally]
+) -> dict[str, Withdrawal]:
     return _update_withdrawals(
-        vote, vote.view.ledger.sides, {side.value: count for side, count in tallies.items()}
+        vote_counter,
+        vote_counter.cluster_view.ledger.sides,
+        {side.value: count for side, count in tallies.items()},
     )
 
 
-def _gateway_withdrawals(vote: _ClusterVote) -> dict[str, Withdrawal]:
-    before = vote.view.ledger.gateways
+def _gateway_withdrawals(vote_counter: _ClusterVoteCounter) -> dict[str, Withdrawal]:
+    previous_withdrawals = vote_counter.cluster_view.ledger.gateways
     tallies = {
-        f"{name}/{side.value}": vote.count((name,), side)
+        f"{name}/{side.value}": vote_counter.count((name,), side)
         for side in Side
-        for name in gateways_with_listener(vote.profile.gateways, side)
+        for name in gateways_with_listener(vote_counter.profile.gateways, side)
     }
-    return _update_withdrawals(vote, before, tallies)
+    return _update_withdrawals(vote_counter, previous_withdrawals, tallies)
 
 
 def _update_withdrawals(
-    vote: _ClusterVote, previous_withdrawals: dict[str, Withdrawal], tallies: Mapping[str, Tally]
+    vote_counter: _ClusterVoteCounter,
+    previous_withdrawals: dict[str, Withdrawal],
+    tally_by_ledger_key: Mapping[str, Tally],
 ) -> dict[str, Withdrawal]:
     """Return the withdrawals after the vote, dropping those whose subject does not exist any more."""
-    after = {}
-    for subject, count in tallies.items():
+    withdrawals = {}
+    for subject, count in tally_by_ledger_key.items():
         withdrawal = previous_withdrawals.get(subject)
         if withdrawal is None and count.has_quorum:
-            after[subject] = vote.withdraw(subject, count.voted_unreachable)
+            withdrawals[subject] = vote_counter.withdraw(subject, count.voted_unreachable)
         elif withdrawal is not None and count.ends_withdrawal:
-            vote.end(subject, count.voted_reachable)
+            vote_counter.end_withdrawal(subject, count.voted_reachable)
         elif withdrawal is not None:
-            after[subject] = withdrawal
-    for subject in sorted(previous_withdrawals.keys() - tallies.keys()):
-        vote.end(subject, (), "no longer offered")
-    return after
+            withdrawals[subject] = withdrawal
+    for subject in sorted(previous_withdrawals.keys() - tally_by_ledger_key.keys()):
+        vote_counter.end_withdrawal(subject, (), "no longer offered")
+    return withdrawals
 
 
 def _link_withdrawals(
-    vote: _ClusterVote, view_by_cluster: Mapping[str, ClusterView], reporting_witnesses: Collection[str]
+    vote_counter: _ClusterVoteCounter,
+    view_by_cluster: Mapping[str, ClusterView],
+    reporting_witnesses: Collection[str],
 ) -> dict[str, Withdrawal]:
     """Return the sources that cannot reach any ingress gateway, by a valid vote of their own agent."""
-    view = vote.view
-    names = gateways_with_listener(vote.profile.gateways, Side.INGRESS)
-    after = dict(view.ledger.links)
-    changed = 0
-    for source in sorted({*after, *reporting_witnesses}):
+    view = vote_counter.cluster_view
+    gateway_names = gateways_with_listener(vote_counter.profile.gateways, Side.INGRESS)
+    withdrawals = dict(view.ledger.links)
+    change_count = 0
+    for source in sorted({*withdrawals, *reporting_witnesses}):
         is_reachable = (
-            vote.probe_result(source, names, Side.INGRESS)
-            if source in vote.electorate.completed_round_by_voter
+            vote_counter.probe_result(source, gateway_names, Side.INGRESS)
+            if source in vote_counter.electorate.completed_round_by_voter
             else None
         )
         is_active_peer = source in view_by_cluster and view_by_cluster[source].active and source != view.name
-        if source in after and (is_reachable or not is_active_peer or not names):
-            del after[source]
-            vote.end(f"link from {source}", (source,) if is_reachable else ())
-        elif source not in after and is_reachable is False and is_active_peer:
-            after[source] = vote.withdraw(f"link from {source}", (source,))
+        if source in withdrawals and (is_reachable or not is_active_peer or not gateway_names):
+            del withdrawals[source]
+            vote_counter.end_withdrawal(f"link from {source}", (source,) if is_reachable else ())
+        elif source not in withdrawals and is_reachable is False and is_active_peer:
+            withdrawals[source] = vote_counter.withdraw(f"link from {source}", (source,))
         else:
             continue
-        changed += 1
-        if changed >= MAX_LINKS_PER_WRITE:
+        change_count += 1
+        if change_count >= MAX_LINKS_PER_WRITE:
             break
-    return after
+    return withdrawals
 
 
-def _lost_withdrawal(vote: _ClusterVote, tallies: Mapping[Side, Tally]) -> Withdrawal | None:
-    view = vote.view
+def _lost_withdrawal(vote_counter: _ClusterVoteCounter, tallies: Mapping[Side, Tally]) -> Withdrawal | None:
+    view = vote_counter.cluster_view
     if view.ledger.lost is not None:
-        if view.ledger.silent is None and view.name in vote.world.heartbeats:
-            vote.end("LOST", (), "heartbeat resumed")
+        if view.ledger.silent is None and view.name in vote_counter.world.heartbeats:
+            vote_counter.end_withdrawal("LOST", (), "heartbeat resumed")
             return None
         return view.ledger.lost
     if view.ledger.silent is None or not tallies or not all(count.has_quorum for count in tallies.values()):
         return None
     voters = tuple(sorted({name for count in tallies.values() for name in count.voted_unreachable}))
-    return vote.withdraw("LOST", voters)
+    return vote_counter.withdraw("LOST", voters)
 
 
-def _revisions_to_compare(vote: _ClusterVote) -> tuple[tuple[str, int], ...]:
+def _revisions_to_compare(vote_counter: _ClusterVoteCounter) -> tuple[tuple[str, int], ...]:
     """Return the revisions to compare: the ledger, the votes and, if the cluster is silent, its heartbeat."""
-    name, revisions = vote.view.name, vote.world.revisions
+    name, revisions = vote_counter.cluster_view.name, vote_counter.world.revisions
     input_keys = [keys.cluster_ledger(name)]
-    if vote.is_stale:
+    if vote_counter.is_stale:
         input_keys.append(keys.heartbeat(name))
-    input_keys += [keys.vantage(voter, name) for voter in sorted(vote.voters)]
+    input_keys += [keys.vantage(voter, name) for voter in sorted(vote_counter.deciding_witnesses)]
     return tuple((key, revisions.get(key, 0)) for key in input_keys)

@@ -21,10 +21,10 @@ def is_first_writer(planner_name: str, store_key: str, planner_names: frozenset[
     return not planner_names or planner_name == rank_by_affinity(planner_names, store_key)[0]
 
 
-def rank_by_affinity(names: Iterable[str], hash_key: str) -> tuple[str, ...]:
+def rank_by_affinity(candidate_names: Iterable[str], hash_key: str) -> tuple[str, ...]:
     """Order the names for a key. Adding or removing one name leaves the order of the others unchanged."""
-    return tuple(sorted(names, key=lambda name: (_affinity(name, hash_key), name)))
+    return tuple(sorted(candidate_names, key=lambda name: (_rendezvous_hash(name, hash_key), name)))
 
 
-def _affinity(name: str, hash_key: str) -> bytes:
-    return blake2b(f"{name}\0{hash_key}".encode(), digest_size=8).digest()
+def _rendezvous_hash(candidate_name: str, hash_key: str) -> bytes:
+    return blake2b(f"{candidate_name}\0{hash_key}".encode(), digest_size=8).digest()

@@ -14,16 +14,17 @@ from gtm.routing.timing.ramp import StepRamp
 
 def rollout_activity(world: World) -> Iterator[Activity]:
     """Yield the rollouts that progress or wait for an approval. A paused one is an incident."""
-    for service, record in sorted(world.rollouts.items()):
-        if record.active and record.phase is not RolloutPhase.PAUSED:
-            waiting = ", waiting for approval" if record.phase is RolloutPhase.AWAITING_APPROVAL else ""
+    for service, rollout in sorted(world.rollouts.items()):
+        if rollout.active and rollout.phase is not RolloutPhase.PAUSED:
+            waiting = ", waiting for approval" if rollout.phase is RolloutPhase.AWAITING_APPROVAL else ""
             yield Activity(
                 kind="rollout",
-                started_s=record.started_at,
-                summary=f"rollout {record.name} of {service} sends {record.weight} % to {record.new_version} "
-                f"(step {record.step + 1} of {len(record.steps)}{waiting})",
+                started_s=rollout.started_at,
+                summary=f"rollout {rollout.name} of {service} "
+                f"sends {rollout.weight} % to {rollout.new_version} "
+                f"(step {rollout.step + 1} of {len(rollout.steps)}{waiting})",
                 services=(str(service),),
-                clusters=record.clusters,
+                clusters=rollout.clusters,
             )
 
 

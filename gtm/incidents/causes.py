@@ -18,39 +18,44 @@ def merge_by_cause(incidents: Sequence[Incident]) -> list[Incident]:
     A cluster's own incident is dropped if all its services are down in several clusters, because the
     services are then the cause.
     """
-    down = {incident.services[0]: incident for incident in incidents if incident.kind == "service-down"}
+    outage_by_service = {
+        incident.services[0]: incident for incident in incidents if incident.kind == "service-down"
+    }
     grouped = {
         incident.clusters[0]: incident.services for incident in incidents if incident.kind == "grouped"
     }
     failed_cluster_counts = Counter(
         name for incident in incidents if incident.kind in _CLUSTER_FAILURES for name in incident.services
     )
-    shared = {
-        name for name, incident in down.items() if 1 < len(incident.clusters) <= failed_cluster_counts[name]
+    multi_cluster_outages = {
+        name
+        for name, incident in outage_by_service.items()
+        if 1 < len(incident.clusters) <= failed_cluster_counts[name]
     }
     merged = []
-    absorbed: set[str] = set()
+    absorbed_ids: set[str] = set()
     for incident in incidents:
         is_covered = incident.kind == "cluster-out" and all(
-            name in shared and incident.clusters[0] in down[name].clusters for name in incident.services
+            name in multi_cluster_outages and incident.clusters[0] in outage_by_service[name].clusters
+            for name in incident.services
         )
         if incident.kind == "grouped" or is_covered:
             continue
         if incident.kind in (*_CLUSTER_FAILURES, "recovering", "awaiting-failback"):
-            followers = grouped.get(incident.clusters[0], ())
-            incident = replace(incident, services=tuple(sorted({*incident.services, *followers})))
+            grouped_services = grouped.get(incident.clusters[0], ())
+            incident = replace(incident, services=tuple(sorted({*incident.services, *grouped_services})))
         if incident.kind in _CLUSTER_FAILURES:
             single_cluster_outages = [
-                down[name]
+                outage_by_service[name]
                 for name in incident.services
-                if name in down and down[name].clusters == incident.clusters
+                if name in outage_by_service and outage_by_service[name].clusters == incident.clusters
             ]
-            absorbed.update(service.id for service in single_cluster_outages)
+            absorbed_ids.update(service.id for service in single_cluster_outages)
             incident = (
                 _without_failover(incident, single_cluster_outages) if single_cluster_outages else incident
             )
         merged.append(incident)
-    return [incident for incident in merged if incident.id not in absorbed]
+    return [incident for incident in merged if incident.id not in absorbed_ids]
 
 
 def _without_failover(cluster_incident: Incident, service_down_incidents: Sequence[Incident]) -> Incident:

@@ -27,7 +27,7 @@ from gtm.incidents.request_failures import (
 )
 from gtm.incidents.resources import resource_incidents, unknown_cluster_incidents
 from gtm.incidents.rollouts import rollout_incidents
-from gtm.incidents.rotation import return_activity, rotation_incidents
+from gtm.incidents.rotation import ramp_up_activity, rotation_incidents
 from gtm.incidents.services import down_incidents
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Activity, Incident, IncidentSeverity
@@ -78,7 +78,7 @@ def compute_incidents(
 def compute_activity(world: World, process_facts: ProcessFacts = HEALTHY_PROCESS) -> list[Activity]:
     """Return the rollouts, overrides and returns that run as planned, oldest first."""
     offset_s = _unix_offset_s(world, process_facts)
-    returns = return_activity(world, process_facts.previous_incidents)
+    returns = ramp_up_activity(world, process_facts.previous_incidents)
     activity = [
         replace(entry, started_s=(entry.started_s or 0.0) + offset_s)
         for entry in (*rollout_activity(world), *override_activity(world), *returns)
@@ -86,12 +86,12 @@ def compute_activity(world: World, process_facts: ProcessFacts = HEALTHY_PROCESS
     return sorted(activity, key=lambda item: item.started_s or 0.0)
 
 
-def _traffic_incidents(world: World, plan: RoutingPlan, facts: ProcessFacts) -> list[Incident]:
+def _traffic_incidents(world: World, plan: RoutingPlan, process_facts: ProcessFacts) -> list[Incident]:
     incidents = [
         *cluster_incidents(world, plan),
         *down_incidents(world, plan),
         *forced_up_incidents(world, plan),
-        *rotation_incidents(world, plan, facts.previous_incidents),
+        *rotation_incidents(world, plan, process_facts.previous_incidents),
         *impairment_incidents(world, plan),
     ]
     explained = {
@@ -101,8 +101,12 @@ def _traffic_incidents(world: World, plan: RoutingPlan, facts: ProcessFacts) -> 
         for service in incident.services
         for cluster in incident.clusters
     }
-    errors = error_incidents(world, plan, explained, facts.previous_incidents)
-    return [*merge_by_cause(incidents), *errors, *client_error_incidents(world, facts.previous_incidents)]
+    errors = error_incidents(world, plan, explained, process_facts.previous_incidents)
+    return [
+        *merge_by_cause(incidents),
+        *errors,
+        *client_error_incidents(world, process_facts.previous_incidents),
+    ]
 
 
 def _urgency(incident: Incident) -> tuple[bool, bool, float]:
@@ -115,18 +119,22 @@ def _urgency(incident: Incident) -> tuple[bool, bool, float]:
     )
 
 
-def _unix_offset_s(world: World, facts: ProcessFacts) -> float:
-    offset_s = 0.0 if facts.now_s is None else facts.now_s - facts.state_age_s - world.clock
+def _unix_offset_s(world: World, process_facts: ProcessFacts) -> float:
+    offset_s = (
+        0.0 if process_facts.now_s is None else process_facts.now_s - process_facts.state_age_s - world.clock
+    )
     return offset_s if abs(offset_s) > _PLAN_TIME_TOLERANCE_S else 0.0
 
 
-def _with_start_times(incidents: Iterable[Incident], world: World, facts: ProcessFacts) -> Iterator[Incident]:
+def _with_start_times(
+    incidents: Iterable[Incident], world: World, process_facts: ProcessFacts
+) -> Iterator[Incident]:
     """Convert recorded plan times to Unix times. Other incidents start when the process first sees them."""
-    offset_s = _unix_offset_s(world, facts)
-    first_seen = {incident.id: incident.started_s for incident in facts.previous_incidents}
+    offset_s = _unix_offset_s(world, process_facts)
+    first_seen = {incident.id: incident.started_s for incident in process_facts.previous_incidents}
     for incident in incidents:
         # A new store has plan time 0 until its clock is first written.
-        recorded_s = incident.started_s + offset_s if incident.started_s else facts.now_s
+        recorded_s = incident.started_s + offset_s if incident.started_s else process_facts.now_s
         yield replace(incident, started_s=first_seen.get(incident.id) or recorded_s)
 
 

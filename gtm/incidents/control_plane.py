@@ -22,9 +22,9 @@ RETIRED_AFTER_S = 24 * 3600.0
 """A manager or DNS node that has been silent for this long counts as retired."""
 
 
-def etcd_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
+def etcd_incidents(world: World, process_facts: ProcessFacts) -> Iterator[Incident]:
     """Yield the incidents of etcd and of the records in it."""
-    if shortage := facts.etcd_shortage:
+    if shortage := process_facts.etcd_shortage:
         yield Incident(
             id="etcd-space",
             kind="etcd-space",
@@ -32,18 +32,18 @@ def etcd_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
             summary=shortage.problem,
             next_step=as_sentence(shortage.fix),
         )
-    if not facts.is_etcd_connected:
+    if not process_facts.is_etcd_connected:
         yield Incident(
             id="etcd-unreachable",
             kind="etcd-unreachable",
             severity=IncidentSeverity.CRITICAL,
-            started_s=world.clock if facts.has_loaded_state else None,
+            started_s=world.clock if process_facts.has_loaded_state else None,
             summary="etcd is unreachable",
             effect="Routing is frozen at the last known state; traffic is still being served.",
             reaction="No failover can be recorded until etcd returns.",
             next_step="Restore etcd: see docs/operations/etcd-outage.md.",
         )
-    if not facts.has_loaded_state:
+    if not process_facts.has_loaded_state:
         yield Incident(
             id="no-state",
             kind="no-state",
@@ -71,12 +71,12 @@ def etcd_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
         )
 
 
-def process_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
+def process_incidents(world: World, process_facts: ProcessFacts) -> Iterator[Incident]:
     """Yield this process's errors and, while etcd is reachable, those that heartbeats report."""
-    heartbeats = sorted(world.heartbeats.items()) if facts.is_etcd_connected else []
+    heartbeats = sorted(world.heartbeats.items()) if process_facts.is_etcd_connected else []
     for name, heartbeat in heartbeats:
         clusters = () if heartbeat.roles else (name,)
-        for problem in _heartbeat_problems(name, heartbeat, facts):
+        for problem in _heartbeat_problems(name, heartbeat, process_facts):
             yield Incident(
                 id=f"{problem.kind}/{problem.subject}",
                 kind=problem.kind,
@@ -86,26 +86,33 @@ def process_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
                 effect=problem.effect,
                 next_step=problem.next_step,
             )
-    for error in facts.errors:
+    for error in process_facts.errors:
         path, is_file, _ = error.partition(FILE_REJECTED)
         fix = (
             f"Correct {path}. gtm loads it when you save it."
             if is_file
-            else f"See the log of {facts.process_name}."
+            else f"See the log of {process_facts.process_name}."
         )
-        yield incident_from_text("process-fault", facts.process_name, error, fix)
-    for alert in facts.forecast_alerts:
+        yield incident_from_text("process-fault", process_facts.process_name, error, fix)
+    for alert in process_facts.forecast_alerts:
         yield incident_from_text("capacity-forecast", "demand", alert, f"See {RUNBOOK}.")
 
 
-def dead_process_incidents(world: World, plan: RoutingPlan, facts: ProcessFacts) -> Iterator[Incident]:
+def dead_process_incidents(
+    world: World, plan: RoutingPlan, process_facts: ProcessFacts
+) -> Iterator[Incident]:
     """Yield an incident for each silent manager or DNS node. Its Witness resource says that it should run."""
     witnesses = world.witnesses()
     lost = [name for name, verdict in plan.clusters.items() if verdict.liveness is Liveness.LOST]
     lost_sites = {witnesses[name].site for name in lost if name in witnesses}
     for name in world.planners():
         ledger, site = world.cluster_ledgers.get(name), witnesses[name].site
-        if ledger is None or ledger.silent is None or name == facts.process_name or site in lost_sites:
+        if (
+            ledger is None
+            or ledger.silent is None
+            or name == process_facts.process_name
+            or site in lost_sites
+        ):
             continue
         if world.clock - ledger.silent.at < RETIRED_AFTER_S:
             yield Incident(
@@ -127,10 +134,10 @@ def unserved_s(heartbeat: Heartbeat) -> float:
     return 0.0 if heartbeat.unserved_since_s is UNSET else heartbeat.wall_time_s - heartbeat.unserved_since_s
 
 
-def incident_from_text(kind: str, subject: str, text: str, next_step: str = "") -> Incident:
+def incident_from_text(kind: str, affected_component: str, text: str, next_step: str = "") -> Incident:
     """Wrap a finished message in a warning."""
     return Incident(
-        id=f"{kind}/{subject}/{fingerprint(text)}",
+        id=f"{kind}/{affected_component}/{fingerprint(text)}",
         kind=kind,
         severity=IncidentSeverity.WARNING,
         summary=text.rstrip("."),
@@ -147,11 +154,13 @@ class _HeartbeatProblem(NamedTuple):
 
 
 def _heartbeat_problems(
-    process_name: str, heartbeat: Heartbeat, facts: ProcessFacts
+    process_name: str, heartbeat: Heartbeat, process_facts: ProcessFacts
 ) -> Iterator[_HeartbeatProblem]:
     """Yield the problems that a process's heartbeat shows."""
     ahead_s = (
-        heartbeat.wall_time_s - facts.now_s if heartbeat.wall_time_s and facts.now_s is not None else 0.0
+        heartbeat.wall_time_s - process_facts.now_s
+        if heartbeat.wall_time_s and process_facts.now_s is not None
+        else 0.0
     )
     if not -ALERT_CLOCK_SKEW_S - LONGEST_LEASE_S <= ahead_s <= ALERT_CLOCK_SKEW_S:
         direction = "ahead of" if ahead_s > 0 else "behind"
@@ -187,7 +196,7 @@ def _heartbeat_problems(
         yield _HeartbeatProblem(
             "check-error", process_name, summary, "It would not see that target fail.", next_step
         )
-    if process_name == facts.process_name:
+    if process_name == process_facts.process_name:
         return  # This process reports the remaining problems as its own errors.
     for alert in (heartbeat.secondary_alerts or {}).values():
         subject = f"{process_name}/{fingerprint(alert)}"

@@ -14,39 +14,41 @@ from gtm.model.world import World
 _MAX_TYPO_LENGTH = 2
 
 
-def local_answers_by_node(world: World, facts: ProcessFacts) -> dict[str, tuple[Sequence[LocalAnswer], int]]:
+def local_answers_by_node(
+    world: World, process_facts: ProcessFacts
+) -> dict[str, tuple[Sequence[LocalAnswer], int]]:
     """Return each node's known deviations and their total number. Other nodes' count only with etcd."""
     nodes: dict[str, tuple[Sequence[LocalAnswer], int]] = {
         name: (heartbeat.local_answers, heartbeat.local_answer_count or 0)
         for name, heartbeat in world.heartbeats.items()
-        if facts.is_etcd_connected and heartbeat.local_answers
+        if process_facts.is_etcd_connected and heartbeat.local_answers
     }
-    if facts.local_answers is not None:
-        nodes[facts.process_name] = facts.local_answers, len(facts.local_answers)
+    if process_facts.local_answers is not None:
+        nodes[process_facts.process_name] = process_facts.local_answers, len(process_facts.local_answers)
     return dict(sorted(nodes.items()))
 
 
-def local_answer_incident(node: str, answers: Sequence[LocalAnswer]) -> Incident:
+def local_answer_incident(dns_node_name: str, plan_deviations: Sequence[LocalAnswer]) -> Incident:
     """Describe one node's deviations for one cluster."""
-    cluster, services = answers[0].cluster, sorted({answer.service for answer in answers})
-    addresses = list(dict.fromkeys(address for answer in answers for address in answer.addresses))
+    cluster, services = plan_deviations[0].cluster, sorted({answer.service for answer in plan_deviations})
+    addresses = list(dict.fromkeys(address for answer in plan_deviations for address in answer.addresses))
     return Incident(
-        id=f"local-answers/{node}/{cluster}",
+        id=f"local-answers/{dns_node_name}/{cluster}",
         kind="local-answers",
         severity=IncidentSeverity.WARNING,
-        summary=f"{abbreviate_names(services)}: DNS node {node} differs from the plan",
+        summary=f"{abbreviate_names(services)}: DNS node {dns_node_name} differs from the plan",
         services=tuple(services),
         clusters=(cluster,),
         reaction=f"No quorum can decide, so it drops {abbreviate_names(addresses)} of cluster "
         f"{cluster} by its own "
-        f"health checks ({answers[0].reason}).",
+        f"health checks ({plan_deviations[0].reason}).",
         next_step=f"Check that cluster and the node's path to it: `gtm explain {services[0]}`.",
     )
 
 
-def dns_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
+def dns_incidents(world: World, process_facts: ProcessFacts) -> Iterator[Incident]:
     """Yield one incident for each node and cluster whose answers differ from the plan."""
-    for node, (answers, _) in local_answers_by_node(world, facts).items():
+    for node, (answers, _) in local_answers_by_node(world, process_facts).items():
         for cluster in sorted({answer.cluster for answer in answers}):
             yield local_answer_incident(node, [answer for answer in answers if answer.cluster == cluster])
 
@@ -72,12 +74,12 @@ def removed_name_incidents(world: World) -> Iterator[Incident]:
 
 def _restore_host_advice(world: World, removed_host: str) -> str:
     """Say where to restore a name. A service with nearly the same host probably has a typo."""
-    owners = {
+    service_by_host = {
         host: document.key
         for document in world.global_services().values()
         for host in document.spec.hosts
         if host != removed_host and abs(len(host) - len(removed_host)) <= _MAX_TYPO_LENGTH
     }
-    if similar := get_close_matches(removed_host, owners, n=1, cutoff=0.9):
-        return f"check `spec.hosts` of {owners[similar[0]]}, which has the similar name {similar[0]}"
+    if similar := get_close_matches(removed_host, service_by_host, n=1, cutoff=0.9):
+        return f"check `spec.hosts` of {service_by_host[similar[0]]}, which has the similar name {similar[0]}"
     return "restore the name in `spec.hosts` of its GlobalService, or in its DnsZone"

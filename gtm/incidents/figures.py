@@ -38,42 +38,42 @@ class SilentClusters(NamedTuple):
         return cluster in self.stale or cluster in self.lost
 
 
-def current_demand(demand: Demand, silent: SilentClusters) -> Demand:
+def current_demand(demand: Demand, silent_clusters: SilentClusters) -> Demand:
     """Return the demand that counts in totals."""
-    return {cluster: reports for cluster, reports in demand.items() if not silent.includes(cluster)}
+    return {cluster: reports for cluster, reports in demand.items() if not silent_clusters.includes(cluster)}
 
 
-def demand_in_effect(demand: Demand, silent: SilentClusters) -> Demand:
+def demand_in_effect(demand: Demand, silent_clusters: SilentClusters) -> Demand:
     """Return the demand that weights planned shares."""
-    return {cluster: reports for cluster, reports in demand.items() if cluster not in silent.lost}
+    return {cluster: reports for cluster, reports in demand.items() if cluster not in silent_clusters.lost}
 
 
-def current_signals(world: World, service: ServiceKey, silent: SilentClusters) -> dict[str, Signal]:
+def current_signals(world: World, service: ServiceKey, silent_clusters: SilentClusters) -> dict[str, Signal]:
     """Return a service's signals by cluster. A silent agent's heartbeat can outlast its reports."""
     signals = world.current_signals(service)
-    return {cluster: signal for cluster, signal in signals.items() if not silent.includes(cluster)}
+    return {cluster: signal for cluster, signal in signals.items() if not silent_clusters.includes(cluster)}
 
 
-def endpoint_counts(service: ServicePlan, silent: SilentClusters) -> tuple[int, int]:
+def endpoint_counts(service: ServicePlan, silent_clusters: SilentClusters) -> tuple[int, int]:
     """Return the healthy and the total number of endpoints in the clusters that report."""
-    counts = [counts for cluster, counts in service.clusters.items() if not silent.includes(cluster)]
+    counts = [counts for cluster, counts in service.clusters.items() if not silent_clusters.includes(cluster)]
     return sum(count.healthy for count in counts), sum(count.total for count in counts)
 
 
-def live_routes(service: ServicePlan, silent: SilentClusters) -> list[Route]:
+def live_routes(service: ServicePlan, silent_clusters: SilentClusters) -> list[Route]:
     """Return a service's routes, without those of the callers inside LOST clusters."""
     return [
         route
         for route in service.routes
-        if route.source.kind is SourceKind.CLIENTS or route.source.name not in silent.lost
+        if route.source.kind is SourceKind.CLIENTS or route.source.name not in silent_clusters.lost
     ]
 
 
 def planned_shares(
-    service: ServicePlan, rate_by_source: Mapping[str, float], silent: SilentClusters
+    service: ServicePlan, rate_by_source: Mapping[str, float], silent_clusters: SilentClusters
 ) -> defaultdict[str, float]:
     """Return each cluster's fraction of the demand. Without demand, all client localities count equally."""
-    routes = live_routes(service, silent)
+    routes = live_routes(service, silent_clusters)
     weighted = [(route, rate) for route in routes if (rate := rate_by_source.get(str(route.source)))]
     if not weighted:
         clients = [route for route in routes if route.source.kind is SourceKind.CLIENTS and route.targets]
@@ -90,19 +90,21 @@ class TrafficSplit:
     """The planned shares of all services. It adds up the fleet's demand once, when it is first needed."""
 
     def __init__(self, world: World, plan: RoutingPlan) -> None:
-        self._world, self._plan, self._silent = world, plan, SilentClusters.of(plan)
+        self._world, self._plan, self._silent_clusters = world, plan, SilentClusters.of(plan)
 
     @cached_property
     def _demand(self) -> Demand:
-        return demand_in_effect(demand_of(self._world), self._silent)
+        return demand_in_effect(demand_of(self._world), self._silent_clusters)
 
     def shares(self, service: str) -> Mapping[str, float]:
         """Return each cluster's fraction of a service's demand."""
-        return planned_shares(self._plan.services[service], offered_load(self._demand, service), self._silent)
+        return planned_shares(
+            self._plan.services[service], offered_load(self._demand, service), self._silent_clusters
+        )
 
     def unweighted_shares(self, service: str) -> Mapping[str, float]:
         """Return the shares with all client localities counted equally. Only the plan changes them."""
-        return planned_shares(self._plan.services[service], {}, self._silent)
+        return planned_shares(self._plan.services[service], {}, self._silent_clusters)
 
     def percentages(self, service: str) -> Mapping[str, int]:
         """Return the shares as whole percentages that total 100, unless no cluster gets traffic."""
@@ -111,10 +113,12 @@ class TrafficSplit:
         )
 
 
-def client_arrivals(demand: Demand, silent: SilentClusters) -> dict[tuple[str, str], dict[str, float]]:
+def client_arrivals(
+    demand: Demand, silent_clusters: SilentClusters
+) -> dict[tuple[str, str], dict[str, float]]:
     """Return the smoothed client request rates by service and source, and then by the receiving cluster."""
     arrivals = defaultdict[tuple[str, str], dict[str, float]](dict)
-    for cluster, reports in demand_in_effect(demand, silent).items():
+    for cluster, reports in demand_in_effect(demand, silent_clusters).items():
         for service, rates in reports.client_demand.items():
             for source, rate in rates.items():
                 if rate:
@@ -123,7 +127,7 @@ def client_arrivals(demand: Demand, silent: SilentClusters) -> dict[tuple[str, s
 
 
 def arrival_percentages(
-    rates_by_cluster: Iterable[Mapping[str, float]], silent: SilentClusters
+    rates_by_cluster: Iterable[Mapping[str, float]], silent_clusters: SilentClusters
 ) -> dict[str, float]:
     """Add up rates by cluster, and return each cluster's percentage. The result is empty if it is unknown.
 
@@ -133,16 +137,18 @@ def arrival_percentages(
     for rates in rates_by_cluster:
         for cluster, rate in rates.items():
             totals[cluster] += rate
-    if not silent.stale.isdisjoint(totals):
+    if not silent_clusters.stale.isdisjoint(totals):
         return {}
     total = sum(totals.values())
     return {cluster: 100 * rate / total for cluster, rate in totals.items()}
 
 
 def arrival_percentage(
-    percent_by_cluster: Mapping[str, float], cluster: str, silent: SilentClusters
+    percent_by_cluster: Mapping[str, float], cluster: str, silent_clusters: SilentClusters
 ) -> float | None:
     """Return one cluster's value. A reporting cluster at which no client arrives has 0, which is not None."""
     return (
-        percent_by_cluster.get(cluster, 0.0) if percent_by_cluster and not silent.includes(cluster) else None
+        percent_by_cluster.get(cluster, 0.0)
+        if percent_by_cluster and not silent_clusters.includes(cluster)
+        else None
     )

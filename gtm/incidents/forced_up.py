@@ -43,9 +43,9 @@ def forced_up_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
         )
 
 
-def _is_forced_up(active: ActiveOverrides) -> bool:
+def _is_forced_up(overrides: ActiveOverrides) -> bool:
     """A drain or a force-down takes precedence."""
-    return active.force_up is not None and not (active.drains or active.force_down)
+    return overrides.force_up is not None and not (overrides.drains or overrides.force_down)
 
 
 def fails_health_checks(world: World, plan: RoutingPlan, service_name: str, cluster: str) -> bool:

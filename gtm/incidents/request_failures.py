@@ -78,9 +78,9 @@ def impairment_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
         )
 
 
-def _loses_requests(world: World, service_name: str, cluster: str, record: Impairment) -> bool:
+def _loses_requests(world: World, service_name: str, cluster: str, impairment: Impairment) -> bool:
     """A hang or an overload is detected by its latency, so the current sample counts beside the evidence."""
-    if record.evidence.symptom is Symptom.ERRORS:
+    if impairment.evidence.symptom is Symptom.ERRORS:
         return True
     key = ServiceKey.parse(service_name)
     signal, service = world.current_signals(key).get(cluster), world.global_services().get(key)

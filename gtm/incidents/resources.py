@@ -62,12 +62,12 @@ def resource_incidents(
 def unknown_cluster_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
     """Yield an incident for each unknown name in an order or in weights that has moved traffic."""
     by_name: dict[str, dict[str, list[str]]] = {}
-    for key, document in world.global_services().items():
-        routing, service = document.spec.routing, plan.services.get(str(key))
+    for key, global_service in world.global_services().items():
+        routing, service = global_service.spec.routing, plan.services.get(str(key))
         unknown = [name for name in (*routing.order, *routing.weights) if name not in plan.clusters]
         for name in unknown:
-            if service is not None and (passed_over := _bypassed_clusters(routing, service, name)):
-                by_name.setdefault(name, {})[str(key)] = passed_over
+            if service is not None and (bypassed_clusters := _bypassed_clusters(routing, service, name)):
+                by_name.setdefault(name, {})[str(key)] = bypassed_clusters
     split = TrafficSplit(world, plan)
     for name, by_service in by_name.items():
         services = sorted(by_service)

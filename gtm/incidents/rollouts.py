@@ -15,37 +15,37 @@ ROLLBACK_SHOWN_S = 3600.0
 
 def rollout_incidents(world: World) -> Iterator[Incident]:
     """Yield an incident for each rollout that is paused, or was rolled back in the last hour."""
-    for service, record in sorted(world.rollouts.items()):
-        name = f"{service.namespace}/{record.name}"
+    for service, rollout in sorted(world.rollouts.items()):
+        name = f"{service.namespace}/{rollout.name}"
         next_step = f"Run `gtm rollout status {name}`"
-        if record.phase is RolloutPhase.PAUSED:
+        if rollout.phase is RolloutPhase.PAUSED:
             kind, state = "rollout-paused", "is paused"
-            started_s = record.events[-1].at if record.events else None
-            effect = f"{record.new_version} keeps {record.weight} % of the traffic."
+            started_s = rollout.events[-1].at if rollout.events else None
+            effect = f"{rollout.new_version} keeps {rollout.weight} % of the traffic."
             reaction = "The checks continue, and a failed check still rolls back."
-            resume = "`gtm rollout resume` or " if record.pause_cause is PauseCause.OPERATOR else ""
+            resume = "`gtm rollout resume` or " if rollout.pause_cause is PauseCause.OPERATOR else ""
             next_step += f", then {resume}`gtm rollout abort`{'' if resume else ' if the cause persists'}."
         elif (
-            record.phase is RolloutPhase.ROLLED_BACK
-            and world.clock - (record.finished_at or 0.0) < ROLLBACK_SHOWN_S
-            and DocumentKey("Rollout", service.namespace, record.name) in world.documents
+            rollout.phase is RolloutPhase.ROLLED_BACK
+            and world.clock - (rollout.finished_at or 0.0) < ROLLBACK_SHOWN_S
+            and DocumentKey("Rollout", service.namespace, rollout.name) in world.documents
         ):
-            kind, state, started_s = "rollout-rolled-back", "was rolled back", record.finished_at
-            effect = as_sentence(f"the new version, {record.new_version}, is not released")
-            reaction = f"Its traffic went back to {record.old_version}."
+            kind, state, started_s = "rollout-rolled-back", "was rolled back", rollout.finished_at
+            effect = as_sentence(f"the new version, {rollout.new_version}, is not released")
+            reaction = f"Its traffic went back to {rollout.old_version}."
             next_step += ", correct the new version, and start the rollout again."
         else:
             continue
         # The controller's message for a rollback begins with the same words as the state.
-        detail = f": {record.message}".replace(": rolled back at ", " at ", 1)
+        detail = f": {rollout.message}".replace(": rolled back at ", " at ", 1)
         yield Incident(
             id=f"{kind}/{service}",
             kind=kind,
             severity=IncidentSeverity.WARNING,
             started_s=started_s,
-            summary=f"{service}: rollout {record.name} {state}{detail}".rstrip(":. "),
+            summary=f"{service}: rollout {rollout.name} {state}{detail}".rstrip(":. "),
             services=(str(service),),
-            clusters=record.clusters,
+            clusters=rollout.clusters,
             effect=effect,
             reaction=reaction,
             next_step=next_step,

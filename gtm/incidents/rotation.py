@@ -33,13 +33,13 @@ FAILBACK_OVERRIDE_S = 10
 
 @dataclass(frozen=True, slots=True)
 class _RotationState:
-    """One service's state in one cluster. `detail` is a phrase that explains it."""
+    """One service's state in one cluster. `explanation` is a phrase that explains it."""
 
     incident_kind: str
-    since: float | None
-    detail: str
+    started_at: float | None
+    explanation: str
     is_standby: bool = False
-    is_empty: bool = False
+    has_no_endpoints: bool = False
 
 
 def rotation_incidents(
@@ -61,37 +61,43 @@ def rotation_incidents(
             continue
         spec, service = services[key].spec, plan.services[name]
         for cluster in _clusters_to_check(world, plan, spec, service, ledger):
-            active = resolve_overrides(overrides.get(cluster, ()), name, world.clock)
-            if active.drains or active.force_down:
+            active_overrides = resolve_overrides(overrides.get(cluster, ()), name, world.clock)
+            if active_overrides.drains or active_overrides.force_down:
                 continue
-            if active.force_up and fails_health_checks(world, plan, name, cluster):
+            if active_overrides.force_up and fails_health_checks(world, plan, name, cluster):
                 continue  # `gtm.incidents.forced_up` reports it.
-            paths = [f"{cluster}/{access}" for access in ACCESSES]
-            paths = [path for path in paths if not (active.ingress_down and path.endswith(Side.INGRESS))]
-            paths = [path for path in paths if not (active.public_down and path.endswith(Side.PUBLIC))]
-            absence = _out_of_rotation(spec, service, ledger, cluster, paths)
-            if absence is None and (
-                _failed_recently(world, key, ledger, cluster, paths)
+            ledger_entry_keys = [f"{cluster}/{access}" for access in ACCESSES]
+            ledger_entry_keys = [
+                path
+                for path in ledger_entry_keys
+                if not (active_overrides.ingress_down and path.endswith(Side.INGRESS))
+            ]
+            ledger_entry_keys = [
+                path
+                for path in ledger_entry_keys
+                if not (active_overrides.public_down and path.endswith(Side.PUBLIC))
+            ]
+            state = _out_of_rotation(spec, service, ledger, cluster, ledger_entry_keys)
+            if state is None and (
+                _failed_recently(world, key, ledger, cluster, ledger_entry_keys)
                 or any(name in affected for affected in failed_before.get(cluster, ()))
             ):
-                absence = _ramp_up_state(world.clock, spec, ledger, paths)
-            absence = absence or _partial_rotation_state(world, name, spec, service, ledger, cluster)
-            if absence is None or (
-                absence.incident_kind == "listener-out" and plan.clusters[cluster].sides_out
-            ):
+                state = _ramp_up_state(world.clock, spec, ledger, ledger_entry_keys)
+            state = state or _partial_rotation_state(world, name, spec, service, ledger, cluster)
+            if state is None or (state.incident_kind == "listener-out" and plan.clusters[cluster].sides_out):
                 continue  # `gtm.incidents.clusters` reports a listener that is out for all services.
-            groups.setdefault((absence.incident_kind, cluster), {})[name] = absence
+            groups.setdefault((state.incident_kind, cluster), {})[name] = state
     split = TrafficSplit(world, plan)
-    for (kind, cluster), absences in sorted(groups.items()):
-        yield _incident(split, kind, cluster, absences)
+    for (kind, cluster), state_by_service in sorted(groups.items()):
+        yield _incident(split, kind, cluster, state_by_service)
 
 
-def return_activity(world: World, incidents: Sequence[Incident]) -> Iterator[Activity]:
+def ramp_up_activity(world: World, previous_incidents: Sequence[Incident]) -> Iterator[Activity]:
     """Yield the clusters that ramp up after an override. The ramp after a failure is an incident."""
     services = world.global_services()
     reported = {
         (cluster, service)
-        for incident in incidents
+        for incident in previous_incidents
         if incident.kind in _FAILURE_KINDS
         for cluster in incident.clusters
         for service in incident.services
@@ -115,9 +121,9 @@ def return_activity(world: World, incidents: Sequence[Incident]) -> Iterator[Act
         scope = "" if len(names) == 1 else f" for {names[0]}"
         yield Activity(
             kind="return",
-            started_s=ramp.since,
+            started_s=ramp.started_at,
             summary=f"{cluster} is back in rotation for {abbreviate_names(names)}, and is "
-            f"{ramp.detail}{scope}",
+            f"{ramp.explanation}{scope}",
             services=tuple(names),
             clusters=(cluster,),
         )
@@ -161,7 +167,9 @@ def _out_of_rotation(
             return _RotationState("awaiting-failback", since, "", is_standby)
         return _RotationState("recovering", since, "waiting for its failback delay or for flap damping")
     if not counts.total:
-        return _RotationState("cluster-out", since, "it lists no endpoints", is_standby, is_empty=True)
+        return _RotationState(
+            "cluster-out", since, "it lists no endpoints", is_standby, has_no_endpoints=True
+        )
     if not (counts.healthy or counts.degraded):
         noun = "targets" if counts.has_targets else "endpoints"
         return _RotationState("cluster-out", since, f"0 of {counts.total} {noun} are healthy", is_standby)
@@ -257,16 +265,16 @@ def _failing_addresses(
 
 
 def _incident(
-    split: TrafficSplit, incident_kind: str, cluster: str, absence_by_service: Mapping[str, _RotationState]
+    split: TrafficSplit, incident_kind: str, cluster: str, state_by_service: Mapping[str, _RotationState]
 ) -> Incident:
-    services = sorted(absence_by_service)
+    services = sorted(state_by_service)
     names, first = abbreviate_names(services), services[0]
-    detail = absence_by_service[first].detail + ("" if len(services) == 1 else f" for {first}")
+    detail = state_by_service[first].explanation + ("" if len(services) == 1 else f" for {first}")
     reaction = describe_traffic_split(split, services)
     next_step = f"Repair {cluster}. `gtm explain {first}` shows the failing checks."
     summary = f"{cluster} is out of rotation for {names}: {detail}"
     effect = f"{cluster} gets none of that traffic."
-    is_standby = all(absence.is_standby for absence in absence_by_service.values())
+    is_standby = all(absence.is_standby for absence in state_by_service.values())
     if incident_kind in ("cluster-out", "listener-out") and is_standby:
         summary = f"the standby {summary}"
         effect = f"No request is affected, but traffic cannot fail over to {cluster}."
@@ -300,7 +308,7 @@ def _incident(
         kind=incident_kind,
         severity=IncidentSeverity.WARNING,
         started_s=min(
-            (absence.since for absence in absence_by_service.values() if absence.since is not None),
+            (absence.started_at for absence in state_by_service.values() if absence.started_at is not None),
             default=None,
         ),
         summary=summary,
@@ -309,5 +317,5 @@ def _incident(
         effect=effect,
         reaction=reaction,
         next_step=next_step,
-        may_be_intended=all(absence.is_empty for absence in absence_by_service.values()),
+        may_be_intended=all(absence.has_no_endpoints for absence in state_by_service.values()),
     )

@@ -37,6 +37,7 @@ class SidecarTemplate(Struct, frozen=True, kw_only=True):
     init_image: str
     envoy_image: str
     resources: Manifest = {}
+    """The CPU and memory requests and limits of each injected container."""
     service_networks: tuple[str, ...] = ()
 
 

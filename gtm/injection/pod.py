@@ -30,20 +30,20 @@ def inject_sidecar(original_pod: Manifest, template: SidecarTemplate) -> Manifes
     annotations = metadata.get("annotations") or {}
     excluded_inbound_ports = _annotated_ports(annotations, EXCLUDE_INBOUND_PORTS)
 
-    probes = ProbeRewriter(excluded_inbound_ports)
-    probes.rewrite_scrape(annotations)
+    probe_rewriter = ProbeRewriter(excluded_inbound_ports)
+    probe_rewriter.rewrite_scrape(annotations)
     ports: dict[str, int] = {}
     for container in all_containers(pod):
-        probes.rewrite_container(container)
+        probe_rewriter.rewrite_container(container)
         ports = named_ports(container) | ports
-    if conflicts := list(_conflicts(pod, probes.listener_ports.values())):
+    if conflicts := list(_conflicts(pod, probe_rewriter.listener_ports.values())):
         fix = f"change it, or label the pod {INJECT_LABEL}: disabled"
         raise ConfigError([f"{conflict}, which the sidecar needs; {fix}" for conflict in conflicts])
 
     config = PodConfig(
         agent=template.agent,
         named_ports=ports,
-        probes_by_listener_port={port: target for target, port in probes.listener_ports.items()},
+        probes_by_listener_port={port: target for target, port in probe_rewriter.listener_ports.items()},
         excluded_inbound_ports=excluded_inbound_ports,
         excluded_outbound_ports=_annotated_ports(annotations, EXCLUDE_OUTBOUND_PORTS),
         excluded_outbound_networks=_annotated_networks(annotations, EXCLUDE_OUTBOUND_NETWORKS),

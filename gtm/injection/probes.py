@@ -43,23 +43,23 @@ class ProbeRewriter:
             path = _request_path(annotations.get("prometheus.io/path") or "/metrics")
             annotations[_SCRAPE_PORT] = str(self._listener_port(ProbeTarget("metrics", port, path)))
 
-    def _rewrite_handler(self, handler: Manifest, port_by_name: dict[str, int]) -> None:
-        action = handler.get("httpGet") or handler.get("grpc") or handler.get("tcpSocket")
+    def _rewrite_handler(self, probe_or_hook: Manifest, port_by_name: dict[str, int]) -> None:
+        action = probe_or_hook.get("httpGet") or probe_or_hook.get("grpc") or probe_or_hook.get("tcpSocket")
         if not action or action.get("host"):
             return
         port = parse_port(port_by_name.get(action["port"], action["port"]))
         if port is None or port in self._excluded_ports:
             return
-        if handler.get("httpGet"):
+        if probe_or_hook.get("httpGet"):
             kind: ProbeKind = "https" if action.get("scheme") == "HTTPS" else "http"
             path = _request_path(action.get("path") or "/")
             action.update(port=self._listener_port(ProbeTarget(kind, port, path)), path=path, scheme="HTTP")
-        elif handler.get("grpc"):
+        elif probe_or_hook.get("grpc"):
             action["port"] = self._listener_port(ProbeTarget("grpc", port, "/grpc.health.v1.Health/Check"))
         else:
             # The sidecar accepts every connection, so a TCP probe would always pass.
-            del handler["tcpSocket"]
-            handler["httpGet"] = {"path": "/", "port": self._listener_port(ProbeTarget("tcp", port))}
+            del probe_or_hook["tcpSocket"]
+            probe_or_hook["httpGet"] = {"path": "/", "port": self._listener_port(ProbeTarget("tcp", port))}
 
     def _listener_port(self, target: ProbeTarget) -> int:
         return self.listener_ports.setdefault(target, FIRST_PROBE_PORT + len(self.listener_ports))

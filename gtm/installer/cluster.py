@@ -32,8 +32,8 @@ class InstallError(GtmError):
 class CommandFailed(InstallError):
     """`kubectl` or `helm` failed, or did not finish in time."""
 
-    def __init__(self, description: str, stderr: str) -> None:
-        super().__init__(f"{description} failed: {stderr}")
+    def __init__(self, command_description: str, stderr: str) -> None:
+        super().__init__(f"{command_description} failed: {stderr}")
         self.stderr = stderr
 
 
@@ -106,7 +106,7 @@ async def in_parallel(
 
 
 async def run_program(
-    command: Sequence[str], description: str, stdin: str = "", timeout_s: float = 120
+    command: Sequence[str], command_description: str, stdin: str = "", timeout_s: float = 120
 ) -> str:
     """Return the output of `kubectl` or `helm`. Raises CommandFailed, or ConfigError if it is missing."""
     pipe = asyncio.subprocess.PIPE
@@ -118,13 +118,13 @@ async def run_program(
         async with asyncio.timeout(timeout_s):
             stdout, stderr = await process.communicate(stdin.encode())
     except TimeoutError:
-        raise CommandFailed(description, f"no result after {timeout_s:g} s") from None
+        raise CommandFailed(command_description, f"no result after {timeout_s:g} s") from None
     finally:
         if process.returncode is None:
             await stop_process(process)
     if process.returncode:
         last_lines = stderr.decode(errors="replace").strip().splitlines()[-10:]
-        raise CommandFailed(description, "\n".join(last_lines) or f"exit code {process.returncode}")
+        raise CommandFailed(command_description, "\n".join(last_lines) or f"exit code {process.returncode}")
     return stdout.decode(errors="replace")
 
 

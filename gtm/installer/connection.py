@@ -69,10 +69,10 @@ class FleetClient(ApiClient):
         super().__init__([spec.name for spec in fleet.control_plane_clusters], None)
         self._fleet = fleet
         self._identity = identity_dir
-        self._fallback_identity = fallback_identity_dir
+        self._fallback_identity_dir = fallback_identity_dir
         self._token_file = token_file
         self._connection: _Connection | None = None
-        self._connecting = asyncio.Lock()
+        self._connect_lock = asyncio.Lock()
 
     async def __aenter__(self) -> Self:
         clean_up_on_sigterm()  # The operator's key must not stay on disk.
@@ -155,7 +155,7 @@ class FleetClient(ApiClient):
         """Return the current connection, or open one to a cluster that is not in `error_by_cluster`."""
         waiting = [spec for spec in self._fleet.control_plane_clusters if spec.name not in error_by_cluster]
         attempts = set[asyncio.Task[None]]()
-        async with self._connecting:
+        async with self._connect_lock:
             try:
                 while self._connection is None and (waiting or attempts):
                     if waiting:
@@ -173,12 +173,12 @@ class FleetClient(ApiClient):
 
     async def _try_cluster(self, cluster: ClusterClient, error_by_cluster: dict[str, str]) -> None:
         """Set the connection unless another cluster was faster, or add the reason to `error_by_cluster`."""
-        async with AsyncExitStack() as resources:
+        async with AsyncExitStack() as exit_stack:
             try:
                 async with asyncio.timeout(_CONNECT_TIMEOUT_S):
-                    identity = self._identity or await self._fetch_identity(cluster, resources)
+                    identity = self._identity or await self._fetch_identity(cluster, exit_stack)
                     tunnel = port_forward(cluster, "service/gtm-manager", _API_PORT)
-                    address = await resources.enter_async_context(tunnel)
+                    address = await exit_stack.enter_async_context(tunnel)
             except InstallError as error:
                 error_by_cluster[cluster.name] = str(error)
                 return
@@ -187,17 +187,17 @@ class FleetClient(ApiClient):
                 return
             client = ApiClient([address], identity, self._token_file)
             client.connect_s = _HANDSHAKE_TIMEOUT_S
-            await resources.enter_async_context(client)
+            await exit_stack.enter_async_context(client)
             if self._connection is None:
-                self._connection = _Connection(cluster.name, client, resources.pop_all())
+                self._connection = _Connection(cluster.name, client, exit_stack.pop_all())
 
     async def _fetch_identity(self, cluster: ClusterClient, exit_stack: AsyncExitStack) -> Path:
         """Copy the operator's identity to a private directory that lasts as long as `exit_stack`."""
         source = f"cluster {cluster.name}: Secret {_OPERATOR_IDENTITY}"
         secret = await cluster.get("secret", _OPERATOR_IDENTITY)
         if secret is None:
-            if self._fallback_identity:
-                return self._fallback_identity
+            if self._fallback_identity_dir:
+                return self._fallback_identity_dir
             raise InstallError(f"{source} does not exist; run `gtm fleet apply`, or set GTM_IDENTITY")
         directory = Path(exit_stack.enter_context(TemporaryDirectory(prefix="gtm-operator-")))
         for key, file_name in zip(SECRET_NAMES, SVID_FILE_NAMES, strict=True):

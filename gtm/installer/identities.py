@@ -66,11 +66,11 @@ def plan_secrets(
     now = datetime.now(UTC)
     desired: dict[SecretRef, SecretData] = {}
     for domain in domains:
-        authority = stored_ca(domain, stored_secrets) or _import_ca(domain, import_dir)
-        if authority is None:
+        versioned_ca = stored_ca(domain, stored_secrets) or _import_ca(domain, import_dir)
+        if versioned_ca is None:
             _check_unused(fleet, domain, stored_secrets)
-            authority = VersionedCa(CaSecret.create(domain.name, now))
-        desired |= desired_secrets(domain, authority, stored_secrets, now)
+            versioned_ca = VersionedCa(CaSecret.create(domain.name, now))
+        desired |= desired_secrets(domain, versioned_ca, stored_secrets, now)
     return desired
 
 

@@ -13,6 +13,7 @@ class FleetStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     plan_time: float
     alarms: tuple[str, ...]
+    """The text of each active alert."""
     incidents: tuple[Incident, ...] | None = None
 
 

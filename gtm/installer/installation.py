@@ -47,7 +47,7 @@ class ApplyOptions:
     timeout_s: float
     import_dir: Path | None = None
     stop_after: Stage | None = None
-    wait: bool = True
+    wait_for_ready: bool = True
     force: bool = False
     forgotten_clusters: frozenset[str] = frozenset()
 
@@ -58,14 +58,14 @@ class ApplyOptions:
 
 @dataclass(slots=True, kw_only=True)
 class Installation:
-    """A fleet during a change. The stages keep `states` and `pending_removals` up to date."""
+    """A fleet during a change. The stages keep `state_by_cluster` and `pending_removals` up to date."""
 
     fleet: FleetFile
     options: ApplyOptions
     api: FleetApi
     progress: Progress
     plan: InstallPlan
-    states: FleetState
+    state_by_cluster: FleetState
     pending_removals: list[FleetMember]
     """The clusters that are still to be removed."""
     removed_states: Mapping[str, ClusterState] = field(default_factory=dict)
@@ -78,7 +78,7 @@ class Installation:
 
     @property
     def addresses(self) -> FleetAddresses:
-        return {name: state.addresses for name, state in self.states.items()}
+        return {name: state.addresses for name, state in self.state_by_cluster.items()}
 
     def etcd_clusters(self) -> list[ClusterClient]:
         """Return the clusters with an installed etcd member, including those still to be removed."""
@@ -87,7 +87,9 @@ class Installation:
             for member in self.pending_removals
             if member.name in self.removed_states and self.removed_states[member.name].etcd_member
         ]
-        return [cluster for cluster in self.clusters if self.states[cluster.name].etcd_member] + leaving
+        return [
+            cluster for cluster in self.clusters if self.state_by_cluster[cluster.name].etcd_member
+        ] + leaving
 
     def bootstrap_cluster(self) -> ClusterClient:
         """Return the cluster that manages etcd's users: one that is installed already, if there is one."""
@@ -101,10 +103,10 @@ class Installation:
         )
 
     def values(self, cluster: ClusterClient, release: Release) -> HelmValues:
-        return desired_values(self.fleet, cluster.spec, self.states, self.addresses)[release]
+        return desired_values(self.fleet, cluster.spec, self.state_by_cluster, self.addresses)[release]
 
     def is_current(self, cluster: ClusterClient, release: Release) -> bool:
-        installed = self.states[cluster.name].releases.get(release)
+        installed = self.state_by_cluster[cluster.name].releases.get(release)
         return installed is not None and installed.matches(release, self.values(cluster, release))
 
     async def install(
@@ -112,19 +114,19 @@ class Installation:
     ) -> None:
         """Install a release with the given or desired values, unless it has them already."""
         values = values or self.values(cluster, release)
-        releases = self.states[cluster.name].releases
+        releases = self.state_by_cluster[cluster.name].releases
         if release not in releases or not releases[release].matches(release, values):
             await install_release(cluster, release, values)
             releases[release] = InstalledRelease(values=values, description=release.description(values))
 
     async def wait_until_ready(self, cluster: ClusterClient, release: Release) -> None:
-        if self.options.wait:
+        if self.options.wait_for_ready:
             selector = f"app.kubernetes.io/instance={release.name}"
             await wait_for_workloads(cluster, selector, self.options.timeout_s, self.progress)
             self.progress(f"  {cluster.name}: {release.chart} is ready")
 
     def unverified_upgrade(self, cluster: ClusterClient) -> UnverifiedUpgrade | None:
-        record = self.states[cluster.name].record
+        record = self.state_by_cluster[cluster.name].fleet_record
         return record.unverified_upgrade if record else None
 
     async def save_records(self) -> None:
@@ -139,20 +141,20 @@ class Installation:
             members=(*self._members(), *self.pending_removals) if cluster.spec.control_plane else (),
             unverified_upgrade=unverified_upgrade,
         )
-        if record != self.states[cluster.name].record:
+        if record != self.state_by_cluster[cluster.name].fleet_record:
             await write_record(cluster, record)
-            self.states[cluster.name].record = record
+            self.state_by_cluster[cluster.name].fleet_record = record
 
     def _members(self) -> list[FleetMember]:
         return [
             FleetMember(
                 name=spec.name,
                 region=spec.region,
-                uid=self.states[spec.name].kube_system_uid,
+                uid=self.state_by_cluster[spec.name].kube_system_uid,
                 context=spec.context,
                 kubeconfig=str(spec.kubeconfig) if spec.kubeconfig else None,
                 control_plane=spec.control_plane,
-                addresses=self.states[spec.name].addresses,
+                addresses=self.state_by_cluster[spec.name].addresses,
             )
             for spec in self.fleet.clusters
         ]
@@ -165,16 +167,16 @@ async def inspect_fleet(
     clusters = cluster_clients(fleet)
     for warning in await check_clusters(fleet, clusters):
         progress(f"warning: {warning}")
-    states = await in_parallel(clusters, read_state)
-    plan = plan_changes(fleet, states, options.forgotten_clusters)
+    state_by_cluster = await in_parallel(clusters, read_state)
+    plan = plan_changes(fleet, state_by_cluster, options.forgotten_clusters)
     removed_states = {
-        member.name: await _read_removed_state(fleet, member, states)
+        member.name: await _read_removed_cluster(fleet, member, state_by_cluster)
         for member in plan.removed_members
         if member.name not in options.forgotten_clusters
     }
     if options.changes_workloads:
-        check_helm_ownership({**states, **removed_states})
-    if not options.wait and (plan.removed_members or plan.clusters_joining_etcd):
+        check_helm_ownership({**state_by_cluster, **removed_states})
+    if not options.wait_for_ready and (plan.removed_members or plan.clusters_joining_etcd):
         raise ConfigError(["--no-wait: removing a cluster or adding an etcd member requires waiting"])
     await check_identities(fleet, clusters, import_dir=options.import_dir)
     # An added cluster may take over the traffic, so the drain is then checked only when it starts.
@@ -187,7 +189,7 @@ async def inspect_fleet(
         api=api,
         progress=progress,
         plan=plan,
-        states=states,
+        state_by_cluster=state_by_cluster,
         pending_removals=list(plan.removed_members),
         removed_states=removed_states,
     )
@@ -199,7 +201,7 @@ async def plan_warnings(installation: Installation) -> list[str]:
     if (
         installation.plan.is_fleet_live
         and installation.options.changes_workloads
-        and not installation.options.wait
+        and not installation.options.wait_for_ready
     ):
         warnings.append(
             "with --no-wait, an upgrade restarts pods in all clusters at once. etcd can lose its quorum, "
@@ -211,21 +213,27 @@ async def plan_warnings(installation: Installation) -> list[str]:
     return warnings
 
 
-async def _read_removed_state(fleet: FleetFile, member: FleetMember, states: FleetState) -> ClusterState:
+async def _read_removed_cluster(
+    fleet: FleetFile, removed_member: FleetMember, state_by_cluster: FleetState
+) -> ClusterState:
     try:
-        state = await read_state(member.client(fleet.namespace))
+        state = await read_state(removed_member.client(fleet.namespace))
     except CommandFailed as error:
         problem = f"is unreachable: {error.stderr}"
     else:
-        is_reused = any(other.kube_system_uid == state.kube_system_uid for other in states.values())
-        if state.record and (state.record.cluster, state.record.domain) != (member.name, fleet.domain):
+        is_reused = any(other.kube_system_uid == state.kube_system_uid for other in state_by_cluster.values())
+        if state.fleet_record and (state.fleet_record.cluster, state.fleet_record.domain) != (
+            removed_member.name,
+            fleet.domain,
+        ):
             is_reused = True
-        if state.kube_system_uid == member.uid and not is_reused:
+        if state.kube_system_uid == removed_member.uid and not is_reused:
             return state
         problem = "now points to another cluster or installation"
     raise ConfigError(
         [
-            f"cluster {member.name} was removed from the fleet file, and its context {problem}",
-            f"Restore access to remove it cleanly. If it is gone for good, pass `--forget {member.name}`.",
+            f"cluster {removed_member.name} was removed from the fleet file, and its context {problem}",
+            f"Restore access to remove it cleanly. "
+            f"If it is gone for good, pass `--forget {removed_member.name}`.",
         ]
     )

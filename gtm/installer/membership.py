@@ -24,7 +24,7 @@ _ETCD_POD = f"{MANAGER.name}-etcd-0"
 async def join_etcd(installation: Installation, cluster: ClusterClient) -> None:
     """Install a cluster's control plane, with a member that joins as a learner and is then promoted."""
     installation.progress(f"  {cluster.name}: joining etcd")
-    state = installation.states[cluster.name]
+    state = installation.state_by_cluster[cluster.name]
     url = peer_url(state.addresses.etcd)
     voters = [voter for voter in installation.etcd_clusters() if voter != cluster]
     values = installation.values(cluster, MANAGER)
@@ -80,7 +80,7 @@ async def remove_etcd_member(installation: Installation, member: FleetMember) ->
 
 async def _change_members(
     installation: Installation,
-    clusters: Sequence[ClusterClient],
+    etcd_clusters: Sequence[ClusterClient],
     apply_change: Callable[[EtcdMembers], Awaitable[None]],
 ) -> None:
     """Send a change to each member in turn, until one accepts it."""
@@ -88,7 +88,7 @@ async def _change_members(
 
     async def find_obstacle() -> str:
         errors = []
-        for cluster in clusters:
+        for cluster in etcd_clusters:
             try:
                 async with (
                     port_forward(cluster, f"pod/{_ETCD_POD}", ETCD_CLIENT_PORT) as address,

@@ -29,7 +29,7 @@ class InstallPlan:
 
 
 def plan_changes(
-    fleet: FleetFile, states: FleetState, forgotten_clusters: Collection[str] = ()
+    fleet: FleetFile, state_by_cluster: FleetState, forgotten_clusters: Collection[str] = ()
 ) -> InstallPlan:
     """Return the plan. `forgotten_clusters` names removed clusters that no longer exist.
 
@@ -38,43 +38,47 @@ def plan_changes(
     members = {
         member.name: member
         for spec in fleet.control_plane_clusters
-        if (record := states[spec.name].record)
+        if (record := state_by_cluster[spec.name].fleet_record)
         for member in record.members
     }
-    is_live = any(state.workload_values(AGENT) for state in states.values())
+    is_live = any(state.workload_values(AGENT) for state in state_by_cluster.values())
     errors = [
         f"cluster {spec.name}: {error}"
         for spec in fleet.clusters
         for error in (
-            *_identity_errors(fleet, spec, states[spec.name], members.get(spec.name)),
-            *_role_errors(fleet, spec, states[spec.name]),
-            *_prefix_errors(fleet, spec, states),
+            *_identity_errors(fleet, spec, state_by_cluster[spec.name], members.get(spec.name)),
+            *_role_errors(fleet, spec, state_by_cluster[spec.name]),
+            *_prefix_errors(fleet, spec, state_by_cluster),
         )
     ]
     errors += override_errors(fleet)
     if is_live:
-        errors += _endpoint_errors(fleet, states)
+        errors += _endpoint_errors(fleet, state_by_cluster)
     errors += [
         f"--forget {name}: remove it from the fleet file first"
         for name in forgotten_clusters
-        if name in states
+        if name in state_by_cluster
     ]
     if errors:
         raise ConfigError(errors)
-    removed = tuple(member for name, member in members.items() if name not in states)
+    removed = tuple(member for name, member in members.items() if name not in state_by_cluster)
     if is_live:
-        _check_quorum(states, removed, forgotten_clusters)
+        _check_quorum(state_by_cluster, removed, forgotten_clusters)
     if not members:
-        _check_adoption(states)
+        _check_adoption(state_by_cluster)
     added = tuple(
         spec.name
         for spec in fleet.clusters
-        if not all(states[spec.name].workload_values(release) for release in release_values(fleet, spec, {}))
+        if not all(
+            state_by_cluster[spec.name].workload_values(release)
+            for release in release_values(fleet, spec, {})
+        )
     )
     joining_etcd = tuple(
         spec.name
         for spec in fleet.etcd_clusters
-        if spec.name in added and not _is_initial_etcd_member(spec.name, states, is_fleet_live=is_live)
+        if spec.name in added
+        and not _is_initial_etcd_member(spec.name, state_by_cluster, is_fleet_live=is_live)
     )
     return InstallPlan(
         is_fleet_live=is_live,
@@ -84,9 +88,9 @@ def plan_changes(
     )
 
 
-def check_helm_ownership(states: FleetState) -> None:
+def check_helm_ownership(state_by_cluster: FleetState) -> None:
     """Raise GuardRefused if another tool deployed the pods. The quorum checks read only Helm's releases."""
-    for name, state in states.items():
+    for name, state in state_by_cluster.items():
         for release in (MANAGER, AGENT):
             if release.name in state.workload_release_names and not state.workload_values(release):
                 raise GuardRefused(
@@ -97,19 +101,19 @@ def check_helm_ownership(states: FleetState) -> None:
 
 
 def desired_values(
-    fleet: FleetFile, spec: FleetCluster, states: FleetState, addresses: FleetAddresses
+    fleet: FleetFile, spec: FleetCluster, state_by_cluster: FleetState, addresses: FleetAddresses
 ) -> dict[Release, HelmValues]:
     """Return a cluster's values. The initial etcd cluster stays fixed, so new members restart no others."""
     values = release_values(fleet, spec, addresses)
-    installed = states[spec.name].etcd_member or _first_initial_etcd_member(states)
+    installed = state_by_cluster[spec.name].etcd_member or _first_initial_etcd_member(state_by_cluster)
     if installed and spec in fleet.etcd_clusters:
         values[MANAGER] = with_initial_cluster(values[MANAGER], installed["members"], installed["state"])
     return values
 
 
-def describe_plan(fleet: FleetFile, states: FleetState, plan: InstallPlan) -> Iterator[str]:
+def describe_plan(fleet: FleetFile, state_by_cluster: FleetState, plan: InstallPlan) -> Iterator[str]:
     """Yield the action for each cluster, and its warnings."""
-    addresses = {name: state.addresses for name, state in states.items()}
+    addresses = {name: state.addresses for name, state in state_by_cluster.items()}
     for spec in fleet.clusters:
         if spec.name in plan.added_clusters:
             parts = ["an etcd member"] if spec in fleet.etcd_clusters else []
@@ -117,7 +121,9 @@ def describe_plan(fleet: FleetFile, states: FleetState, plan: InstallPlan) -> It
             yield f"{spec.name}: install {', '.join([*parts, 'the agent'])} and gateways"
         else:
             yield from _describe_upgrade(
-                spec.name, states[spec.name], desired_values(fleet, spec, states, addresses)
+                spec.name,
+                state_by_cluster[spec.name],
+                desired_values(fleet, spec, state_by_cluster, addresses),
             )
     for member in plan.removed_members:
         etcd_step = ", remove its etcd member" if member.addresses.etcd else ""
@@ -133,17 +139,17 @@ def describe_plan(fleet: FleetFile, states: FleetState, plan: InstallPlan) -> It
 
 
 def _describe_upgrade(
-    cluster_name: str, state: ClusterState, desired: Mapping[Release, HelmValues]
+    cluster_name: str, state: ClusterState, desired_by_release: Mapping[Release, HelmValues]
 ) -> Iterator[str]:
     changed = {
         release: values
-        for release, values in desired.items()
+        for release, values in desired_by_release.items()
         if not state.releases[release].matches(release, values)
     }
     if not changed:
         yield f"{cluster_name}: up to date"
     for release, values in changed.items():
-        action = "upgrade" if state.record else "adopt and upgrade"
+        action = "upgrade" if state.fleet_record else "adopt and upgrade"
         yield f"{cluster_name}: {action} {release.chart} (image tag {values['image']['tag']})"
         if dropped := ", ".join(_dropped_paths(state.releases[release].values, values)):
             yield (
@@ -161,17 +167,18 @@ def _dropped_paths(installed: HelmValues, desired: HelmValues) -> Iterator[str]:
 
 
 def _identity_errors(
-    fleet: FleetFile, spec: FleetCluster, state: ClusterState, member: FleetMember | None
+    fleet: FleetFile, spec: FleetCluster, state: ClusterState, recorded_member: FleetMember | None
 ) -> Iterator[str]:
-    installed = state.workload_values(AGENT).get("trustDomain")
-    if state.record:
-        installed = f"{state.record.cluster}.{state.record.domain}"
-    if installed and installed != fleet.trust_domain(spec.name):
+    installed_trust_domain = state.workload_values(AGENT).get("trustDomain")
+    if state.fleet_record:
+        installed_trust_domain = f"{state.fleet_record.cluster}.{state.fleet_record.domain}"
+    if installed_trust_domain and installed_trust_domain != fleet.trust_domain(spec.name):
         yield (
-            f"its context points to the installation {installed}, not {fleet.trust_domain(spec.name)}. "
+            f"its context points to the installation {installed_trust_domain}, "
+            f"not {fleet.trust_domain(spec.name)}. "
             "Correct the context. The name and domain of an installed cluster cannot change."
         )
-    elif member and member.uid != state.kube_system_uid:
+    elif recorded_member and recorded_member.uid != state.kube_system_uid:
         yield (
             "its context points to another Kubernetes cluster than before. Correct the context. If the "
             f"cluster was rebuilt, apply the file without it and with `--forget {spec.name}`, then add it."
@@ -191,8 +198,8 @@ def _role_errors(fleet: FleetFile, spec: FleetCluster, state: ClusterState) -> I
         )
 
 
-def _prefix_errors(fleet: FleetFile, spec: FleetCluster, states: FleetState) -> Iterator[str]:
-    managers = (state.workload_values(MANAGER) for state in states.values())
+def _prefix_errors(fleet: FleetFile, spec: FleetCluster, state_by_cluster: FleetState) -> Iterator[str]:
+    managers = (state.workload_values(MANAGER) for state in state_by_cluster.values())
     installed = {MANAGER.with_defaults(values)["etcd"]["prefix"] for values in managers if values}
     for release, values in release_values(fleet, spec, {}).items():
         prefix = release.with_defaults(values)["etcd"]["prefix"]
@@ -203,11 +210,11 @@ def _prefix_errors(fleet: FleetFile, spec: FleetCluster, states: FleetState) -> 
             )
 
 
-def _endpoint_errors(fleet: FleetFile, states: FleetState) -> Iterator[str]:
+def _endpoint_errors(fleet: FleetFile, state_by_cluster: FleetState) -> Iterator[str]:
     """Another etcd would split the fleet during the upgrade, and has none of its resources."""
     installed = {
         endpoint
-        for state in states.values()
+        for state in state_by_cluster.values()
         for endpoint in AGENT.with_defaults(state.workload_values(AGENT))["etcd"]["endpoints"]
     }
     if fleet.etcd and installed.isdisjoint(fleet.etcd.endpoints):
@@ -218,46 +225,49 @@ def _endpoint_errors(fleet: FleetFile, states: FleetState) -> Iterator[str]:
 
 
 def _check_quorum(
-    states: FleetState, removed_members: Collection[FleetMember], forgotten_clusters: Collection[str]
+    state_by_cluster: FleetState,
+    removed_members: Collection[FleetMember],
+    forgotten_clusters: Collection[str],
 ) -> None:
-    if not any(state.workload_values(MANAGER) for state in states.values()):
+    if not any(state.workload_values(MANAGER) for state in state_by_cluster.values()):
         raise GuardRefused(
             "the file keeps none of the installed control plane clusters, which would break etcd's quorum. "
             "Nothing was changed. Add the new clusters first, then remove the old ones one at a time."
         )
     leaving = sorted(member.name for member in removed_members if member.addresses.etcd)
-    staying = sum(1 for state in states.values() if state.etcd_member)
-    if not leaving or staying > len(leaving):
+    staying_count = sum(1 for state in state_by_cluster.values() if state.etcd_member)
+    if not leaving or staying_count > len(leaving):
         return
-    if staying == len(leaving) == 1 and leaving[0] not in forgotten_clusters:
+    if staying_count == len(leaving) == 1 and leaving[0] not in forgotten_clusters:
         return  # Both members are present to agree on the removal.
     raise GuardRefused(
-        f"the file removes {len(leaving)} of {staying + len(leaving)} etcd members ({', '.join(leaving)}), "
+        f"the file removes {len(leaving)} of {staying_count + len(leaving)} etcd members "
+        f"({', '.join(leaving)}), "
         "which would break etcd's quorum. Nothing was changed. Add new members first, or remove running "
         "members one at a time. If the quorum is already lost, see docs/operations/etcd-outage.md."
     )
 
 
-def _check_adoption(states: FleetState) -> None:
+def _check_adoption(state_by_cluster: FleetState) -> None:
     """An installation without a record does not say how to reach the clusters that the file omits."""
     installed = set[str]()
-    for state in states.values():
+    for state in state_by_cluster.values():
         etcd = MANAGER.with_defaults(state.workload_values(MANAGER))["etcd"]
         installed.update(etcd["bootstrap"]["clusters"], etcd["member"]["members"])
-    if missing := ", ".join(sorted(installed - set(states))):
+    if missing := ", ".join(sorted(installed - set(state_by_cluster))):
         raise GuardRefused(
             f"the installation also includes {missing}, and omitting a cluster could break etcd's quorum. "
             "Nothing was changed. Apply a file with all clusters first, and remove clusters afterwards."
         )
 
 
-def _first_initial_etcd_member(states: FleetState) -> HelmValues:
-    members = (state.etcd_member for state in states.values())
+def _first_initial_etcd_member(state_by_cluster: FleetState) -> HelmValues:
+    members = (state.etcd_member for state in state_by_cluster.values())
     return next((member for member in members if member.get("state") == "new"), {})
 
 
-def _is_initial_etcd_member(cluster_name: str, states: FleetState, *, is_fleet_live: bool) -> bool:
-    if member := states[cluster_name].etcd_member:
+def _is_initial_etcd_member(cluster_name: str, state_by_cluster: FleetState, *, is_fleet_live: bool) -> bool:
+    if member := state_by_cluster[cluster_name].etcd_member:
         return bool(member["state"] == "new")
-    founder = _first_initial_etcd_member(states)
+    founder = _first_initial_etcd_member(state_by_cluster)
     return not is_fleet_live and (not founder or cluster_name in founder["members"])

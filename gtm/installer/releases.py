@@ -53,6 +53,7 @@ class InstalledRelease:
     values: HelmValues
     status: str = "deployed"
     description: str = ""
+    """The revision's Helm description, with a digest of its chart and values."""
     revision: int = 1
     started_at: float = 0.0
 
@@ -114,14 +115,14 @@ async def _discard_abandoned_revision(cluster: ClusterClient, release: Release) 
     await cluster.kubectl("delete", "secrets", f"--selector={selector}")
 
 
-async def parse_set_flag(flag_name: str, assignments: str) -> HelmValues:
-    """Return the values that Helm's `--set` makes of `assignments`. Raises ConfigError."""
-    if not assignments:
+async def parse_set_flag(flag_name: str, key_value_pairs: str) -> HelmValues:
+    """Return the values that Helm's `--set` makes of `key_value_pairs`. Raises ConfigError."""
+    if not key_value_pairs:
         return {}
     with tempfile.TemporaryDirectory() as directory:
         _write_echo_chart(Path(directory))
         try:
-            output = await run_program(["helm", "template", directory, f"--set={assignments}"], flag_name)
+            output = await run_program(["helm", "template", directory, f"--set={key_value_pairs}"], flag_name)
         except CommandFailed as error:
             raise ConfigError([f"{flag_name}: {error.stderr}"]) from None
     return dict(yaml.safe_load(output)["values"])

@@ -47,7 +47,7 @@ async def render_fleet(fleet: FleetFile, directory: Path, progress: Progress) ->
     addresses = {} if pending else {name: cluster.addresses for name, cluster in live.items()}
     documents = {"resources.yaml": fleet_resources(fleet, addresses) if addresses else []}
     for spec in fleet.clusters:
-        documents |= _cluster_documents(fleet, spec, addresses, live, progress)
+        documents |= _cluster_files(fleet, spec, addresses, live, progress)
     _write_files(directory, {name: yaml.safe_dump_all(content) for name, content in documents.items()})
 
     progress(
@@ -95,7 +95,7 @@ async def _read_cluster(fleet: FleetFile, cluster: ClusterClient) -> _LiveCluste
     )
 
 
-def _cluster_documents(
+def _cluster_files(
     fleet: FleetFile,
     spec: FleetCluster,
     addresses: FleetAddresses,

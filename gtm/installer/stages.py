@@ -27,7 +27,7 @@ async def _create_services(installation: Installation) -> None:
     """Services come first, because certificates and settings contain their load balancers' addresses."""
 
     async def create(cluster: ClusterClient) -> None:
-        state = installation.states[cluster.name]
+        state = installation.state_by_cluster[cluster.name]
         if not state.has_namespace:
             metadata = {"name": cluster.namespace, "labels": MANAGED_BY_LABEL}
             await cluster.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
@@ -47,7 +47,7 @@ async def _update_addresses(installation: Installation) -> None:
 
     async def read_addresses(cluster: ClusterClient) -> None:
         addresses = await wait_for_addresses(cluster, options.timeout_s, installation.progress)
-        installation.states[cluster.name].addresses = addresses
+        installation.state_by_cluster[cluster.name].addresses = addresses
 
     await in_parallel(installation.clusters, read_addresses)
     await installation.save_records()
@@ -90,14 +90,14 @@ async def _install_control_plane(installation: Installation) -> None:
 async def _create_etcd_users(installation: Installation) -> None:
     running_dns_nodes = [
         node
-        for name, state in {**installation.states, **installation.removed_states}.items()
+        for name, state in {**installation.state_by_cluster, **installation.removed_states}.items()
         if (values := state.workload_values(MANAGER))
         for node in release_process_names(name, values, "dns")
     ]
     site = installation.bootstrap_cluster()
     job = await etcd_users.bootstrap_job(site, installation.values(site, MANAGER), running_dns_nodes)
     await etcd_users.start_job(site, job)
-    if installation.options.wait:
+    if installation.options.wait_for_ready:
         await etcd_users.finish_job(
             installation.fleet, site, installation.options.timeout_s, installation.progress
         )
@@ -105,12 +105,12 @@ async def _create_etcd_users(installation: Installation) -> None:
 
 
 async def _install_agents(installation: Installation) -> None:
-    if installation.options.wait:
+    if installation.options.wait_for_ready:
         await installation.api.register_clusters()
     new_clusters = [
         cluster
         for cluster in installation.clusters
-        if not installation.states[cluster.name].workload_values(AGENT)
+        if not installation.state_by_cluster[cluster.name].workload_values(AGENT)
     ]
     await in_parallel(new_clusters, lambda cluster: installation.install(cluster, AGENT))
     await in_parallel(new_clusters, lambda cluster: installation.wait_until_ready(cluster, AGENT))
@@ -120,7 +120,7 @@ async def _install_agents(installation: Installation) -> None:
 
 
 async def _apply_resources(installation: Installation) -> None:
-    if not installation.options.wait:
+    if not installation.options.wait_for_ready:
         installation.progress("  skipped, because the managers may not be ready")
         return
     await _update_addresses(installation)  # An upgrade may have added a Service.

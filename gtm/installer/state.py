@@ -68,7 +68,7 @@ class ClusterState:
 
     kube_system_uid: str
     has_namespace: bool = True
-    record: FleetRecord | None = None
+    fleet_record: FleetRecord | None = None
     releases: dict[Release, InstalledRelease] = field(default_factory=dict)
     workload_release_names: frozenset[str] = frozenset()
     """The release names on gtm's StatefulSets, including those that Helm did not install."""
@@ -93,7 +93,7 @@ async def read_state(cluster: ClusterClient) -> ClusterState:
     uids = {namespace["metadata"]["name"]: namespace["metadata"]["uid"] for namespace in namespaces}
     state = ClusterState(kube_system_uid=uids["kube-system"], has_namespace=cluster.namespace in uids)
     if state.has_namespace:
-        state.record = await _read_record(cluster)
+        state.fleet_record = await _read_record(cluster)
         state.addresses = await read_addresses(cluster)
         state.workload_release_names = frozenset(
             workload["metadata"]["labels"].get("app.kubernetes.io/instance", "")

@@ -70,7 +70,7 @@ async def _delete_namespace_if_empty(cluster: ClusterClient) -> list[str]:
     except CommandFailed as error:
         return [f"{name} (its contents cannot be listed: {error.stderr.splitlines()[-1]})"]
     contents = {
-        f"{item['kind'].lower()}/{item['metadata']['name']}" for item in objects if _is_independent(item)
+        f"{item['kind'].lower()}/{item['metadata']['name']}" for item in objects if _is_unowned_and_live(item)
     }
     contents -= _DEFAULT_OBJECTS
     if contents or not MANAGED_BY_LABEL.items() <= namespace["metadata"].get("labels", {}).items():
@@ -79,8 +79,8 @@ async def _delete_namespace_if_empty(cluster: ClusterClient) -> list[str]:
     return []
 
 
-def _is_independent(item: Manifest) -> bool:
-    return not item["metadata"].get("ownerReferences") and "deletionTimestamp" not in item["metadata"]
+def _is_unowned_and_live(manifest: Manifest) -> bool:
+    return not manifest["metadata"].get("ownerReferences") and "deletionTimestamp" not in manifest["metadata"]
 
 
 async def _wait_until_gone(cluster: ClusterClient, resource_kinds: str, selector_flag: str) -> None:

@@ -30,8 +30,8 @@ async def _read_cluster(fleet: FleetFile, cluster: ClusterClient) -> ClusterStat
         raise ConfigError([f"cluster {cluster.name}: {error}" for error in errors])
     state = await read_state(cluster)
     installed = state.workload_values(AGENT).get("trustDomain")
-    if state.record:
-        installed = f"{state.record.cluster}.{state.record.domain}"
+    if state.fleet_record:
+        installed = f"{state.fleet_record.cluster}.{state.fleet_record.domain}"
     expected = fleet.trust_domain(cluster.name)
     if installed and installed != expected:
         problem = f"its context points to the installation {installed}, not {expected}"
@@ -39,9 +39,14 @@ async def _read_cluster(fleet: FleetFile, cluster: ClusterClient) -> ClusterStat
     return state
 
 
-def omitted_cluster_warnings(states: dict[str, ClusterState]) -> list[str]:
-    members = {member.name for state in states.values() if state.record for member in state.record.members}
-    if omitted := ", ".join(sorted(members - states.keys())):
+def omitted_cluster_warnings(state_by_cluster: dict[str, ClusterState]) -> list[str]:
+    members = {
+        member.name
+        for state in state_by_cluster.values()
+        if state.fleet_record
+        for member in state.fleet_record.members
+    }
+    if omitted := ", ".join(sorted(members - state_by_cluster.keys())):
         return [
             (
                 f"the fleet also includes {omitted}, which will stay installed and may lose etcd's quorum. "

@@ -29,9 +29,9 @@ async def upgrade_release(installation: Installation, cluster: ClusterClient, re
     installation.progress(f"  {cluster.name}: upgrading {release.chart}")
     for peer in etcd_peers_to_await(installation, cluster, release):
         await wait_for_workloads(peer, _ETCD_SELECTOR, installation.options.timeout_s, installation.progress)
-    is_checked = installation.options.wait and not installation.options.force
+    is_checked = installation.options.wait_for_ready and not installation.options.force
     if is_checked:
-        await _prepare(installation, cluster, release)
+        await _record_unverified_upgrade(installation, cluster, release)
     await installation.install(cluster, release)
     await installation.wait_until_ready(cluster, release)
     if is_checked:
@@ -45,13 +45,15 @@ def etcd_peers_to_await(
     installation: Installation, cluster: ClusterClient, release: Release
 ) -> list[ClusterClient]:
     """An upgrade may restart the cluster's etcd member, so the quorum needs the others, even with --force."""
-    states = installation.states
-    if not installation.options.wait or release != MANAGER or not states[cluster.name].etcd_member:
+    states = installation.state_by_cluster
+    if not installation.options.wait_for_ready or release != MANAGER or not states[cluster.name].etcd_member:
         return []
     return [peer for peer in installation.etcd_clusters() if peer != cluster and peer.name in states]
 
 
-async def _prepare(installation: Installation, cluster: ClusterClient, release: Release) -> None:
+async def _record_unverified_upgrade(
+    installation: Installation, cluster: ClusterClient, release: Release
+) -> None:
     if installation.known_incidents is None:
         installation.known_incidents = await installation.api.known_incidents()
     unverified = UnverifiedUpgrade(release=release.name, known_incidents=installation.known_incidents)

@@ -113,13 +113,13 @@ def process_names(fleet: FleetFile, spec: FleetCluster, role: str) -> list[str]:
     return release_process_names(spec.name, merge_values(fleet.values.manager, spec.values.manager), role)
 
 
-def release_process_names(site: str, values: HelmValues, role: str) -> list[str]:
+def release_process_names(cluster_name: str, values: HelmValues, role: str) -> list[str]:
     section = MANAGER.with_defaults(values)[role]
     # The chart's schema rejects values of other types, with a better message than a failure here.
     if not isinstance(section, dict) or not isinstance(section["replicas"], int):
         return []
     replicas = section["replicas"] if section.get("enabled", True) else 0
-    return [f"{site}-{MANAGER.name}-{role}-{ordinal}" for ordinal in range(replicas)]
+    return [f"{cluster_name}-{MANAGER.name}-{role}-{ordinal}" for ordinal in range(replicas)]
 
 
 def _identity_provider(overrides: HelmValues) -> str:

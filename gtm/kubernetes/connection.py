@@ -36,21 +36,21 @@ class Connections:
 
     def __init__(self, kubeconfig: Path | None, context_name: str | None) -> None:
         self._kubeconfig = kubeconfig
-        self._context = context_name
+        self._context_name = context_name
         self._config: ClientConfig | None = None
         self._read_at = -math.inf
         self._plugin: CachedPlugin | None = None
         self._plugin_config: object = None
         self._pool: ApiClient | None = None
         self._pool_key: tuple[Server, bytes] | None = None
-        self._users: Counter[ApiClient] = Counter()
+        self._user_count_by_pool: Counter[ApiClient] = Counter()
         self._last_error = ""
 
     def reload(self) -> ClientConfig:
         """Read all files. A failed reload keeps the last good result; a failed first read raises."""
         self._read_at = asyncio.get_running_loop().time()
         try:
-            config = read_config(self._kubeconfig, self._context, self._config)
+            config = read_config(self._kubeconfig, self._context_name, self._config)
             if config != self._config:
                 _check_tls(config)
         except CredentialsError as error:
@@ -71,23 +71,23 @@ class Connections:
         config = self._config
         if config is None or asyncio.get_running_loop().time() - self._read_at > RELOAD_S:
             config = self.reload()
-        replaced = self._plugin
-        static = config.credential
+        previous_plugin = self._plugin
+        static_credential = config.credential
         if config.auth_plugin != self._plugin_config:
             self._plugin = open_plugin(config.auth_plugin) if config.auth_plugin else None
             self._plugin_config = config.auth_plugin
-            if replaced:
-                await replaced.close()
+            if previous_plugin:
+                await previous_plugin.close()
         if self._plugin is None:
-            return config.server, static
+            return config.server, static_credential
         try:
-            issued = await self._plugin.get()
+            plugin_credential = await self._plugin.get()
         except CredentialsError:
-            if static == Credential():
+            if static_credential == Credential():
                 raise
-            return config.server, static
-        certificate = issued.certificate_and_key or static.certificate_and_key
-        return config.server, Credential(issued.authorization_header, certificate)
+            return config.server, static_credential
+        certificate = plugin_credential.certificate_and_key or static_credential.certificate_and_key
+        return config.server, Credential(plugin_credential.authorization_header, certificate)
 
     async def renew(self, failed_access: Access, *, was_unauthorized: bool) -> bool:
         """Reload after a 401 or a TLS error.
@@ -115,17 +115,17 @@ class Connections:
             self._pool = _open_pool(*key)
             self._pool_key = key
         pool = self._pool
-        self._users[pool] += 1
+        self._user_count_by_pool[pool] += 1
         try:
             await self._close_if_unused(replaced)
             yield pool
         finally:
-            self._users[pool] -= 1
+            self._user_count_by_pool[pool] -= 1
             await self._close_if_unused(pool)
 
     async def close(self) -> None:
         """Close all connections and stop the plugin. The next request starts both again."""
-        pools = list(self._users)
+        pools = list(self._user_count_by_pool)
         plugin = self._plugin
         self._pool = self._plugin = self._plugin_config = None
         if plugin:
@@ -135,8 +135,8 @@ class Connections:
             await self._close_if_unused(pool)
 
     async def _close_if_unused(self, pool: "ApiClient | None") -> None:
-        if pool is not None and pool is not self._pool and not self._users[pool]:
-            del self._users[pool]
+        if pool is not None and pool is not self._pool and not self._user_count_by_pool[pool]:
+            del self._user_count_by_pool[pool]
             await pool.close()
 
 
@@ -165,13 +165,13 @@ def _check_tls(config: ClientConfig) -> None:
     _load_certificate(context, config.credential.certificate_and_key)
 
 
-def _load_certificate(context: ssl.SSLContext, pem: bytes) -> None:
+def _load_certificate(context: ssl.SSLContext, certificate_and_key: bytes) -> None:
     """OpenSSL reads keys only from files. A memory file needs no writable disk and leaves no key behind."""
-    if not pem:
+    if not certificate_and_key:
         return
     in_memory = hasattr(os, "memfd_create")
     with os.fdopen(os.memfd_create("key"), "wb") if in_memory else tempfile.NamedTemporaryFile() as file:
-        file.write(pem)
+        file.write(certificate_and_key)
         file.flush()
         try:
             context.load_cert_chain(f"/proc/self/fd/{file.fileno()}" if in_memory else file.name, password="")

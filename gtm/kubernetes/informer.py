@@ -83,7 +83,7 @@ class WatchedResource(Generic[Shape]):
     set, that is normal and the informer looks for the CRD only that often.
     """
 
-    name: str
+    kind_name: str
     collection_paths: tuple[str, ...]
     object_type: type[Shape]
     metadata_only: bool = False
@@ -112,18 +112,18 @@ class Informer(Generic[Shape]):
         self._on_changes = on_changes
         self._undelivered: list[ObjectChange[Shape]] = []
         self._decoder = msgspec.json.Decoder(resource.object_type)
-        self._versions: dict[ServiceKey, str] = {}
+        self._resource_versions: dict[ServiceKey, str] = {}
         self._paths = list(resource.collection_paths)
-        self._missing_versions = 0
+        self._missing_api_version_count = 0
         self._suspect_missing: set[ServiceKey] = set()
         self._revision = ""
         self._backoff = Backoff(FIRST_WAIT_S, _MAX_WAIT_S, sleep=sleep)
         self._last_cause = ""
-        self._events = metrics.events.labels(resource.name)
-        self._lists = metrics.lists.labels(resource.name)
-        self._errors = metrics.errors.labels(resource.name)
-        self._using_last_known = metrics.using_last_known.labels(resource.name)
-        metrics.objects.labels(resource.name).set_function(lambda: len(self._versions))
+        self._events = metrics.events.labels(resource.kind_name)
+        self._lists = metrics.lists.labels(resource.kind_name)
+        self._errors = metrics.errors.labels(resource.kind_name)
+        self._using_last_known = metrics.using_last_known.labels(resource.kind_name)
+        metrics.objects.labels(resource.kind_name).set_function(lambda: len(self._resource_versions))
         self.state = InformerState.STARTING
         self.listed = asyncio.Event()
         """Set after the first complete list, or when the kind turns out to be absent."""
@@ -154,7 +154,9 @@ class Informer(Generic[Shape]):
                 min_delay_s = self._handle_rejection(error)
             except UNREACHABLE as error:
                 # Cut off aiohttp's details about the transfer encoding.
-                self._wait(InformerState.WAITING, f"{type(error).__name__}: {str(error).partition(': <')[0]}")
+                self._record_failure(
+                    InformerState.WAITING, f"{type(error).__name__}: {str(error).partition(': <')[0]}"
+                )
             if loop.time() - started_at > 1.0:
                 self._backoff.reset()
             await self._backoff.wait(min_delay_s)
@@ -170,13 +172,15 @@ class Informer(Generic[Shape]):
             for item in page.items or ():
                 decoded = self._decode(item)
                 meta = decoded.metadata if isinstance(decoded, Object) else _meta_of(item)
-                if decoded is not None and self._versions.get(meta.key) != meta.resource_version:
+                if decoded is not None and self._resource_versions.get(meta.key) != meta.resource_version:
                     changed[meta.key] = decoded
-                if decoded is not None or meta.key in self._versions:
+                if decoded is not None or meta.key in self._resource_versions:
                     versions[meta.key] = meta.resource_version
             revision = page.metadata.resource_version
-        if resource.never_empty and not versions and not self._versions:
-            self._wait(InformerState.DOUBTING, "the list is empty, but every working cluster has this kind")
+        if resource.never_empty and not versions and not self._resource_versions:
+            self._record_failure(
+                InformerState.DOUBTING, "the list is empty, but every working cluster has this kind"
+            )
             return
         self._apply_list(versions, changed, revision)
 
@@ -186,17 +190,19 @@ class Informer(Generic[Shape]):
         changed_objects: dict[ServiceKey, Shape],
         list_resource_version: str,
     ) -> None:
-        missing = self._versions.keys() - resource_versions.keys()
+        missing = self._resource_versions.keys() - resource_versions.keys()
         is_suspect = (
-            len(missing) > max(MAX_MISSING_COUNT, MAX_MISSING_FRACTION * len(self._versions))
+            len(missing) > max(MAX_MISSING_COUNT, MAX_MISSING_FRACTION * len(self._resource_versions))
             or not resource_versions
         )
         self._suspect_missing = set(missing) if self._resource.keep_on_mass_deletion and is_suspect else set()
         deleted = missing - self._suspect_missing
-        self._versions = {key: self._versions[key] for key in self._suspect_missing} | resource_versions
+        self._resource_versions = {
+            key: self._resource_versions[key] for key in self._suspect_missing
+        } | resource_versions
         self._revision = list_resource_version
         self.is_served = True
-        self._missing_versions = 0
+        self._missing_api_version_count = 0
         self.responded.set()
         changes = [ObjectChange(key, decoded) for key, decoded in changed_objects.items()]
         changes += [ObjectChange(key, None) for key in deleted]
@@ -242,9 +248,9 @@ class Informer(Generic[Shape]):
             return
         self._suspect_missing.discard(meta.key)
         if decoded is None:
-            self._versions.pop(meta.key, None)
+            self._resource_versions.pop(meta.key, None)
         else:
-            self._versions[meta.key] = meta.resource_version
+            self._resource_versions[meta.key] = meta.resource_version
         self._deliver([ObjectChange(meta.key, decoded)])
 
     def _decode(self, raw_object: msgspec.Raw) -> Shape | None:
@@ -253,7 +259,7 @@ class Informer(Generic[Shape]):
             return self._decoder.decode(raw_object)
         except msgspec.MsgspecError as error:
             self._errors.inc()
-            _log.error("kubernetes_object_rejected", kind=self._resource.name, reason=str(error))
+            _log.error("kubernetes_object_rejected", kind=self._resource.kind_name, reason=str(error))
             return None
 
     def _handle_rejection(self, error: KubernetesApiError) -> float | None:
@@ -263,24 +269,26 @@ class Informer(Generic[Shape]):
             return self._try_next_version()
         self.responded.set()
         if error.code == GONE:
-            _log.info("kubernetes_history_gone", kind=self._resource.name)
+            _log.info("kubernetes_history_gone", kind=self._resource.kind_name)
         else:
-            self._wait(InformerState.WAITING, str(error))
+            self._record_failure(InformerState.WAITING, str(error))
         return error.retry_after_s
 
     def _try_next_version(self) -> float | None:
         self._paths.append(self._paths.pop(0))
-        self._missing_versions += 1
-        if self._missing_versions < len(self._paths):
+        self._missing_api_version_count += 1
+        if self._missing_api_version_count < len(self._paths):
             return None
-        self._missing_versions = 0
+        self._missing_api_version_count = 0
         self._paths = list(self._resource.collection_paths)
         self.is_served = False
         self.responded.set()
-        if self._versions:
-            self._wait(InformerState.WAITING, "the cluster stopped serving this kind")
+        if self._resource_versions:
+            self._record_failure(InformerState.WAITING, "the cluster stopped serving this kind")
             return None
-        self._wait(InformerState.ABSENT, "the cluster does not serve this kind; install its CRD to use it")
+        self._record_failure(
+            InformerState.ABSENT, "the cluster does not serve this kind; install its CRD to use it"
+        )
         if not self.listed.is_set():
             self.listed.set()
             self._on_changes([])
@@ -288,25 +296,27 @@ class Informer(Generic[Shape]):
 
     def _on_watch_started(self) -> None:
         if self._suspect_missing:
-            self._wait(
+            self._record_failure(
                 InformerState.DOUBTING,
                 f"a new list lacks {len(self._suspect_missing)} objects; if they are gone, restart the agent",
             )
             return
         if self.state is not InformerState.FOLLOWING:
-            _log.info("kubernetes_followed", kind=self._resource.name, objects=len(self._versions))
+            _log.info(
+                "kubernetes_followed", kind=self._resource.kind_name, objects=len(self._resource_versions)
+            )
         self.state = InformerState.FOLLOWING
         self._using_last_known.set(0)
 
-    def _wait(self, state: InformerState, reason: str) -> None:
+    def _record_failure(self, state: InformerState, reason: str) -> None:
         """Keep the known objects. Log only when the state or the cause changes."""
         self._errors.inc()
         self._using_last_known.set(state is not InformerState.ABSENT)
         cause = reason.partition(":")[0]
         is_expected = state is InformerState.ABSENT and self._resource.missing_crd_poll_s
         if (state, cause) != (self.state, self._last_cause) and not is_expected:
-            object_count = len(self._versions)
-            kind = self._resource.name
+            object_count = len(self._resource_versions)
+            kind = self._resource.kind_name
             _log.warning("kubernetes_held", kind=kind, held=object_count, state=state.value, reason=reason)
         self.state, self._last_cause = state, cause
 

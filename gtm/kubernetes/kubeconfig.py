@@ -131,7 +131,8 @@ def _read_service_account() -> ClientConfig:
     load_incluster_config(loaded, try_refresh_token=False)
     token = loaded.api_key["BearerToken"].partition(" ")[2]
     return ClientConfig(
-        Server(loaded.host, _read(Path(), loaded.ssl_ca_cert)), Credential(bearer_header(token))
+        Server(loaded.host, _read_inline_or_file(Path(), loaded.ssl_ca_cert)),
+        Credential(bearer_header(token)),
     )
 
 
@@ -166,30 +167,34 @@ def _read_kubeconfig(path: Path, context_name: str | None, previous: ClientConfi
 def _server(cluster: _Cluster, directory: Path) -> Server:
     url = cluster.server.rstrip("/")
     data = cluster.certificate_authority_data
-    ca = _read(directory, cluster.certificate_authority, data) if url.startswith("https") else b""
+    ca = (
+        _read_inline_or_file(directory, cluster.certificate_authority, data)
+        if url.startswith("https")
+        else b""
+    )
     return Server(url, ca, not cluster.insecure_skip_tls_verify, cluster.tls_server_name, cluster.proxy_url)
 
 
 def _credential(user: _User, directory: Path) -> Credential:
     authorization = ""
     if user.token_file and (not user.token or (directory / user.token_file).exists()):
-        authorization = bearer_header(_read(directory, user.token_file).decode())
+        authorization = bearer_header(_read_inline_or_file(directory, user.token_file).decode())
     elif user.token:
         authorization = bearer_header(user.token)
     elif user.username and user.password:
         authorization = "Basic " + base64.b64encode(f"{user.username}:{user.password}".encode()).decode()
-    certificate = _read(directory, user.client_certificate, user.client_certificate_data)
-    key = _read(directory, user.client_key, user.client_key_data)
+    certificate = _read_inline_or_file(directory, user.client_certificate, user.client_certificate_data)
+    key = _read_inline_or_file(directory, user.client_key, user.client_key_data)
     return Credential(authorization, certificate + b"\n" + key if certificate else b"")
 
 
-def _read(directory: Path, file: str | None, inline_base64: str | None = None) -> bytes:
+def _read_inline_or_file(directory: Path, file_path: str | None, inline_base64: str | None = None) -> bytes:
     """Return inline base64 data or a file's content, or nothing if neither is configured."""
     if inline_base64:
         return base64.b64decode(inline_base64)
-    if not file:
+    if not file_path:
         return b""
-    content = (directory / file).read_bytes()
+    content = (directory / file_path).read_bytes()
     if not content.strip():
-        raise ValueError(f"{file} is empty")
+        raise ValueError(f"{file_path} is empty")
     return content

@@ -81,4 +81,5 @@ class ObjectChange(msgspec.Struct, Generic[Shape], frozen=True):
     """The current state of an object, or None if it was deleted."""
 
     key: ServiceKey
+    """The object's namespace and name. The object can be of any kind."""
     object: Shape | None

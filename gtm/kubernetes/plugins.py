@@ -43,7 +43,7 @@ class CachedPlugin:
         self._fetch = fetch
         self._credential: Credential | None = None
         self._error = ""
-        self._running: asyncio.Task[None] | None = None
+        self._fetch_task: asyncio.Task[None] | None = None
         self._backoff = Backoff(0.5, 10.0)
         self._renew_at = self._expires_at = self._not_before = -math.inf
 
@@ -62,8 +62,8 @@ class CachedPlugin:
     async def renew(self) -> None:
         """Run the plugin unless it is backing off, and wait for it."""
         self._start()
-        if self._running:
-            await asyncio.wait([self._running])  # a cancelled caller leaves the run to the others
+        if self._fetch_task:
+            await asyncio.wait([self._fetch_task])  # a cancelled caller leaves the run to the others
 
     def record_accepted(self) -> None:
         """Record that the API server accepted the credential, so the next 401 renews it at once."""
@@ -75,13 +75,13 @@ class CachedPlugin:
         """Stop a running plugin."""
         self._error = "the credential plugin was stopped"
         self._not_before = math.inf
-        if self._running:
-            self._running.cancel()
-            await asyncio.wait([self._running])
+        if self._fetch_task:
+            self._fetch_task.cancel()
+            await asyncio.wait([self._fetch_task])
 
     def _start(self) -> None:
-        if self._running is None and asyncio.get_running_loop().time() >= self._not_before:
-            self._running = asyncio.create_task(self._run())
+        if self._fetch_task is None and asyncio.get_running_loop().time() >= self._not_before:
+            self._fetch_task = asyncio.create_task(self._run())
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
@@ -98,7 +98,7 @@ class CachedPlugin:
             self._expires_at = loop.time() + max(_MIN_LIFETIME_S, lifetime_s)
             self._renew_at = loop.time() + max(_MIN_LIFETIME_S, lifetime_s * _RENEW_AT)
         finally:
-            self._running = None
+            self._fetch_task = None
         self._not_before = loop.time() + self._backoff.next_s()
 
 

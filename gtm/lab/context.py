@@ -46,6 +46,7 @@ class ExitRecord(msgspec.Struct, frozen=True, kw_only=True):
     returncode: int
     summary: str
     log: str
+    """The path of the process's log file."""
 
 
 def record_exit(lab_dir: Path, record: ExitRecord) -> None:

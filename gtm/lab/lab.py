@@ -32,10 +32,10 @@ from gtm.lab.setup.config_files import FreePorts, LabPaths, etcd_command, replac
 from gtm.lab.setup.manifests import CHECKOUT, WEB
 from gtm.lab.setup.sidecars import PAYMENTS_HOST
 from gtm.lab.topology import (
-    BackendSite,
-    ClusterSite,
-    GatewaySite,
-    ManagerSite,
+    BackendLayout,
+    ClusterLayout,
+    GatewayLayout,
+    ManagerLayout,
     Topology,
     make_topology,
     with_sidecars,
@@ -112,7 +112,7 @@ class Lab:
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, error_type: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if error is not None:
             for process_exit in self.processes.unexpected_exits:
@@ -123,7 +123,7 @@ class Lab:
         """Return an API client with the operator's identity."""
         return ApiClient([manager.api_address for manager in self.topology.managers], self.paths.operator)
 
-    def dashboard(self, manager: ManagerSite) -> str:
+    def dashboard_url(self, manager: ManagerLayout) -> str:
         """Return a link that logs a browser in to the manager's dashboard."""
         return f"http://{manager.dashboard_address}/#token={self.paths.token.read_text().strip()}"
 
@@ -136,7 +136,7 @@ class Lab:
     async def keep_logs(self) -> Path:
         """Copy the logs, the request records and `explanation` to a new directory, and return it."""
         logs = [spec.log for spec in self.processes.specs.values()]
-        directory = await asyncio.to_thread(copy_logs, [*logs, self.paths.records])
+        directory = await asyncio.to_thread(copy_logs, [*logs, self.paths.request_log])
         if self.explanation:
             (directory / "explain.json").write_bytes(msgspec.json.encode(self.explanation))
         return directory
@@ -183,7 +183,7 @@ class Lab:
                     f"call as {caller.workload}: curl -x {caller.proxy} http://{PAYMENTS_HOST}/"
                 )
         await self.start_load()
-        await self._faults.start(self.paths.faults)
+        await self._faults.start(self.paths.fault_socket)
         self._write_context()
 
     async def _shut_down(self) -> None:
@@ -222,12 +222,12 @@ class Lab:
         ]
         await self._launch(name, node.site, "manager" if node.xds_address else "dns", command)
 
-    async def start_agent(self, cluster: ClusterSite) -> None:
+    async def start_agent(self, cluster: ClusterLayout) -> None:
         name = f"agent-{cluster.name}"
         command = [sys.executable, "-m", "gtm_agent.app", "--config", str(self.paths.config(name))]
         await self._launch(name, cluster.name, "agent", command, agent_environment())
 
-    async def start_gateway(self, cluster: ClusterSite, gateway: GatewaySite) -> None:
+    async def start_gateway(self, cluster: ClusterLayout, gateway: GatewayLayout) -> None:
         """Start an Envoy; its configuration comes from the cluster's agent."""
         identity = self.paths.identity(f"agent-{cluster.name}") / "gateway"
         bootstrap = self.paths.config(gateway.name).with_suffix(".json")
@@ -253,13 +253,13 @@ class Lab:
         )
         await self._launch_envoy(gateway.name, cluster.name, "gateway", bootstrap)
 
-    async def _start_sidecars(self, cluster: ClusterSite) -> None:
+    async def _start_sidecars(self, cluster: ClusterLayout) -> None:
         for sidecar in cluster.sidecars:
             bootstrap = self.paths.identity(sidecar.name) / "bootstrap.json"
             await self._launch_envoy(sidecar.name, cluster.name, "sidecar", bootstrap)
             if sidecar.inbound_port:
                 port = sidecar.application_port
-                app = BackendSite(name=sidecar.workload, zone="a", addresses=("127.0.0.1",), port=port)
+                app = BackendLayout(name=sidecar.workload, zone="a", addresses=("127.0.0.1",), port=port)
                 await self.start_backend(cluster, app, role="workload")
 
     async def _launch_envoy(self, name: str, site: str, role: str, bootstrap: Path) -> None:
@@ -275,7 +275,9 @@ class Lab:
         ]
         await self._launch(name, site, role, command)
 
-    async def start_backend(self, cluster: ClusterSite, backend: BackendSite, role: str = "backend") -> None:
+    async def start_backend(
+        self, cluster: ClusterLayout, backend: BackendLayout, role: str = "backend"
+    ) -> None:
         endpoints = [f"{address}:{backend.port}" for address in backend.addresses]
         command = [sys.executable, "-m", "gtm.lab.backend", "--cluster", cluster.name, "--zone", backend.zone]
         command += ["--control", str(self.paths.backend_control(backend.name))]
@@ -283,7 +285,7 @@ class Lab:
 
     async def start_load(self) -> None:
         """Start the load process; it writes to the request log."""
-        self.paths.records.touch()
+        self.paths.request_log.touch()
         command = [sys.executable, "-m", "gtm.lab.load", str(self.paths.load_config)]
         await self._launch("load", "outside", "load", command)
 
@@ -296,7 +298,7 @@ class Lab:
         environment: Mapping[str, str] | None = None,
     ) -> None:
         log = self.paths.log(process_name)
-        group = self.links.group(site)
+        group = self.links.unix_group_id(site)
         await self.processes.start(
             ProcessSpec(
                 name=process_name,
@@ -327,7 +329,7 @@ class Lab:
         await self.processes.kill(*names, with_descendants=True)
         return names
 
-    async def replace_backends(self, cluster: ClusterSite, *, use_replacement_backends: bool) -> None:
+    async def replace_backends(self, cluster: ClusterLayout, *, use_replacement_backends: bool) -> None:
         """Start the other set of backends and update the agent's services. The caller stops the old set."""
         backends = cluster.replacement_backends if use_replacement_backends else cluster.backends
         for backend in backends:
@@ -338,13 +340,13 @@ class Lab:
 
     def pause_callers(self, site: str, *, paused: bool) -> None:
         """Pause or resume a cluster's callers, to simulate that they fail with the cluster."""
-        marker_file = self.paths.paused(site)
+        marker_file = self.paths.pause_marker(site)
         if paused:
             marker_file.touch()
         else:
             marker_file.unlink(missing_ok=True)
 
-    async def gateway_serves(self, gateway: GatewaySite) -> bool:
+    async def gateway_serves(self, gateway: GatewayLayout) -> bool:
         """Return whether the gateway's egress listener is ready."""
         url = f"http://{gateway.address}:{gateway.egress_port}/.gtm/ready"
         try:
@@ -442,8 +444,8 @@ class Lab:
             identity=str(self.paths.operator),
             owner_pid=os.getpid(),
             owner_started=process_start_time(os.getpid()),
-            faults=str(self.paths.faults),
-            dashboard=self.dashboard(self.topology.managers[0]),
+            faults=str(self.paths.fault_socket),
+            dashboard=self.dashboard_url(self.topology.managers[0]),
         )
         (self.paths.root / "context.json").write_bytes(msgspec.json.encode(context))
 

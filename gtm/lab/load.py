@@ -35,6 +35,7 @@ class EgressCaller(msgspec.Struct, frozen=True, kw_only=True):
     source: str
     """The caller's cluster."""
     gateways: tuple[str, ...]
+    """The `address:port` of the egress listener of each gateway."""
     authorities: tuple[str, ...]
     """The Host header values that the caller requests."""
     per_second: float
@@ -78,16 +79,22 @@ class Request(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The record of one request or DNS query. Times are CLOCK_MONOTONIC."""
 
     at: float
+    """The time at which the request started."""
     kind: str
+    """One of `egress`, `public`, `pinned`, `dns` and `dropped`."""
     source: str
+    """The caller's cluster, or the client's locality."""
     target: str
     """The requested host name."""
     ok: bool = False
     took_ms: float = 0.0
     status: int = 0
+    """The HTTP status, or the RCODE of a DNS response."""
     cluster: str = ""
     zone: str = ""
+    """The availability zone of the backend that responded."""
     endpoint: str = ""
+    """The IP address of the backend that responded."""
     hops: list[str] = []
     """The URLs or name servers that were tried, in order."""
     answers: list[str] = []
@@ -100,7 +107,7 @@ class LoadGenerator:
 
     def __init__(self, config: LoadConfig, request_log: TextIO) -> None:
         self._config = config
-        self._records = request_log
+        self._request_log = request_log
         self._tls = ssl.create_default_context(cafile=config.ca_file)
         self._avoid_until: dict[str, float] = {}
         self._pending: set[asyncio.Task[None]] = set()
@@ -129,7 +136,7 @@ class LoadGenerator:
             group.create_task(self._pace(self._config.dns_per_second, self._make_dns_client()))
 
     async def _pace(
-        self, requests_per_second: float, send: Callable[[int], Coroutine[Any, Any, None]]
+        self, requests_per_second: float, send_nth_request: Callable[[int], Coroutine[Any, Any, None]]
     ) -> None:
         """Open loop: the next request starts on time whether or not the last one is answered."""
         started_at = time.monotonic()
@@ -142,14 +149,14 @@ class LoadGenerator:
                 dropped.error = f"{self._config.max_pending} requests were in flight"
                 self._write(dropped)
                 continue
-            task = asyncio.create_task(send(number))
+            task = asyncio.create_task(send_nth_request(number))
             self._pending.add(task)
             task.add_done_callback(self._pending.discard)
 
     def _write(self, request: Request) -> None:
         request.took_ms = round((time.monotonic() - request.at) * 1000, 2)
-        self._records.write(msgspec.json.encode(request).decode() + "\n")
-        self._records.flush()
+        self._request_log.write(msgspec.json.encode(request).decode() + "\n")
+        self._request_log.flush()
 
     def _make_caller(
         self, caller: EgressCaller, session: aiohttp.ClientSession
@@ -162,8 +169,8 @@ class LoadGenerator:
             turn = request_index % len(caller.gateways)
             gateways = (*caller.gateways[turn:], *caller.gateways[:turn])
             hops = [f"http://{gateway}{caller.path}" for gateway in gateways]
-            hops = hops[:1] if caller.timeout_s else self._preferred(hops)
-            await self._attempt_hops(
+            hops = hops[:1] if caller.timeout_s else self._recently_failed_last(hops)
+            await self._try_gateways(
                 request,
                 session,
                 hops,
@@ -190,7 +197,7 @@ class LoadGenerator:
                     for address in addresses
                     if address in client.ports
                 ]
-                await self._attempt_hops(request, session, self._preferred(hops), client.host)
+                await self._try_gateways(request, session, self._recently_failed_last(hops), client.host)
                 if request.ok or client.pinned or attempt:
                     break
                 resolver.forget(client.host)
@@ -221,12 +228,12 @@ class LoadGenerator:
             source_address, StubResolver(source_address, self._config.nameservers)
         )
 
-    def _preferred(self, gateway_urls: list[str]) -> list[str]:
+    def _recently_failed_last(self, gateway_urls: list[str]) -> list[str]:
         """Hops that failed within the last second go to the end."""
         now = time.monotonic()
         return sorted(gateway_urls, key=lambda hop: self._avoid_until.get(hop, 0.0) > now)
 
-    async def _attempt_hops(
+    async def _try_gateways(
         self,
         request: Request,
         session: aiohttp.ClientSession,

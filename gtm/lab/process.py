@@ -80,7 +80,7 @@ class ProcessTable:
         pid_dir: Path | None = None,
         on_exit: Callable[[ProcessExit], None] = lambda _exit: None,
     ) -> None:
-        self._token = lab_id
+        self._lab_id = lab_id
         self._pid_dir = pid_dir
         self._on_exit = on_exit
         self.specs: dict[str, ProcessSpec] = {}
@@ -102,7 +102,7 @@ class ProcessTable:
         environment = {
             **os.environ,
             **spec.environment,
-            LAB_ID_VARIABLE: self._token,
+            LAB_ID_VARIABLE: self._lab_id,
             NAME_VARIABLE: spec.name,
         }
         command = spec.command
@@ -163,7 +163,7 @@ class ProcessTable:
             self._expected_exits.add(self._running[name])
         pids = []
         if with_descendants:
-            pids = lab_process_pids(self._token, name)
+            pids = lab_process_pids(self._lab_id, name)
         elif pid is not None:
             pids = [pid]
         for target_pid in pids:

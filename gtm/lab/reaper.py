@@ -62,12 +62,12 @@ def start_reaper(lab_id: str, lab_dir: Path) -> Reaper:
 def clean_up_leftovers(lab_dir: Path) -> bool:
     """Clean up a lab that is still starting or has lost its owner and reaper. Return False if none exists."""
     try:
-        token = (lab_dir / _MARKER_FILE).read_text()
+        lab_id = (lab_dir / _MARKER_FILE).read_text()
     except (OSError, UnicodeDecodeError):
         return False
-    if not re.fullmatch("[0-9a-f]{16}", token):
+    if not re.fullmatch("[0-9a-f]{16}", lab_id):
         return False
-    _clean_up(token, lab_dir)
+    _clean_up(lab_id, lab_dir)
     return True
 
 
@@ -82,11 +82,11 @@ def _clean_up(lab_id: str, lab_dir: Path) -> None:
 
 def main() -> None:
     """Run the reaper. The arguments are TOKEN FOLDER, and standard input is the owner's pipe."""
-    token, lab_dir = sys.argv[1:]
+    lab_id, lab_dir = sys.argv[1:]
     os.chdir("/")
     while os.read(0, 4096):
         pass  # only the end of the pipe matters
-    _clean_up(token, Path(lab_dir))
+    _clean_up(lab_id, Path(lab_dir))
 
 
 if __name__ == "__main__":

@@ -34,7 +34,7 @@ class StubResolver:
     """One client's resolver, bound to the client's source address."""
 
     def __init__(self, source_address: str, nameservers: Sequence[str]) -> None:
-        self._source = source_address
+        self._source_address = source_address
         self._nameservers = [
             (host, int(port)) for host, port in (server.rsplit(":", 1) for server in nameservers)
         ]
@@ -67,7 +67,11 @@ class StubResolver:
             started = time.monotonic()
             try:
                 response = await query(
-                    server, host, timeout_s=timeout_s, recursion_desired=True, source_address=self._source
+                    server,
+                    host,
+                    timeout_s=timeout_s,
+                    recursion_desired=True,
+                    source_address=self._source_address,
                 )
             except QueryFailed as error:
                 reply.error = str(error)

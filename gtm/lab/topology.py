@@ -23,7 +23,7 @@ PickPort = Callable[[str], int]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GatewaySite:
+class GatewayLayout:
     """The addresses of one Envoy."""
 
     name: str
@@ -36,7 +36,7 @@ class GatewaySite:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BackendSite:
+class BackendLayout:
     """One backend process and the endpoint addresses it serves."""
 
     name: str
@@ -45,13 +45,13 @@ class BackendSite:
     port: int
 
     @property
-    def versions(self) -> dict[str, str]:
+    def address_by_version(self) -> dict[str, str]:
         """The endpoint address for each value of the label `version`."""
         return dict(zip(VERSIONS, self.addresses, strict=True))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SidecarSite:
+class SidecarLayout:
     """A workload's sidecar.
 
     With an `inbound_port`, it forwards to `application_port` on 127.0.0.1.
@@ -75,19 +75,19 @@ class SidecarSite:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterSite:
+class ClusterLayout:
     """The processes and addresses of one cluster."""
 
     name: str
     subnet_octet: int
     coordinates: Coordinates
-    gateways: tuple[GatewaySite, ...]
-    backends: tuple[BackendSite, ...]
-    replacement_backends: tuple[BackendSite, ...]
+    gateways: tuple[GatewayLayout, ...]
+    backends: tuple[BackendLayout, ...]
+    replacement_backends: tuple[BackendLayout, ...]
     agent_xds_address: str
     agent_api_address: str
     client_address: str
-    sidecars: tuple[SidecarSite, ...] = ()
+    sidecars: tuple[SidecarLayout, ...] = ()
     sidecar_xds_address: str = ""
 
     @property
@@ -97,7 +97,7 @@ class ClusterSite:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EtcdSite:
+class EtcdMemberLayout:
     name: str
     site: str
     address: str
@@ -106,7 +106,7 @@ class EtcdSite:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ManagerSite:
+class ManagerLayout:
     """A manager (`xds_address` set) or a DNS node (`dns_address` set). Its dashboard uses plain HTTP."""
 
     name: str
@@ -120,16 +120,16 @@ class ManagerSite:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Topology:
-    clusters: tuple[ClusterSite, ...]
-    etcd_members: tuple[EtcdSite, ...]
-    managers: tuple[ManagerSite, ...]
-    dns_nodes: tuple[ManagerSite, ...]
+    clusters: tuple[ClusterLayout, ...]
+    etcd_members: tuple[EtcdMemberLayout, ...]
+    managers: tuple[ManagerLayout, ...]
+    dns_nodes: tuple[ManagerLayout, ...]
 
-    def cluster(self, name: str) -> ClusterSite:
+    def cluster(self, name: str) -> ClusterLayout:
         """By name; raises KeyError."""
         return {cluster.name: cluster for cluster in self.clusters}[name]
 
-    def backend(self, name: str) -> BackendSite:
+    def backend(self, name: str) -> BackendLayout:
         """By name; raises KeyError."""
         backends = (
             backend for site in self.clusters for backend in (*site.backends, *site.replacement_backends)
@@ -158,16 +158,16 @@ def make_topology(pick_port: PickPort) -> Topology:
 
     def node(
         name: str, site: str, host_octet: int, *, serves_xds: bool = False, serves_dns: bool = False
-    ) -> ManagerSite:
-        net = {row[0]: row[1] for row in _SITES}[site]
-        return ManagerSite(
+    ) -> ManagerLayout:
+        subnet_octet = {row[0]: row[1] for row in _SITES}[site]
+        return ManagerLayout(
             name=name,
             site=site,
-            api_address=listen_address(net, host_octet),
-            health_address=listen_address(net, host_octet),
-            dashboard_address=listen_address(net, host_octet),
-            xds_address=listen_address(net, host_octet) if serves_xds else "",
-            dns_address=listen_address(net, host_octet) if serves_dns else "",
+            api_address=listen_address(subnet_octet, host_octet),
+            health_address=listen_address(subnet_octet, host_octet),
+            dashboard_address=listen_address(subnet_octet, host_octet),
+            xds_address=listen_address(subnet_octet, host_octet) if serves_xds else "",
+            dns_address=listen_address(subnet_octet, host_octet) if serves_dns else "",
         )
 
     return Topology(
@@ -176,7 +176,7 @@ def make_topology(pick_port: PickPort) -> Topology:
             for name, net, coordinates, gateway_count in _SITES
         ),
         etcd_members=tuple(
-            EtcdSite(
+            EtcdMemberLayout(
                 name=f"etcd-{number}",
                 site=name,
                 address=f"127.0.{net}.7",
@@ -193,15 +193,15 @@ def make_topology(pick_port: PickPort) -> Topology:
 def with_sidecars(topology: Topology, pick_port: PickPort) -> Topology:
     """Add sidecars for the callers `orders` and `catalog` in eu, and for the service `payments` in us."""
 
-    def sidecar(workload: str, address: str) -> SidecarSite:
-        return SidecarSite(
+    def sidecar(workload: str, address: str) -> SidecarLayout:
+        return SidecarLayout(
             workload=workload,
             address=address,
             outbound_port=pick_port(address),
             admin_port=pick_port(address),
         )
 
-    def extend(cluster: ClusterSite, *sidecars: SidecarSite) -> ClusterSite:
+    def extend(cluster: ClusterLayout, *sidecars: SidecarLayout) -> ClusterLayout:
         agent = cluster.agent_xds_address.rpartition(":")[0]
         return replace(cluster, sidecars=sidecars, sidecar_xds_address=f"{agent}:{pick_port(agent)}")
 
@@ -220,12 +220,12 @@ def with_sidecars(topology: Topology, pick_port: PickPort) -> Topology:
 
 def _cluster(
     name: str, subnet_octet: int, coordinates: Coordinates, gateway_count: int, pick_port: PickPort
-) -> ClusterSite:
+) -> ClusterLayout:
     base = f"127.0.{subnet_octet}"
 
-    def gateway(gateway_number: int) -> GatewaySite:
+    def gateway(gateway_number: int) -> GatewayLayout:
         address = f"{base}.{gateway_number}"
-        return GatewaySite(
+        return GatewayLayout(
             name=f"{name}-gw-{gateway_number}",
             address=address,
             zone="ab"[gateway_number - 1],
@@ -235,13 +235,13 @@ def _cluster(
             admin_port=pick_port(address),
         )
 
-    def backend(zone: str, first_host_octet: int, name_suffix: str = "") -> BackendSite:
+    def backend(zone: str, first_host_octet: int, name_suffix: str = "") -> BackendLayout:
         addresses = (f"{base}.{first_host_octet}", f"{base}.{first_host_octet + 1}")
-        return BackendSite(
+        return BackendLayout(
             name=f"{name}-{zone}{name_suffix}", zone=zone, addresses=addresses, port=pick_port(addresses[0])
         )
 
-    return ClusterSite(
+    return ClusterLayout(
         name=name,
         subnet_octet=subnet_octet,
         coordinates=coordinates,

@@ -83,12 +83,12 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         registry = CollectorRegistry()
         self._identity = IdentityFiles(settings.identity.dir)
         self._trust_domain = self._identity.load().spiffe_id.trust_domain
-        self._grants = AccessFileWatcher(settings.api.access_file) if settings.api.access_file else None
+        self._access_file = AccessFileWatcher(settings.api.access_file) if settings.api.access_file else None
         etcd = EtcdStore(etcd_options(settings.etcd), registry)
         retention_s = settings.compaction.retention if settings.xds and settings.compaction.enabled else None
         self._maintenance = Maintenance(etcd, registry, retention_s=retention_s)
         self._world_file = WorldFile(settings.state_dir)
-        self._saved = self._world_file.load()
+        self._saved_world = self._world_file.load()
         self._snapshots = SnapshotCache()
         geography_file = GeographyFile()  # shared, because a large file is slow to read
         self._assignments = None
@@ -103,8 +103,8 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             registry,
             is_manager=settings.xds is not None,
             identity=self._identity,
-            saved_world=self._saved,
-            assignments=self._assignments,
+            saved_world=self._saved_world,
+            assignment_output=self._assignments,
             geography_file=geography_file,
         )
         self._saver = WorldSaver(self._world_file, self._follower, registry)
@@ -129,8 +129,8 @@ class ManagerApp(PlanningNode[ManagerSettings]):
                 for error in cluster_errors
             ]
             errors += withheld_assignment_messages(self.world, self._assignments.faults)
-        if self._grants and self._grants.load_error:
-            errors.append(self._grants.load_error)
+        if self._access_file and self._access_file.load_error:
+            errors.append(self._access_file.load_error)
         if self._federation:
             errors += self._federation.faults
         return errors
@@ -175,7 +175,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
 
         The DNS workers apply the same limit to their saved answer table.
         """
-        saved = self._saved
+        saved = self._saved_world
         if saved is None:
             return
         if saved.age_s <= self._settings.max_state_age:
@@ -253,7 +253,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         settings = self._settings.api
         authenticator = Authenticator(
             self._trust_domain,
-            access_file=self._grants,
+            access_file=self._access_file,
             oidc=OidcVerifier(settings.oidc) if settings.oidc else None,
             requests_per_s=settings.requests_per_s,
         )

@@ -21,7 +21,7 @@ from prometheus_client import CollectorRegistry
 from gtm.api.app import api_application
 from gtm.api.auth.middleware import Authenticator
 from gtm.api.client import REQUEST_TIMEOUT_S, ApiClient
-from gtm.api.roles import Caller, Proof, Role
+from gtm.api.roles import AuthMethod, Caller, Role
 from gtm.federation.identity.svid_files import Identity, IdentityFiles
 from gtm.federation.spiffe_id import OPERATOR
 from gtm.manager.planning.cycle import Cycle, next_cycle
@@ -170,7 +170,7 @@ class BreakGlassClient(ApiClient):
             )
         tls = TlsFiles(ca=files.bundle_path, certificate=files.svid_path, key=files.key_path)
         self._options = EtcdOptions(tuple(etcd_endpoints), tls=None if plaintext else tls)
-        self._caller = Caller(name=name, role=Role.ADMIN, auth_method=Proof.BREAK_GLASS)
+        self._caller = Caller(name=name, role=Role.ADMIN, auth_method=AuthMethod.BREAK_GLASS)
         self._stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:

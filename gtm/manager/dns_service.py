@@ -50,7 +50,7 @@ class DnsService:
             state_dir=settings.state_dir,
         )
         self._secondaries = Secondaries(
-            self.pool, registry, state_age_s=state_age_s, on_alerts=self._report_secondaries
+            self.pool, registry, get_state_age_s=state_age_s, on_alerts=self._report_secondaries
         )
         self.answers = AnswerOutput(
             self.pool,
@@ -75,6 +75,6 @@ class DnsService:
             )
         return [*errors, *self._secondaries.alerts.values()]
 
-    def _report_secondaries(self, alerts: Mapping[str, str]) -> None:
-        self._witness.heartbeat_lease.secondary_alerts = dict(alerts)
+    def _report_secondaries(self, secondary_alerts: Mapping[str, str]) -> None:
+        self._witness.heartbeat_lease.secondary_alerts = dict(secondary_alerts)
         self._witness.write_soon()

@@ -76,7 +76,7 @@ class PlanningNode(ABC, Generic[Settings]):
         is_manager: bool,
         identity: "IdentityFiles | None" = None,
         saved_world: SavedWorld | None = None,
-        assignments: "AssignmentOutput | None" = None,
+        assignment_output: "AssignmentOutput | None" = None,
         geography_file: GeographyFile | None = None,
     ) -> None:
         self.name = settings.name
@@ -95,7 +95,7 @@ class PlanningNode(ABC, Generic[Settings]):
         self._witness = self._make_witness()
         self._follower.change_callbacks.append(self._witness.checker.on_state_change)
         self._witness.heartbeat_lease.task_alerts = self.supervisor.heartbeat_alerts
-        self._assignments = assignments
+        self._assignments = assignment_output
         self._dns = self._make_dns(geography_file) if settings.dns else None
         self._answers = self._dns.answers if self._dns else None
         self.incident_tracker = IncidentTracker(self)
@@ -148,7 +148,7 @@ class PlanningNode(ABC, Generic[Settings]):
         outputs = (self._answers, self._assignments)
         return self._planner.settled and all(output.settled for output in outputs if output is not None)
 
-    def _served(self) -> bool:
+    def _is_latest_plan_served(self) -> bool:
         """Return whether the DNS workers and the connected agents have the latest plan."""
         is_dns_current = self._answers is None or self._answers.settled
         return is_dns_current and (self._assignments is None or self._assignments.served)
@@ -246,7 +246,7 @@ class PlanningNode(ABC, Generic[Settings]):
         if self.forecaster:
             yield Task("demand history", self.forecaster.record_forever)
             yield Task("forecasts", self.forecaster.predict_forever)
-        if traces := make_traces(self.name, self._planner, self._served):
+        if traces := make_traces(self.name, self._planner, self._is_latest_plan_served):
             yield Task("traces", traces.run)
 
     def _make_planner(self) -> Planner:

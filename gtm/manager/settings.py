@@ -137,7 +137,7 @@ class DnsProxiedSettings(SettingsPart):
 
     @field_validator("trusted")
     @classmethod
-    def _networks(cls, networks: tuple[str, ...]) -> tuple[str, ...]:
+    def _check_trusted_networks(cls, networks: tuple[str, ...]) -> tuple[str, ...]:
         for network in networks:
             ip_network(network)
         return networks
@@ -181,7 +181,7 @@ class DnsSettings(SettingsPart):
 
     @field_validator("notify_source")
     @classmethod
-    def _addresses(cls, addresses: tuple[str, ...]) -> tuple[str, ...]:
+    def _normalize_notify_source(cls, addresses: tuple[str, ...]) -> tuple[str, ...]:
         return tuple(str(ip_address(address)) for address in addresses)
 
     def server_options(self, process_name: str) -> ServerOptions:

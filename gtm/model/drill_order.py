@@ -50,3 +50,4 @@ class DrillReport(msgspec.Struct, frozen=True, kw_only=True):
 
     allow: tuple[str, ...] = ()
     answers: dict[str, FaultOrderResult] = {}
+    """The result of each fault order, by the order's ID."""

@@ -50,15 +50,15 @@ def describe_impact(impact: Impact) -> list[tuple[str, str]]:
     basis = "sources, weighted equally because no request rates are reported"
     if moved.per_second is not None:
         basis = f"all traffic ({moved.per_second:g}/s)"
-    facts = [("moves", f"{moved.percent:g} % of {basis}")]
+    rows = [("moves", f"{moved.percent:g} % of {basis}")]
     if impact.added_ms is not None:
-        facts.append(("adds", f"{impact.added_ms:+.1f} ms to the mean round trip"))
+        rows.append(("adds", f"{impact.added_ms:+.1f} ms to the mean round trip"))
     crossing = f"{impact.crossing_before:g} % -> {impact.crossing_after:g} % of calls"
-    facts.append(("between clusters", crossing))
+    rows.append(("between clusters", crossing))
     if impact.egress_before is not None and impact.egress_after is not None:
         egress = f"{impact.egress_before:.2f} -> {impact.egress_after:.2f} an hour"
-        facts.append(("egress cost", egress))
+        rows.append(("egress cost", egress))
     if impact.stale:
         stale = ", ".join(f"{answers.percent:g} % after {answers.after_s:g} s" for answers in impact.stale)
-        facts.append(("stale DNS answers", stale))
-    return facts
+        rows.append(("stale DNS answers", stale))
+    return rows

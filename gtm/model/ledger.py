@@ -29,7 +29,9 @@ class ClusterLedger(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     silent: HeartbeatLoss | None = None
+    """When the agent's heartbeat stopped, or None while it has one."""
     lost: Withdrawal | None = None
+    """The vote that removed the whole cluster after its heartbeat stopped, or None."""
     sides: dict[str, Withdrawal] = {}
     gateways: dict[str, Withdrawal] = {}
     links: dict[str, Withdrawal] = {}

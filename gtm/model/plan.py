@@ -80,6 +80,7 @@ class Route(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """Clusters that receive traffic. If there are none, `outcome` gives the reason."""
     fallbacks: tuple[Fallback, ...] = ()
     excluded: tuple[Exclusion, ...] = ()
+    """The clusters that are neither targets nor fallbacks, each with its reason."""
     outcome: Because | None = None
     """Why the route does not follow health, or None if it does."""
 

@@ -41,7 +41,7 @@ class AttributeMatch:
     attribute: RequestAttribute
     match_type: Literal["exact", "prefix", "suffix", "regex", "present"]
     match_value: str = ""
-    key: tuple[str, ...] = ()
+    header_or_claim_path: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +142,10 @@ def resolve_unknown_checks(
 def _needs_caller_data(check: AttributeMatch) -> bool:
     """Return whether a check needs data from the calling gateway, including its internal headers."""
     if check.attribute is RequestAttribute.HEADER:
-        return check.key[0].startswith(RESERVED_HEADER_PREFIX) or check.key[0] in _CALLER_HEADERS
+        return (
+            check.header_or_claim_path[0].startswith(RESERVED_HEADER_PREFIX)
+            or check.header_or_claim_path[0] in _CALLER_HEADERS
+        )
     return check.attribute in {RequestAttribute.IDENTITY, RequestAttribute.PEER_ADDRESS}
 
 
@@ -255,7 +258,7 @@ class ServiceSecurity:
         Tokens in those headers are ignored, and all requests are denied if such a token is required.
         """
         if not self.jwt_issuers:
-            return self._narrowed(RequestAttribute.CLAIM)
+            return self._with_restricted_checks(RequestAttribute.CLAIM)
         stripped_issuers = {
             issuer.issuer
             for issuer in self.jwt_issuers
@@ -268,7 +271,7 @@ class ServiceSecurity:
             AttributeMatch(RequestAttribute.CLAIM, "exact", issuer, ("iss",))
             for issuer in sorted(remaining_issuers)
         )
-        narrowed = self._narrowed(RequestAttribute.CLAIM, from_remaining_issuer)
+        narrowed = self._with_restricted_checks(RequestAttribute.CLAIM, from_remaining_issuer)
         required = any(
             issuer.is_required and issuer.issuer in stripped_issuers for issuer in self.jwt_issuers
         )
@@ -276,7 +279,7 @@ class ServiceSecurity:
 
     def for_clients(self) -> "ServiceSecurity":
         """Return the policies for a listener without client certificates, where Envoy would deny everyone."""
-        return self._narrowed(RequestAttribute.IDENTITY)
+        return self._with_restricted_checks(RequestAttribute.IDENTITY)
 
     def for_unknown_caller(self, *, for_connections: bool = False) -> "ServiceSecurity":
         """Return the policies for the egress listener, with checks on the caller resolved in its favour.
@@ -308,7 +311,9 @@ class ServiceSecurity:
             jwt_issuers=self.jwt_issuers,
         )
 
-    def _narrowed(self, attribute: RequestAttribute, precondition: Condition = NEVER) -> "ServiceSecurity":
+    def _with_restricted_checks(
+        self, attribute: RequestAttribute, precondition: Condition = NEVER
+    ) -> "ServiceSecurity":
         if not any(
             _tests_attribute(policy.condition, attribute)
             for policy in (*self.deny, *(self.allow or ()), *self.audit)

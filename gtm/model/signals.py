@@ -142,10 +142,10 @@ def add_signals(signals: Iterable[Signal]) -> Signal:
     )
 
 
-def drop_fastest(histogram: Sequence[int], attempt_count: int) -> tuple[int, ...]:
+def drop_fastest(latency_histogram: Sequence[int], attempt_count: int) -> tuple[int, ...]:
     """Remove `attempt_count` attempts from the start of a histogram. Returns () if none is left."""
     remaining = []
-    for size in histogram:
+    for size in latency_histogram:
         remaining.append(max(0, size - attempt_count))
         attempt_count = max(0, attempt_count - size)
     return tuple(remaining) if any(remaining) else ()

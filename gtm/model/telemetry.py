@@ -120,11 +120,11 @@ class Tracer:
 class SpanTag:
     """A tag added to each span.
 
-    `kind` is literal, environment or header, and defines what `literal_or_source_name` means.
+    `value_source` is literal, environment or header, and defines what `literal_or_source_name` means.
     """
 
     name: str
-    kind: str
+    value_source: str
     literal_or_source_name: str
     default: str = ""
 
@@ -141,9 +141,9 @@ class Sampling:
 class ListenerTelemetry:
     """Telemetry of one service in one workload mode."""
 
-    declared_records: frozenset[LogOrMetrics] = frozenset()
+    declared_logs_and_metrics: frozenset[LogOrMetrics] = frozenset()
     """The enabled and the disabled records, so that toggling one changes no listener."""
-    enabled_records: frozenset[LogOrMetrics] = frozenset()
+    enabled_logs_and_metrics: frozenset[LogOrMetrics] = frozenset()
     sampling: Sampling = Sampling()
 
 
@@ -160,25 +160,33 @@ class ServiceTelemetry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FleetTelemetry:
-    """Telemetry for all listeners. `unrouted` covers requests without a service. Tracing needs `tracer`."""
+    """Telemetry for all listeners.
+
+    `unrouted_requests` covers requests without a service. Tracing needs `tracer`.
+    """
 
     services: tuple[ServiceTelemetry, ...] = ()
-    unrouted: ServiceTelemetry = ServiceTelemetry()
+    unrouted_requests: ServiceTelemetry = ServiceTelemetry()
     tracer: Tracer | None = None
 
-    def records(self, mode: WorkloadMode) -> frozenset[LogOrMetrics]:
+    def logs_and_metrics(self, mode: WorkloadMode) -> frozenset[LogOrMetrics]:
         """Return all records that any service may enable in one workload mode."""
         return frozenset().union(
-            *(service.of(mode).declared_records for service in (*self.services, self.unrouted))
+            *(
+                service.of(mode).declared_logs_and_metrics
+                for service in (*self.services, self.unrouted_requests)
+            )
         )
 
     def collectors(self) -> Iterator[Collector]:
         """Yield the distinct log collectors, sorted."""
-        records = {record for mode in WorkloadMode for record in self.records(mode)}
-        yield from sorted(_collectors(records))
+        logs_and_metrics = {record for mode in WorkloadMode for record in self.logs_and_metrics(mode)}
+        yield from sorted(_collectors(logs_and_metrics))
 
 
-def _collectors(records: Iterable[LogOrMetrics]) -> set[Collector]:
+def _collectors(logs_and_metrics: Iterable[LogOrMetrics]) -> set[Collector]:
     return {
-        record.collector for record in records if isinstance(record, Log) and record.collector is not None
+        record.collector
+        for record in logs_and_metrics
+        if isinstance(record, Log) and record.collector is not None
     }

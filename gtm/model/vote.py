@@ -19,6 +19,7 @@ class Heartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """`witnesses/<w>/heartbeat`, written every few seconds under the witness's lease."""
 
     instance: str
+    """Identifies the running process. It changes when the witness restarts."""
     sequence: int
     round: int = 0
     """The last completed probe round."""

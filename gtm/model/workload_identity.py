@@ -71,12 +71,14 @@ def names_gateway(check: AttributeMatch) -> bool:
     return "/sa/" not in check.match_value and _GATEWAY_PATTERN.search(check.match_value) is not None
 
 
-def replace_identity_checks(security: ServiceSecurity, bind: CheckReplacer) -> ServiceSecurity:
-    """Return the policies with each identity check replaced by the result of `bind`."""
+def replace_identity_checks(security: ServiceSecurity, replace_check: CheckReplacer) -> ServiceSecurity:
+    """Return the policies with each identity check replaced by the result of `replace_check`."""
 
     def bind_all(policies: tuple[AccessPolicy, ...], *, match_allows: bool) -> tuple[AccessPolicy, ...]:
         return tuple(
-            AccessPolicy(policy.name, _bind_checks(policy.condition, bind, match_allows=match_allows))
+            AccessPolicy(
+                policy.name, _replace_checks(policy.condition, replace_check, match_allows=match_allows)
+            )
             for policy in policies
         )
 
@@ -89,18 +91,24 @@ def replace_identity_checks(security: ServiceSecurity, bind: CheckReplacer) -> S
     )
 
 
-def _bind_checks(condition: Condition, bind: CheckReplacer, *, match_allows: bool) -> Condition:
+def _replace_checks(condition: Condition, replace_check: CheckReplacer, *, match_allows: bool) -> Condition:
     if isinstance(condition, AttributeMatch):
         return (
-            bind(condition, match_allows) if condition.attribute is RequestAttribute.IDENTITY else condition
+            replace_check(condition, match_allows)
+            if condition.attribute is RequestAttribute.IDENTITY
+            else condition
         )
     if isinstance(condition, Not):
-        return negate_condition(_bind_checks(condition.condition, bind, match_allows=not match_allows))
-    parts = [_bind_checks(operand, bind, match_allows=match_allows) for operand in condition.conditions]
+        return negate_condition(
+            _replace_checks(condition.condition, replace_check, match_allows=not match_allows)
+        )
+    parts = [
+        _replace_checks(operand, replace_check, match_allows=match_allows) for operand in condition.conditions
+    ]
     return all_of_conditions(parts) if isinstance(condition, All) else any_of_conditions(parts)
 
 
-def _on_workload(check: AttributeMatch, trust: WorkloadTrust) -> AttributeMatch:
+def _as_workload_check(check: AttributeMatch, trust: WorkloadTrust) -> AttributeMatch:
     return replace(trust.with_aliases(check), attribute=RequestAttribute.WORKLOAD)
 
 
@@ -109,7 +117,7 @@ def for_ingress(security: ServiceSecurity, trust: WorkloadTrust | None) -> Servi
     if trust is None:
         return security
     return replace_identity_checks(
-        security, lambda check, _: any_of_conditions([check, _on_workload(check, trust)])
+        security, lambda check, _: any_of_conditions([check, _as_workload_check(check, trust)])
     )
 
 
@@ -128,7 +136,7 @@ def for_egress(security: ServiceSecurity, trust: WorkloadTrust | None) -> Servic
             if match_allows and not names_gateway(check)
             else replace(check, attribute=RequestAttribute.GATEWAY)
         )
-        return any_of_conditions([gateway, _on_workload(check, trust)])
+        return any_of_conditions([gateway, _as_workload_check(check, trust)])
 
     bound = replace_identity_checks(security, bind).for_unknown_caller()
     anonymous = AccessPolicy(_STRICT, Not(AttributeMatch(RequestAttribute.WORKLOAD, "present")))
@@ -137,8 +145,10 @@ def for_egress(security: ServiceSecurity, trust: WorkloadTrust | None) -> Servic
 
 def needs_workload_identity(security: ServiceSecurity) -> bool:
     """Return whether the decision to allow or deny depends on the identity of the calling workload."""
-    deciding = replace(security, audit=())
+    without_audit = replace(security, audit=())
     gateways_only = replace_identity_checks(
-        deciding, lambda check, _: check if names_gateway(check) else NEVER
+        without_audit, lambda check, _: check if names_gateway(check) else NEVER
     )
-    return security.strict_mtls or gateways_only != replace_identity_checks(deciding, lambda check, _: check)
+    return security.strict_mtls or gateways_only != replace_identity_checks(
+        without_audit, lambda check, _: check
+    )

@@ -63,6 +63,7 @@ class RegisteredWitness:
     site: str
     region: str
     ready: str | None = None
+    """The `host:port` at which a manager or DNS node serves `/.gtm/ready`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -200,14 +201,14 @@ class World:
     def federations(self) -> list[Federation]:
         """Return the effective Federations by name: the oldest per trust domain, unless a Cluster has it."""
         cluster_domains = {document.spec.trust_domain for document in self.clusters().values()}
-        first: dict[str, Federation] = {}
+        oldest_by_domain: dict[str, Federation] = {}
         for document in sorted(
             self._sorted_documents(Federation),
             key=lambda doc: (self.created.get(doc.key, _UNSTORED_REVISION), doc.key),
         ):
             if document.spec.trust_domain not in cluster_domains:
-                first.setdefault(document.spec.trust_domain, document)
-        return sorted(first.values(), key=lambda document: document.metadata.name)
+                oldest_by_domain.setdefault(document.spec.trust_domain, document)
+        return sorted(oldest_by_domain.values(), key=lambda document: document.metadata.name)
 
     def dns_zones(self) -> list[DnsZone]:
         """Return all DnsZones, sorted by name."""

@@ -27,7 +27,7 @@ class NotBuilt(GtmError):
 
 
 @dataclass(frozen=True, slots=True)
-class Library:
+class NativeLibrary:
     """A shared object built from all C files in one directory."""
 
     directory: Path
@@ -81,8 +81,8 @@ class Library:
         return True
 
 
-DNS_LOOP = Library(PACKAGE / "dns" / "native", "loop")
-FLOW = Library(PACKAGE / "routing" / "native", "flow")
+DNS_LOOP = NativeLibrary(PACKAGE / "dns" / "native", "loop")
+FLOW = NativeLibrary(PACKAGE / "routing" / "native", "flow")
 
 
 def find_compiler() -> str:

@@ -24,7 +24,7 @@ MAX_SERVICES = 1000
 _MAX_NAMED, _MAX_EXPLAINED = 10, 3
 
 
-class Trouble(StrEnum):
+class ConditionKind(StrEnum):
     """What is wrong with a cluster for a service."""
 
     OUT = "out"
@@ -35,7 +35,7 @@ class Trouble(StrEnum):
 class Condition(NamedTuple):
     """One kind of trouble in one cluster. `address` is set for a single failing address."""
 
-    trouble: Trouble
+    trouble: ConditionKind
     cluster: str
     address: str = ""
 
@@ -46,12 +46,21 @@ _NONE: frozenset[str] = frozenset()
 _OVERRIDES = (Reason.DRAINED, Reason.FORCED_DOWN)
 
 _WORDING = {
-    (Trouble.OUT, True): ("cluster.failover", "Failover: {cluster} is out of rotation for {services}"),
-    (Trouble.OUT, False): ("cluster.recovered", "Recovery: {cluster} is back in rotation for {services}"),
-    (Trouble.IMPAIRED, True): ("cluster.impaired", "Impairment: {cluster} is impaired for {services}"),
-    (Trouble.IMPAIRED, False): ("cluster.unimpaired", "Impairment ended: {cluster}, for {services}"),
-    (Trouble.ADDRESS, True): ("address.failed", "Failover: an address of {cluster} is down for {services}"),
-    (Trouble.ADDRESS, False): ("address.recovered", "Recovery: an address of {cluster} is up for {services}"),
+    (ConditionKind.OUT, True): ("cluster.failover", "Failover: {cluster} is out of rotation for {services}"),
+    (ConditionKind.OUT, False): (
+        "cluster.recovered",
+        "Recovery: {cluster} is back in rotation for {services}",
+    ),
+    (ConditionKind.IMPAIRED, True): ("cluster.impaired", "Impairment: {cluster} is impaired for {services}"),
+    (ConditionKind.IMPAIRED, False): ("cluster.unimpaired", "Impairment ended: {cluster}, for {services}"),
+    (ConditionKind.ADDRESS, True): (
+        "address.failed",
+        "Failover: an address of {cluster} is down for {services}",
+    ),
+    (ConditionKind.ADDRESS, False): (
+        "address.recovered",
+        "Recovery: an address of {cluster} is up for {services}",
+    ),
 }
 
 
@@ -65,7 +74,7 @@ class ConditionChanges(msgspec.Struct, frozen=True, kw_only=True):
     reasons: Mapping[Condition, tuple[str, ...]] = {}
     """Why conditions began, recorded at once because the plan forgets it when they end."""
 
-    def waiting(self) -> dict[str, list[object]]:
+    def unreported_by_cluster(self) -> dict[str, list[object]]:
         """Return, for each cluster with unreported changes, a value that differs after a further change."""
         by_cluster = defaultdict[str, list[object]](list)
         for conditions in (self.unreported_began, self.unreported_ended):
@@ -89,7 +98,7 @@ def track_conditions(before: ConditionChanges, world: World, plan: RoutingPlan) 
         changed = changed or bool(new) or previous != current
         if new:
             began[condition] = began.get(condition, _NONE) | new
-            explanations = (*reasons.get(condition, ()), *_reasons(condition, new & current, plan))
+            explanations = (*reasons.get(condition, ()), *_explain_condition(condition, new & current, plan))
             reasons[condition] = distinct_lines(explanations)[:_MAX_EXPLAINED]
         if recovered := {
             name for name in (previous | new) - current if _still_declared(condition, name, world, plan)
@@ -106,15 +115,15 @@ def take_cluster_messages(
     changes: ConditionChanges, cluster: str, plan: RoutingPlan
 ) -> tuple[ConditionChanges, list[Message]]:
     """Return the changes without one cluster's, and that cluster's messages. They end with its state now."""
-    out = Condition(Trouble.OUT, cluster)
+    out_of_rotation = Condition(ConditionKind.OUT, cluster)
     failed_over = _NONE.union(
         *(
-            conditions.get(out, _NONE)
+            conditions.get(out_of_rotation, _NONE)
             for conditions in (changes.active, changes.unreported_began, changes.unreported_ended)
         )
     )
     messages = []
-    for (trouble, begins), (kind, summary) in _WORDING.items():
+    for (trouble, begins), (event_type, summary) in _WORDING.items():
         services: set[str] = set()
         details: list[str] = []
         for condition, names in sorted(
@@ -124,18 +133,22 @@ def take_cluster_messages(
                 continue
             affected = names if begins else names - changes.active.get(condition, _NONE)
             # A failover already covers what else went wrong in the cluster.
-            if trouble is Trouble.ADDRESS:
+            if trouble is ConditionKind.ADDRESS:
                 affected -= failed_over
-            elif trouble is Trouble.IMPAIRED and not begins:
-                affected -= changes.active.get(out, _NONE)
+            elif trouble is ConditionKind.IMPAIRED and not begins:
+                affected -= changes.active.get(out_of_rotation, _NONE)
             if affected:
                 services |= affected
                 details += changes.reasons.get(condition, ()) if begins else [condition.address]
         if services:
-            still_out = sorted(services & changes.active.get(out, _NONE)) if trouble is Trouble.OUT else []
+            still_out = (
+                sorted(services & changes.active.get(out_of_rotation, _NONE))
+                if trouble is ConditionKind.OUT
+                else []
+            )
             splits = [_describe_split(name, plan.services.get(name)) for name in still_out[:_MAX_EXPLAINED]]
             details = [*details[:_MAX_NAMED], *splits]
-            messages.append(_message(kind, summary, cluster, sorted(services), details))
+            messages.append(_message(event_type, summary, cluster, sorted(services), details))
     remaining = msgspec.structs.replace(
         changes,
         unreported_began={
@@ -174,21 +187,21 @@ def _conditions(world: World, plan: RoutingPlan, before: ConditionChanges) -> tu
     for key, ledger in world.service_ledgers.items():
         if (name := str(key)) not in plan.services:
             continue
-        for path, absence in ledger.out.items():
-            out = Condition(Trouble.OUT, path.partition("/")[0])
+        for cluster_and_listener, out_of_rotation in ledger.out.items():
+            out = Condition(ConditionKind.OUT, cluster_and_listener.partition("/")[0])
             # An override is no failure, but a failed cluster that is then drained has not recovered.
-            if absence.reason not in _OVERRIDES or name in before.active.get(out, _NONE):
+            if out_of_rotation.reason not in _OVERRIDES or name in before.active.get(out, _NONE):
                 active[out].add(name)
         # A flap penalty has the time of the last failure, and outlasts it by several minutes.
-        for path, (failed_at, _) in ledger.penalty.items():
+        for cluster_and_listener, (failed_at, _) in ledger.penalty.items():
             if before.plan_time < failed_at <= world.clock:
-                failed[Condition(Trouble.OUT, path.partition("/")[0])].add(name)
+                failed[Condition(ConditionKind.OUT, cluster_and_listener.partition("/")[0])].add(name)
         for address in ledger.failed or ():
             if cluster := _cluster_of(address, name, world, plan):
-                active[Condition(Trouble.ADDRESS, cluster, address)].add(name)
+                active[Condition(ConditionKind.ADDRESS, cluster, address)].add(name)
         for cluster, impairment in (ledger.impaired or {}).items():
             if impairment.is_confirmed:
-                active[Condition(Trouble.IMPAIRED, cluster)].add(name)
+                active[Condition(ConditionKind.IMPAIRED, cluster)].add(name)
     return (
         {condition: frozenset(names) for condition, names in active.items()},
         {condition: frozenset(names) for condition, names in failed.items()},
@@ -215,13 +228,15 @@ def _still_declared(condition: Condition, service: str, world: World, plan: Rout
     return not condition.address or bool(_cluster_of(condition.address, service, world, plan))
 
 
-def _reasons(condition: Condition, services: frozenset[str], plan: RoutingPlan) -> Iterator[str]:
+def _explain_condition(
+    condition: Condition, affected_services: frozenset[str], plan: RoutingPlan
+) -> Iterator[str]:
     """Yield the plan's own sentences for the first few services."""
-    for name in sorted(services)[:_MAX_EXPLAINED]:
+    for name in sorted(affected_services)[:_MAX_EXPLAINED]:
         service = plan.services[name]
-        if condition.trouble is Trouble.ADDRESS:
+        if condition.trouble is ConditionKind.ADDRESS:
             yield f"{condition.address} fails its health check"
-        elif condition.trouble is Trouble.IMPAIRED:
+        elif condition.trouble is ConditionKind.IMPAIRED:
             if impairment := (service.impaired or {}).get(condition.cluster):
                 yield f"{name}: {impairment.evidence}; {impairment.effect}"
         else:

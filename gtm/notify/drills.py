@@ -27,27 +27,29 @@ class DrillResults:
         self._store = store
         self._idle_audit_revisions: list[int] | None = None
 
-    async def read(self, head: LogHead, plan_time: float) -> tuple[LogHead, list[Message]]:
-        """Return a few results that `head` lacks, and the head that includes them."""
-        head, messages = await self._ended(head)
+    async def read(self, notification_head: LogHead, plan_time: float) -> tuple[LogHead, list[Message]]:
+        """Return a few results that `notification_head` lacks, and the head that includes them."""
+        notification_head, messages = await self._read_ended_drills(notification_head)
         lock = decode(await read_entry(self._store, LOCK), DrillLock)
-        if lock and lock.expires_at < plan_time and lock.drill != head.lost_drill:
+        if lock and lock.expires_at < plan_time and lock.drill != notification_head.lost_drill:
             state = decode(await read_entry(self._store, state_key(lock.drill)), State)
             if state and not state.outcome:
                 messages.append(_message(state, "lost", "Its runner stopped without a report."))
-                head = msgspec.structs.replace(head, lost_drill=lock.drill)
-        return head, messages
+                notification_head = msgspec.structs.replace(notification_head, lost_drill=lock.drill)
+        return notification_head, messages
 
-    async def _ended(self, head: LogHead) -> tuple[LogHead, list[Message]]:
+    async def _read_ended_drills(self, notification_head: LogHead) -> tuple[LogHead, list[Message]]:
         store = self._store
-        audited = [entry.mod_revision for entry in (await store.list(_AUDIT_HEAD, keys_only=True)).entries]
-        if audited == self._idle_audit_revisions:
-            return head, []
+        audit_revisions = [
+            entry.mod_revision for entry in (await store.list(_AUDIT_HEAD, keys_only=True)).entries
+        ]
+        if audit_revisions == self._idle_audit_revisions:
+            return notification_head, []
         listed = (await store.list(keys.drill(""), keys_only=True)).entries
         newer = [
             entry
             for entry in listed
-            if entry.key.endswith("/state") and entry.mod_revision > head.drills_revision
+            if entry.key.endswith("/state") and entry.mod_revision > notification_head.drills_revision
         ]
         messages = []
         for listed_entry in sorted(newer, key=lambda entry: entry.mod_revision):
@@ -58,12 +60,14 @@ class DrillResults:
                 last_event = state.events[-1].what if state.events else ""
                 reason = verdict.why if verdict else last_event
                 messages.append(_message(state, state.outcome, reason))
-                head = msgspec.structs.replace(head, drills_revision=listed_entry.mod_revision)
+                notification_head = msgspec.structs.replace(
+                    notification_head, drills_revision=listed_entry.mod_revision
+                )
                 if len(messages) == _MAX_PER_READ:
                     break
         if not messages:
-            self._idle_audit_revisions = audited
-        return head, messages
+            self._idle_audit_revisions = audit_revisions
+        return notification_head, messages
 
 
 def _message(state: State, drill_outcome: str, reason: str) -> Message:

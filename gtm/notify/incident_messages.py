@@ -122,10 +122,10 @@ def _message(event_type: str, summary_prefix: str, incidents: Sequence[Incident]
     return Message(type=event_type, summary=one_line(f"{summary_prefix}: {first.summary}{more}"))
 
 
-def _describe(incidents: Sequence[Incident], headline: str) -> Iterator[str]:
+def _describe(incidents: Sequence[Incident], message_summary: str) -> Iterator[str]:
     for index, incident in enumerate(incidents[:_MAX_LISTED]):
         label = f"Incident {incident.id} ({incident.severity})"
-        yield label if headline.endswith(incident.summary) else f"{label}: {incident.summary}"
+        yield label if message_summary.endswith(incident.summary) else f"{label}: {incident.summary}"
         if index < _MAX_EXPLAINED:
             yield from filter(None, (incident.effect, incident.reaction, incident.next_step))
     if len(incidents) > _MAX_EXPLAINED:

@@ -42,48 +42,51 @@ class IncidentAnnouncer:
         self._name = manager_name
         self._wait_s = wait_s
         self._quiet_s = quiet_s
-        self._seen: dict[str, tuple[float, float]] = {}
+        self._first_and_last_seen: dict[str, tuple[float, float]] = {}
         """By id: when this manager first and last saw an incident."""
         self._unseen_since: dict[str, float] = {}
-        self._announced: set[str] | None = None
+        self._announced_ids: set[str] | None = None
         self._announced_at: dict[str, float] = {}
         """By kind: when any manager last announced an incident."""
 
     def step(
         self,
         stored_incidents: Mapping[str, OpenIncident],
-        incidents: Sequence[Incident],
-        messages: Sequence[Message],
+        current_incidents: Sequence[Incident],
+        outgoing_messages: Sequence[Message],
         *,
         heartbeats: Mapping[str, Heartbeat],
         changing_clusters: Collection[str],
         is_plan_settled: bool,
         now: float,
     ) -> tuple[dict[str, OpenIncident], list[Message]]:
-        """Return the incidents to store, and `messages` with their incidents, followed by new messages.
+        """Return the incidents to store, and `outgoing_messages` with their incidents, then new ones.
 
         `changing_clusters` will soon have a message of another type, so their incidents wait for it.
         """
         self._note_announcements(stored_incidents, now)
-        self._note_sightings(stored_incidents, incidents, now)
-        draft = _PendingIncidents(stored_incidents, incidents, self._name, heartbeats)
+        self._note_sightings(stored_incidents, current_incidents, now)
+        pending_incidents = _PendingIncidents(stored_incidents, current_incidents, self._name, heartbeats)
         # Without a heartbeat, the other managers would ignore this one's sighting and end its incidents.
         if self._name in heartbeats:
-            for incident in incidents:
-                if now >= self._seen[incident.id][0] + self._wait_s:
-                    draft.add(incident)
-        result = [draft.attach_to(message) for message in messages]
+            for incident in current_incidents:
+                if now >= self._first_and_last_seen[incident.id][0] + self._wait_s:
+                    pending_incidents.add(incident)
+        result = [pending_incidents.attach_to(message) for message in outgoing_messages]
 
         def awaits_another_type(incident: Incident) -> bool:
             if incident.kind not in ROTATION_KINDS:
                 return False
-            is_new = incident.id in self._seen and now < self._seen[incident.id][0] + self._quiet_s
+            is_new = (
+                incident.id in self._first_and_last_seen
+                and now < self._first_and_last_seen[incident.id][0] + self._quiet_s
+            )
             is_unconfirmed = is_new and (not is_plan_settled or incident.kind == "impaired")
             return is_unconfirmed or any(cluster in changing_clusters for cluster in incident.clusters)
 
-        due = self._due_messages(draft, awaits_another_type, now)
+        due = self._due_messages(pending_incidents, awaits_another_type, now)
         result += islice(due, _MESSAGES_PER_STEP)
-        return draft.entries, result
+        return pending_incidents.entries, result
 
     def _due_messages(
         self, pending_incidents: "_PendingIncidents", must_wait: Callable[[Incident], bool], now: float
@@ -103,24 +106,29 @@ class IncidentAnnouncer:
                 yield pending_incidents.resolve(group)
 
     def _note_sightings(
-        self, stored_incidents: Mapping[str, OpenIncident], incidents: Sequence[Incident], now: float
+        self, stored_incidents: Mapping[str, OpenIncident], current_incidents: Sequence[Incident], now: float
     ) -> None:
         """Keep the first sighting across short gaps, so that an incident that flaps quickly still counts."""
-        self._seen = {key: times for key, times in self._seen.items() if now < times[1] + self._quiet_s}
-        for incident in incidents:
-            self._seen[incident.id] = self._seen.get(incident.id, (now, now))[0], now
+        self._first_and_last_seen = {
+            key: times for key, times in self._first_and_last_seen.items() if now < times[1] + self._quiet_s
+        }
+        for incident in current_incidents:
+            self._first_and_last_seen[incident.id] = (
+                self._first_and_last_seen.get(incident.id, (now, now))[0],
+                now,
+            )
         self._unseen_since = {
             key: since for key, since in self._unseen_since.items() if key in stored_incidents
         }
 
     def _note_announcements(self, stored_incidents: Mapping[str, OpenIncident], now: float) -> None:
         announced = {key for key, entry in stored_incidents.items() if entry.announced}
-        if self._announced is not None:
-            for key in announced - self._announced:
+        if self._announced_ids is not None:
+            for key in announced - self._announced_ids:
                 self._announced_at[stored_incidents[key].incident.kind] = now
-            for key in self._announced - stored_incidents.keys():
-                self._seen.pop(key, None)
-        self._announced = announced
+            for key in self._announced_ids - stored_incidents.keys():
+                self._first_and_last_seen.pop(key, None)
+        self._announced_ids = announced
 
 
 class _PendingIncidents:
@@ -129,14 +137,14 @@ class _PendingIncidents:
     def __init__(
         self,
         stored_incidents: Mapping[str, OpenIncident],
-        incidents: Sequence[Incident],
+        current_incidents: Sequence[Incident],
         manager_name: str,
         heartbeats: Mapping[str, Heartbeat],
     ) -> None:
-        self._current = {incident.id: incident for incident in incidents}
+        self._current = {incident.id: incident for incident in current_incidents}
         self._name = manager_name
         self._heartbeats = heartbeats
-        self.entries = {key: self._signed(entry) for key, entry in stored_incidents.items()}
+        self.entries = {key: self._with_own_sighting(entry) for key, entry in stored_incidents.items()}
 
     def add(self, incident: Incident) -> None:
         """Store a new incident if there is room. One that has become critical is announced again."""
@@ -144,7 +152,7 @@ class _PendingIncidents:
         is_critical = incident.severity is IncidentSeverity.CRITICAL
         if entry is None:
             if len(self.entries) < (2 * MAX_OPEN if is_critical else MAX_OPEN):
-                self.entries[incident.id] = self._signed(OpenIncident(incident=bounded(incident)))
+                self.entries[incident.id] = self._with_own_sighting(OpenIncident(incident=bounded(incident)))
         elif is_critical and entry.incident.severity is not IncidentSeverity.CRITICAL:
             self.entries[incident.id] = replace(entry, incident=bounded(incident), announced=False)
 
@@ -159,7 +167,11 @@ class _PendingIncidents:
 
     def unseen(self) -> list[Incident]:
         """Return the announced incidents that no running manager sees."""
-        return [incident for incident in self._missing() if not self._signers(self.entries[incident.id])]
+        return [
+            incident
+            for incident in self._unseen_locally()
+            if not self._live_observers(self.entries[incident.id])
+        ]
 
     def attach_to(self, message: Message) -> Message:
         """Return a message of another type with the incidents whose start or end it reports."""
@@ -167,7 +179,9 @@ class _PendingIncidents:
             if reports_start(message, incident):
                 self.add(incident)
         opened = [incident for incident in self.unannounced() if reports_start(message, incident)]
-        resolved = self._remove([incident for incident in self._missing() if reports_end(message, incident)])
+        resolved = self._remove(
+            [incident for incident in self._unseen_locally() if reports_end(message, incident)]
+        )
         return self.announce(message, opened[:MAX_PER_MESSAGE], resolved)
 
     def announce(
@@ -175,7 +189,7 @@ class _PendingIncidents:
     ) -> Message:
         """Mark incidents as announced by `message`, and end the earlier stages of their failures."""
         active = [incident for incident in opened if incident.id in self._current]
-        earlier = [old for old in self._missing() if any(are_related(old, new) for new in active)]
+        earlier = [old for old in self._unseen_locally() if any(are_related(old, new) for new in active)]
         replaced = self._remove(earlier)
         for incident in opened:
             self.entries[incident.id] = replace(self.entries[incident.id], incident=incident, announced=True)
@@ -186,7 +200,7 @@ class _PendingIncidents:
         related = [new for new in self._current.values() if any(are_related(old, new) for old in ended)]
         return with_incidents(resolution_message(ended, related), resolved=self._remove(ended))
 
-    def _missing(self) -> list[Incident]:
+    def _unseen_locally(self) -> list[Incident]:
         """Return the announced incidents that this manager does not see."""
         entries = self.entries.items()
         return [entry.incident for key, entry in entries if entry.announced and key not in self._current]
@@ -197,7 +211,7 @@ class _PendingIncidents:
             del self.entries[incident.id]
         return incidents[:MAX_PER_MESSAGE]
 
-    def _signers(self, entry: OpenIncident) -> dict[str, str]:
+    def _live_observers(self, entry: OpenIncident) -> dict[str, str]:
         """Return the sightings of the processes that still run."""
         return {
             name: instance
@@ -205,7 +219,7 @@ class _PendingIncidents:
             if name in self._heartbeats and self._heartbeats[name].instance == instance
         }
 
-    def _signed(self, entry: OpenIncident) -> OpenIncident:
+    def _with_own_sighting(self, entry: OpenIncident) -> OpenIncident:
         """Change only this manager's sighting, because its heartbeats may be older than another's."""
         seen_by = {name: instance for name, instance in entry.seen_by.items() if name != self._name}
         if entry.incident.id in self._current and self._name in self._heartbeats:

@@ -35,6 +35,7 @@ class Message(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     name: str = ""
     """The rollout's name, the drill's ID or the secondary's address."""
     outcome: str = ""
+    """The rollout's phase or the drill's outcome. Empty for other messages."""
     dropped: int = 0
     """The number of notifications that were dropped before delivery."""
     incidents: tuple[Incident, ...] = ()

@@ -64,7 +64,7 @@ class Notifier:
         self._is_connected = is_store_connected
         self._recorder = Recorder(store, settings, manager_name=manager_name, list_incidents=list_incidents)
         self._state: PlannedState | None = None
-        self._replaced: deque[PlannedState] = deque(maxlen=16)
+        self._superseded_states: deque[PlannedState] = deque(maxlen=16)
         """Earlier states with the result of a rollout that the latest state has lost."""
         self.faults: list[str] = []
         """One alert for each destination that fails, whichever manager sends to it."""
@@ -92,7 +92,7 @@ class Notifier:
     def publish(self, cycle: PlannedState) -> None:
         """Take the latest plan."""
         if self._state is not None and replaces_a_run(self._state.world, cycle.world):
-            self._replaced.append(self._state)
+            self._superseded_states.append(self._state)
         self._state = cycle
 
     def loops(self) -> Iterator[tuple[str, Callable[[], Awaitable[None]]]]:
@@ -104,10 +104,10 @@ class Notifier:
         while True:
             if self._state is not None and self._is_connected():
                 with suppress(StoreUnavailable, StaleWrite):  # the next pass retries, here or elsewhere
-                    while self._replaced:
-                        earlier = self._replaced[0]
+                    while self._superseded_states:
+                        earlier = self._superseded_states[0]
                         if not await self._recorder.step(earlier.world, earlier.plan, is_plan_settled=False):
-                            self._replaced.popleft()
+                            self._superseded_states.popleft()
                     state = self._state
                     await self._recorder.step(state.world, state.plan, is_plan_settled=state.settled)
                 with suppress(StoreUnavailable):

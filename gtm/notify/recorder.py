@@ -79,7 +79,7 @@ class Recorder:
         )
         self._incidents: dict[str, OpenIncident] = {}
         self._head: LogHead | None = None
-        self._revision = 0
+        self._head_revision = 0
         self._changes = ConditionChanges(plan_time=0.0)
         self._unchanged_inputs: tuple[object, ...] = ()
         self._groups: dict[str, tuple[list[object], float, float]] = {}
@@ -112,7 +112,7 @@ class Recorder:
                 head = replace(
                     head, position=world.position, rollouts=rollouts, secondaries=secondaries or msgspec.UNSET
                 )
-            for cluster in self._due(changes, is_plan_settled=is_plan_settled):
+            for cluster in self._due_clusters(changes, is_plan_settled=is_plan_settled):
                 if len(messages) < _MESSAGES_PER_WRITE:
                     changes, cluster_messages = take_cluster_messages(changes, cluster, plan)
                     messages += cluster_messages
@@ -140,16 +140,16 @@ class Recorder:
             current,
             messages,
             heartbeats=world.heartbeats,
-            changing_clusters=changes.waiting().keys(),
+            changing_clusters=changes.unreported_by_cluster().keys(),
             is_plan_settled=is_plan_settled,
             now=now,
         )
 
-    def _due(self, changes: ConditionChanges, *, is_plan_settled: bool) -> list[str]:
+    def _due_clusters(self, changes: ConditionChanges, *, is_plan_settled: bool) -> list[str]:
         now = self._clock()
         wait_s = self._settings.group_wait
         groups = {}
-        for cluster, content in changes.waiting().items():
+        for cluster, content in changes.unreported_by_cluster().items():
             previous_content, first_seen, last_seen = self._groups.get(cluster, (None, now, now))
             groups[cluster] = (content, first_seen, last_seen if previous_content == content else now)
         self._groups = groups
@@ -172,21 +172,23 @@ class Recorder:
             operations.append(Put(log_key(number), msgspec.json.encode(entry)))
         stored = await asyncio.to_thread(pack, changes)
         head = replace(head, sequence=head.sequence + len(messages), changes=stored)
-        if messages and (last_old := head.sequence - self._settings.max_messages) > 0:
+        if messages and (last_expired_sequence := head.sequence - self._settings.max_messages) > 0:
             oldest = (await self._store.list(LOG, limit=_DELETES_PER_WRITE, keys_only=True)).entries
             operations += [
-                Delete(log_entry.key) for log_entry in oldest if sequence_of(log_entry) <= last_old
+                Delete(log_entry.key)
+                for log_entry in oldest
+                if sequence_of(log_entry) <= last_expired_sequence
             ]
         if incidents != self._incidents:
             record = OpenIncidents(entries=tuple(incidents.values()))
             operations.append(Put(INCIDENTS, msgspec.json.encode(record)))
         operations.append(Put(HEAD, msgspec.json.encode(head)))
-        committed = await self._store.commit([Compare(HEAD, self._revision)], operations)
+        committed = await self._store.commit([Compare(HEAD, self._head_revision)], operations)
         self._head = head
         self._changes = changes
-        self._revision = committed.revision
+        self._head_revision = committed.revision
         self._incidents = incidents
-        waiting = changes.waiting()
+        waiting = changes.unreported_by_cluster()
         self._groups = {cluster: group for cluster, group in self._groups.items() if cluster in waiting}
         for message in messages:
             _log.info("notification_recorded", type=message.type, summary=message.summary)
@@ -194,7 +196,7 @@ class Recorder:
     async def _read_head(self, world: World) -> LogHead:
         """Return the stored head. Create it if needed, with a cursor for each destination that has none."""
         listing = await self._store.list(HEAD, keys_only=True)
-        if self._head and [entry.mod_revision for entry in listing.entries] == [self._revision]:
+        if self._head and [entry.mod_revision for entry in listing.entries] == [self._head_revision]:
             return self._head
         entry = await read_entry(self._store, HEAD)
         head = decode(entry, LogHead)
@@ -227,5 +229,5 @@ class Recorder:
         self._incidents = {entry.incident.id: entry for entry in record.entries}
         self._head = head
         self._changes = changes
-        self._revision = revision
+        self._head_revision = revision
         return head

@@ -23,15 +23,17 @@ def rollout_results(
     last_reported_events: Mapping[str, tuple[str, int]], world: World
 ) -> tuple[Reported, list[Message]]:
     """Return the messages for the events after `last_reported_events`, and what has then been reported."""
-    after: Reported = {}
+    reported_events: Reported = {}
     messages = []
     for key, record in sorted(world.rollouts.items()):
         service = str(key)
-        run_id, reported = last_reported_events.get(service, ("", 0))
+        run_id, last_event_number = last_reported_events.get(service, ("", 0))
         if run_id == record.run_id:
-            after[service] = (run_id, reported)
+            reported_events[service] = (run_id, last_event_number)
         for event in record.events:
-            if event.phase not in _REPORTED or (run_id == record.run_id and event.number <= reported):
+            if event.phase not in _REPORTED or (
+                run_id == record.run_id and event.number <= last_event_number
+            ):
                 continue
             kind, verb = _REPORTED[event.phase]
             versions = f"From {record.old_version} to {record.new_version}, started by {record.owner}"
@@ -46,11 +48,11 @@ def rollout_results(
                 name=one_line(record.name),
                 outcome=event.phase.value,
             )
-            after[service] = (record.run_id, event.number)
+            reported_events[service] = (record.run_id, event.number)
             messages.append(message)
             if len(messages) == MAX_PER_WRITE:
-                return {**last_reported_events, **after}, messages
-    return after, messages
+                return {**last_reported_events, **reported_events}, messages
+    return reported_events, messages
 
 
 def last_events(world: World) -> Reported:

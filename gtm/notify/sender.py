@@ -51,7 +51,7 @@ class Sender:
         self._webhook = webhook
         self._election = election
         self._backoff = backoff
-        self._delivered, self._failed, self._dropped, self._set_aside = (
+        self._delivered_counter, self._failed_counter, self._dropped_counter, self._set_aside_counter = (
             outcome_counter.labels(destination_name, result)
             for result in ("delivered", "failed", "dropped", "set_aside")
         )
@@ -59,15 +59,15 @@ class Sender:
         """The ID and sequence of the last delivery, so that a failed write of the cursor repeats nothing."""
         self._rejections: dict[int, int] = {}
         """How often each waiting entry was rejected, by sequence."""
-        self._newest = 0
+        self._newest_sequence = 0
         self._log_grew = asyncio.Event()
         self.wake = asyncio.Event()
         """Set this when the log may have more for the destination."""
 
     def note_newest(self, log_sequence: int) -> None:
         """Take the number of the newest log entry, so that it need not wait for a rejected entry's retry."""
-        if log_sequence != self._newest:
-            self._newest = log_sequence
+        if log_sequence != self._newest_sequence:
+            self._newest_sequence = log_sequence
             self._log_grew.set()
 
     async def run(self) -> None:
@@ -150,13 +150,13 @@ class Sender:
         except Rejected as error:
             if self._rejections[log_sequence] < _SET_ASIDE_AFTER or error.retry_after_s:
                 raise
-            accepted, rejected = await self._deliver_later(log_sequence)
+            accepted, rejected = await self._try_later_entries(log_sequence)
             if accepted is None:
                 raise
-            return self._cursor_past(accepted, [notification, *rejected], error)
+            return self._skip_rejected(accepted, [notification, *rejected], error)
         return replace(cursor, sequence=log_sequence, error="")
 
-    async def _deliver_later(self, log_sequence: int) -> tuple[int | None, list[Notification]]:
+    async def _try_later_entries(self, log_sequence: int) -> tuple[int | None, list[Notification]]:
         """Try the entries after `log_sequence`. Return the first accepted, and the rejected ones before it.
 
         Nothing is sent unless an entry is new, so a destination that rejects everything gets few requests.
@@ -178,9 +178,9 @@ class Sender:
                 rejected.append(notification)
         return None, []
 
-    def _cursor_past(self, accepted_sequence: int, rejected: list[Notification], error: Rejected) -> Cursor:
+    def _skip_rejected(self, accepted_sequence: int, rejected: list[Notification], error: Rejected) -> Cursor:
         """Report the rejected notifications as set aside, and return the cursor that skips them."""
-        self._set_aside.inc(len(rejected))
+        self._set_aside_counter.inc(len(rejected))
         for notification in rejected:
             message = notification.message
             _log.error(
@@ -202,13 +202,13 @@ class Sender:
         except NotDelivered as error:
             if isinstance(error, Rejected):
                 self._rejections[log_sequence] = self._rejections.get(log_sequence, 0) + 1
-            self._failed.inc()
+            self._failed_counter.inc()
             _log.warning("notification_failed", destination=self._name, id=notification.id, error=str(error))
             raise
         self._last_delivered = (notification.id, log_sequence)
-        self._delivered.inc()
+        self._delivered_counter.inc()
         if dropped := notification.message.dropped:
-            self._dropped.inc(dropped)
+            self._dropped_counter.inc(dropped)
             _log.error("notifications_dropped", destination=self._name, count=dropped)
 
     async def _write(self, expected_revision: int, cursor: Cursor) -> None:

@@ -98,22 +98,26 @@ def _to_json(document: Document) -> Raw:
     return cast("Raw", document.model_dump(mode="json"))
 
 
-def _diff_fields(path: Path, old: Raw, new: Raw) -> Iterator[FieldChange]:
-    if old == new and type(old) is type(new):
+def _diff_fields(path: Path, old_value: Raw, new_value: Raw) -> Iterator[FieldChange]:
+    if old_value == new_value and type(old_value) is type(new_value):
         return
-    if isinstance(old, dict) and isinstance(new, dict):
-        for key in [*old, *(key for key in new if key not in old)]:
-            yield from _diff_fields((*path, key), old.get(key), new.get(key))
-    elif isinstance(old, list) and isinstance(new, list) and all(_has_name(item) for item in [*old, *new]):
-        yield from _diff_by_name(path, old, new)
+    if isinstance(old_value, dict) and isinstance(new_value, dict):
+        for key in [*old_value, *(key for key in new_value if key not in old_value)]:
+            yield from _diff_fields((*path, key), old_value.get(key), new_value.get(key))
     elif (
-        isinstance(old, list)
-        and isinstance(new, list)
-        and not (_is_short_scalar_list(old) and _is_short_scalar_list(new))
+        isinstance(old_value, list)
+        and isinstance(new_value, list)
+        and all(_has_name(item) for item in [*old_value, *new_value])
     ):
-        yield from _diff_by_index(path, old, new)
+        yield from _diff_by_name(path, old_value, new_value)
+    elif (
+        isinstance(old_value, list)
+        and isinstance(new_value, list)
+        and not (_is_short_scalar_list(old_value) and _is_short_scalar_list(new_value))
+    ):
+        yield from _diff_by_index(path, old_value, new_value)
     else:
-        yield FieldChange(path=render_path(path), old=old, new=new)
+        yield FieldChange(path=render_path(path), old=old_value, new=new_value)
 
 
 def _is_short_scalar_list(items: list[Raw]) -> bool:

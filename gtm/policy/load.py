@@ -167,52 +167,55 @@ def _expand_lists(text_documents: Iterable[TextDocument]) -> Iterator[TextDocume
             yield TextDocument(value=item, first_line=lines.get((), source.first_line), line_by_path=lines)
 
 
-def _load_document(source: TextDocument, document_number: int) -> tuple[Document | None, list[Finding]]:
-    value = source.value
+def _load_document(
+    yaml_document: TextDocument, document_number: int
+) -> tuple[Document | None, list[Finding]]:
+    value = yaml_document.value
     if not isinstance(value, dict):
         message = f"is {'a list' if isinstance(value, list) else 'a plain value'}, not a mapping"
         hint = "a resource needs apiVersion, kind, metadata and spec"
-        return None, [_error(f"document {document_number}", message, hint, source.first_line)]
+        return None, [_error(f"document {document_number}", message, hint, yaml_document.first_line)]
     value = _with_default_namespace(with_current_spelling(value))
     name = _document_name(value, document_number)
     skip_warning = _skip_warning(str(value.get("apiVersion")).partition("/")[0], str(value.get("kind")))
     if skip_warning is not None:
-        return None, [_to_finding(skip_warning, name, source, Severity.WARNING)]
+        return None, [_to_finding(skip_warning, name, yaml_document, Severity.WARNING)]
     kind_error = _kind_error(value)
     if kind_error is not None:
-        return None, [_to_finding(kind_error, name, source)]
+        return None, [_to_finding(kind_error, name, yaml_document)]
     model = KINDS[str(value["kind"])]
     value = without_server_fields(value)
     warnings: list[Finding] = []
     if model is DestinationRule:
         value, ignored = strip_unsupported_rule_fields(value)
-        warnings = [_to_finding(error, name, source, Severity.WARNING) for error in ignored]
+        warnings = [_to_finding(error, name, yaml_document, Severity.WARNING) for error in ignored]
     supported, ignored, rejections = strip_unsupported_fields(value, model.__name__)
-    warnings += [_to_finding(error, name, source, Severity.WARNING) for error in ignored]
-    errors = [_to_finding(error, name, source) for error in rejections]
+    warnings += [_to_finding(error, name, yaml_document, Severity.WARNING) for error in ignored]
+    errors = [_to_finding(error, name, yaml_document) for error in rejections]
     document, invalid = _validate(model, supported)
-    errors += [_to_finding(error, name, source) for error in invalid]
+    errors += [_to_finding(error, name, yaml_document) for error in invalid]
     if isinstance(document, EnvoyFilter):
-        errors += [_to_finding(error, name, source) for error in validate_envoy_filter(document)]
+        errors += [_to_finding(error, name, yaml_document) for error in validate_envoy_filter(document)]
         warnings += [
-            _to_finding(error, name, source, Severity.WARNING) for error in find_ineffective_patches(document)
+            _to_finding(error, name, yaml_document, Severity.WARNING)
+            for error in find_ineffective_patches(document)
         ]
     return (None if errors else document), [*warnings, *errors]
 
 
-def _validate(model: type[Document], value: Raw) -> tuple[Document | None, list[FieldError]]:
+def _validate(model: type[Document], manifest: Raw) -> tuple[Document | None, list[FieldError]]:
     """Return the resource or its errors. A null means "not set" wherever it is not a valid value."""
     try:
-        return model.model_validate(value, context=APPLY_CONTEXT), []
+        return model.model_validate(manifest, context=APPLY_CONTEXT), []
     except ValidationError as error:
         unknown = {detail["loc"][-1] for detail in error.errors() if detail["type"] == "extra_forbidden"}
-        pruned = without_nulls(value, unknown)
-        if pruned != value:
+        pruned = without_nulls(manifest, unknown)
+        if pruned != manifest:
             return _validate(model, pruned)
-        return None, list(explain_validation_error(error, model, value))
+        return None, list(explain_validation_error(error, model, manifest))
 
 
-def _is_foreign(api_group: str, kind: str) -> bool:
+def _is_unrelated_kind(api_group: str, kind: str) -> bool:
     """Return whether a kind belongs to an unrelated controller, such as cert-manager's Certificate."""
     is_traffic_group = any(
         api_group == suffix or api_group.endswith(f".{suffix}") for suffix in _TRAFFIC_GROUPS
@@ -224,11 +227,13 @@ def _is_foreign(api_group: str, kind: str) -> bool:
 def _skip_warning(api_group: str, kind: str) -> FieldError | None:
     """Return the warning for a kind that gtm skips instead of rejecting, or None."""
     if api_group in _KUBERNETES_GROUPS and kind not in KINDS:
-        remedy = _REPLACEMENTS.get(kind, "apply it with kubectl")
+        fix_hint = _REPLACEMENTS.get(kind, "apply it with kubectl")
         return FieldError(
-            path=("kind",), reason=f"{kind} is a built-in Kubernetes kind, so it is skipped", fix_hint=remedy
+            path=("kind",),
+            reason=f"{kind} is a built-in Kubernetes kind, so it is skipped",
+            fix_hint=fix_hint,
         )
-    if _is_foreign(api_group, kind):
+    if _is_unrelated_kind(api_group, kind):
         reason = f"{kind} of {api_group} doesn't configure gateways, so it is skipped"
         unrelated = FieldError(path=("kind",), reason=reason, fix_hint="apply it with kubectl")
         return other_product_notice(api_group, kind) or unrelated
@@ -284,8 +289,8 @@ def _kind_error(manifest: dict[str, Raw]) -> FieldError | None:
         return None if version in versions else error
     if version != API_VERSION:
         if group != "gtm.internal" and (group in UNSUPPORTED_KINDS or str(kind) not in KINDS):
-            remedy = _REPLACEMENTS.get(str(kind)) or _suggest_kind(str(kind), group) or "remove it"
-            return FieldError(path=("kind",), reason=f"{kind} of {group} isn't supported", fix_hint=remedy)
+            fix_hint = _REPLACEMENTS.get(str(kind)) or _suggest_kind(str(kind), group) or "remove it"
+            return FieldError(path=("kind",), reason=f"{kind} of {group} isn't supported", fix_hint=fix_hint)
         suggestion = suggest_name(str(version), [API_VERSION])
         return FieldError(
             path=("apiVersion",), reason=f"{version!r} is not a known version", fix_hint=suggestion
@@ -306,12 +311,12 @@ def _suggest_kind(kind: str, api_group: str) -> str:
 
 
 def _to_finding(
-    error: FieldError, document_name: str, source: TextDocument, severity: Severity = Severity.ERROR
+    error: FieldError, document_name: str, yaml_document: TextDocument, severity: Severity = Severity.ERROR
 ) -> Finding:
     lines = (
-        source.line_by_path[error.path[:depth]]
+        yaml_document.line_by_path[error.path[:depth]]
         for depth in range(len(error.path), -1, -1)
-        if error.path[:depth] in source.line_by_path
+        if error.path[:depth] in yaml_document.line_by_path
     )
     return Finding(
         severity=severity,
@@ -319,5 +324,5 @@ def _to_finding(
         path=render_path(error.path),
         message=error.reason,
         hint=error.fix_hint,
-        line=next(lines, source.first_line),
+        line=next(lines, yaml_document.first_line),
     )

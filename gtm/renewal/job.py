@@ -63,12 +63,12 @@ async def run_renewal(
     """Renew every certificate that is due, and return the errors that need an operator."""
     run = _RenewalRun(settings, secrets, open_store, now)
     if settings.ca_secret_name:
-        with run.reporting(f"Secret {settings.ca_secret_name}"):
+        with run.recording_errors(f"Secret {settings.ca_secret_name}"):
             await run.renew_with_local_ca(await run.read_ca(settings.ca_secret_name))
     if settings.agent_secret_name:
-        with run.reporting(f"Secret {settings.control_ca_secret_name}"):
+        with run.recording_errors(f"Secret {settings.control_ca_secret_name}"):
             control_ca = await run.read_ca(settings.control_ca_secret_name)
-            with run.reporting(f"Secret {settings.agent_secret_name}"):
+            with run.recording_errors(f"Secret {settings.agent_secret_name}"):
                 await run.renew_agent(control_ca)
     return run.errors
 
@@ -84,7 +84,7 @@ class _RenewalRun:
         self.errors: list[str] = []
 
     @contextmanager
-    def reporting(self, error_subject: str) -> Iterator[None]:
+    def recording_errors(self, error_subject: str) -> Iterator[None]:
         """Record an error in the block, and continue after it."""
         try:
             yield
@@ -103,13 +103,13 @@ class _RenewalRun:
     async def renew_with_local_ca(self, ca: CaSecret) -> None:
         ca.signer(self._now)  # Report a missing key at the first run, not when a certificate is due.
         for name in self._settings.identity_secret_names:
-            with self.reporting(f"Secret {name}"):
+            with self.recording_errors(f"Secret {name}"):
                 identity = await self._read(name)
                 await self._save(
                     name, identity, identity.renew_if_due(ca, self._now, self._settings.lifetime)
                 )
         if self._settings.manager_secret_name:
-            with self.reporting("the agents' requests were not signed"):
+            with self.recording_errors("the agents' requests were not signed"):
                 async with self._open_store(await self._read(self._settings.manager_secret_name)) as store:
                     await self._sign_requests(store, ca)
 
@@ -133,21 +133,21 @@ class _RenewalRun:
             except StaleWrite:
                 continue  # Another site signed first, or the cluster replaced its request.
 
-    async def renew_agent(self, ca: CaSecret) -> None:
+    async def renew_agent(self, control_ca: CaSecret) -> None:
         name = self._settings.agent_secret_name
         stored = await self._read(name)
         cluster = agent_request.agent_cluster(stored)
-        identity = await self._save(name, stored, stored.with_bundle(ca))
-        if not identity.is_due(ca, self._now):
+        identity = await self._save(name, stored, stored.with_bundle(control_ca))
+        if not identity.is_due(control_ca, self._now):
             return
         if self._now >= identity.not_after:
             raise WireError("the certificate has expired, so etcd rejects its renewal; issue it again")
         async with self._open_store(identity) as store:
             entry = await _read_exchange(store, cluster)
             if entry is not None:
-                renewed = agent_request.accept_response(identity, entry.value, ca, self._now)
+                renewed = agent_request.accept_response(identity, entry.value, control_ca, self._now)
                 identity = await self._save(name, identity, renewed)
-            if not identity.is_due(ca, self._now):
+            if not identity.is_due(control_ca, self._now):
                 return
             identity = await self._save(name, identity, agent_request.with_pending_key(identity))
             assert identity.pending_key

@@ -126,9 +126,11 @@ def _waves(world: World, spec: RolloutSpec) -> tuple[RolloutWave, ...]:
     return (*waves, RolloutWave(clusters=remaining_clusters)) if remaining_clusters or not waves else waves
 
 
-def _require_active(record: RolloutRecord, verb: str) -> None:
+def _require_active(record: RolloutRecord, action_past_tense: str) -> None:
     if not record.active:
-        raise GuardRefused(f"rollout {record.name} has ended ({record.phase}) and cannot be {verb}")
+        raise GuardRefused(
+            f"rollout {record.name} has ended ({record.phase}) and cannot be {action_past_tense}"
+        )
 
 
 def _with_reason(message: str, reason: str) -> str:

@@ -24,8 +24,7 @@ DEADLINE_S = 600.0
 def track_failures(
     world: World, service: ServiceKey, record: RolloutRecord, serving_clusters: Iterable[str]
 ) -> dict[str, EndpointFailures]:
-    """Return the updated `endpoint_failures` of the waves so far, and of this wave's `serving_clusters`.
-    """
+    """Return the updated `endpoint_failures` of the waves so far, and of this wave's `serving_clusters`."""
     now = world.clock
     updated = {}
     previous = {} if record.endpoint_failures is UNSET else record.endpoint_failures

@@ -98,7 +98,7 @@ def _add_observation(
         requests=round(record.requests + elapsed_s * observation.requests_per_second, 3),
         new=observation.wave_comparison.new_version_sample,
         old=observation.wave_comparison.old_version_sample,
-        baselines=observation.baselines,
+        baselines=observation.old_samples_by_cluster,
     )
 
 

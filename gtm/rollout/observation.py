@@ -35,7 +35,7 @@ class RolloutObservation:
 
     wave_comparison: VersionComparison
     cluster_comparisons: tuple[VersionComparison, ...]
-    baselines: dict[str, RequestSample]
+    old_samples_by_cluster: dict[str, RequestSample]
     requests_per_second: float
     unavailable_reason: str
     """Why the new version cannot take the step's traffic, or empty."""
@@ -49,16 +49,18 @@ def observe(
 ) -> RolloutObservation:
     """Compare the versions in each cluster in which the new one has traffic, and in the wave as a whole."""
     new_signals, old_signals = _signals_by_version(world, service, record)
-    ignored = frozenset(() if record.limits.ignore_statuses is UNSET else record.limits.ignore_statuses)
-    new = {name: _sample(signal, ignored) for name, signal in new_signals.items()}
+    ignored_statuses = frozenset(
+        () if record.limits.ignore_statuses is UNSET else record.limits.ignore_statuses
+    )
+    new_samples_by_cluster = {name: _sample(signal, ignored_statuses) for name, signal in new_signals.items()}
     # Where the old version gets no traffic any more, its last requests remain the baseline.
     live_baselines = {
-        name: _sample(signal, ignored)
+        name: _sample(signal, ignored_statuses)
         for name, signal in old_signals.items()
         if _old_has_traffic(record, name)
     }
     baselines = (
-        {name: _sample(signal, ignored) for name, signal in old_signals.items()}
+        {name: _sample(signal, ignored_statuses) for name, signal in old_signals.items()}
         | record.baselines
         | live_baselines
     )
@@ -68,7 +70,7 @@ def observe(
         baseline_clusters = [name for name in cluster_names if name in baselines] or list(
             live_baselines or baselines
         )
-        new_sample = add_samples(new[name] for name in cluster_names)
+        new_sample = add_samples(new_samples_by_cluster[name] for name in cluster_names)
         old_sample = add_samples(baselines[name] for name in baseline_clusters)
         regression = find_regression(new_sample, old_sample, record.limits)
         if (
@@ -85,16 +87,16 @@ def observe(
         )
 
     serving = _serving_clusters(world, record, plan)
-    measured = [name for name in serving if name in new]
-    wave = compare("", measured)
+    measured_clusters = [name for name in serving if name in new_samples_by_cluster]
+    wave_comparison = compare("", measured_clusters)
     return RolloutObservation(
-        wave_comparison=wave,
-        cluster_comparisons=tuple(compare(name, [name]) for name in new),
+        wave_comparison=wave_comparison,
+        cluster_comparisons=tuple(compare(name, [name]) for name in new_samples_by_cluster),
         serving_clusters=serving,
-        baselines=dict(sorted(baselines.items())),
-        requests_per_second=sum(new_signals[name].requests_per_second for name in measured),
+        old_samples_by_cluster=dict(sorted(baselines.items())),
+        requests_per_second=sum(new_signals[name].requests_per_second for name in measured_clusters),
         unavailable_reason=next(_unavailable_reasons(world, record, plan), ""),
-        missing_data_reason=_missing_data_reason(world, record, serving, wave),
+        missing_data_reason=_missing_data_reason(world, record, serving, wave_comparison),
     )
 
 

@@ -11,7 +11,7 @@ from itertools import filterfalse, islice
 from operator import attrgetter
 
 from gtm.health.shift_steps import may_be_due
-from gtm.health.withdrawal import UnreachableReports, cluster_writes, unreachable_reports
+from gtm.health.withdrawal import UnreachableReports, cluster_ledger_writes, unreachable_reports
 from gtm.model.changes import changed_keys
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
@@ -60,7 +60,7 @@ class PlannedService:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PlanMemory:
+class PlanCache:
     """An opaque, immutable value that a later `replan` can reuse."""
 
     fleet: FleetInputs
@@ -93,7 +93,7 @@ class ReplanResult:
 
     plan: RoutingPlan
     writes: tuple[LedgerWrite, ...]
-    memory: PlanMemory
+    plan_cache: PlanCache
     changed_services: frozenset[ServiceKey] = field(default_factory=frozenset)
     incomplete_services: frozenset[ServiceKey] = field(default_factory=frozenset)
 
@@ -108,53 +108,61 @@ def compute_plan(world: World) -> tuple[RoutingPlan, tuple[LedgerWrite, ...]]:
 
 
 def replan(
-    memory: PlanMemory | None, world: World, *, removals_only: bool = False, max_rebalanced: int | None = None
+    plan_cache: PlanCache | None,
+    world: World,
+    *,
+    removals_only: bool = False,
+    max_rebalanced: int | None = None,
 ) -> ReplanResult:
-    """Do the same as `compute_plan`, reusing the `memory` of an earlier call if there is one.
+    """Do the same as `compute_plan`, reusing the `plan_cache` of an earlier call if there is one.
 
     With `removals_only`, an already planned service with capacity only loses its failed clusters and is not
     optimized again. Another `replan` of the same state completes the `incomplete_services`, with the same
     result as a full plan. `max_rebalanced` limits the services that are replanned only for new costs or
     demand. The others become `deferred_services`, and later calls take them up.
     """
-    fleet = fleet_inputs_of(world, memory.fleet if memory is not None else None)
-    dirty, deferred = _services_to_replan(memory, fleet, max_rebalanced)
-    previous_planned = memory.planned_services if memory is not None else {}
-    same_services = memory is not None and memory.fleet.services is fleet.services
+    fleet = fleet_inputs_of(world, plan_cache.fleet if plan_cache is not None else None)
+    keys_to_replan, deferred = _services_to_replan(plan_cache, fleet, max_rebalanced)
+    previous_planned = plan_cache.planned_services if plan_cache is not None else {}
+    same_services = plan_cache is not None and plan_cache.fleet.services is fleet.services
     planned = (
         dict(previous_planned)
         if same_services
         else {key: previous_planned[key] for key in fleet.services if key in previous_planned}
     )
-    removal_candidates = _removal_candidates(memory, fleet, dirty) if memory and removals_only else {}
-    planned |= _plan_services(fleet, dirty, removal_candidates)
+    removal_candidates = (
+        _removal_candidates(plan_cache, fleet, keys_to_replan) if plan_cache and removals_only else {}
+    )
+    planned |= _plan_services(fleet, keys_to_replan, removal_candidates)
     deleted = frozenset(() if same_services else previous_planned.keys() - fleet.services.keys())
-    same_ceilings = memory is not None and memory.ceilings_applied and memory.fleet.ceilings == fleet.ceilings
+    same_ceilings = (
+        plan_cache is not None and plan_cache.ceilings_applied and plan_cache.fleet.ceilings == fleet.ceilings
+    )
     constrained = (
         ()
-        if removals_only or (same_ceilings and not dirty and not deleted)
+        if removals_only or (same_ceilings and not keys_to_replan and not deleted)
         else _replan_under_ceilings(fleet, planned)
     )
-    changed = frozenset(dirty) | frozenset(constrained) | deleted
-    if memory is not None and same_services:
-        service_plans = memory.plan.services
+    changed = frozenset(keys_to_replan) | frozenset(constrained) | deleted
+    if plan_cache is not None and same_services:
+        service_plans = plan_cache.plan.services
         if changed:
             service_plans = service_plans | {str(key): planned[key].plan for key in changed}
     else:
         planned = {key: planned[key] for key in fleet.services}
         service_plans = {str(key): planned_service.plan for key, planned_service in planned.items()}
-    unchecked = changed.union(memory.pending_services if memory is not None else ()) - deleted
+    unchecked = changed.union(plan_cache.pending_services if plan_cache is not None else ()) - deleted
     pending = sorted(key for key in unchecked if _is_pending(world, key, planned[key]))
-    reports = unreachable_reports(world, memory.unreachable_reports if memory is not None else None)
+    reports = unreachable_reports(world, plan_cache.unreachable_reports if plan_cache is not None else None)
     plan = _assemble_plan(fleet, service_plans, [planned[key].plan for key in pending])
     return ReplanResult(
         plan=plan,
         writes=(
-            *cluster_writes(world, fleet.cluster_views, reports),
+            *cluster_ledger_writes(world, fleet.cluster_views, reports),
             *(write for key in pending if (write := planned[key].ledger_write) is not None),
             *orphan_writes(world, fleet.services),
         ),
-        memory=PlanMemory(
+        plan_cache=PlanCache(
             fleet=fleet,
             planned_services=planned,
             unreachable_reports=reports,
@@ -164,18 +172,18 @@ def replan(
             deferred_services=deferred,
         ),
         changed_services=changed,
-        incomplete_services=frozenset(key for key in dirty if not planned[key].is_complete),
+        incomplete_services=frozenset(key for key in keys_to_replan if not planned[key].is_complete),
     )
 
 
 def _removal_candidates(
-    memory: PlanMemory, fleet: FleetInputs, dirty: Iterable[ServiceKey]
+    plan_cache: PlanCache, fleet: FleetInputs, keys_to_replan: Iterable[ServiceKey]
 ) -> dict[ServiceKey, PlannedService]:
     """Without capacity the optimizer does not run, so a full plan is as fast as a partial one."""
     return {
-        key: memory.planned_services[key]
-        for key in dirty
-        if memory.fleet.services.get(key) is fleet.services[key] and fleet.services[key].spec.capacity
+        key: plan_cache.planned_services[key]
+        for key in keys_to_replan
+        if plan_cache.fleet.services.get(key) is fleet.services[key] and fleet.services[key].spec.capacity
     }
 
 
@@ -297,19 +305,21 @@ def _assemble_plan(
 
 
 def _services_to_replan(
-    memory: PlanMemory | None, fleet: FleetInputs, max_rebalanced: int | None
+    plan_cache: PlanCache | None, fleet: FleetInputs, max_rebalanced: int | None
 ) -> tuple[Collection[ServiceKey], Sequence[ServiceKey]]:
     """Return the services to replan now, in order, and those to defer."""
-    if memory is None or _affects_all_services(memory.fleet, fleet):
+    if plan_cache is None or _affects_all_services(plan_cache.fleet, fleet):
         return fleet.services, ()
-    urgent, unbalanced = _outdated_services(memory, fleet)
-    waiting = dict.fromkeys(filter(fleet.services.__contains__, [*memory.deferred_services, *unbalanced]))
+    urgent, deferrable = _outdated_services(plan_cache, fleet)
+    waiting = dict.fromkeys(filter(fleet.services.__contains__, [*plan_cache.deferred_services, *deferrable]))
     # Services under shared ceilings are solved together.
     rebalanced = islice(waiting, None if fleet.ceilings else max_rebalanced)
-    dirty = with_group_members(sorted({*urgent, *rebalanced}), memory.fleet.services, fleet.services)
-    for key in dirty:
+    keys_to_replan = with_group_members(
+        sorted({*urgent, *rebalanced}), plan_cache.fleet.services, fleet.services
+    )
+    for key in keys_to_replan:
         waiting.pop(key, None)
-    return dirty, tuple(waiting)
+    return keys_to_replan, tuple(waiting)
 
 
 def _affects_all_services(before: FleetInputs, after: FleetInputs) -> bool:
@@ -321,26 +331,30 @@ def _affects_all_services(before: FleetInputs, after: FleetInputs) -> bool:
     )
 
 
-def _outdated_services(memory: PlanMemory, fleet: FleetInputs) -> tuple[list[ServiceKey], list[ServiceKey]]:
+def _outdated_services(
+    plan_cache: PlanCache, fleet: FleetInputs
+) -> tuple[list[ServiceKey], list[ServiceKey]]:
     """Return the services that must be replanned now, and those that only new costs or demand affect."""
-    old_fleet = memory.fleet
+    old_fleet = plan_cache.fleet
     world = fleet.world
-    old_world = memory.fleet.world
+    old_world = plan_cache.fleet.world
     updated_clusters = changed_clusters(old_fleet, fleet)
-    new_demand = changed_services(old_fleet.demand, fleet.demand)
+    services_with_new_demand = changed_services(old_fleet.demand, fleet.demand)
     cost_changes = _CostChanges(old_fleet.costs, fleet.costs)
-    overridden = changed_overrides(old_fleet, fleet)
-    new_votes = world.target_votes is not old_world.target_votes
-    new_voters = old_fleet.voters != fleet.voters
-    is_fleet_wide = updated_clusters or overridden or old_fleet.costs is not fleet.costs
+    updated_overrides = changed_overrides(old_fleet, fleet)
+    has_new_votes = world.target_votes is not old_world.target_votes
+    has_new_voters = old_fleet.health_check_voters != fleet.health_check_voters
+    is_fleet_wide = updated_clusters or updated_overrides or old_fleet.costs is not fleet.costs
     # A source's region decides which clusters a residency policy allows.
     may_defer = world.documents is old_world.documents
     urgent = []
-    unbalanced = []
-    keys_to_check = fleet.services if is_fleet_wide else _services_to_check(memory, fleet, new_demand)
+    deferrable = []
+    keys_to_check = (
+        fleet.services if is_fleet_wide else _services_to_check(plan_cache, fleet, services_with_new_demand)
+    )
     for key in keys_to_check:
         resource = fleet.services[key]
-        planned = memory.planned_services.get(key)
+        planned = plan_cache.planned_services.get(key)
         if (
             planned is None
             or not planned.is_complete
@@ -348,41 +362,48 @@ def _outdated_services(memory: PlanMemory, fleet: FleetInputs) -> tuple[list[Ser
             or world.services.get(key) is not old_world.services.get(key)
             or world.service_ledgers.get(key) is not old_world.service_ledgers.get(key)
             or world.rollouts.get(key) is not old_world.rollouts.get(key)
-            or (new_votes and world.target_votes.get(key) is not old_world.target_votes.get(key))
-            or (new_voters and key in world.target_votes)
+            or (has_new_votes and world.target_votes.get(key) is not old_world.target_votes.get(key))
+            or (has_new_voters and key in world.target_votes)
             or _is_due(planned, old_world, world)
             or (updated_clusters and not updated_clusters.isdisjoint(planned.cluster_names))
             or (
-                overridden
+                updated_overrides
                 and any(
-                    _override_applies(override, resource, planned.cluster_names) for override in overridden
+                    _override_applies(override, resource, planned.cluster_names)
+                    for override in updated_overrides
                 )
             )
             or _has_gray_failure_step(
-                fleet, old_world, key, planned, has_new_demand=bool(new_demand) and str(key) in new_demand
+                fleet,
+                old_world,
+                key,
+                planned,
+                has_new_demand=bool(services_with_new_demand) and str(key) in services_with_new_demand,
             )
         ):
             urgent.append(key)
         elif (
-            new_demand and resource.spec.capacity is not None and str(key) in new_demand
+            services_with_new_demand
+            and resource.spec.capacity is not None
+            and str(key) in services_with_new_demand
         ) or cost_changes.affects(resource, planned.cluster_names):
             if may_defer and planned.ledger_write is None:
-                unbalanced.append(key)
+                deferrable.append(key)
             else:
                 urgent.append(key)
-    return urgent, sorted(unbalanced)
+    return urgent, sorted(deferrable)
 
 
 def _services_to_check(
-    memory: PlanMemory, fleet: FleetInputs, services_with_new_demand: Iterable[str]
+    plan_cache: PlanCache, fleet: FleetInputs, services_with_new_demand: Iterable[str]
 ) -> Iterable[ServiceKey]:
     """Return the services that may need replanning while clusters, costs and overrides are unchanged."""
-    old_fleet = memory.fleet
+    old_fleet = plan_cache.fleet
     world = fleet.world
-    keys = {*memory.pending_services, *changed_keys(fleet.services, old_fleet.services)}
+    keys = {*plan_cache.pending_services, *changed_keys(fleet.services, old_fleet.services)}
     for field_name in _PER_SERVICE_FIELDS:
         keys |= changed_keys(getattr(world, field_name), getattr(old_fleet.world, field_name))
-    if old_fleet.voters != fleet.voters:
+    if old_fleet.health_check_voters != fleet.health_check_voters:
         keys.update(world.target_votes)
     for service_name in services_with_new_demand:
         namespace, _, name = service_name.partition("/")  # a load report may hold any text
@@ -402,11 +423,11 @@ def _has_gray_failure_step(
     world = fleet.world
     resource = fleet.services[key]
     ledger = world.service_ledgers.get(key)
-    recorded = ledger.impaired if ledger is not None and ledger.impaired else {}
+    recorded_impairments = ledger.impaired if ledger is not None and ledger.impaired else {}
     has_changed = has_new_demand or world.signals.get(key) is not old_world.signals.get(key)
-    timers = recorded.values() if world.clock != old_world.clock else ()
+    impairments_to_check = recorded_impairments.values() if world.clock != old_world.clock else ()
     if not has_changed and not any(
-        may_be_due(impairment, old_world.clock, world.clock) for impairment in timers
+        may_be_due(impairment, old_world.clock, world.clock) for impairment in impairments_to_check
     ):
         return False
     if planned_service.ledger_write is not None:
@@ -416,7 +437,7 @@ def _has_gray_failure_step(
     group = with_group_members([key], fleet.services, fleet.services) if resource.spec.group else [key]
     members = _with_candidates([fleet.service_inputs(member_key) for member_key in group], fleet)
     service, candidates = next(member for member in members if member[0].key == key)
-    return review_impairments(service, candidates, fleet, planned_service.plan.routes) != recorded
+    return review_impairments(service, candidates, fleet, planned_service.plan.routes) != recorded_impairments
 
 
 def _is_due(planned_service: PlannedService, old_world: World, world: World) -> bool:

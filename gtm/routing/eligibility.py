@@ -74,9 +74,11 @@ class RoutingCandidate(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     healthy_endpoint_count: int = 0
     """The number of its healthy endpoints."""
     weight: int = 0
+    """The weight from an active override, or else from `routing.weights`, or else 0."""
     because: Because | None = None
     """The reason for any state other than normal."""
     rank: FallbackRank = FallbackRank.NONE
+    """Its fallback group: in rotation, awaiting failback, drained, or not a fallback."""
     ledger_key: str = ""
     """Its key in the service's ledger."""
     overprovisioning_percent: int = DEFAULT_FACTOR
@@ -121,7 +123,7 @@ def _is_fully_eligible(service: ServiceInputs, cluster_name: str) -> bool:
         or service.spec.routing.policy is not None
     ):
         return False
-    if not view.is_fully_healthy or counts.healthy <= 0 or cluster_name in service.destinations:
+    if not view.is_fully_healthy or counts.healthy <= 0 or cluster_name in service.destinations_by_cluster:
         return False
     served = service.report_by_cluster[cluster_name].served
     return served.ingress == view.gateways(Side.INGRESS) and served.public == view.gateways(Side.PUBLIC)
@@ -217,7 +219,7 @@ def rotation_status(
     """Return whether a cluster's health and overrides put it in rotation on one access path."""
     view = service.view(cluster_name, access)
     overrides = service.active_overrides[cluster_name]
-    destinations = service.destinations.get(cluster_name) if access is Access.PUBLIC else None
+    destinations = service.destinations_by_cluster.get(cluster_name) if access is Access.PUBLIC else None
     if destinations is not None and destinations.are_targets:
         return evaluate_targets(view, destinations, overrides)
     status = evaluate_rotation(
@@ -272,15 +274,15 @@ def cancelled_drain_percent(
     service: ServiceInputs, overrides: ActiveOverrides, ledger_key: str
 ) -> int | None:
     """Return the level of a drain that ended early and is not yet recorded as undone, or None."""
-    recorded = service.ledger.drains.get(ledger_key)
-    if recorded is None or overrides.drains:
+    drain_schedule = service.ledger.drains.get(ledger_key)
+    if drain_schedule is None or overrides.drains:
         return None
     cluster_name, _, access = ledger_key.partition("/")
     return max(
         1,
         min(
             ramp_percent(service, service.view(cluster_name, Access(access)), ledger_key),
-            100 - StepRamp(*recorded).percent(service.now),
+            100 - StepRamp(*drain_schedule).percent(service.now),
         ),
     )
 

@@ -48,16 +48,17 @@ class PriorityLoads:
 class LocalityLoad:
     """The percentages of all requests that one locality's hosts receive.
 
-    `healthy` and `degraded` are split evenly over hosts in that state, and `panic` over all hosts.
+    `healthy_percent` and `degraded_percent` are split evenly over hosts in that state, and `panic_percent`
+    over all hosts.
     """
 
-    healthy: float = 0.0
-    degraded: float = 0.0
-    panic: float = 0.0
+    healthy_percent: float = 0.0
+    degraded_percent: float = 0.0
+    panic_percent: float = 0.0
 
     @property
     def total(self) -> float:
-        return self.healthy + self.degraded + self.panic
+        return self.healthy_percent + self.degraded_percent + self.panic_percent
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +66,7 @@ class AssignmentLoads:
     """The load of each locality by priority. `rejected_percent` is the percentage that gets a 503."""
 
     priorities: PriorityLoads
-    localities: tuple[tuple[LocalityLoad, ...], ...]
+    localities_by_priority: tuple[tuple[LocalityLoad, ...], ...]
     rejected_percent: float
 
 
@@ -101,7 +102,7 @@ def priority_loads(
 
 
 def assignment_loads(
-    levels: Sequence[Sequence[LocalityHosts]],
+    localities_by_priority: Sequence[Sequence[LocalityHosts]],
     *,
     overprovisioning_percent: int = 140,
     panic_threshold_percent: float = 50,
@@ -113,14 +114,14 @@ def assignment_loads(
     priority's hosts share its load evenly and locality weights are ignored.
     """
     loads = priority_loads(
-        [_priority_level(level) for level in levels],
+        [_priority_level(level) for level in localities_by_priority],
         overprovisioning_percent=overprovisioning_percent,
         panic_threshold_percent=panic_threshold_percent,
     )
     locality_loads = tuple(
         _panic_loads(level, load) if panics else _level_loads(level, load, degraded, overprovisioning_percent)
         for level, load, degraded, panics in zip(
-            _clear_unused_weights(levels, locality_weighted),
+            _clear_unused_weights(localities_by_priority, locality_weighted),
             loads.healthy,
             loads.degraded,
             loads.panic,
@@ -148,26 +149,28 @@ def effective_weight(
 
 
 def distribute_load(
-    healthy: Sequence[int], degraded: Sequence[int]
+    healthy_capacity_percents: Sequence[int], degraded_capacity_percents: Sequence[int]
 ) -> tuple[tuple[int, ...], tuple[int, ...]]:
     """Assign load to healthy capacity in order, then to degraded. The first level gets the rounding error.
 
     All loads are zero if all availabilities are zero.
     """
-    total = min(100, sum(healthy) + sum(degraded))
+    total = min(100, sum(healthy_capacity_percents) + sum(degraded_capacity_percents))
     if total == 0:
-        return (0,) * len(healthy), (0,) * len(degraded)
+        return (0,) * len(healthy_capacity_percents), (0,) * len(degraded_capacity_percents)
     remaining = 100
     loads: list[list[int]] = []
-    for available in (healthy, degraded):
+    for available in (healthy_capacity_percents, degraded_capacity_percents):
         level_loads = []
         for percent in available:
             level_loads.append(min(remaining, percent * 100 // total))
             remaining -= level_loads[-1]
         loads.append(level_loads)
-    remainder_receivers = healthy if any(healthy) else degraded
+    remainder_receivers = (
+        healthy_capacity_percents if any(healthy_capacity_percents) else degraded_capacity_percents
+    )
     first = next(index for index, percent in enumerate(remainder_receivers) if percent > 0)
-    loads[0 if remainder_receivers is healthy else 1][first] += remaining
+    loads[0 if remainder_receivers is healthy_capacity_percents else 1][first] += remaining
     return tuple(loads[0]), tuple(loads[1])
 
 
@@ -202,7 +205,7 @@ def _clear_unused_weights(
 
 def _panic_loads(level_localities: Sequence[LocalityHosts], load_percent: int) -> tuple[LocalityLoad, ...]:
     return tuple(
-        LocalityLoad(panic=share)
+        LocalityLoad(panic_percent=share)
         for share in _split(load_percent, [locality.hosts for locality in level_localities])
     )
 
@@ -221,7 +224,7 @@ def _level_loads(
         )
     ]
     return tuple(
-        LocalityLoad(healthy=healthy_load, degraded=degraded_load)
+        LocalityLoad(healthy_percent=healthy_load, degraded_percent=degraded_load)
         for healthy_load, degraded_load in zip(*splits, strict=True)
     )
 

@@ -123,11 +123,13 @@ def explain_service(
         for step, subject, text in describe_traffic(inputs, world.current_signals(inputs.key))
     ]
     lines += _load_lines(inputs, plan, world) + _deviation_lines(inputs, world)
-    hidden = _scope_lines(inputs, world)
+    scope_lines_by_source = _scope_lines(inputs, world)
     for route in service_plan.routes:
         if source is None or route.source == source:
             lines += (
-                hidden.get(route.source, []) + _route_lines(inputs, route) + _gateway_lines(inputs, route)
+                scope_lines_by_source.get(route.source, [])
+                + _route_lines(inputs, route)
+                + _gateway_lines(inputs, route)
             )
     return (*lines, *_timing_lines(service_plan, world, inputs.key, plan.plan_time, source))
 
@@ -353,12 +355,14 @@ def _gateway_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine
     names = [[target.cluster for target in route.targets], *([target.cluster] for target in route.fallbacks)]
     shares = [
         f"{name} {load.total:.0f} %"
-        for level, loads in zip(names, predicted.localities, strict=True)
+        for level, loads in zip(names, predicted.localities_by_priority, strict=True)
         for name, load in zip(level, loads, strict=True)
         if load.total > 0
     ]
-    refused = [f"{predicted.rejected_percent:.0f} % rejected"] if predicted.rejected_percent > 0 else []
-    text = ", ".join([*shares, *refused])
+    rejected_shares = (
+        [f"{predicted.rejected_percent:.0f} % rejected"] if predicted.rejected_percent > 0 else []
+    )
+    text = ", ".join([*shares, *rejected_shares])
     if route.fallbacks:
         text += f"; if all targets fail, {route.fallbacks[0].cluster}"
     source = str(route.source)

@@ -16,7 +16,7 @@ UNLIMITED = 1 << 40
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FlowInstance:
+class FlowSolverInput:
     """A flow problem with integer amounts and unit costs."""
 
     supply_by_source: Matrix
@@ -37,22 +37,22 @@ class FlowInstance:
     settled_discount: int = 0
 
 
-def total_cost(instance: FlowInstance, flows: FloatArray | Matrix) -> float:
+def total_cost(solver_input: FlowSolverInput, flows: FloatArray | Matrix) -> float:
     """Return the cost of these flows, including unserved units, for comparing solutions."""
-    cost = float((flows * np.maximum(instance.arc_costs, 0)).sum())
-    if instance.soft_caps is not None:
-        cost += float(np.maximum(flows - instance.soft_caps, 0).sum()) * instance.over_cap_cost
-    if instance.settled_flows is not None:
+    cost = float((flows * np.maximum(solver_input.arc_costs, 0)).sum())
+    if solver_input.soft_caps is not None:
+        cost += float(np.maximum(flows - solver_input.soft_caps, 0).sum()) * solver_input.over_cap_cost
+    if solver_input.settled_flows is not None:
         settled = (
-            instance.settled_flows
-            if instance.soft_caps is None
-            else np.minimum(instance.settled_flows, instance.soft_caps)
+            solver_input.settled_flows
+            if solver_input.soft_caps is None
+            else np.minimum(solver_input.settled_flows, solver_input.soft_caps)
         )
-        cost -= float(np.minimum(flows, settled).sum()) * instance.settled_discount
-    for load, step_widths in zip(flows.sum(axis=0), instance.cost_step_capacities.tolist(), strict=True):
+        cost -= float(np.minimum(flows, settled).sum()) * solver_input.settled_discount
+    for load, step_widths in zip(flows.sum(axis=0), solver_input.cost_step_capacities.tolist(), strict=True):
         remaining = float(load)
-        for width, step_cost in zip(step_widths, instance.step_costs, strict=True):
+        for width, step_cost in zip(step_widths, solver_input.step_costs, strict=True):
             taken = min(remaining, float(width))
             cost += taken * step_cost
             remaining -= taken
-    return cost + float(instance.supply_by_source.sum() - flows.sum()) * instance.unserved_cost
+    return cost + float(solver_input.supply_by_source.sum() - flows.sum()) * solver_input.unserved_cost

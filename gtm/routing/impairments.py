@@ -71,7 +71,7 @@ def review_impairments(
     context = ShiftContext(
         now=service.now,
         detector=detector,
-        ramp=service.spec.routing.ramp,
+        ramp_settings=service.spec.routing.ramp,
         clusters_in_rotation=percent_by_cluster,
         signal_by_cluster=signals,
         forced_up_clusters=[
@@ -80,8 +80,8 @@ def review_impairments(
         is_idle=view.is_idle,
         receivers_of=view.receivers,
         utilisation_without=view.utilisation_without,
-        may_fail_back=view.may_return,
-        min_percent_for_share=view.percent_for,
+        may_fail_back=view.may_fail_back,
+        min_percent_for_share=view.min_percent_for_share,
         all_clusters=service.cluster_names,
     )
     before = service.ledger.impaired or {}
@@ -122,7 +122,7 @@ def _describe_wait(service: ServiceInputs, impairment: Impairment, signal: Signa
     """Return what must happen before a shifted cluster gets more traffic."""
     if signal is None:
         return "a traffic signal from the cluster"
-    blocker = _return_blocker(service, impairment)
+    blocker = _failback_blocker(service, impairment)
     if impairment.unsure_since is not None:
         text = "more requests, because the sample shows neither a failure nor a recovery"
         remaining_s = impairment.unsure_since + damped_wait_s(impairment, UNSURE_S) - service.now
@@ -135,7 +135,7 @@ def _describe_wait(service: ServiceInputs, impairment: Impairment, signal: Signa
     return blocker or "the next step of the ramp"
 
 
-def _return_blocker(service: ServiceInputs, impairment: Impairment) -> str | None:
+def _failback_blocker(service: ServiceInputs, impairment: Impairment) -> str | None:
     """Return what a healthy cluster must wait for before it ramps up, or None if it need not wait."""
     routing = service.spec.routing
     if routing.failback == "manual":
@@ -199,7 +199,7 @@ class _ServiceView:
     signal_by_cluster: Mapping[str, Signal]
 
     @cached_property
-    def _demand(self) -> Mapping[str, float]:
+    def _rps_by_source(self) -> Mapping[str, float]:
         return offered_load(self.fleet.demand, str(self.service.key))
 
     @cached_property
@@ -215,7 +215,7 @@ class _ServiceView:
         }
         loads: dict[str, float] = {}
         for route in self.routes:
-            rate = self._demand.get(str(route.source), 0.0) if self._demand else math.inf
+            rate = self._rps_by_source.get(str(route.source), 0.0) if self._rps_by_source else math.inf
             for target in route.targets:
                 backend_weights: Mapping[str, int] = {target.cluster: 100}
                 if route.source.kind is SourceKind.CLIENTS:
@@ -225,7 +225,7 @@ class _ServiceView:
         return loads
 
     @cached_property
-    def _shifted(self) -> list[str]:
+    def _shifted_clusters(self) -> list[str]:
         return [
             name
             for name, impairment in (self.service.ledger.impaired or {}).items()
@@ -245,7 +245,7 @@ class _ServiceView:
 
     def receivers(self, cluster_name: str) -> list[str]:
         """Return the other targets of the cluster's routes, or else the first fallback, unless shifted."""
-        skipped = {cluster_name, *self._shifted}
+        skipped = {cluster_name, *self._shifted_clusters}
         receivers: set[str] = set()
         for route in self._routes_to(cluster_name):
             targets = [target.cluster for target in route.targets if target.cluster not in skipped]
@@ -253,7 +253,7 @@ class _ServiceView:
             receivers.update(targets or fallbacks[:1])
         return sorted(receivers)
 
-    def percent_for(self, cluster_name: str, remaining_fraction: float) -> int:
+    def min_percent_for_share(self, cluster_name: str, remaining_fraction: float) -> int:
         """Return the lowest percentage that leaves a cluster with this fraction of its requests.
 
         DNS and then the cluster's gateway both reduce public requests, unless other gateways send some back.
@@ -262,11 +262,11 @@ class _ServiceView:
         public_fraction = 0.0
         sources = [route.source for route in self._routes_to(cluster_name)]
         # DNS sends no clients to the gateway of a cluster that is out of rotation.
-        gateways = sum(
+        source_cluster_count = sum(
             source.kind is SourceKind.CLUSTER and source.name in self.allowed_percent_by_cluster
             for source in sources
         )
-        if signal is not None and gateways == 1:
+        if signal is not None and source_cluster_count == 1:
             # No other gateway routes here now, so the sample's east-west attempts followed earlier routes.
             public, _ = signal.callers.get(CallerClass.PUBLIC, (0, 0))
             east_west, _ = signal.callers.get(CallerClass.EAST_WEST, (0, 0))
@@ -283,23 +283,25 @@ class _ServiceView:
         service = self.service
         routes = self._routes_to(cluster_name)
         allowed = {cluster for route in routes for cluster in _clusters_of(route)}
-        if cluster_name in self._shifted and allowed == {cluster_name}:
+        if cluster_name in self._shifted_clusters and allowed == {cluster_name}:
             # Only callers without an alternative are left. The shift has moved all the others.
             choices = map(_clusters_of, self.routes)
             allowed.update(*(clusters for clusters in choices if cluster_name in clusters))
-        sharing = [
+        sharing_clusters = [
             cluster
             for cluster in self.allowed_percent_by_cluster
             if cluster == cluster_name or cluster in allowed or not routes
         ]
-        others = [
-            cluster for cluster in sharing if cluster != cluster_name and cluster not in shifted_clusters
+        receiving_clusters = [
+            cluster
+            for cluster in sharing_clusters
+            if cluster != cluster_name and cluster not in shifted_clusters
         ]
         # A shift that is not in `shifted_clusters` gives way to this one, so its cluster counts in full.
-        percent_by_cluster = {**self.allowed_percent_by_cluster, **dict.fromkeys(self._shifted, 100)}
+        percent_by_cluster = {**self.allowed_percent_by_cluster, **dict.fromkeys(self._shifted_clusters, 100)}
         endpoints = {
             cluster: service.counts_by_cluster[cluster].healthy * percent_by_cluster[cluster] / 100
-            for cluster in others
+            for cluster in receiving_clusters
         }
         rates = endpoint_rates(service, service.spec.capacity)
         if rates:
@@ -307,13 +309,14 @@ class _ServiceView:
                 cluster: signal.requests_per_second for cluster, signal in self.signal_by_cluster.items()
             }
             load = sum(
-                (self._planned_loads if self._demand else loads).get(cluster, 0.0) for cluster in sharing
+                (self._planned_loads if self._rps_by_source else loads).get(cluster, 0.0)
+                for cluster in sharing_clusters
             )
             capacity = sum(
                 min(count * rates[cluster], self._max_load(cluster)) for cluster, count in endpoints.items()
             )
         else:
-            load = sum(service.counts_by_cluster[cluster].healthy for cluster in sharing)
+            load = sum(service.counts_by_cluster[cluster].healthy for cluster in sharing_clusters)
             capacity = MAX_LOAD_GROWTH * sum(endpoints.values())
         return load / capacity if capacity > 0 else math.inf
 
@@ -321,5 +324,5 @@ class _ServiceView:
         limit = self.service.spec.capacity.limits.get(cluster_name) if self.service.spec.capacity else None
         return limit.at_most if limit is not None and limit.at_most is not None else math.inf
 
-    def may_return(self, impairment: Impairment) -> bool:
-        return _return_blocker(self.service, impairment) is None
+    def may_fail_back(self, impairment: Impairment) -> bool:
+        return _failback_blocker(self.service, impairment) is None

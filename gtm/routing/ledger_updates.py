@@ -64,7 +64,7 @@ MAX_VOTES_PER_WRITE = 30
 @dataclass(slots=True)
 class _LedgerBuilder:
     service: ServiceInputs
-    absences: dict[str, OutOfRotation]
+    out_of_rotation: dict[str, OutOfRotation]
     recovered_at: dict[str, float]
     flap_penalties: dict[str, Penalty]
     paused_ramp_percents: dict[str, int]
@@ -74,7 +74,7 @@ class _LedgerBuilder:
     change_reasons: list[str] = field(default_factory=list)
     changed_clusters: set[str] = field(default_factory=set)
 
-    def note(self, cluster: str, reason: str) -> None:
+    def record_change(self, cluster: str, reason: str) -> None:
         self.change_reasons.append(reason)
         self.changed_clusters.add(cluster)
 
@@ -92,7 +92,7 @@ def service_write(
     `impairment_by_cluster` holds the gray failures to record, and None leaves those unchanged.
     """
     old_ledger = service.ledger
-    draft = _LedgerBuilder(
+    ledger_builder = _LedgerBuilder(
         service,
         dict(old_ledger.out),
         dict(old_ledger.returned),
@@ -103,44 +103,50 @@ def service_write(
         old_ledger.settled if settled_shares is None else settled_shares,
     )
     if settled_shares is not None:
-        draft.change_reasons.append(
+        ledger_builder.change_reasons.append(
             "settled shares cleared" if settled_shares is msgspec.UNSET else "settled shares moved one step"
         )
-    _forget_undeclared(draft)
+    _forget_undeclared(ledger_builder)
     for candidate in candidates.values():
-        if len(draft.changed_clusters) >= MAX_CLUSTERS_PER_WRITE:
+        if len(ledger_builder.changed_clusters) >= MAX_CLUSTERS_PER_WRITE:
             break
         if (
             service.has_ledger_history
             or candidate.phase is not RotationPhase.IN
             or candidate.allowed_share_percent < 100
         ):
-            _transition(draft, candidate, candidates)
-    if draft.absences:
+            _transition(ledger_builder, candidate, candidates)
+    if ledger_builder.out_of_rotation:
         for access in Access:
             _record_shared_outage(
-                draft, [candidate for candidate in candidates.values() if candidate.access is access]
+                ledger_builder, [candidate for candidate in candidates.values() if candidate.access is access]
             )
     for name in service.cluster_names:
-        if name in draft.below_half_healthy_since or is_below_half_healthy(service.counts_by_cluster[name]):
-            _record_below_half(draft, name, any(is_damped(candidates[name, access]) for access in Access))
-    record = _ledger(draft)
+        if name in ledger_builder.below_half_healthy_since or is_below_half_healthy(
+            service.counts_by_cluster[name]
+        ):
+            _record_below_half(
+                ledger_builder, name, any(is_damped(candidates[name, access]) for access in Access)
+            )
+    record = _ledger(ledger_builder)
     if impairment_by_cluster is not None:
         record = msgspec.structs.replace(record, impaired=dict(impairment_by_cluster) or msgspec.UNSET)
-        draft.change_reasons += _impairment_changes(old_ledger.impaired or {}, impairment_by_cluster)
+        ledger_builder.change_reasons += _impairment_changes(old_ledger.impaired or {}, impairment_by_cluster)
     if record.failed != old_ledger.failed:
-        draft.change_reasons.append(f"addresses that fail their health check: {len(record.failed or ())}")
-    if record == old_ledger or not draft.change_reasons:
+        ledger_builder.change_reasons.append(
+            f"addresses that fail their health check: {len(record.failed or ())}"
+        )
+    if record == old_ledger or not ledger_builder.change_reasons:
         return None
     return LedgerWrite(
         key=keys.service_ledger(service.key),
         record=record,
-        compares=_expected_revisions(world, draft),
-        reason="; ".join(draft.change_reasons),
+        compares=_expected_revisions(world, ledger_builder),
+        reason="; ".join(ledger_builder.change_reasons),
     )
 
 
-def orphan_writes(world: World, services: Iterable[ServiceKey]) -> tuple[LedgerWrite, ...]:
+def orphan_writes(world: World, existing_services: Iterable[ServiceKey]) -> tuple[LedgerWrite, ...]:
     """Return writes that delete the ledgers of deleted GlobalServices."""
     return tuple(
         LedgerWrite(
@@ -149,7 +155,7 @@ def orphan_writes(world: World, services: Iterable[ServiceKey]) -> tuple[LedgerW
             compares=((keys.service_ledger(key), world.revisions.get(keys.service_ledger(key), 0)),),
             reason=f"{key} is no longer declared",
         )
-        for key in sorted(set(world.service_ledgers).difference(services))
+        for key in sorted(set(world.service_ledgers).difference(existing_services))
     )
 
 
@@ -170,7 +176,7 @@ def _transition(
             _record_removal(ledger_builder, candidate, key, candidate.because.reason)
         elif candidate.because is not None and candidate.because.reason is Reason.FORBIDDEN:
             _forget_shared_outage(ledger_builder, candidate)
-    elif key in ledger_builder.absences:
+    elif key in ledger_builder.out_of_rotation:
         _record_recovery(
             ledger_builder,
             candidate,
@@ -185,18 +191,18 @@ def _record_removal(
     ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, entry_key: str, reason: Reason
 ) -> None:
     now = ledger_builder.service.now
-    absence = ledger_builder.absences.get(entry_key)
+    absence = ledger_builder.out_of_rotation.get(entry_key)
     if absence is None:
-        ledger_builder.absences[entry_key] = OutOfRotation(at=now, reason=reason.value)
+        ledger_builder.out_of_rotation[entry_key] = OutOfRotation(at=now, reason=reason.value)
         if reason.value not in DELIBERATE_ABSENCES:
             ledger_builder.flap_penalties[entry_key] = penalty_after_failure(
                 ledger_builder.flap_penalties.get(entry_key), now
             )
-        ledger_builder.note(candidate.cluster, f"{entry_key} is out: {reason.value}")
+        ledger_builder.record_change(candidate.cluster, f"{entry_key} is out: {reason.value}")
     elif (absence.reason in DELIBERATE_ABSENCES) != (reason.value in DELIBERATE_ABSENCES):
         since = absence.at if reason.value in DELIBERATE_ABSENCES else now
-        ledger_builder.absences[entry_key] = OutOfRotation(at=since, reason=reason.value)
-        ledger_builder.note(candidate.cluster, f"{entry_key} stays out: {reason.value}")
+        ledger_builder.out_of_rotation[entry_key] = OutOfRotation(at=since, reason=reason.value)
+        ledger_builder.record_change(candidate.cluster, f"{entry_key} stays out: {reason.value}")
     ledger_builder.drain_schedules.pop(entry_key, None)
     had_recovered = ledger_builder.recovered_at.pop(entry_key, None) is not None
     if absence is not None and had_recovered and reason.value not in DELIBERATE_ABSENCES:
@@ -204,7 +210,7 @@ def _record_removal(
             ledger_builder.flap_penalties.get(entry_key), now
         )  # it flapped before failback
     if ledger_builder.paused_ramp_percents.pop(entry_key, None) is not None or had_recovered:
-        ledger_builder.note(candidate.cluster, f"{entry_key} stopped recovering")
+        ledger_builder.record_change(candidate.cluster, f"{entry_key} stopped recovering")
 
 
 def _record_recovery(
@@ -212,18 +218,22 @@ def _record_recovery(
 ) -> None:
     service = ledger_builder.service
     view = service.view(candidate.cluster, candidate.access)
-    if is_only_cluster or is_in_shared_outage(ledger_builder.absences[entry_key], service.spec, service.now):
-        del ledger_builder.absences[entry_key]
+    if is_only_cluster or is_in_shared_outage(
+        ledger_builder.out_of_rotation[entry_key], service.spec, service.now
+    ):
+        del ledger_builder.out_of_rotation[entry_key]
         ledger_builder.recovered_at.pop(entry_key, None)
         reason = "no other cluster is in rotation" if is_only_cluster else "all clusters had failed together"
-        ledger_builder.note(candidate.cluster, f"{entry_key} recovered and takes traffic at once: {reason}")
+        ledger_builder.record_change(
+            candidate.cluster, f"{entry_key} recovered and takes traffic at once: {reason}"
+        )
     elif failback_blocker(service, view, entry_key, service.active_overrides[candidate.cluster]) is None:
-        del ledger_builder.absences[entry_key]
+        del ledger_builder.out_of_rotation[entry_key]
         ledger_builder.recovered_at[entry_key] = service.now
-        ledger_builder.note(candidate.cluster, f"{entry_key} recovered and is ramping up")
+        ledger_builder.record_change(candidate.cluster, f"{entry_key} recovered and is ramping up")
     elif entry_key not in ledger_builder.recovered_at:
         ledger_builder.recovered_at[entry_key] = service.now
-        ledger_builder.note(candidate.cluster, f"{entry_key} recovered and is waiting for failback")
+        ledger_builder.record_change(candidate.cluster, f"{entry_key} recovered and is waiting for failback")
 
 
 def _record_shared_outage(ledger_builder: _LedgerBuilder, candidates: Sequence[RoutingCandidate]) -> None:
@@ -231,12 +241,12 @@ def _record_shared_outage(ledger_builder: _LedgerBuilder, candidates: Sequence[R
     service = ledger_builder.service
     has_healthy = any(candidate.phase in (RotationPhase.IN, RotationPhase.HELD) for candidate in candidates)
     for candidate in candidates:
-        absence = ledger_builder.absences.get(candidate.ledger_key)
+        absence = ledger_builder.out_of_rotation.get(candidate.ledger_key)
         if absence is None or absence.reason in DELIBERATE_ABSENCES:
             continue
         if has_healthy:
             if absence.shared and absence.replaced_at is msgspec.UNSET:
-                ledger_builder.absences[candidate.ledger_key] = msgspec.structs.replace(
+                ledger_builder.out_of_rotation[candidate.ledger_key] = msgspec.structs.replace(
                     absence, replaced_at=service.now
                 )
                 ledger_builder.change_reasons.append(
@@ -245,14 +255,16 @@ def _record_shared_outage(ledger_builder: _LedgerBuilder, candidates: Sequence[R
         elif absence.replaced_at is not msgspec.UNSET and is_in_shared_outage(
             absence, service.spec, service.now
         ):
-            ledger_builder.absences[candidate.ledger_key] = msgspec.structs.replace(
+            ledger_builder.out_of_rotation[candidate.ledger_key] = msgspec.structs.replace(
                 absence, replaced_at=msgspec.UNSET
             )
             ledger_builder.change_reasons.append(
                 f"{candidate.ledger_key} shares the outage of all clusters again"
             )
         elif not absence.shared and service.now - absence.at <= failure_window_s(service.spec):
-            ledger_builder.absences[candidate.ledger_key] = msgspec.structs.replace(absence, shared=True)
+            ledger_builder.out_of_rotation[candidate.ledger_key] = msgspec.structs.replace(
+                absence, shared=True
+            )
             ledger_builder.change_reasons.append(
                 f"{candidate.ledger_key} failed together with all other clusters"
             )
@@ -266,12 +278,12 @@ def _record_shared_outage(ledger_builder: _LedgerBuilder, candidates: Sequence[R
 
 def _forget_shared_outage(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate) -> None:
     """A forbidden cluster cannot return with the others, so its absence would turn into a failover."""
-    absence = ledger_builder.absences.get(candidate.ledger_key)
+    absence = ledger_builder.out_of_rotation.get(candidate.ledger_key)
     if absence is not None and is_in_shared_outage(
         absence, ledger_builder.service.spec, ledger_builder.service.now
     ):
-        del ledger_builder.absences[candidate.ledger_key]
-        ledger_builder.note(
+        del ledger_builder.out_of_rotation[candidate.ledger_key]
+        ledger_builder.record_change(
             candidate.cluster, f"{candidate.ledger_key} is now out only because the policy forbids it"
         )
 
@@ -288,7 +300,7 @@ def _record_ramp_progress(
     if view.ramps_paused_at is not None and ramp is not None and ramp_percent(service, view, entry_key) < 100:
         del ledger_builder.recovered_at[entry_key]
         ledger_builder.paused_ramp_percents[entry_key] = ramp_percent(service, view, entry_key)
-        ledger_builder.note(
+        ledger_builder.record_change(
             candidate.cluster,
             f"{entry_key} paused at {ledger_builder.paused_ramp_percents[entry_key]} % "
             f"while {candidate.cluster} is silent",
@@ -301,10 +313,10 @@ def _record_ramp_progress(
             ramp_settings.step,
             ramp_settings.every,
         ).started_at
-        ledger_builder.note(candidate.cluster, f"{entry_key} resumed ramping up")
-    elif ramp is not None and service.now >= ramp.end + service.spec.dns.ttl.max:
+        ledger_builder.record_change(candidate.cluster, f"{entry_key} resumed ramping up")
+    elif ramp is not None and service.now >= ramp.ends_at + service.spec.dns.ttl.max:
         del ledger_builder.recovered_at[entry_key]
-        ledger_builder.note(candidate.cluster, f"{entry_key} has ramped up")
+        ledger_builder.record_change(candidate.cluster, f"{entry_key} has ramped up")
 
 
 def _record_drain(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, entry_key: str) -> bool:
@@ -318,7 +330,7 @@ def _record_drain(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, e
             map(math.isfinite, drain_schedule)
         ):
             ledger_builder.drain_schedules[entry_key] = drain_schedule
-            ledger_builder.note(candidate.cluster, f"{entry_key} is being drained")
+            ledger_builder.record_change(candidate.cluster, f"{entry_key} is being drained")
         return False
     cancelled_percent = cancelled_drain_percent(service, overrides, entry_key)
     if cancelled_percent is None:
@@ -333,7 +345,7 @@ def _record_drain(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, e
             cancelled_percent, service.now, ramp_settings.step, ramp_settings.every
         ).started_at
         ledger_builder.paused_ramp_percents.pop(entry_key, None)
-    ledger_builder.note(
+    ledger_builder.record_change(
         candidate.cluster, f"{entry_key} is no longer drained and ramps up from {cancelled_percent} %"
     )
     return True
@@ -350,15 +362,15 @@ def _record_below_half(ledger_builder: _LedgerBuilder, cluster_name: str, is_sup
     )
     if is_low and cluster_name not in ledger_builder.below_half_healthy_since:
         ledger_builder.below_half_healthy_since[cluster_name] = ledger_builder.service.now
-        ledger_builder.note(cluster_name, f"{cluster_name} fell below half of its endpoints")
+        ledger_builder.record_change(cluster_name, f"{cluster_name} fell below half of its endpoints")
     elif not is_low and cluster_name in ledger_builder.below_half_healthy_since:
         del ledger_builder.below_half_healthy_since[cluster_name]
-        ledger_builder.note(cluster_name, f"{cluster_name} has half of its endpoints again")
+        ledger_builder.record_change(cluster_name, f"{cluster_name} has half of its endpoints again")
 
 
 def _forget_undeclared(ledger_builder: _LedgerBuilder) -> None:
-    for facts in (
-        ledger_builder.absences,
+    for ledger_entries in (
+        ledger_builder.out_of_rotation,
         ledger_builder.recovered_at,
         ledger_builder.flap_penalties,
         ledger_builder.paused_ramp_percents,
@@ -366,9 +378,9 @@ def _forget_undeclared(ledger_builder: _LedgerBuilder) -> None:
         ledger_builder.drain_schedules,
     ):
         for key in [
-            key for key in facts if key.partition("/")[0] not in ledger_builder.service.cluster_views
+            key for key in ledger_entries if key.partition("/")[0] not in ledger_builder.service.cluster_views
         ]:
-            del facts[key]
+            del ledger_entries[key]
             ledger_builder.change_reasons.append(f"{key} is no longer declared")
 
 
@@ -380,7 +392,7 @@ def _ledger(ledger_builder: _LedgerBuilder) -> ServiceLedger:
         if decayed_penalty(penalty, ledger_builder.service.now) >= FORGET_BELOW
     }
     return ServiceLedger(
-        out=ledger_builder.absences,
+        out=ledger_builder.out_of_rotation,
         returned=ledger_builder.recovered_at,
         penalty=penalties,
         held=ledger_builder.paused_ramp_percents,
@@ -401,7 +413,9 @@ def _impairment_changes(old: Mapping[str, Impairment], new: Mapping[str, Impairm
 
 
 def _failed_addresses(service: ServiceInputs) -> tuple[str, ...]:
-    addresses = (address for destinations in service.destinations.values() for address in destinations.all)
+    addresses = (
+        address for destinations in service.destinations_by_cluster.values() for address in destinations.all
+    )
     return tuple(
         sorted(
             {
@@ -415,7 +429,9 @@ def _failed_addresses(service: ServiceInputs) -> tuple[str, ...]:
 
 def _failed_provisionally(service: ServiceInputs, candidate: RoutingCandidate) -> bool:
     """Return whether a cluster is out only by first checks. The ledger waits until `fall` confirms them."""
-    destinations = service.destinations.get(candidate.cluster) if candidate.access is Access.PUBLIC else None
+    destinations = (
+        service.destinations_by_cluster.get(candidate.cluster) if candidate.access is Access.PUBLIC else None
+    )
     if destinations is None or destinations.healthy or candidate.because is None:
         return False
     is_provisional = any(

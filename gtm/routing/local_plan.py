@@ -36,7 +36,7 @@ class LocalResults:
     by cluster. The caller leaves out the failures on which a quorum can decide.
     """
 
-    votes: TargetVotes = field(default_factory=TargetVotes)
+    target_check_results: TargetVotes = field(default_factory=TargetVotes)
     failed_gateways_by_cluster: Mapping[str, frozenset[str]] = field(default_factory=dict)
     passed_gateways_by_cluster: Mapping[str, frozenset[str]] = field(default_factory=dict)
     is_store_reachable: bool = True
@@ -71,18 +71,18 @@ def plan_with_local_results(
     pending_rows = {row for row, route in routes.items() if _is_client_route(route)}
     # Only if nothing in rotation passes may a cluster return before its recovery is recorded.
     for allow_recovery in (False, True):
-        local_view = _with_own_results(service, own_results, in_use, allow_recovery=allow_recovery)
+        local_inputs = _with_own_results(service, own_results, in_use, allow_recovery=allow_recovery)
         passing = {
             name
-            for name, destinations in local_view.destinations.items()
+            for name, destinations in local_inputs.destinations_by_cluster.items()
             if _has_passing_address(destinations, own_results.get(name, {}))
         }
         passing |= {
             name
-            for name in own_results.keys() - local_view.destinations.keys()
+            for name in own_results.keys() - local_inputs.destinations_by_cluster.keys()
             if True in own_results[name].values()
         }
-        plan = _plan(local_view, fleet)
+        plan = _plan(local_inputs, fleet)
         accepted = {row for row in pending_rows if _is_acceptable(plan.routes[row], passing)}
         for row in accepted:
             routes[row] = plan.routes[row]
@@ -99,8 +99,8 @@ def plan_with_local_results(
 
 
 def _own_results(service: ServiceInputs, cluster_name: str, local_results: LocalResults) -> OwnResults:
-    destinations = service.destinations.get(cluster_name)
-    by_gateway: dict[str, bool] = {}
+    destinations = service.destinations_by_cluster.get(cluster_name)
+    passed_by_address: dict[str, bool] = {}
     if (destinations is None or not destinations.are_targets) and cluster_name in service.report_by_cluster:
         view = service.cluster_views[cluster_name]
         usable = usable_gateways(view, service.report_by_cluster[cluster_name], Side.PUBLIC)
@@ -111,11 +111,13 @@ def _own_results(service: ServiceInputs, cluster_name: str, local_results: Local
             (False, local_results.failed_gateways_by_cluster),
         ):
             listed = [gateway for gateway in gateways if gateway.name in names.get(cluster_name, ())]
-            by_gateway |= {address: passed for gateway in listed for address in gateway.addresses}
+            passed_by_address |= {address: passed for gateway in listed for address in gateway.addresses}
     if destinations is None:
         return {}
     return {
-        address: _own_result(address, by_gateway.get(address.address_or_cname), destinations, local_results)
+        address: _own_result(
+            address, passed_by_address.get(address.address_or_cname), destinations, local_results
+        )
         for address in destinations.all
     }
 
@@ -130,7 +132,7 @@ def _own_result(
         return bool(destination.address_or_cname) if destinations.are_targets else gateway_passed
     if local_results.is_store_reachable and destination.voting_site_count >= QUORUM_SITES:
         return destination.healthy
-    result = destination.result_of(local_results.votes)
+    result = destination.result_of(local_results.target_check_results)
     return None if result is None else result.healthy
 
 
@@ -142,7 +144,7 @@ def _with_own_results(
     allow_recovery: bool,
 ) -> ServiceInputs:
     """Return the inputs with the node's results. A cluster that is not in use must pass to be chosen."""
-    destinations = dict(service.destinations)
+    destinations = dict(service.destinations_by_cluster)
     for name, results in own_results.items():
         healthy = {
             address: (address.healthy and result is not False) or (allow_recovery and result is True)
@@ -159,17 +161,19 @@ def _with_own_results(
                 if (":" in address.address_or_cname) not in families
             }
         if any(healthy[address] != address.healthy for address in healthy):
-            are_targets = name in service.destinations and service.destinations[name].are_targets
+            are_targets = (
+                name in service.destinations_by_cluster and service.destinations_by_cluster[name].are_targets
+            )
             changed = tuple([replace(address, healthy=healthy[address]) for address in healthy])
             destinations[name] = ClusterDestinations(changed, are_targets)
     ledger = replace(service.ledger, declined={})
     if allow_recovery:
         ledger = replace(ledger, out={}, returned={}, held={})
-    return dataclasses.replace(service, destinations=destinations, ledger=ledger)
+    return dataclasses.replace(service, destinations_by_cluster=destinations, ledger=ledger)
 
 
-def _has_passing_address(destinations: ClusterDestinations, results: OwnResults) -> bool:
-    passed = {address.id for address, result in results.items() if result}
+def _has_passing_address(destinations: ClusterDestinations, passed_by_destination: OwnResults) -> bool:
+    passed = {address.id for address, result in passed_by_destination.items() if result}
     return any(address.healthy and address.id in passed for address in destinations.all)
 
 

@@ -37,7 +37,7 @@ from gtm.routing.optimizer.problem import (
     build_flow_problem,
     build_uniform_flow_problem,
     optimize_routes,
-    source_demand_of,
+    optimizer_source_of,
 )
 from gtm.routing.shares.change_budget import BudgetedRoutes, within_budget
 from gtm.routing.shares.fast_failover import remove_failed_clusters
@@ -66,18 +66,22 @@ def plan_service(
     service: ServiceInputs,
     candidates: CandidateClusters,
     fleet: FleetInputs,
-    previous: ServicePlan | None = None,
+    plan_to_prune: ServicePlan | None = None,
     constrained_flows: ConstrainedFlows | None = None,
 ) -> ServicePlanResult:
     """Plan one service from its candidates.
 
-    With `previous`, a plan over the same clusters, only remove the clusters that have left. This is much
+    With `plan_to_prune`, a plan over the same clusters, only remove the clusters that have left. This is much
     faster, but the plan is partial. `constrained_flows` holds the service's flows when shared ceilings bind.
     """
     spec = service.spec
     all_down = spec.routing.all_down
     fallback_cname = all_down.cname if isinstance(all_down, AllDownFallback) else None
-    routes = _routes_without_failed(service, candidates, fleet, previous) if previous is not None else None
+    routes = (
+        _routes_without_failed(service, candidates, fleet, plan_to_prune)
+        if plan_to_prune is not None
+        else None
+    )
     is_complete = routes is None
     budgeted = (
         BudgetedRoutes(routes=routes)
@@ -117,7 +121,7 @@ def plan_service(
         plan = replace(
             plan, subset_split=split_subsets(service.rollout, plan.routes, service.report_by_cluster)
         )
-    loads = _loads(service, fleet, plan.routes) if fleet.ceilings else {}
+    loads = _load_by_ceiling(service, fleet, plan.routes) if fleet.ceilings else {}
     return ServicePlanResult(
         plan=plan, settled_shares=budgeted.settled_shares, is_complete=is_complete, load_by_ceiling=loads
     )
@@ -134,7 +138,7 @@ def _cluster_rollout_routes(
     context = _service_context(service, candidates, fleet)
     capacity = service.spec.capacity
     ranked = rank_candidates(service, candidates, fleet, None, range(len(routes)))
-    requests = [
+    inputs_per_route = [
         _route_inputs(service, context, fleet.traffic_sources[row], members, None)
         for row, members in ranked.candidates_by_source_row.items()
     ]
@@ -143,7 +147,7 @@ def _cluster_rollout_routes(
         for name, rate in context.endpoint_rps_by_cluster.items()
         if capacity is not None
     }
-    return move_between_clusters(rollout, routes, requests, context.rps_by_source_row, limits)
+    return move_between_clusters(rollout, routes, inputs_per_route, context.rps_by_source_row, limits)
 
 
 def _client_routes(routes: Sequence[Route]) -> tuple[Route, ...]:
@@ -152,7 +156,7 @@ def _client_routes(routes: Sequence[Route]) -> tuple[Route, ...]:
 
 
 def _routes_without_failed(
-    service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs, previous: ServicePlan
+    service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs, plan_to_prune: ServicePlan
 ) -> tuple[Route, ...] | None:
     if service.rollout is not None and service.rollout.keeps_shares:
         return None  # the previous routes include the rollout's step, which would be applied twice
@@ -172,7 +176,7 @@ def _routes_without_failed(
         candidates,
         fleet.traffic_sources,
         fleet.unreachable_by_source,
-        previous.routes,
+        plan_to_prune.routes,
         waterfall_routes,
     )
 
@@ -192,7 +196,9 @@ def service_endpoints_needed(service: ServiceInputs, fleet: FleetInputs) -> floa
     )
 
 
-def _loads(service: ServiceInputs, fleet: FleetInputs, routes: Sequence[Route]) -> dict[Ceiling, float]:
+def _load_by_ceiling(
+    service: ServiceInputs, fleet: FleetInputs, routes: Sequence[Route]
+) -> dict[Ceiling, float]:
     loads: dict[Ceiling, float] = {}
     demand = _known_demand(service, fleet)
     if not demand:
@@ -212,8 +218,12 @@ def _loads(service: ServiceInputs, fleet: FleetInputs, routes: Sequence[Route]) 
 def _known_demand(service: ServiceInputs, fleet: FleetInputs) -> Mapping[int, float]:
     if not fleet.demand or not endpoint_rates(service, service.spec.capacity):
         return {}
-    offered = offered_load(fleet.demand, str(service.key))
-    return demand_rows(fleet, offered, has_client_demand=knows_clients(offered)) if offered else {}
+    rps_by_source = offered_load(fleet.demand, str(service.key))
+    return (
+        demand_rows(fleet, rps_by_source, has_client_demand=knows_clients(rps_by_source))
+        if rps_by_source
+        else {}
+    )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -238,9 +248,11 @@ def _routes(
     unrouted_rows = [row for row in range(len(fleet.traffic_sources)) if row not in routes]
     if unrouted_rows:
         ranked = rank_candidates(service, candidates, fleet, None, unrouted_rows)
-        for row, members in ranked.candidates_by_source_row.items():
-            request = _route_inputs(service, partition.context, fleet.traffic_sources[row], members, None)
-            routes[row] = route_source(request)
+        for row, source_candidates in ranked.candidates_by_source_row.items():
+            route_inputs = _route_inputs(
+                service, partition.context, fleet.traffic_sources[row], source_candidates, None
+            )
+            routes[row] = route_source(route_inputs)
     ordered = tuple([routes[row] for row in range(len(fleet.traffic_sources))])
     if service.spec.routing.change_budget is None and service.ledger.settled is msgspec.UNSET:
         return BudgetedRoutes(routes=ordered)
@@ -272,13 +284,15 @@ def _partition_sources(
         else [row for row in all_rows if row not in context.rps_by_source_row]
     )
     ranked = rank_candidates(service, candidates, fleet, costs, rows)
-    demands, routes = _route_each_source(service, candidates, fleet, context, ranked)
+    optimizer_sources, routes = _route_each_source(service, candidates, fleet, context, ranked)
     if uniform_sources is not None:
         problem = build_uniform_flow_problem(
             service, capacity, context.endpoint_rps_by_cluster, uniform_sources
         )
     else:
-        problem = build_flow_problem(service, capacity, context.endpoint_rps_by_cluster, demands, costs)
+        problem = build_flow_problem(
+            service, capacity, context.endpoint_rps_by_cluster, optimizer_sources, costs
+        )
     return _PartitionedSources(context=context, routes_by_source_row=routes, problem=problem)
 
 
@@ -290,38 +304,52 @@ def _route_each_source(
     ranked: RankedCandidates,
 ) -> tuple[list[OptimizerSource], dict[int, Route]]:
     """Return the demand of the sources in `ranked` that have known demand, and the others' routes by row."""
-    demands: list[OptimizerSource] = []
+    optimizer_sources: list[OptimizerSource] = []
     solved: dict[tuple[int, ...], tuple[tuple[RoutingCandidate, ...], Route]] = {}
     routes: dict[int, Route] = {}
-    for row, members in ranked.candidates_by_source_row.items():
-        origin = fleet.traffic_sources[row]
-        caller = origin.caller_cluster
-        all_eligible = context.all_eligible and origin.caller_cluster not in fleet.unreachable_by_source
+    for row, source_candidates in ranked.candidates_by_source_row.items():
+        traffic_source = fleet.traffic_sources[row]
+        caller = traffic_source.caller_cluster
+        all_eligible = (
+            context.all_eligible and traffic_source.caller_cluster not in fleet.unreachable_by_source
+        )
         if row in context.rps_by_source_row:
-            request = _route_inputs(
-                service, context, origin, members, ranked.fallback_chains[row] if all_eligible else None
+            route_inputs = _route_inputs(
+                service,
+                context,
+                traffic_source,
+                source_candidates,
+                ranked.fallback_chains[row] if all_eligible else None,
             )
-            demand = source_demand_of(request, row, context.rps_by_source_row[row])
-            if demand is not None:
-                demands.append(demand)
+            optimizer_source = optimizer_source_of(route_inputs, row, context.rps_by_source_row[row])
+            if optimizer_source is not None:
+                optimizer_sources.append(optimizer_source)
                 continue
-        elif context.can_use_nearest and caller not in context.slow_path_callers and members:
+        elif context.can_use_nearest and caller not in context.slow_path_callers and source_candidates:
             nearest = nearest_route(
-                origin.source, caller, members, ranked.fallback_chains[row], all_eligible=all_eligible
+                traffic_source.source,
+                caller,
+                source_candidates,
+                ranked.fallback_chains[row],
+                all_eligible=all_eligible,
             )
             if nearest is not None:
                 routes[row] = nearest
                 continue
         # `solved` keeps the candidates alive, so their ids stay unique. Locality tiers differ by source.
-        identity = (row,) if service.spec.routing.strategy in SOURCE_DEPENDENT else tuple(map(id, members))
-        if identity not in solved:
-            solved[identity] = (
-                members,
-                route_source(_route_inputs(service, context, origin, members, None)),
+        cache_key = (
+            (row,) if service.spec.routing.strategy in SOURCE_DEPENDENT else tuple(map(id, source_candidates))
+        )
+        if cache_key not in solved:
+            solved[cache_key] = (
+                source_candidates,
+                route_source(_route_inputs(service, context, traffic_source, source_candidates, None)),
             )
-        route = solved[identity][1]
-        routes[row] = route if route.source is origin.source else replace(route, source=origin.source)
-    return demands, routes
+        route = solved[cache_key][1]
+        routes[row] = (
+            route if route.source is traffic_source.source else replace(route, source=traffic_source.source)
+        )
+    return optimizer_sources, routes
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -347,26 +375,31 @@ class _ServiceContext:
 def _service_context(
     service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs
 ) -> _ServiceContext:
-    overridden = _weight_override_reasons(service)
-    rates = endpoint_rates(service, service.spec.capacity)
-    offered = offered_load(fleet.demand, str(service.key)) if rates and fleet.demand else {}
+    weight_override_reasons = _weight_override_reasons(service)
+    endpoint_rps_by_cluster = endpoint_rates(service, service.spec.capacity)
+    rps_by_source = (
+        offered_load(fleet.demand, str(service.key)) if endpoint_rps_by_cluster and fleet.demand else {}
+    )
     policy = service.spec.routing.policy
-    has_no_exceptions = (
-        not overridden and not service.ledger.declined and not (policy is not None and policy.residency)
+    has_no_special_cases = (
+        not weight_override_reasons
+        and not service.ledger.declined
+        and not (policy is not None and policy.residency)
     )
     remote_candidates = [
         candidate for candidate in candidates.values() if candidate.access is not Access.LOCAL
     ]
     return _ServiceContext(
-        weight_override_reasons=overridden,
-        rps_by_source_row=demand_rows(fleet, offered, has_client_demand=knows_clients(offered))
-        if offered
+        weight_override_reasons=weight_override_reasons,
+        rps_by_source_row=demand_rows(fleet, rps_by_source, has_client_demand=knows_clients(rps_by_source))
+        if rps_by_source
         else {},
-        endpoint_rps_by_cluster=rates if offered else {},
-        endpoints_needed=endpoints_needed(offered, rates),
-        has_no_special_cases=has_no_exceptions,
-        all_eligible=has_no_exceptions and all_fully_eligible(candidates.values()),
-        can_use_nearest=has_no_exceptions and can_use_nearest_route(service.spec.routing, remote_candidates),
+        endpoint_rps_by_cluster=endpoint_rps_by_cluster if rps_by_source else {},
+        endpoints_needed=endpoints_needed(rps_by_source, endpoint_rps_by_cluster),
+        has_no_special_cases=has_no_special_cases,
+        all_eligible=has_no_special_cases and all_fully_eligible(candidates.values()),
+        can_use_nearest=has_no_special_cases
+        and can_use_nearest_route(service.spec.routing, remote_candidates),
         slow_path_callers={
             name for name in service.cluster_names if not is_fully_in_or_out(candidates[name, Access.LOCAL])
         }
@@ -426,7 +459,7 @@ def _weight_override_reasons(service: ServiceInputs) -> Mapping[str, Because]:
 def _service_cluster(service: ServiceInputs, cluster_name: str) -> ServiceCluster:
     view = service.cluster_views[cluster_name]
     report = service.report_by_cluster.get(cluster_name)
-    destinations = service.destinations.get(cluster_name)
+    destinations = service.destinations_by_cluster.get(cluster_name)
     cluster = _cached_service_cluster(
         service.counts_by_cluster[cluster_name]
         if report is not None or destinations is None

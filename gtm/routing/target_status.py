@@ -45,8 +45,8 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """True if the address or its target is drained."""
 
     def __str__(self) -> str:
-        is_name = self.address and self.address not in self.target
-        name = f"{self.target} at {self.address}" if is_name else self.target
+        is_host_name = self.address and self.address not in self.target
+        name = f"{self.target} at {self.address}" if is_host_name else self.target
         if not self.address:
             state = "has no address" if self.votes else "is not resolved yet"
         elif not self.checked:
@@ -95,7 +95,7 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
             weight=msgspec.UNSET if address.weight is None else address.weight,
             drained=address.drain is not None or msgspec.UNSET,
         )
-        for cluster, destinations in sorted(service.destinations.items())
+        for cluster, destinations in sorted(service.destinations_by_cluster.items())
         for address in destinations.all
     ]
 

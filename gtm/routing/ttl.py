@@ -46,7 +46,7 @@ def next_change_at(service: ServiceInputs, candidates: CandidateClusters) -> flo
 
 
 def _is_unstable(service: ServiceInputs, candidates: CandidateClusters) -> bool:
-    if any(destinations.is_provisional for destinations in service.destinations.values()):
+    if any(destinations.is_provisional for destinations in service.destinations_by_cluster.values()):
         return True
     if {candidate.phase for candidate in candidates.values()} == {RotationPhase.OUT}:
         return True
@@ -83,13 +83,13 @@ def _scheduled_change_times(service: ServiceInputs, candidates: CandidateCluster
     if service.overrides_by_id:
         for name in service.cluster_names:
             overrides = service.active_overrides[name]
-            yield from (drain_ramp(overrides, index).end for index in range(len(overrides.drains)))
+            yield from (drain_ramp(overrides, index).ends_at for index in range(len(overrides.drains)))
     if service.ledger.returned:
         for candidate in candidates.values():
             ramp = recovery_ramp(service, candidate.ledger_key)
             due_at = failback_at(service, candidate.ledger_key)
             if ramp is not None:
-                yield ramp.end
+                yield ramp.ends_at
             if due_at is not None:
                 yield due_at
 
@@ -101,7 +101,7 @@ def _step_times(service: ServiceInputs, candidates: CandidateClusters) -> Iterat
             overrides = service.active_overrides[name]
             if drain_percent(overrides, service.now) > 0:
                 for index in range(len(overrides.drains)):
-                    step = drain_ramp(overrides, index).next_step(service.now)
+                    step = drain_ramp(overrides, index).next_step_at(service.now)
                     if step is not None:
                         yield step
     if not service.has_ledger_history:
@@ -109,7 +109,7 @@ def _step_times(service: ServiceInputs, candidates: CandidateClusters) -> Iterat
     for candidate in candidates.values():
         name, key = candidate.cluster, candidate.ledger_key
         ramp = recovery_ramp(service, key)
-        step = ramp.next_step(service.now) if ramp is not None else None
+        step = ramp.next_step_at(service.now) if ramp is not None else None
         if step is not None:
             yield step
         if candidate.phase is RotationPhase.HELD and failback_blocker(

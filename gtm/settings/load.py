@@ -58,7 +58,7 @@ class ShownSetting:
     path: str
     value: str
     origin: SettingOrigin
-    source: str = ""
+    origin_name: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -207,17 +207,17 @@ def _is_setting(variable_name: str, variable_value: str) -> bool:
 def _record_origins(
     value: Raw,
     path: tuple[str, ...],
-    origin: tuple[SettingOrigin, str],
+    origin_and_name: tuple[SettingOrigin, str],
     origin_by_path: dict[tuple[str, ...], tuple[SettingOrigin, str]],
 ) -> None:
     if path:
-        origin_by_path[path] = origin
+        origin_by_path[path] = origin_and_name
     if isinstance(value, dict):
         for key, child in value.items():
-            _record_origins(child, (*path, key), origin, origin_by_path)
+            _record_origins(child, (*path, key), origin_and_name, origin_by_path)
     elif isinstance(value, list):
         for index, child in enumerate(value):
-            _record_origins(child, (*path, str(index)), origin, origin_by_path)
+            _record_origins(child, (*path, str(index)), origin_and_name, origin_by_path)
 
 
 def _unknown_variable_error(model: type[BaseModel], setting_path: tuple[str, ...], variable_name: str) -> str:
@@ -247,29 +247,29 @@ def _set_value(
     merged_settings: dict[str, Raw],
     setting_path: tuple[str, ...],
     value: Raw,
-    origin: tuple[SettingOrigin, str],
+    origin_and_name: tuple[SettingOrigin, str],
     origin_by_path: dict[tuple[str, ...], tuple[SettingOrigin, str]],
 ) -> str:
     """Set one value. Return an error if it cannot be parsed or its parent is not a section."""
     if isinstance(value, str) and _is_yaml_collection(value.strip()):
         documents, parse_errors = yaml_parser.read_text(value)
         if parse_errors:
-            return f"{origin[0]} {origin[1]}: {parse_errors[0].reason} ({parse_errors[0].fix_hint})"
+            return f"{' '.join(origin_and_name)}: {parse_errors[0].reason} ({parse_errors[0].fix_hint})"
         value = documents[0].value if documents else None
     parent = merged_settings
     for depth, key in enumerate(setting_path[:-1]):
         if parent.get(key) is None:
             parent[key] = {}
-            origin_by_path[setting_path[: depth + 1]] = origin
+            origin_by_path[setting_path[: depth + 1]] = origin_and_name
         child = parent[key]
         if not isinstance(child, dict):
             section = ".".join(setting_path[: depth + 1])
-            return f"{origin[0]} {origin[1]}: {section} is not a section, so nothing can be set below it"
+            return f"{' '.join(origin_and_name)}: {section} is not a section, so nothing can be set below it"
         parent = child
     parent[setting_path[-1]] = value
     for path in [path for path in origin_by_path if path[: len(setting_path)] == setting_path]:
         del origin_by_path[path]
-    _record_origins(value, setting_path, origin, origin_by_path)
+    _record_origins(value, setting_path, origin_and_name, origin_by_path)
     return ""
 
 
@@ -306,12 +306,12 @@ def _flatten_settings(
             if depth == len(path):
                 origin = origin_by_path[path]
             break
-    flow = yaml.safe_dump(value, default_flow_style=True, width=10_000, allow_unicode=True).strip()
+    yaml_text = yaml.safe_dump(value, default_flow_style=True, width=10_000, allow_unicode=True).strip()
     return [
         ShownSetting(
             path=render_path(path),
-            value=flow.removesuffix("\n...").strip(),
+            value=yaml_text.removesuffix("\n...").strip(),
             origin=origin[0],
-            source=origin[1],
+            origin_name=origin[1],
         )
     ]

@@ -66,22 +66,22 @@ def explain_validation_error(
 ) -> list[FieldError]:
     """Return all errors of `raw_input` against `model` in model order, without duplicates."""
     errors: dict[tuple[Path, str], FieldError] = {}
-    for path, details in _by_path(error, raw_input).items():
+    for path, details in _error_details_by_path(error, raw_input).items():
         for field_error in _errors_at(path, details, model, raw_input):
             errors.setdefault((field_error.path, field_error.reason), field_error)
     return list(errors.values())
 
 
-def _by_path(error: ValidationError, raw_input: Raw) -> dict[Path, list[ErrorDetails]]:
+def _error_details_by_path(error: ValidationError, raw_input: Raw) -> dict[Path, list[ErrorDetails]]:
     groups: dict[Path, list[ErrorDetails]] = {}
     for detail in error.errors(include_url=False):
         groups.setdefault(_input_path(detail, raw_input), []).append(detail)
-    branched = {
+    union_paths = {
         path
         for path, details in groups.items()
         if any(detail["type"] == "literal_error" for detail in details)
     }
-    for path in branched:
+    for path in union_paths:
         # For a union of literals and a mapping, the value's type shows which branch was meant.
         deeper = [
             other_path
@@ -90,8 +90,8 @@ def _by_path(error: ValidationError, raw_input: Raw) -> dict[Path, list[ErrorDet
         ]
         if not isinstance(_value_at(raw_input, path), dict):
             continue
-        if checked := [detail for detail in groups[path] if detail["type"] == "value_error"]:
-            groups[path] = checked
+        if validator_errors := [detail for detail in groups[path] if detail["type"] == "value_error"]:
+            groups[path] = validator_errors
         elif deeper:
             del groups[path]
     for path, details in list(groups.items()):
@@ -260,17 +260,17 @@ def known_keys(model: type[BaseModel], path: Path) -> tuple[str, ...]:
     """Return the keys allowed in the mapping at `path`, as written in YAML, or () if any key is allowed."""
     models = [model]
     for segment in path:
-        annotations = [_child(parent, segment) for parent in models]
+        annotations = [_field_annotation(parent, segment) for parent in models]
         models = [child for annotation in annotations for child in _models_in(annotation, segment)]
-    return tuple(dict.fromkeys(key for candidate in models for key in _keys(candidate)))
+    return tuple(dict.fromkeys(key for candidate in models for key in _yaml_keys(candidate)))
 
 
-def _keys(model: type[BaseModel]) -> Iterator[str]:
+def _yaml_keys(model: type[BaseModel]) -> Iterator[str]:
     for name, info in model.model_fields.items():
         yield info.alias or name
 
 
-def _child(model: type[BaseModel], path_segment: str | int) -> object:
+def _field_annotation(model: type[BaseModel], path_segment: str | int) -> object:
     if isinstance(path_segment, int):
         return model
     for name, info in model.model_fields.items():

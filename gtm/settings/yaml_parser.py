@@ -73,7 +73,7 @@ def read_text(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
     try:
         size = len(text.encode())
     except UnicodeEncodeError:
-        return [], [_no_unicode()]
+        return [], [_lone_surrogate_error()]
     if size > MAX_BYTES:
         return [], [
             TextParseError(
@@ -100,11 +100,11 @@ def _read_json(text: str) -> tuple[list[TextDocument], list[TextParseError]] | N
     try:
         json.dumps(value, ensure_ascii=False).encode()
     except UnicodeEncodeError:
-        return [], [_no_unicode()]
+        return [], [_lone_surrogate_error()]
     return [TextDocument(value=value)], []
 
 
-def _no_unicode() -> TextParseError:
+def _lone_surrogate_error() -> TextParseError:
     return TextParseError(reason="the text contains lone surrogates", fix_hint="write it as UTF-8")
 
 
@@ -145,10 +145,10 @@ def _read_yaml(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
     errors: list[TextParseError] = []
     lines = text.split("\n")
     rest, offset = text, 0
-    size = _ExpandedSize()
+    expanded_size = _ExpandedSize()
     while True:
         try:
-            for document in _YamlBuilder(rest, offset, size).documents():
+            for document in _YamlBuilder(rest, offset, expanded_size).documents():
                 if len(documents) >= MAX_DOCUMENTS:
                     reason = f"the text contains more than {MAX_DOCUMENTS} documents"
                     errors.append(TextParseError(reason=reason, fix_hint="split it into several files"))
@@ -160,9 +160,11 @@ def _read_yaml(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
         except yaml.YAMLError as error:
             errors.append(_syntax_error(error, offset))
         # An unclosed bracket is only noticed at the next `---`, so the error line may start a document.
-        stopped = max((errors[-1].line or len(lines)) - 1, offset + 1)
-        start = next((index for index in range(stopped, len(lines)) if lines[index].startswith("---")), None)
-        if start is None or len(errors) > MAX_RESUMPTIONS or size.node_count > MAX_NODES:
+        search_from_line = max((errors[-1].line or len(lines)) - 1, offset + 1)
+        start = next(
+            (index for index in range(search_from_line, len(lines)) if lines[index].startswith("---")), None
+        )
+        if start is None or len(errors) > MAX_RESUMPTIONS or expanded_size.node_count > MAX_NODES:
             return documents, errors
         rest, offset = "\n".join(lines[start:]), start
 
@@ -211,35 +213,35 @@ class _ExpandedSize:
 class _YamlBuilder:
     """Builds values from libyaml's events, checking the limits before each value is built."""
 
-    def __init__(self, text: str, line_offset: int, size: _ExpandedSize) -> None:
+    def __init__(self, text: str, line_offset: int, expanded_size: _ExpandedSize) -> None:
         self._events: Iterator[yaml.Event] = iter(yaml.parse(text, Loader=_LOADER))
-        self._offset = line_offset
-        self._size = size
+        self._line_offset = line_offset
+        self._expanded_size = expanded_size
         self._anchors: dict[str, _AnchoredValue] = {}
-        self._lines: dict[Path, int] = {}
+        self._line_by_path: dict[Path, int] = {}
 
     def documents(self) -> Iterator[TextDocument]:
         for event in self._events:
             if not isinstance(event, yaml.DocumentStartEvent):
                 continue
-            self._anchors, self._lines = {}, {}
+            self._anchors, self._line_by_path = {}, {}
             first = next(self._events)
             line = self._line(first)
             value = self._value(first, (), 0)
             if value is not None:
-                yield TextDocument(value=value, first_line=line, line_by_path=self._lines)
+                yield TextDocument(value=value, first_line=line, line_by_path=self._line_by_path)
 
     def _line(self, event: yaml.Event) -> int:
-        return self._offset + (event.start_mark.line if event.start_mark is not None else 0) + 1
+        return self._line_offset + (event.start_mark.line if event.start_mark is not None else 0) + 1
 
     def _count(self, node_count: int, character_count: int, event: yaml.Event) -> None:
-        self._size.node_count += node_count
-        self._size.character_count += character_count
-        if self._size.node_count > MAX_NODES:
+        self._expanded_size.node_count += node_count
+        self._expanded_size.character_count += character_count
+        if self._expanded_size.node_count > MAX_NODES:
             raise _too_many_values_error(self._line(event))
 
     def _count_alias(self, anchored: _AnchoredValue, event: yaml.Event) -> None:
-        expanded = self._size
+        expanded = self._expanded_size
         expanded.aliased_nodes += anchored.node_count
         expanded.aliased_characters += anchored.character_count
         if expanded.aliased_nodes > MAX_ALIASED_NODES or expanded.aliased_characters > MAX_BYTES:
@@ -251,7 +253,7 @@ class _YamlBuilder:
     def _value(self, event: yaml.Event, path: Path | None, depth: int) -> Raw:
         """Build one value. Without a path, no line numbers are recorded for it."""
         if path is not None:
-            self._lines.setdefault(path, self._line(event))
+            self._line_by_path.setdefault(path, self._line(event))
         if isinstance(event, yaml.AliasEvent):
             anchored = self._anchors.get(event.anchor or "")
             if anchored is None:
@@ -262,7 +264,7 @@ class _YamlBuilder:
             return anchored.value
         if depth > MAX_DEPTH:
             raise _too_deep_error(self._line(event))
-        nodes, characters = self._size.node_count, self._size.character_count
+        nodes, characters = self._expanded_size.node_count, self._expanded_size.character_count
         self._count(1, len(event.value) if isinstance(event, yaml.ScalarEvent) else 0, event)
         if not isinstance(event, yaml.ScalarEvent | yaml.CollectionStartEvent):
             raise _ParseError("the text ends too early", "finish the document", self._line(event))
@@ -271,7 +273,9 @@ class _YamlBuilder:
         value = self._build(event, path, depth)
         if event.anchor is not None:
             self._anchors[event.anchor] = _AnchoredValue(
-                value, self._size.node_count - nodes, self._size.character_count - characters
+                value,
+                self._expanded_size.node_count - nodes,
+                self._expanded_size.character_count - characters,
             )
         return value
 
@@ -281,21 +285,21 @@ class _YamlBuilder:
         if isinstance(event, yaml.SequenceStartEvent):
             items: list[Raw] = []
             while not isinstance(child := next(self._events), yaml.SequenceEndEvent):
-                inner = None if path is None else (*path, len(items))
-                if inner is not None and len(items) >= _DETAILED_ITEMS:
-                    self._lines[inner] = self._line(child)
-                    inner = None
-                items.append(self._value(child, inner, depth + 1))
+                child_path = None if path is None else (*path, len(items))
+                if child_path is not None and len(items) >= _DETAILED_ITEMS:
+                    self._line_by_path[child_path] = self._line(child)
+                    child_path = None
+                items.append(self._value(child, child_path, depth + 1))
             return items
         mapping: dict[str, Raw] = {}
         while not isinstance(child := next(self._events), yaml.MappingEndEvent):
             key = self._key(child)
             if key in mapping:
                 raise _duplicate_key_error(key, self._line(child))
-            inner = None if path is None else (*path, key)
-            if inner is not None:
-                self._lines[inner] = self._line(child)
-            mapping[key] = self._value(next(self._events), inner, depth + 1)
+            child_path = None if path is None else (*path, key)
+            if child_path is not None:
+                self._line_by_path[child_path] = self._line(child)
+            mapping[key] = self._value(next(self._events), child_path, depth + 1)
         return mapping
 
     def _key(self, event: yaml.Event) -> str:

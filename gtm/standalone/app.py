@@ -170,21 +170,27 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
                 await self._sync.loaded.wait()
                 backoff = Backoff(0.005, 0.05)
                 revision = self._follower.world.position.revision
-                while not (self._served() and self.ready and self.world.position.revision >= revision):
+                while not (
+                    self._is_latest_plan_served() and self.ready and self.world.position.revision >= revision
+                ):
                     await backoff.wait()
 
 
-async def _register_witness(store: Store, name: str) -> None:
+async def _register_witness(store: Store, witness_name: str) -> None:
     """Make this process the only witness. The resource is implicit, so that backups leave it out."""
-    metadata = {"name": name, "annotations": {IMPLIED_BY_ANNOTATION: "gtm up"}}
-    witness = Witness.model_validate({"metadata": metadata, "spec": {"site": name, "region": name}})
+    metadata = {"name": witness_name, "annotations": {IMPLIED_BY_ANNOTATION: "gtm up"}}
+    witness = Witness.model_validate(
+        {"metadata": metadata, "spec": {"site": witness_name, "region": witness_name}}
+    )
     key = keys.document(witness.key)
-    stored = (await store.list(key.removesuffix(name))).entries
+    stored = (await store.list(key.removesuffix(witness_name))).entries
     if [entry.key for entry in stored] != [key]:
         others = [entry.key for entry in stored if entry.key != key]
-        votes = [DeletePrefix(f"witnesses/{witness_key.rpartition('/')[2]}/") for witness_key in others]
+        vote_deletions = [
+            DeletePrefix(f"witnesses/{witness_key.rpartition('/')[2]}/") for witness_key in others
+        ]
         with suppress(NotSaved):  # `gtm status` reports it
-            await store.commit((), (Put(key, codec.encode(witness)), *map(Delete, others), *votes))
+            await store.commit((), (Put(key, codec.encode(witness)), *map(Delete, others), *vote_deletions))
 
 
 def _user_name() -> str:

@@ -34,20 +34,23 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
     """The path of the resource file that the instance serves."""
     state_dir: str
     api: str
+    """The `host:port` of the HTTP API."""
     dns: tuple[str, ...]
+    """The `host:port` of each DNS listener."""
     token: str
+    """The token that authenticates API requests."""
 
 
 async def announce(instance: Instance) -> asyncio.Server:
     """Describe `instance` to commands until the returned server is closed."""
 
     def respond(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if _peer_user(writer.get_extra_info("socket")) in (0, os.geteuid()):
+        if _peer_uid(writer.get_extra_info("socket")) in (0, os.geteuid()):
             writer.write(msgspec.json.encode(instance))
         writer.close()
 
     listener = socket.socket(socket.AF_UNIX)
-    listener.bind(f"\0{_scope()}{secrets.token_hex(8)}")
+    listener.bind(f"\0{_socket_name_prefix()}{secrets.token_hex(8)}")
     return await asyncio.start_unix_server(respond, sock=listener)
 
 
@@ -65,7 +68,9 @@ def running_instances() -> list[Instance]:
     """Return this user's instances. Root also gets those of system services, but not those of people."""
     own_uid = os.geteuid()
     return list(
-        _instances(_scope(), lambda user: user == own_uid or (own_uid == 0 and user not in _LOGIN_USERS))
+        _instances(
+            _socket_name_prefix(), lambda user: user == own_uid or (own_uid == 0 and user not in _LOGIN_USERS)
+        )
     )
 
 
@@ -92,7 +97,7 @@ def single_instance(instances: Sequence[Instance]) -> Instance | None:
     return instances[0] if instances else None
 
 
-def _scope() -> str:
+def _socket_name_prefix() -> str:
     return f"{_PREFIX}{zlib.crc32(os.environb.get(b'TMPDIR', b'').rstrip(b'/') or b'/tmp'):08x}/"
 
 
@@ -106,11 +111,11 @@ def _instances(socket_name_prefix: str, is_trusted_user: Callable[[int], bool]) 
         with suppress(OSError, msgspec.DecodeError), socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(_TIMEOUT_S)
             connection.connect(f"\0{name}")
-            if is_trusted_user(_peer_user(connection)):
+            if is_trusted_user(_peer_uid(connection)):
                 with connection.makefile("rb") as response:
                     yield msgspec.json.decode(response.read(_MAX_BYTES), type=Instance)
 
 
-def _peer_user(connection: socket.socket) -> int:
+def _peer_uid(connection: socket.socket) -> int:
     credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("iII"))
     return int(struct.unpack("iII", credentials)[1])

@@ -40,7 +40,9 @@ class _Applied(msgspec.Struct, frozen=True):
     """The stored record of the last good version."""
 
     file: str = ""
+    """The absolute path of the resource file."""
     resources: tuple[DocumentKey, ...] = ()
+    """The keys of the resources that came from the file."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,7 +68,7 @@ def plan_file_change(world: World, owned_keys: Sequence[DocumentKey], file_text:
     written = [resource for resource in documents if world.documents.get(resource.key) != resource]
     deleted = [key for key in owned_keys if key not in keys and key in world.documents]
     check_zone_sizes(written)
-    planned = prepare(world, written, deleted, findings=loaded.findings)
+    planned = prepare(world, written, deleted, load_findings=loaded.findings)
     if errors := [
         str(loaded.locate(finding)) for finding in planned.findings if str(finding) in planned.failed_checks
     ]:
@@ -82,15 +84,15 @@ def plan_file_change(world: World, owned_keys: Sequence[DocumentKey], file_text:
 
 
 class FileSync:
-    """Applies the file at `path` to `store`, as `user`. `get_world` returns that store's state."""
+    """Applies the file at `path` to `store`, as `audit_user`. `get_world` returns that store's state."""
 
-    def __init__(self, path: Path, store: Store, get_world: Callable[[], World], user: str) -> None:
+    def __init__(self, path: Path, store: Store, get_world: Callable[[], World], audit_user: str) -> None:
         self._path = path
         self._store = store
-        self._world = get_world
-        self._actor = transactions.Actor(name=user, reason=f"loaded {path}", auth_method="file")
+        self._get_world = get_world
+        self._actor = transactions.Actor(name=audit_user, reason=f"loaded {path}", auth_method="file")
         self._applied = _Applied()
-        self._text = ""
+        self._applied_text = ""
         self.watcher = FileWatcher(path)
         self.owned = frozenset[DocumentKey]()
         """The resources that came from the file."""
@@ -160,7 +162,7 @@ class FileSync:
         elif applied != self._applied:
             await self._store.commit((), (record,))
         await self._read_record()
-        self._text = text
+        self._applied_text = text
         await self._confirm_deletions()
         _log.info(
             "file_loaded",
@@ -175,7 +177,7 @@ class FileSync:
     def _may_be_partial(self, change: FileChange, file_text: str) -> bool:
         """The first part of a file is often valid YAML, without the last resources or fields."""
         return bool(change.keys_to_delete) or (
-            bool(change.documents_to_write) and self.watcher.may_be_partial(self._text, file_text)
+            bool(change.documents_to_write) and self.watcher.may_be_partial(self._applied_text, file_text)
         )
 
     async def _read_record(self) -> None:
@@ -187,7 +189,7 @@ class FileSync:
         """Return a state that includes every write so far."""
         backoff = Backoff(0.002, 0.05)
         revision = (await self._store.list(OWNED_KEY)).revision
-        while (world := self._world()).position.revision < revision or not world.position.epoch:
+        while (world := self._get_world()).position.revision < revision or not world.position.epoch:
             await backoff.wait()
         return world
 

@@ -26,19 +26,22 @@ class RemovedNamesSaver:
     def __init__(self, store: Store, names: RemovedNames) -> None:
         self._store = store
         self._names = names
-        self._saved: list[tuple[bytes, int, float]] = []
+        self._saved_summary: list[tuple[bytes, int, float]] = []
 
-    async def restore(self, table: AnswerTable | None) -> None:
-        """Load the names. The hosts of the saved `table` reveal an edit that was made during the stop."""
+    async def restore(self, saved_table: AnswerTable | None) -> None:
+        """Load the names.
+
+        The hosts of the saved `saved_table` reveal an edit that was made during the stop.
+        """
         saved: list[SavedRemoval] = []
         if entry := await read_entry(self._store, REMOVED_NAMES_KEY):
             with suppress(msgspec.DecodeError):
                 saved = msgspec.json.decode(entry.value, type=list[SavedRemoval])
-        answered = await asyncio.to_thread(names_with_addresses, table) if table else {}
+        answered = await asyncio.to_thread(names_with_addresses, saved_table) if saved_table else {}
         # Other names may be missing from the first table only because their ALIAS is not resolved yet.
         hosts = [name for name, is_host in answered.items() if is_host]
         self._names.restore(saved, hosts, time.time() - time.monotonic())
-        self._saved = self._summarize()
+        self._saved_summary = self._summarize()
 
     async def run(self) -> None:
         """Save each change, until cancelled."""
@@ -48,11 +51,11 @@ class RemovedNamesSaver:
 
     async def save(self) -> None:
         """Save the names if they have changed."""
-        if (summary := self._summarize()) != self._saved:
+        if (summary := self._summarize()) != self._saved_summary:
             value = msgspec.json.encode(self._names.export(time.time() - time.monotonic()))
             with suppress(StoreUnavailable):  # a full disk has its own alert
                 await self._store.commit((), (Put(REMOVED_NAMES_KEY, value),))
-                self._saved = summary
+                self._saved_summary = summary
 
     def _summarize(self) -> list[tuple[bytes, int, float]]:
         return [

@@ -52,18 +52,18 @@ async def shortest_ttls(store: Store) -> dict[str, int]:
     }
 
 
-def with_ttl_limits(max_ttls: Mapping[str, int], table: AnswerTable) -> AnswerTable:
+def with_ttl_limits(max_ttl_s_by_service: Mapping[str, int], table: AnswerTable) -> AnswerTable:
     """Return the table with the TTL of each service's answers capped at its limit."""
 
     def capped(node: Node) -> Node:
         record_sets = {rtype: steered for rtype in node.steered if (steered := table.steered(node, rtype))}
-        limit = next((max_ttls.get(steered.service) for steered in record_sets.values()), None)
+        limit = next((max_ttl_s_by_service.get(steered.service) for steered in record_sets.values()), None)
         if limit is None or node.steered_ttl is None or node.steered_ttl <= limit:
             return node
         shortened = {rtype: replace(steered, ttl=limit) for rtype, steered in record_sets.items()}
         return replace(node, steered=encode_families(shortened), steered_ttl=limit)
 
-    if not max_ttls or table.not_ready:
+    if not max_ttl_s_by_service or table.not_ready:
         return table
     zones = {
         origin: replace(zone, nodes={name: capped(zone.nodes[name]) for name in zone.nodes})

@@ -41,6 +41,7 @@ class Confirm(msgspec.Struct, frozen=True, kw_only=True):
     """`confirm`: an operator's approval of all bulk deletions at or before revision `at`."""
 
     owner: str
+    """The user who approved the deletions."""
     reason: str
     at: int
     """The etcd revision up to which deletions are approved."""
@@ -50,6 +51,7 @@ class LeaderRecord(msgspec.Struct, frozen=True, kw_only=True):
     """`elections/<role>`: the leader for a role. `notes` are its alerts, shared with other processes."""
 
     name: str
+    """The name of the leading process."""
     instance: str
     """A random ID that distinguishes the leader from an earlier process with the same name."""
     notes: tuple[str, ...] = ()
@@ -181,7 +183,7 @@ def parse_store_key(key: str) -> ParsedKey | None:
     """Parse a relative key. Returns None for other keys (audit, drills, a newer release's keys)."""
     segments = key.split("/")
     for pattern, key_kind in _SHAPES.get((segments[0], len(segments)), ()):
-        names = _match(pattern, segments)
+        names = _match_key_pattern(pattern, segments)
         if names is None:
             continue
         if key_kind is KeyKind.DOCUMENT:
@@ -194,9 +196,9 @@ def parse_store_key(key: str) -> ParsedKey | None:
     return None
 
 
-def _match(pattern: tuple[str, ...], segments: list[str]) -> tuple[str, ...] | None:
+def _match_key_pattern(pattern_segments: tuple[str, ...], key_segments: list[str]) -> tuple[str, ...] | None:
     names = []
-    for expected, segment in zip(pattern, segments, strict=True):
+    for expected, segment in zip(pattern_segments, key_segments, strict=True):
         if expected == "*":
             if not segment:
                 return None

@@ -49,12 +49,12 @@ def fold_batch(
     pending_deletions = frozenset() if are_deletions_confirmed else _bulk_deletions(builder, deleted)
     for key in deleted:
         if key in pending_deletions:
-            builder.hold(key, revision)
+            builder.mark_pending_deletion(key, revision)
         else:
             builder.remove(key)
     for change in changes:
         if change.key == keys.CONFIRM and change.value is not None:
-            builder.confirm(change.value, change.mod_revision)
+            builder.apply_confirmation(change.value, change.mod_revision)
     return builder.finish(revision)
 
 
@@ -73,23 +73,23 @@ def fold_listing(world: World, listing: Listing) -> World:
     if lost_history:
         epoch_revision = entries[keys.EPOCH].mod_revision
         for key in (*absent, *(key for key in world.held if key not in entries)):
-            builder.hold(key, epoch_revision)
+            builder.mark_pending_deletion(key, epoch_revision)
     else:
         pending_deletions = _bulk_deletions(builder, absent)
         for key in absent:
             if key in pending_deletions:
-                builder.hold(key, listing.revision)
+                builder.mark_pending_deletion(key, listing.revision)
             else:
                 builder.remove(key)
     if keys.CONFIRM in entries:
-        builder.confirm(entries[keys.CONFIRM].value, entries[keys.CONFIRM].mod_revision)
+        builder.apply_confirmation(entries[keys.CONFIRM].value, entries[keys.CONFIRM].mod_revision)
     return builder.finish(listing.revision)
 
 
-def restore_world(world: World, records: Mapping[str, Record]) -> World:
+def restore_world(world: World, records_by_key: Mapping[str, Record]) -> World:
     """Return the state with these records added. Revisions, holds and position do not change."""
     builder = WorldBuilder(world)
-    for key, record in records.items():
+    for key, record in records_by_key.items():
         parsed_key = codec.parse_store_key(key)
         if parsed_key is not None:
             builder.store(parsed_key, record)
@@ -144,7 +144,7 @@ def _bulk_deletions(builder: WorldBuilder, deleted_store_keys: Iterable[str]) ->
     too_many = (
         _exceeds_bulk_threshold(len(deleted_keys), len(live))
         or _exceeds_bulk_threshold(_count_clusters(deleted_keys), _count_clusters(live))
-        or _removes_hosts(builder, live, deleted_keys)
+        or _removes_too_many_hosts(builder, live, deleted_keys)
     )
     return frozenset(deleted_documents) if too_many else frozenset()
 
@@ -163,8 +163,8 @@ def _live_documents(builder: WorldBuilder) -> list[DocumentKey]:
     ]
 
 
-def _count_clusters(documents: Iterable[DocumentKey]) -> int:
-    return sum(1 for key in documents if key.kind == Cluster.__name__)
+def _count_clusters(document_keys: Iterable[DocumentKey]) -> int:
+    return sum(1 for key in document_keys if key.kind == Cluster.__name__)
 
 
 def _hosts(builder: WorldBuilder, document_keys: Iterable[DocumentKey]) -> set[str]:
@@ -174,7 +174,7 @@ def _hosts(builder: WorldBuilder, document_keys: Iterable[DocumentKey]) -> set[s
     }
 
 
-def _removes_hosts(
+def _removes_too_many_hosts(
     builder: WorldBuilder, live_keys: list[DocumentKey], deleted_keys: set[DocumentKey]
 ) -> bool:
     remaining = _hosts(builder, (key for key in live_keys if key not in deleted_keys))

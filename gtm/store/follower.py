@@ -86,7 +86,7 @@ class Follower:
         """
         queue: asyncio.Queue[Listing | Batch | None] = asyncio.Queue(_QUEUE_SIZE)
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._pump(queue))
+            group.create_task(self._enqueue_updates(queue))
             while (item := await queue.get()) is not None:
                 changed, should_notify = await self._fold_item(item)
                 for _ in range(_MAX_BURST):
@@ -103,7 +103,7 @@ class Follower:
                     for callback in self.change_callbacks:
                         callback()
 
-    async def _pump(self, queue: "asyncio.Queue[Listing | Batch | None]") -> None:
+    async def _enqueue_updates(self, queue: "asyncio.Queue[Listing | Batch | None]") -> None:
         async with aclosing(self._store.follow(skip_prefixes=_SKIPPED_PREFIXES)) as items:
             async for item in items:
                 await queue.put(item)
@@ -127,7 +127,7 @@ class Follower:
         fold = partial(
             fold_batch, before, item.changes, item.revision, are_deletions_confirmed=BulkView.confirms(item)
         )
-        self._world = await _fold(fold, item.changes)
+        self._world = await _fold_without_blocking(fold, item.changes)
         if self._world is before:
             return frozenset(), False  # already included in the listing
         self._metrics.batches.inc()
@@ -163,7 +163,7 @@ class Follower:
                 self._await_listing = True
         before = self._world
         listing = self._bulk.filter_listing(listing)
-        self._world = await _fold(partial(fold_listing, before, listing), listing.entries)
+        self._world = await _fold_without_blocking(partial(fold_listing, before, listing), listing.entries)
         if 0 < before.position.epoch < self._world.position.epoch:
             self._metrics.regressions.inc()
             _log.error(
@@ -199,10 +199,10 @@ class Follower:
                 _log.info("no_deletions_held")
 
 
-async def _fold(fold: Callable[[], World], items: Sequence[Change | Entry]) -> World:
+async def _fold_without_blocking(build_world: Callable[[], World], items: Sequence[Change | Entry]) -> World:
     if len(items) > _INLINE_KEYS or sum(len(item.value or b"") for item in items) > _INLINE_BYTES:
-        return await asyncio.to_thread(fold)
-    return fold()
+        return await asyncio.to_thread(build_world)
+    return build_world()
 
 
 def _next_epoch(world: World, listing: Listing, *, history_regressed: bool) -> Epoch | None:

@@ -50,7 +50,7 @@ class Election:
         self._lease_s = lease_s
         self._instance = uuid.uuid4().hex
         self._key = keys.election(role)
-        self._lease = 0
+        self._lease_id = 0
         self._leader_until_s = 0.0
         self._notes: tuple[str, ...] = ()
         self._notes_changed = asyncio.Event()
@@ -92,8 +92,8 @@ class Election:
         return is_leader
 
     async def _renew(self) -> bool:
-        if not self._lease or not await self._store.keep_alive(self._lease):
-            self._lease = 0
+        if not self._lease_id or not await self._store.keep_alive(self._lease_id):
+            self._lease_id = 0
             return False
         entry = await self._entry()
         leader = _decode_leader(entry)
@@ -108,14 +108,15 @@ class Election:
         if entry is not None and entry.lease:
             return False
         # Overwrite a key without a lease: it was written by hand and would block the election forever.
-        self._lease = await self._store.grant(self._lease_s)
+        self._lease_id = await self._store.grant(self._lease_s)
         return await self._write(entry.mod_revision if entry else 0)
 
     async def _write(self, expected_revision: int) -> bool:
         record = LeaderRecord(name=self._name, instance=self._instance, notes=self._notes)
         try:
             await self._store.commit(
-                [Compare(self._key, expected_revision)], [Put(self._key, codec.encode(record), self._lease)]
+                [Compare(self._key, expected_revision)],
+                [Put(self._key, codec.encode(record), self._lease_id)],
             )
         except StaleWrite:
             await self._revoke_lease()
@@ -128,7 +129,7 @@ class Election:
         return next((entry for entry in listing.entries if entry.key == self._key), None)
 
     async def _revoke_lease(self) -> None:
-        lease, self._lease = self._lease, 0
+        lease, self._lease_id = self._lease_id, 0
         if lease:
             with suppress(StoreUnavailable):  # the lease expires by itself
                 await self._store.revoke(lease)

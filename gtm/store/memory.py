@@ -180,8 +180,8 @@ class MemoryStore:
         entries = tuple(self._entries[key] for key in self._range(prefix, skip_prefixes=skip_prefixes))
         return Listing(entries, self._revision, self._cluster_id)
 
-    def _range(self, prefix: str, start: str = "", skip_prefixes: Sequence[str] = ()) -> Sequence[str]:
-        low = bisect_left(self._keys, max(prefix, start))
+    def _range(self, prefix: str, start_key: str = "", skip_prefixes: Sequence[str] = ()) -> Sequence[str]:
+        low = bisect_left(self._keys, max(prefix, start_key))
         high = bisect_left(self._keys, True, low, key=lambda key: not key.startswith(prefix))
         keys = self._keys[low:high]
         skipped = tuple(skip_prefixes)

@@ -59,11 +59,11 @@ class SqliteStore(MemoryStore):
         self._lazy_keys = frozenset(lazy_keys)
         self._save_due_revision = self._revision
         self._history_bytes = 0
-        self._unsaved: set[str] = set()
+        self._unsaved_keys: set[str] = set()
         self._waiters: list[asyncio.Future[str]] = []
         self._save_needed = asyncio.Event()
         self._thread = ThreadPoolExecutor(1, "sqlite")
-        self._saving = asyncio.create_task(self._save_until_closed())
+        self._save_task = asyncio.create_task(self._save_until_closed())
         self.save_error = ""
         """Why the latest changes are not on disk, or empty."""
 
@@ -95,11 +95,11 @@ class SqliteStore(MemoryStore):
         await super().close()
         self._leases = leases  # the last write needs their TTLs
         self._save_needed.set()
-        await asyncio.shield(self._saving)
+        await asyncio.shield(self._save_task)
 
     def _record(self, batch: Batch) -> None:
         super()._record(batch)
-        self._unsaved.update(change.key for change in batch.changes)
+        self._unsaved_keys.update(change.key for change in batch.changes)
         if self._is_save_due():
             self.save_soon()
         self._history_bytes += _size(batch)
@@ -108,7 +108,7 @@ class SqliteStore(MemoryStore):
             self._history_bytes = sum(map(_size, self._history))
 
     def _is_save_due(self) -> bool:
-        return self._revision > self._save_due_revision or not self._unsaved <= self._lazy_keys
+        return self._revision > self._save_due_revision or not self._unsaved_keys <= self._lazy_keys
 
     async def _save_until_closed(self) -> None:
         try:
@@ -124,10 +124,10 @@ class SqliteStore(MemoryStore):
 
     async def _save(self) -> None:
         """Write everything that changed since the last write, in one transaction."""
-        changed = {key: self._entries.get(key) for key in self._unsaved}
+        changed = {key: self._entries.get(key) for key in self._unsaved_keys}
         leases = {lease: ttl_s for lease, (ttl_s, _) in self._leases.items()}
         waiters, self._waiters = self._waiters, []
-        self._unsaved = set()
+        self._unsaved_keys = set()
         save_error = ""
         try:
             if changed:
@@ -138,7 +138,7 @@ class SqliteStore(MemoryStore):
                 await asyncio.wrap_future(write)
         except StoreUnavailable as error:
             save_error = str(error)
-            self._unsaved.update(changed)
+            self._unsaved_keys.update(changed)
         if save_error and save_error != self.save_error:
             _log.error("state_not_saved", reason=save_error)
         elif self.save_error and not save_error:

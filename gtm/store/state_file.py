@@ -32,7 +32,9 @@ class _Body(msgspec.Struct, frozen=True, kw_only=True):
     epoch_cluster_id: int
     clock: float
     records: dict[str, str]
+    """The store encoding of each record, by store key."""
     revisions: dict[str, int]
+    """The mod revision of each store key."""
     rejected: dict[str, str]
     """The keys whose current value is unreadable, each with the reason."""
     held: dict[str, int]
@@ -137,11 +139,11 @@ def load_world(data: bytes) -> World:
         saved = msgspec.json.decode(body, type=_Body)
     except msgspec.MsgspecError as error:
         raise RecordError(f"saved state: {error}") from error
-    records: dict[str, Record] = {}
+    records_by_key: dict[str, Record] = {}
     rejected = dict(saved.rejected)
     for key, text in saved.records.items():
         try:
-            records[key] = codec.decode(key, text.encode())
+            records_by_key[key] = codec.decode(key, text.encode())
         except RecordError as error:
             rejected[key] = str(error)  # written by another release; only this record is lost
     world = World(
@@ -153,7 +155,7 @@ def load_world(data: bytes) -> World:
         held=Map(saved.held),
         created=Map(_by_document(saved.created)),
     )
-    return restore_world(world, records)
+    return restore_world(world, records_by_key)
 
 
 def _by_document(create_revision_by_key: dict[str, int]) -> dict[DocumentKey, int]:

@@ -97,7 +97,7 @@ class WorldBuilder:
         if parsed_key.kind is KeyKind.DOCUMENT:
             self._drop("created", _path(parsed_key))
 
-    def hold(self, key: str, revision: int) -> None:
+    def mark_pending_deletion(self, key: str, revision: int) -> None:
         """Mark a deletion as pending. Heartbeats, signals and keys without a valid record are removed."""
         parsed_key = codec.parse_store_key(key)
         if (
@@ -112,10 +112,13 @@ class WorldBuilder:
         self._discard("rejected", key)
         self._edit("held")[key] = revision
 
-    def confirm(self, value: bytes, mod_revision: int) -> None:
-        """Carry out the pending deletions that a `confirm` covers. `put` reports an unreadable one."""
+    def apply_confirmation(self, confirm_json: bytes, mod_revision: int) -> None:
+        """Carry out the pending deletions that a `apply_confirmation` covers.
+
+        `put` reports an unreadable one.
+        """
         try:
-            record = codec.decode(keys.CONFIRM, value)
+            record = codec.decode(keys.CONFIRM, confirm_json)
         except RecordError:
             return
         if isinstance(record, Confirm):

@@ -23,7 +23,7 @@ from gtm.model.errors import ConfigError, GtmError, GuardRefused
 from gtm.model.ids import DocumentKey
 from gtm.retry import Backoff
 from gtm.sync.kubernetes_client import ClusterObjects, ClusterRefused
-from gtm.sync.object_cache import ObjectCache, Standing, SyncedKind
+from gtm.sync.object_cache import KindAvailability, ObjectCache, SyncedKind
 from gtm.sync.reconcile import IN_EFFECT, JsonObject, SyncDiff, SyncResult, compare, key_of, source_of
 from gtm.sync.rollouts import (
     START,
@@ -70,15 +70,15 @@ class SyncController:
     def __init__(
         self, cluster_client: ClusterObjects, managers: Managers, source_cluster: str, audit_reason: str
     ) -> None:
-        self._cluster = cluster_client
+        self._cluster_client = cluster_client
         self._managers = managers
-        self._source = source_cluster
-        self._reason = audit_reason
+        self._source_cluster = source_cluster
+        self._audit_reason = audit_reason
         self._changed = asyncio.Event()
         self._caches = tuple(ObjectCache(cluster_client, kind, self._changed.set) for kind in watched_kinds())
         self._last_warning: str = ""
         self._rejected: Mapping[DocumentKey, SyncResult] = {}
-        self._analyzed: object = None
+        self._analyzed_resources: object = None
         self._findings: Mapping[str, Sequence[str]] = {}
 
     async def run(self) -> None:
@@ -91,7 +91,7 @@ class SyncController:
             while True:
                 self._changed.clear()
                 try:
-                    await self._compare()
+                    await self._reconcile()
                 except (GtmError, *UNREACHABLE) as error:
                     self._warn_once("not_followed", str(error).partition("\n")[0] or type(error).__name__)
                     await backoff.wait(retry_after(error))
@@ -100,28 +100,30 @@ class SyncController:
                 if await wait_for_event(self._changed, RESYNC_INTERVAL_S):
                     await asyncio.sleep(DEBOUNCE_S)
 
-    async def _compare(self) -> None:
+    async def _reconcile(self) -> None:
         """Compare all objects with the stored resources, write the differences, and update each status."""
         objects = [(cache, manifest) for cache in self._caches for manifest in cache.objects]
         # Istio and Gateway API both have a Gateway. Delete neither kind until both have been listed.
-        undetermined = {cache.kind.name for cache in self._caches if cache.availability is Standing.ASKED}
+        undetermined = {
+            cache.kind.name for cache in self._caches if cache.availability is KindAvailability.ASKED
+        }
         served_kinds = {
-            cache.kind.name for cache in self._caches if cache.availability is Standing.KNOWN
+            cache.kind.name for cache in self._caches if cache.availability is KindAvailability.KNOWN
         } - undetermined
         stored = await self._managers.get("documents")
-        diff = compare([manifest for _, manifest in objects], stored, self._source, served_kinds)
-        results = dict(diff.results) | await self._write(diff)
+        diff = compare([manifest for _, manifest in objects], stored, self._source_cluster, served_kinds)
+        results = dict(diff.known_results) | await self._write(diff)
         self._log_rejected({key: result for key, result in results.items() if result != IN_EFFECT})
         await self._delete(diff.to_delete)
         await self._analyze(stored)
-        clusters = await self._managers.get("clusters")
-        services = {row["service"]: row["clusters"] for row in await self._managers.get("shares")}
+        cluster_statuses = await self._managers.get("clusters")
+        shares_by_service = {row["service"]: row["clusters"] for row in await self._managers.get("shares")}
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         for cache, manifest in objects:
             if cache.kind.group == GTM_API_GROUP and cache.kind.name != "Rollout":
                 key = key_of(manifest)
                 state = {
-                    **_status_fields(manifest, clusters, services),
+                    **_status_fields(manifest, cluster_statuses, shares_by_service),
                     "findings": self._findings.get(str(key), ()),
                 }
                 status = render_status(manifest, results[key], state if results[key].accepted else {}, now)
@@ -131,12 +133,12 @@ class SyncController:
 
     async def _sync_rollouts(
         self,
-        objects: Sequence[tuple[ObjectCache, JsonObject]],
+        caches_and_manifests: Sequence[tuple[ObjectCache, JsonObject]],
         results: Mapping[DocumentKey, SyncResult],
         now_timestamp: str,
     ) -> None:
         """Start the runs that annotations ask for, and update each Rollout's status."""
-        accepted = [manifest for _, manifest in objects if results[key_of(manifest)].accepted]
+        accepted = [manifest for _, manifest in caches_and_manifests if results[key_of(manifest)].accepted]
         try:
             rows = {row["name"]: row for row in await self._managers.get("rollouts")}
         except ConfigError:
@@ -152,13 +154,13 @@ class SyncController:
         rejections = dict.fromkeys(conflicting_rollouts(pending), text)
         for manifest in pending:
             if (name := rollout_name(manifest)) not in rejections:
-                body = {"reason": self._reason, "trigger": pending_trigger(manifest, {})}
+                body = {"reason": self._audit_reason, "trigger": pending_trigger(manifest, {})}
                 try:
                     rows[name] = await self._managers.post(f"rollouts/{name}/start", body)
                     _log.info("rollout_started", rollout=name, trigger=body["trigger"])
                 except (ConfigError, GuardRefused) as error:
                     rejections[name] = "; ".join(str(error).splitlines())
-        for cache, manifest in objects:
+        for cache, manifest in caches_and_manifests:
             key = key_of(manifest)
             name = rollout_name(manifest)
             status = render_rollout_status(
@@ -194,7 +196,7 @@ class SyncController:
 
     async def _apply(self, documents: Sequence[JsonObject]) -> None:
         text = "\n---\n".join(json.dumps(document) for document in documents)
-        response = await self._managers.post("documents", {"text": text, "reason": self._reason})
+        response = await self._managers.post("documents", {"text": text, "reason": self._audit_reason})
         if response["written"]:
             _log.info("documents_followed", written=response["written"])
 
@@ -203,7 +205,7 @@ class SyncController:
             return
         targets = [[key.kind, key.namespace, key.name] for key in keys]
         try:
-            await self._managers.delete("documents", {"documents": targets, "reason": self._reason})
+            await self._managers.delete("documents", {"documents": targets, "reason": self._audit_reason})
             _log.info("documents_deleted", documents=[str(key) for key in keys])
         except GuardRefused as error:
             self._warn_once("deletion_refused", str(error), documents=[str(key) for key in keys])
@@ -211,18 +213,21 @@ class SyncController:
     async def _analyze(self, stored_resources: Sequence[JsonObject]) -> None:
         """Refresh the findings if the resources changed. A dry run of any resource returns them all."""
         own_resource = next(
-            (manifest for manifest in stored_resources if source_of(manifest) == self._source), None
+            (manifest for manifest in stored_resources if source_of(manifest) == self._source_cluster), None
         )
-        if own_resource is not None and stored_resources != self._analyzed:
+        if own_resource is not None and stored_resources != self._analyzed_resources:
             response = await self._managers.post(
                 "documents", {"text": json.dumps(own_resource), "dry_run": True}
             )
-            self._findings, self._analyzed = findings_by_document(response["findings"]), stored_resources
+            self._findings, self._analyzed_resources = (
+                findings_by_document(response["findings"]),
+                stored_resources,
+            )
 
     async def _write_status(self, cache: ObjectCache, manifest: JsonObject, status: JsonObject) -> None:
         if status != manifest.get("status"):
             try:
-                await self._cluster.tell(cache.group_version_plural, manifest, status)
+                await self._cluster_client.tell(cache.group_version_plural, manifest, status)
             except ClusterRefused as error:
                 if error.retry_after_s:
                     raise
@@ -244,11 +249,11 @@ class SyncController:
 
 
 def _status_fields(
-    manifest: JsonObject, cluster_statuses: Sequence[JsonObject], services: Mapping[str, JsonObject]
+    manifest: JsonObject, cluster_statuses: Sequence[JsonObject], shares_by_service: Mapping[str, JsonObject]
 ) -> JsonObject:
     """Return the status fields of an accepted object; empty for a service that has no plan yet."""
     key = key_of(manifest)
     if key.kind == "Cluster":
         return cluster_state(cluster_statuses, key.name)
-    shares = services.get(f"{key.namespace}/{key.name}") if key.kind == "GlobalService" else None
+    shares = shares_by_service.get(f"{key.namespace}/{key.name}") if key.kind == "GlobalService" else None
     return service_state(shares) if shares is not None else {}

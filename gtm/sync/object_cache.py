@@ -31,7 +31,7 @@ class SyncedKind:
         return self.group, version, plural_of(self.name)
 
 
-class Standing(StrEnum):
+class KindAvailability(StrEnum):
     """Whether the cluster serves a kind. ASKED means that the API server has not responded yet."""
 
     ASKED = "asked"
@@ -48,12 +48,12 @@ class ObjectCache:
         self.kind = kind
         self._on_change = on_change
         self._objects: dict[ServiceKey, JsonObject] = {}
-        self._places = {
+        self._api_resource_by_path = {
             collection_path(place): place for place in map(kind.group_version_plural, kind.versions)
         }
         resource = WatchedResource(
             f"{plural_of(kind.name)}.{kind.group}",
-            tuple(self._places),
+            tuple(self._api_resource_by_path),
             JsonObject,
             may_be_absent=True,
             label_selector=kind.label_selector,
@@ -64,14 +64,16 @@ class ObjectCache:
         """Set after the API server's first response, even if that is an error."""
 
     @property
-    def availability(self) -> Standing:
+    def availability(self) -> KindAvailability:
         """Whether the cluster serves the kind."""
-        return {None: Standing.ASKED, True: Standing.KNOWN, False: Standing.UNKNOWN}[self._informer.is_served]
+        return {None: KindAvailability.ASKED, True: KindAvailability.KNOWN, False: KindAvailability.UNKNOWN}[
+            self._informer.is_served
+        ]
 
     @property
     def group_version_plural(self) -> GroupVersionPlural:
         """The kind, in the version that the cluster serves."""
-        return self._places[self._informer.path]
+        return self._api_resource_by_path[self._informer.path]
 
     @property
     def objects(self) -> Collection[JsonObject]:

@@ -49,7 +49,7 @@ class SyncDiff:
 
     to_write: Mapping[DocumentKey, JsonObject] = field(default_factory=dict)
     to_delete: tuple[DocumentKey, ...] = ()
-    results: Mapping[DocumentKey, SyncResult] = field(default_factory=dict)
+    known_results: Mapping[DocumentKey, SyncResult] = field(default_factory=dict)
 
 
 def plural_of(kind: str) -> str:
@@ -75,24 +75,28 @@ def compare(
     A cluster without any objects deletes nothing, because it may be new or restored.
     """
     stored_by_key = {key_of(manifest): manifest for manifest in stored_resources}
-    write: dict[DocumentKey, JsonObject] = {}
+    to_write: dict[DocumentKey, JsonObject] = {}
     results: dict[DocumentKey, SyncResult] = {}
-    oldest, duplicates = _by_name(cluster_manifests)
+    oldest, duplicates = _oldest_and_duplicates(cluster_manifests)
     for key, manifest in oldest.items():
-        desired, errors = _document(manifest, source_cluster)
-        before = stored_by_key.get(key)
-        if desired is None:
+        desired_resource, errors = _to_stored_form(manifest, source_cluster)
+        stored_resource = stored_by_key.get(key)
+        if desired_resource is None:
             results[key] = SyncResult(accepted=False, reason_code="Invalid", message="; ".join(errors))
-        elif before is None or source_of(before) == source_cluster or _may_adopt(manifest, desired, before):
-            if desired == before:
+        elif (
+            stored_resource is None
+            or source_of(stored_resource) == source_cluster
+            or _may_adopt(manifest, desired_resource, stored_resource)
+        ):
+            if desired_resource == stored_resource:
                 results[key] = (
                     _duplicate_result(manifest, duplicates[key]) if key in duplicates else IN_EFFECT
                 )
             else:
-                write[key] = desired
+                to_write[key] = desired_resource
         else:
             results[key] = SyncResult(
-                accepted=False, reason_code="Conflict", message=_conflict_message(key, before)
+                accepted=False, reason_code="Conflict", message=_conflict_message(key, stored_resource)
             )
     deleted = [
         key
@@ -102,10 +106,10 @@ def compare(
         and key not in oldest
         and key.kind in listed_kinds
     ]
-    return SyncDiff(to_write=write, to_delete=tuple(sorted(deleted)), results=results)
+    return SyncDiff(to_write=to_write, to_delete=tuple(sorted(deleted)), known_results=results)
 
 
-def _by_name(
+def _oldest_and_duplicates(
     cluster_manifests: Iterable[JsonObject],
 ) -> tuple[dict[DocumentKey, JsonObject], dict[DocumentKey, JsonObject]]:
     """Return the oldest object for each key, and any newer duplicate (a `Gateway` of the other API)."""
@@ -123,15 +127,15 @@ def _age_sort_key(manifest: JsonObject) -> tuple[str, str]:
     return str((manifest.get("metadata") or {}).get("creationTimestamp")), str(manifest.get("apiVersion"))
 
 
-def _duplicate_result(manifest: JsonObject, duplicate: JsonObject) -> SyncResult:
+def _duplicate_result(oldest_manifest: JsonObject, newer_manifest: JsonObject) -> SyncResult:
     message = (
-        f"the {manifest['apiVersion']} object is in effect; "
-        f"the newer {duplicate['apiVersion']} object is ignored"
+        f"the {oldest_manifest['apiVersion']} object is in effect; "
+        f"the newer {newer_manifest['apiVersion']} object is ignored"
     )
     return SyncResult(accepted=True, reason_code="Accepted", message=f"{message}. Give it another name")
 
 
-def _document(manifest: JsonObject, source_cluster: str) -> tuple[JsonObject | None, list[str]]:
+def _to_stored_form(manifest: JsonObject, source_cluster: str) -> tuple[JsonObject | None, list[str]]:
     """Return the object in stored form, or its validation errors."""
     metadata = dict(manifest.get("metadata") or {})
     annotations = {
@@ -154,10 +158,12 @@ def source_of(stored_resource: JsonObject) -> str:
     return str(((stored_resource.get("metadata") or {}).get("annotations") or {}).get(SOURCE, ""))
 
 
-def _may_adopt(manifest: JsonObject, desired: JsonObject, stored_resource: JsonObject) -> bool:
+def _may_adopt(manifest: JsonObject, desired_resource: JsonObject, stored_resource: JsonObject) -> bool:
     """Return whether the object may take over a resource: it asks to, or matches an unowned one."""
     asks_to_adopt = ((manifest.get("metadata") or {}).get("annotations") or {}).get(ADOPT) == "true"
-    return asks_to_adopt or (not source_of(stored_resource) and desired["spec"] == stored_resource["spec"])
+    return asks_to_adopt or (
+        not source_of(stored_resource) and desired_resource["spec"] == stored_resource["spec"]
+    )
 
 
 def _conflict_message(key: DocumentKey, stored_resource: JsonObject) -> str:

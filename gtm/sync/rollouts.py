@@ -33,7 +33,7 @@ def rollout_name(manifest: JsonObject) -> str:
 
 def pending_trigger(manifest: JsonObject, run_view: JsonObject) -> str:
     """Return the annotation's value if it has not started a run yet, or else ''."""
-    trigger = _annotation(manifest)
+    trigger = _start_annotation(manifest)
     return (
         "" if trigger in (run_view.get("trigger"), (manifest.get("status") or {}).get("trigger")) else trigger
     )
@@ -70,7 +70,7 @@ def render_rollout_status(
             "step": f"{run_view['step']}/{len(run_view['steps'])}",
             "weight": f"{run_view['weight']}%",
         }
-        if run_view["trigger"] and run_view["trigger"] == _annotation(manifest):
+        if run_view["trigger"] and run_view["trigger"] == _start_annotation(manifest):
             fields["trigger"] = run_view["trigger"]
     elif before.get("phase") in _RESULTS:  # a later rollout of the service has replaced the run
         fields |= {
@@ -88,5 +88,5 @@ def render_rollout_status(
     return status.model_dump(mode="json", by_alias=True)
 
 
-def _annotation(manifest: JsonObject) -> str:
+def _start_annotation(manifest: JsonObject) -> str:
     return str(((manifest.get("metadata") or {}).get("annotations") or {}).get(START, ""))

@@ -74,13 +74,13 @@ def cluster_state(cluster_statuses: Iterable[JsonObject], name: str) -> JsonObje
     return next(({"agent": row["liveness"] or ""} for row in cluster_statuses if row["name"] == name), {})
 
 
-def service_state(clusters: Mapping[str, JsonObject]) -> JsonObject:
+def service_state(share_rows_by_cluster: Mapping[str, JsonObject]) -> JsonObject:
     """Return the status fields of a GlobalService: shares and endpoints by cluster, from `shares`.
 
     The shares are not weighted by demand, because every drift of it would then cause a write. Older managers
     have only `share`, which they do not weight.
     """
-    shares = {name: row.get("unweighted_share", row["share"]) for name, row in clusters.items()}
+    shares = {name: row.get("unweighted_share", row["share"]) for name, row in share_rows_by_cluster.items()}
     cluster_shares = tuple(
         ClusterSharePart(
             name=name,
@@ -89,7 +89,7 @@ def service_state(clusters: Mapping[str, JsonObject]) -> JsonObject:
             total=row["total"],
             reason=row["reason"],
         )
-        for name, row in clusters.items()
+        for name, row in share_rows_by_cluster.items()
     )
     healthy = sum(cluster.healthy for cluster in cluster_shares)
     total = sum(cluster.total for cluster in cluster_shares)

@@ -76,7 +76,7 @@ class HeartbeatLease:
         self._store = store
         self._lease_ttl_s = lease_ttl_s
         self._lock = asyncio.Lock()
-        self._lease = 0
+        self._lease_id = 0
         self._sequence = 0
         self._revision: int | None = None
         self._last_own_revision = 0
@@ -179,12 +179,12 @@ class HeartbeatLease:
             check_error=self.check_error or UNSET,
             withheld_assignments=tuple(self.withheld_assignments()[:_MAX_LISTED]) or UNSET,
         )
-        return Put(self._key, encode(heartbeat), self._lease)
+        return Put(self._key, encode(heartbeat), self._lease_id)
 
     async def _renew(self) -> None:
-        if self._lease and await self._store.keep_alive(self._lease):
+        if self._lease_id and await self._store.keep_alive(self._lease_id):
             return
-        self._lease = await self._store.grant(self._lease_ttl_s)
+        self._lease_id = await self._store.grant(self._lease_ttl_s)
 
     async def _read_heartbeat(self) -> tuple[int, bool]:
         """Return the heartbeat key's current revision and whether this instance wrote it."""

@@ -175,22 +175,22 @@ def _parse_head(response_head: bytes) -> tuple[int, int, bool]:
 
 
 async def _run_probe(
-    probe: Callable[[], Awaitable[float]], timeout_s: float, close: Callable[[], None]
+    measure_rtt_s: Callable[[], Awaitable[float]], timeout_s: float, close_connection: Callable[[], None]
 ) -> WitnessProbeResult:
     try:
         with unexpected_errors_are_local():
-            result = await _attempt(probe, timeout_s)
+            result = await _attempt(measure_rtt_s, timeout_s)
     except LocalCheckError as error:
         result = WitnessProbeResult(False, failure_reason=str(error), is_local_error=True)
     if not result.ok:
-        close()
+        close_connection()
     return result
 
 
-async def _attempt(probe: Callable[[], Awaitable[float]], timeout_s: float) -> WitnessProbeResult:
+async def _attempt(measure_rtt_s: Callable[[], Awaitable[float]], timeout_s: float) -> WitnessProbeResult:
     try:
         async with stall_meter().timeout(timeout_s):
-            elapsed_s = await probe()
+            elapsed_s = await measure_rtt_s()
     except TimeoutError:
         reason = f"timeout after {timeout_s:g}s"
     except asyncio.LimitOverrunError:

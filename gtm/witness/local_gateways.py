@@ -35,14 +35,14 @@ def clusters_without_quorum(world: World) -> set[str]:
         passing = [
             witness
             for witness in voters
-            if all(_reaches(world, witness.name, name, gateway) for gateway in public)
+            if all(_witness_reaches_gateway(world, witness.name, name, gateway) for gateway in public)
         ]
         if 2 * len(passing) <= len(counted) or len({witness.site for witness in passing}) < 2:
             clusters.add(name)
     return clusters
 
 
-def _reaches(world: World, witness: str, cluster: str, gateway: str) -> bool | None:
+def _witness_reaches_gateway(world: World, witness: str, cluster: str, gateway: str) -> bool | None:
     vantage = world.vantages[witness].get(cluster) if witness in world.vantages else None
     return reachable(vantage, (gateway,), Side.PUBLIC)
 
@@ -124,4 +124,4 @@ class LocalGatewayProbes:
             and cluster_witness is not None
             and own_witness.site == cluster_witness.site
         )
-        return is_same_site or _reaches(world, self._name, *cluster_and_gateway) is not None
+        return is_same_site or _witness_reaches_gateway(world, self._name, *cluster_and_gateway) is not None

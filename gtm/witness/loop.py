@@ -75,7 +75,7 @@ class WitnessLoop:
         self._name = witness_name
         self._site = witness_site
         self._store = store
-        self._world = get_world
+        self._get_world = get_world
         self._settings = settings
         self._identity = identity
         self._other_identities = other_identities
@@ -86,25 +86,25 @@ class WitnessLoop:
         self._probe_error = ""
         self._tallies: dict[str, ClusterProbeTally] = {}
         self._cached_targets: tuple[tuple[object, ...], WitnessTargets] = (), WitnessTargets()
-        self._stored: dict[str, bytes] | None = None
+        self._stored_by_etcd_key: dict[str, bytes] | None = None
         self._wake = asyncio.Event()
         self.checker = TargetChecker(witness_name, get_world, check_settings or CheckSettings(), registry)
         self.checker.change_callbacks.append(self._wake.set)
-        self._encoded: dict[ServiceKey, tuple[TargetVotes, str, bytes]] = {}
-        self._inherited: frozenset[str] | None = None
+        self._encoded_votes: dict[ServiceKey, tuple[TargetVotes, str, bytes]] = {}
+        self._inherited_vote_keys: frozenset[str] | None = None
         self._inherited_until = 0.0
-        self._too_large: list[ServiceKey] = []
+        self._oversized_services: list[ServiceKey] = []
         self.write_failing = False
         """Whether the last attempt to write failed, as it does when etcd is unreachable or full."""
         # Round numbers must never decrease, even after a restart that finds no earlier state in etcd.
         self._round = int(time.time())
-        self._probes = Counter(
+        self._probe_counter = Counter(
             "gtm_witness_probes", "Finished probes of gateways and witnesses", ["result"], registry=registry
         )
-        self._errors = Counter(
+        self._write_error_counter = Counter(
             "gtm_witness_write_errors", "Failed writes of heartbeats and votes", registry=registry
         )
-        self._connected = Gauge(
+        self._connected_gauge = Gauge(
             "gtm_witness_connected",
             "Whether the last round reached a target at another site",
             registry=registry,
@@ -118,8 +118,8 @@ class WitnessLoop:
     @property
     def check_error(self) -> str:
         """Why this witness cannot vote on some targets, or empty."""
-        if self._too_large:
-            return f"{self._too_large[0]}: its targets have too many addresses for one vote"
+        if self._oversized_services:
+            return f"{self._oversized_services[0]}: its targets have too many addresses for one vote"
         return self.checker.error or self._probe_error
 
     def vantages(self) -> Mapping[str, Vantage]:
@@ -151,7 +151,7 @@ class WitnessLoop:
         while True:
             self.checker.on_state_change()
             targets = self._targets()
-            outcomes = await self._prober.probe((*targets.listeners, *targets.peers))
+            outcomes = await self._prober.probe((*targets.listeners, *targets.peer_witnesses))
             self._finish_round(targets, outcomes)
             due_at = max(due_at + self._settings.probe_interval_s, loop.time())
             if not outcomes:  # real probes keep their own phase, which spreads the witnesses over time
@@ -160,7 +160,7 @@ class WitnessLoop:
 
     def _targets(self) -> WitnessTargets:
         """Return the probe targets. They are cached, because computing them is slow in a large fleet."""
-        world = self._world()
+        world = self._get_world()
         inputs = (world.documents, world.profiles, world.trust, world.bundles, world.cluster_ledgers)
         if len(inputs) != len(self._cached_targets[0]) or any(
             map(operator.is_not, inputs, self._cached_targets[0])
@@ -183,9 +183,9 @@ class WitnessLoop:
         if connected:
             self.heartbeat_lease.connected_round = self._round
         for outcome in outcomes.values():
-            self._probes.labels("passed" if outcome.ok else "failed").inc()
-        self._connected.set(connected)
-        if connected != was_connected or self._operations():
+            self._probe_counter.labels("passed" if outcome.ok else "failed").inc()
+        self._connected_gauge.set(connected)
+        if connected != was_connected or self._pending_vote_writes():
             self._wake.set()
 
     def _record_identity(self) -> None:
@@ -212,7 +212,7 @@ class WitnessLoop:
         )
         self._probe_error = min(errors, default="")
         # Keep existing votes while this witness is unregistered or has not yet seen its registration.
-        registered = self._name in self._world().witnesses()
+        registered = self._name in self._get_world().witnesses()
         tallies = {} if registered else dict(self._tallies)
         listeners: dict[str, list[ListenerTarget]] = defaultdict(list)
         for listener in targets.listeners:
@@ -258,34 +258,42 @@ class WitnessLoop:
                 reason="; ".join(sorted(reasons)),
             )
 
-    def _operations(self) -> list[Operation]:
+    def _pending_vote_writes(self) -> list[Operation]:
         """Return the writes that sync the votes to etcd, or none while etcd's contents are unknown."""
-        if self._stored is None:
+        if self._stored_by_etcd_key is None:
             return []
         desired = {
             keys.vantage(self._name, cluster): encode(tally.vantage)
             for cluster, tally in self._tallies.items()
         } | self._target_votes()
         inherited_keys = (
-            self._inherited if self._inherited and time.monotonic() < self._inherited_until else set()
+            self._inherited_vote_keys
+            if self._inherited_vote_keys and time.monotonic() < self._inherited_until
+            else set()
         )
         puts: list[Operation] = [
-            Put(key, value) for key, value in desired.items() if self._stored.get(key) != value
+            Put(key, value) for key, value in desired.items() if self._stored_by_etcd_key.get(key) != value
         ]
-        return puts + [Delete(key) for key in sorted(self._stored.keys() - desired.keys() - inherited_keys)]
+        return puts + [
+            Delete(key) for key in sorted(self._stored_by_etcd_key.keys() - desired.keys() - inherited_keys)
+        ]
 
     def _target_votes(self) -> dict[str, bytes]:
         """Return the encoded votes on targets by key. Only changed votes are encoded again."""
-        self._encoded = {
+        self._encoded_votes = {
             service: cached
-            if (cached := self._encoded.get(service)) and cached[0] is vote
+            if (cached := self._encoded_votes.get(service)) and cached[0] is vote
             else (vote, keys.target_votes(self._name, service), encode(vote))
             for service, vote in self.checker.votes().items()
             if vote.targets
         }
-        sizes = {service: len(value) for service, (_, _, value) in self._encoded.items()}
-        self._too_large = sorted(service for service, size in sizes.items() if size > _MAX_WRITE_BYTES)
-        return {key: value for _, key, value in self._encoded.values() if len(value) <= _MAX_WRITE_BYTES}
+        sizes = {service: len(value) for service, (_, _, value) in self._encoded_votes.items()}
+        self._oversized_services = sorted(
+            service for service, size in sizes.items() if size > _MAX_WRITE_BYTES
+        )
+        return {
+            key: value for _, key, value in self._encoded_votes.values() if len(value) <= _MAX_WRITE_BYTES
+        }
 
     async def _write_votes(self) -> None:
         loop = asyncio.get_running_loop()
@@ -294,9 +302,9 @@ class WitnessLoop:
             try:
                 await self._write_once()
             except (StoreUnavailable, StaleWrite) as error:
-                self._stored = None
+                self._stored_by_etcd_key = None
                 self.write_failing = True
-                self._errors.inc()
+                self._write_error_counter.inc()
                 if not backoff.failures:
                     _log.warning("votes_not_written", reason=str(error))
                 await backoff.wait()
@@ -316,44 +324,46 @@ class WitnessLoop:
         await self.heartbeat_lease.wait_until_writable()
         self._wake.clear()
         claims = self.heartbeat_lease.claim_count
-        if self._stored is None:
+        if self._stored_by_etcd_key is None:
             await self.heartbeat_lease.beat()
-            self._stored = await self._read_stored()
-            self._restore_votes(self._stored)
-        operations = _first_transaction(self._operations())
+            self._stored_by_etcd_key = await self._read_stored()
+            self._restore_votes(self._stored_by_etcd_key)
+        operations = _first_transaction(self._pending_vote_writes())
         self.heartbeat_lease.check_error = self.check_error
         await self.heartbeat_lease.write(operations, with_heartbeat=True)
         for operation in operations:
             if isinstance(operation, Put):
-                self._stored[operation.key] = operation.value
+                self._stored_by_etcd_key[operation.key] = operation.value
             elif isinstance(operation, Delete):
-                self._stored.pop(operation.key, None)
+                self._stored_by_etcd_key.pop(operation.key, None)
         if self.heartbeat_lease.claim_count != claims:
-            self._stored = None  # etcd lost the heartbeat, so it may have lost the votes too
-        if self._stored is None or self._operations():
+            self._stored_by_etcd_key = None  # etcd lost the heartbeat, so it may have lost the votes too
+        if self._stored_by_etcd_key is None or self._pending_vote_writes():
             self._wake.set()
 
     async def _read_stored(self) -> dict[str, bytes]:
         vantages = await self._store.list(keys.vantage(self._name, ""))
         votes = await self._store.list(target_votes_prefix(self._name))
-        if self._inherited is None:
-            self._inherited = frozenset(entry.key for entry in votes.entries)
+        if self._inherited_vote_keys is None:
+            self._inherited_vote_keys = frozenset(entry.key for entry in votes.entries)
             self._inherited_until = time.monotonic() + self._settings.startup_grace_s
         return {entry.key: entry.value for entry in (*vantages.entries, *votes.entries)}
 
     def _restore_votes(self, stored_by_etcd_key: Mapping[str, bytes]) -> None:
         """Restore the votes and the round number that were published before a restart."""
         previous = self.heartbeat_lease.previous
-        newest = previous.round if previous else 0
+        newest_round = previous.round if previous else 0
         for key, value in stored_by_etcd_key.items():
             try:
                 vantage = decode(key, value)
             except RecordError:
                 continue
             if isinstance(vantage, Vantage):
-                newest = max(newest, *(sight.changed_round for sight in vantage.gateways.values()), 0)
+                newest_round = max(
+                    newest_round, *(sight.changed_round for sight in vantage.gateways.values()), 0
+                )
                 self._tallies.setdefault(key.rpartition("/")[2], restore_tally(vantage))
-        self._round = max(self._round, newest)
+        self._round = max(self._round, newest_round)
 
 
 def _first_transaction(operations: list[Operation]) -> list[Operation]:

@@ -49,7 +49,7 @@ class Prober:
 
     async def probe(self, targets: Iterable[WitnessTarget]) -> Mapping[WitnessTarget, WitnessProbeResult]:
         """Probe each verifiable target once. Each probe's timeout runs from its own start."""
-        self._retain(targets)
+        self._sync_probes(targets)
         tasks: dict[WitnessTarget, asyncio.Task[WitnessProbeResult]] = {}
         async with asyncio.TaskGroup() as group:
             for target, probe in list(self._probes.items()):
@@ -69,7 +69,7 @@ class Prober:
             probe.close()
         self._probes.clear()
 
-    def _retain(self, targets: Iterable[WitnessTarget]) -> None:
+    def _sync_probes(self, targets: Iterable[WitnessTarget]) -> None:
         desired = dict.fromkeys(targets)
         for target in self._probes.keys() - desired.keys():
             self._probes.pop(target).close()

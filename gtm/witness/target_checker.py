@@ -60,15 +60,15 @@ class TargetChecker:
         self.change_callbacks: list[Callable[[], None]] = []
         self.saved_votes: dict[ServiceKey, TargetVotes] = {}
         self._name = witness_name
-        self._world = get_world
+        self._get_world = get_world
         self._allowed_networks = settings.allowed_networks
         self._inputs: _Inputs | None = None
         self._exporters: dict[ServiceKey, set[ClusterName]] = {}
         self._has_new_inputs = asyncio.Event()
-        self._checked: list[ServiceKey] = []
+        self._checked_services: list[ServiceKey] = []
         self._results: dict[ServiceKey, dict[str, _Results]] = {}
         self._votes: dict[ServiceKey, TargetVotes] = {}
-        self._changed: set[ServiceKey] = set()
+        self._changed_services: set[ServiceKey] = set()
         self._errors: dict[_ServiceAndTarget, str] = {}
         self._resolver = Resolver(lookup)
         self._lookups: dict[_ServiceAndTarget, asyncio.Task[None]] = {}
@@ -101,7 +101,7 @@ class TargetChecker:
 
     def votes(self) -> Mapping[ServiceKey, TargetVotes]:
         """Return the vote on each checked service. A vote that has not changed stays the same object."""
-        for service in self._changed:
+        for service in self._changed_services:
             if service not in self._results:
                 self._votes.pop(service, None)
                 continue
@@ -110,7 +110,7 @@ class TargetChecker:
             )
             if vote != self._votes.get(service):
                 self._votes[service] = vote
-        self._changed.clear()
+        self._changed_services.clear()
         return self._votes
 
     async def run(self) -> None:
@@ -119,7 +119,7 @@ class TargetChecker:
         async with self._scheduler, asyncio.TaskGroup() as group:
             while True:
                 self._has_new_inputs.clear()
-                world = self._world()
+                world = self._get_world()
                 if self._inputs_changed(world):
                     self._update(world, group)
                 await asyncio.sleep(_MIN_UPDATE_INTERVAL_S)
@@ -127,7 +127,7 @@ class TargetChecker:
 
     def on_state_change(self) -> None:
         """Update the checks soon, if the current state may need other ones."""
-        if self._inputs is None or any(map(operator.is_not, _inputs_of(self._world()), self._inputs)):
+        if self._inputs is None or any(map(operator.is_not, _inputs_of(self._get_world()), self._inputs)):
             self._has_new_inputs.set()
 
     def _inputs_changed(self, world: World) -> bool:
@@ -137,10 +137,10 @@ class TargetChecker:
         if before and all(map(operator.is_, inputs, before)):
             return False
         if before is None or world.documents is not before.documents:
-            self._checked = [
+            self._checked_services = [
                 key for key, resource in world.global_services().items() if resource.spec.health_check
             ]
-        exporters = {key: set(world.services[key]) for key in self._checked if key in world.services}
+        exporters = {key: set(world.services[key]) for key in self._checked_services if key in world.services}
         exporters_changed = exporters != self._exporters
         self._inputs = inputs
         self._exporters = exporters
@@ -160,8 +160,8 @@ class TargetChecker:
         }
         results: dict[ServiceKey, dict[str, _Results]] = {}
         for (service, target), check in checks_by_key.items():
-            results.setdefault(service, {})[target] = self._last_known(world, service, check)
-        self._changed |= results.keys() | self._results.keys()
+            results.setdefault(service, {})[target] = self._last_known_results(world, service, check)
+        self._changed_services |= results.keys() | self._results.keys()
         self._results = results
         self._errors = {key: error for key, error in self._errors.items() if key in checks_by_key}
         if world.documents:
@@ -186,7 +186,7 @@ class TargetChecker:
         self._scheduler.update(checked, known)
         self._notify()
 
-    def _last_known(self, world: World, service: ServiceKey, check: WantedCheck) -> _Results:
+    def _last_known_results(self, world: World, service: ServiceKey, check: WantedCheck) -> _Results:
         target = check.target_key
         if target in self._results.get(service, ()):
             return self._results[service][target]
@@ -196,14 +196,16 @@ class TargetChecker:
         vote = self.saved_votes.get(service, stored)
         return vote.targets.get(target, {}) if vote else {}
 
-    def _update_lookups(self, hosts: Mapping[_ServiceAndTarget, str], group: asyncio.TaskGroup) -> None:
+    def _update_lookups(
+        self, hosts_to_resolve: Mapping[_ServiceAndTarget, str], group: asyncio.TaskGroup
+    ) -> None:
         """Resolve the host names that have no health check, because DNS answers with their addresses."""
-        for key in self._lookups.keys() - hosts.keys():
+        for key in self._lookups.keys() - hosts_to_resolve.keys():
             self._lookups.pop(key).cancel()
-        for key in hosts.keys() - self._lookups.keys():
+        for key in hosts_to_resolve.keys() - self._lookups.keys():
             service, target = key
             known = self._results[service][target]
-            watch = self._resolver.watch(hosts[key], partial(self._on_resolution, key), known)
+            watch = self._resolver.watch(hosts_to_resolve[key], partial(self._on_resolution, key), known)
             self._lookups[key] = group.create_task(watch)
 
     def _on_resolution(self, key: _ServiceAndTarget, resolution: Resolution) -> None:
@@ -241,7 +243,7 @@ class TargetChecker:
         if results == before:
             return
         self._results[service][target] = results
-        self._changed.add(service)
+        self._changed_services.add(service)
         if not before and is_address(target) and all(health.healthy for health in results.values()):
             return  # an unchecked address already counts as healthy, so a start causes no burst of writes
         for address, health in results.items():

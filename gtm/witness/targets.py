@@ -48,7 +48,7 @@ class WitnessTargets:
     """Everything to probe in one round."""
 
     listeners: tuple[ListenerTarget, ...] = ()
-    peers: tuple[PeerTarget, ...] = ()
+    peer_witnesses: tuple[PeerTarget, ...] = ()
     clusters: tuple[str, ...] = ()
 
 
@@ -68,7 +68,7 @@ def find_targets(
         listeners=tuple(
             target for resource in clusters for target in _cluster_listener_targets(world, resource)
         ),
-        peers=tuple(
+        peer_witnesses=tuple(
             PeerTarget(witness=peer.name, address=address, port=port)
             for peer in world.witnesses().values()
             if peer.ready and peer.name != witness_name and peer.site != witness_site

@@ -124,8 +124,8 @@ def apply_probe_round(
     )
 
 
-def _should_count(result: WitnessProbeResult, before: ProbeState) -> bool:
-    return result.ok or not result.is_tentative_failure or before.up is not None
+def _should_count(result: WitnessProbeResult, previous_state: ProbeState) -> bool:
+    return result.ok or not result.is_tentative_failure or previous_state.up is not None
 
 
 def _health_changed(

@@ -353,7 +353,7 @@ def confine_routes(host: VirtualHost, policy: ServicePolicy) -> None:
 
 
 def verify_requested_name(options: HttpProtocolOptions, policy: ServicePolicy, subset: str) -> None:
-    wildcard_hosts.require_requested_name(options, *_unpack(policy), subset)
+    wildcard_hosts.use_authority_as_sni(options, *_unpack(policy), subset)
 
 
 def server_name_resolver(

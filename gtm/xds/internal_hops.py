@@ -50,9 +50,9 @@ class _RewrittenResource:
     """A resource before and after the rewrite, with the listeners and clusters that it needs."""
 
     original: Resource
-    result: Resource
+    rewritten: Resource
     redirect_settings: _RedirectSettings | None = None
-    dependencies: tuple[Resource, ...] = ()
+    required_resources: tuple[Resource, ...] = ()
 
 
 @dataclass
@@ -78,11 +78,11 @@ class InternalHops:
                 name: self._assignment(resource) for name, resource in changed_resources(old, new).items()
             }
             self._endpoints |= changed
-            results = {name: rewritten.result for name, rewritten in changed.items()}
+            results = {name: rewritten.rewritten for name, rewritten in changed.items()}
             self._all_endpoints = UpdatedResources(self._all_endpoints, results)
         else:
             self._endpoints = {name: self._assignment(resource) for name, resource in new.items()}
-            self._all_endpoints = {name: rewritten.result for name, rewritten in self._endpoints.items()}
+            self._all_endpoints = {name: rewritten.rewritten for name, rewritten in self._endpoints.items()}
         self._source_endpoints = new
         resources = {
             **snapshot.resources,
@@ -92,13 +92,13 @@ class InternalHops:
         }
         return XdsSnapshot(position=snapshot.position, resources=resources)
 
-    def _update_clusters(self, clusters: ResourcesByName) -> None:
+    def _update_clusters(self, clusters_by_name: ResourcesByName) -> None:
         previous = self._clusters
-        self._source_clusters = clusters
+        self._source_clusters = clusters_by_name
         self._clusters = {}
-        for name, resource in clusters.items():
+        for name, resource in clusters_by_name.items():
             is_limited = (
-                names.local_cluster_for(name) in clusters
+                names.local_cluster_for(name) in clusters_by_name
                 and names.CONCURRENCY_METADATA.encode() in resource.body
             )
             before = previous.get(name)
@@ -115,21 +115,29 @@ class InternalHops:
         needed = {
             id(dependency): dependency
             for cluster in self._clusters.values()
-            for dependency in cluster.dependencies
+            for dependency in cluster.required_resources
         }.values()
         self._listeners = {
             dependency.name: dependency for dependency in needed if dependency.type_url == LISTENER
         }
         self._all_clusters = {
             dependency.name: dependency for dependency in needed if dependency.type_url == CLUSTER
-        } | {name: rewritten.result for name, rewritten in self._clusters.items()}
+        } | {name: rewritten.rewritten for name, rewritten in self._clusters.items()}
 
     def _assignment(self, resource: Resource) -> _RewrittenResource:
         cluster, before = self._clusters.get(resource.name), self._endpoints.get(resource.name)
-        hops = cluster.redirect_settings if cluster else None
-        if before is not None and before.original == resource and before.redirect_settings == hops:
+        redirect_settings = cluster.redirect_settings if cluster else None
+        if (
+            before is not None
+            and before.original == resource
+            and before.redirect_settings == redirect_settings
+        ):
             return before
-        return _RewrittenResource(resource, _rewrite_assignment(resource, hops) if hops else resource, hops)
+        return _RewrittenResource(
+            resource,
+            _rewrite_assignment(resource, redirect_settings) if redirect_settings else resource,
+            redirect_settings,
+        )
 
 
 def _rewrite_cluster(resource: Resource, *, has_concurrency_limiter: bool) -> _RewrittenResource:
@@ -150,16 +158,17 @@ def _rewrite_cluster(resource: Resource, *, has_concurrency_limiter: bool) -> _R
     internal.allow_redirected(cluster)
     choose_pool(cluster, pool_suffix_for_timeout(timeout_s))
     limiter = names.limiter_listener(cluster.name) if has_concurrency_limiter else ""
-    hops = _RedirectSettings(limiter, uses_consistent_hash=cluster.lb_policy in _HASHING)
+    redirect_settings = _RedirectSettings(limiter, uses_consistent_hash=cluster.lb_policy in _HASHING)
     return _RewrittenResource(
-        resource, make_resource(CLUSTER, cluster.name, cluster), hops, tuple(dependencies)
+        resource, make_resource(CLUSTER, cluster.name, cluster), redirect_settings, tuple(dependencies)
     )
 
 
-def _rewrite_assignment(resource: Resource, hops: _RedirectSettings) -> Resource:
+def _rewrite_assignment(resource: Resource, redirect_settings: _RedirectSettings) -> Resource:
     message = endpoint_pb2.ClusterLoadAssignment.FromString(resource.body)
     groups = [
-        _rewrite_locality(group.SerializeToString(deterministic=True), hops) for group in message.endpoints[:]
+        _rewrite_locality(group.SerializeToString(deterministic=True), redirect_settings)
+        for group in message.endpoints[:]
     ]
     message.ClearField("endpoints")
     return resource_from_bytes(
@@ -168,13 +177,19 @@ def _rewrite_assignment(resource: Resource, hops: _RedirectSettings) -> Resource
 
 
 @lru_cache(maxsize=1 << 12)
-def _rewrite_locality(serialised_locality: bytes, hops: _RedirectSettings) -> bytes:
+def _rewrite_locality(serialised_locality: bytes, redirect_settings: _RedirectSettings) -> bytes:
     """Rewrite one locality. Most services list the same peers, so the result is cached."""
     group = endpoint_components_pb2.LocalityLbEndpoints.FromString(serialised_locality)
     for endpoint in group.lb_endpoints:
-        owner = internal.owner_of(endpoint)
+        owner = internal.peer_label_of(endpoint)
         if owner != names.LOCAL_ZONE:
-            internal.redirect(endpoint, PeerPool(owner).name, uses_consistent_hash=hops.uses_consistent_hash)
-        elif hops.limiter_listener:
-            internal.redirect(endpoint, hops.limiter_listener, uses_consistent_hash=hops.uses_consistent_hash)
+            internal.redirect(
+                endpoint, PeerPool(owner).name, uses_consistent_hash=redirect_settings.uses_consistent_hash
+            )
+        elif redirect_settings.limiter_listener:
+            internal.redirect(
+                endpoint,
+                redirect_settings.limiter_listener,
+                uses_consistent_hash=redirect_settings.uses_consistent_hash,
+            )
     return as_field(endpoint_pb2.ClusterLoadAssignment.ENDPOINTS_FIELD_NUMBER, group)

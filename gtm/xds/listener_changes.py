@@ -73,11 +73,11 @@ def _gateway_listeners(catalog: Catalog, cluster: ClusterName) -> Mapping[str, R
     return resolved.of(LISTENER)
 
 
-def _is_drained(before: Resource | None, after: Resource | None) -> bool:
+def _is_drained(old_listener: Resource | None, new_listener: Resource | None) -> bool:
     """Return whether an update changes a listener-wide field or an HTTP filter chain."""
-    if before is None or after is None:
+    if old_listener is None or new_listener is None:
         return False
-    old, new = Listener.FromString(before.body), Listener.FromString(after.body)
+    old, new = Listener.FromString(old_listener.body), Listener.FromString(new_listener.body)
     chains = dict(_http_chains(new))
     if any(chains.get(match, chain) != chain for match, chain in _http_chains(old)):
         return True

@@ -162,7 +162,7 @@ class UpdatedResources(dict[str, Resource]):
     The predecessor is not kept alive.
     """
 
-    __slots__ = ("_origin", "changed", "fingerprint_sum", "token")
+    __slots__ = ("_predecessor_token", "changed", "fingerprint_sum", "token")
 
     def __init__(self, before: Mapping[str, Resource], changed: dict[str, Resource]) -> None:
         super().__init__(before)
@@ -175,16 +175,16 @@ class UpdatedResources(dict[str, Resource]):
                 self.changed[name] = resource
             self.fingerprint_sum += resource.fingerprint - (old.fingerprint if old else 0)
         self.token = object()
-        self._origin: object = before.token if isinstance(before, UpdatedResources) else None
+        self._predecessor_token: object = before.token if isinstance(before, UpdatedResources) else None
 
-    def follows(self, before: Mapping[str, Resource]) -> bool:
-        return type(before) is UpdatedResources and self._origin is before.token
+    def is_successor_of(self, before: Mapping[str, Resource]) -> bool:
+        return type(before) is UpdatedResources and self._predecessor_token is before.token
 
 
 def changed_resources(before: Mapping[str, Resource], after: Mapping[str, Resource]) -> dict[str, Resource]:
     if after is before:
         return {}
-    if type(after) is UpdatedResources and after.follows(before):
+    if type(after) is UpdatedResources and after.is_successor_of(before):
         return after.changed
     return {
         name: resource
@@ -194,7 +194,7 @@ def changed_resources(before: Mapping[str, Resource], after: Mapping[str, Resour
 
 
 def removed_names(before: Mapping[str, Resource], after: Mapping[str, Resource]) -> set[str]:
-    if after is before or (type(after) is UpdatedResources and after.follows(before)):
+    if after is before or (type(after) is UpdatedResources and after.is_successor_of(before)):
         return set()
     return set(filterfalse(after.__contains__, before))
 

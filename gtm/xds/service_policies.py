@@ -105,13 +105,13 @@ class _PolicyIndexes(TrackedTables):
     mixer: MixerResources
 
 
-class _ServiceResources(NamedTuple):
+class _AppliedPolicies(NamedTuple):
     destination_rules: tuple[DestinationRule, ...]
     authorization_policies: tuple[AuthorizationPolicy, ...]
     request_authentications: tuple[RequestAuthentication, ...]
     peer_authentications: tuple[PeerAuthentication, ...]
     telemetries: tuple[Telemetry, ...]
-    quotas: tuple[RateLimitRule, ...]
+    mixer_quota_limits: tuple[RateLimitRule, ...]
 
 
 class _FleetSettings(NamedTuple):
@@ -157,22 +157,22 @@ def translate_services(
     memo = memo or Memo()
     by_kind = DocumentsByKind(world, memo)
     documents = services_of(by_kind, memo)
-    claims = memo.call("", _read_claims, _conflicting_services(documents, memo))
-    public = memo.map_items(_public_hosts, documents, claims.public_hosts)
-    indexes, shared = _read_documents(world, by_kind, client_localities, memo)
+    claims = memo.call("", _resolve_claims, _conflicting_services(documents, memo))
+    public_hosts = memo.map_items(_public_hosts, documents, claims.public_hosts)
+    indexes, fleet_settings = _index_policies(world, by_kind, client_localities, memo)
     resources = memo.map_items(_select_resources, documents, indexes)
     subsets, gateways, grants = (
         memo.map_items(_subsets, resources),
         by_kind.of(Gateway),
         by_kind.of(ReferenceGrant),
     )
-    host_index = index_service_hosts(documents, public, subsets, gateways, grants, memo)
-    routed = _read_routes(by_kind, documents, host_index, memo)
+    host_index = index_service_hosts(documents, public_hosts, subsets, gateways, grants, memo)
+    routes = _read_routes(by_kind, documents, host_index, memo)
     services = memo.map_items(
-        _build_service, documents, resources, routed, shared, public, claims.lost_gateway_ports
+        _build_service, documents, resources, routes, fleet_settings, public_hosts, claims.lost_gateway_ports
     )
     services = memo.map_items(add_destination_settings, services, services)
-    services = add_session_persistence(services, routed.http_routes, world.clusters(), memo)
+    services = add_session_persistence(services, routes.http_routes, world.clusters(), memo)
     return [services[key] for key in memo.call("", sorted, list(documents))], sorted(claims.conflict_messages)
 
 
@@ -199,12 +199,16 @@ def _public_hosts(
     return granted_hosts.get(document.service, document.spec.hosts)
 
 
-def _read_claims(documents: Sequence[GlobalService]) -> _HostAndPortClaims:
+def _resolve_claims(conflicting_services: Sequence[GlobalService]) -> _HostAndPortClaims:
     """Resolve host and port conflicts, because Envoy rejects a route configuration with a duplicate domain.
     Internal hosts win, then the oldest service, then the first by name."""
-    internal = {host: document for document in documents for host in document.inner_hosts}
-    owners, listening, claims = dict(internal), port_owners(documents), _HostAndPortClaims({}, {}, [])
-    for document in documents:
+    internal = {host: document for document in conflicting_services for host in document.inner_hosts}
+    owners, owner_by_port, claims = (
+        dict(internal),
+        port_owners(conflicting_services),
+        _HostAndPortClaims({}, {}, []),
+    )
+    for document in conflicting_services:
         key, requested, hosts = document.service, document.spec.hosts, []
         for host in requested:
             owner = owners.setdefault(host, document)
@@ -216,65 +220,71 @@ def _read_claims(documents: Sequence[GlobalService]) -> _HostAndPortClaims:
                 hosts.append(host)
         claims.public_hosts[key] = requested if len(hosts) == len(requested) else tuple(hosts)
         claims.lost_gateway_ports[key] = ()
-        if not listening:
+        if not owner_by_port:
             continue
-        for _, port, first in conflicting_ports(document, listening):
+        for _, port, port_owner in conflicting_ports(document, owner_by_port):
             claims.lost_gateway_ports[key] += (port,)
             claims.conflict_messages.append(
-                f"GlobalService/{key}: gateway port {port} is ignored; it belongs to {first}"
+                f"GlobalService/{key}: gateway port {port} is ignored; it belongs to {port_owner}"
             )
     return claims
 
 
-def _read_documents(
+def _index_policies(
     world: World, by_kind: DocumentsByKind, client_localities: tuple[str, ...], memo: Memo
 ) -> tuple[_PolicyIndexes, _FleetSettings]:
-    access, ingress_access = _index_security_resources(AuthorizationPolicy, by_kind, memo)
-    tokens, ingress_tokens = _index_security_resources(RequestAuthentication, by_kind, memo)
+    authorizations, gateway_authorizations = _index_security_resources(AuthorizationPolicy, by_kind, memo)
+    authentications, gateway_authentications = _index_security_resources(RequestAuthentication, by_kind, memo)
     rule_documents = by_kind.by_key(DestinationRule)
     rules = memo.call(
         "", index_rules_by_host, rule_documents, memo.map_items(rule_index_keys, rule_documents)
     )
-    peers = memo.call("peers", by_target, by_kind.by_age(PeerAuthentication))
+    peer_authentications = memo.call("peers", by_target, by_kind.by_age(PeerAuthentication))
     telemetries = memo.call("telemetries", by_target, by_kind.by_age(Telemetry))
     mixer = memo.call("", read_mixer, by_kind.of(MixerDocument))
     providers, partners = read_providers(world.telemetry_providers()), world.federations()
-    gateways = count_gateways(world)
-    identity = read_workload_trust(world.workload_identity(), world.clusters().values())
+    gateway_count = count_gateways(world)
+    workload_trust = read_workload_trust(world.workload_identity(), world.clusters().values())
     return (
-        _PolicyIndexes(rules, access, tokens, peers, telemetries, mixer),
+        _PolicyIndexes(rules, authorizations, authentications, peer_authentications, telemetries, mixer),
         _FleetSettings(
-            client_localities, gateways, providers, partners, ingress_access, ingress_tokens, identity
+            client_localities,
+            gateway_count,
+            providers,
+            partners,
+            gateway_authorizations,
+            gateway_authentications,
+            workload_trust,
         ),
     )
 
 
 def _index_security_resources(
-    kind: type[Targeting], by_kind: DocumentsByKind, memo: Memo
+    policy_class: type[Targeting], by_kind: DocumentsByKind, memo: Memo
 ) -> tuple[Index[GlobalService, Targeting], list[Targeting]]:
-    documents, name = by_kind.by_key(kind), kind.__name__
+    documents, name = by_kind.by_key(policy_class), policy_class.__name__
     index = memo.call(
         name, by_target, documents, memo.map_items(selector_index_keys, documents, cache_name=name)
     )
     return index, sort_by_rank(memo.map_items(_if_for_ingress_gateway, documents, cache_name=name))
 
 
-def _if_for_ingress_gateway(document: Targeting) -> Targeting | None:
-    return document if selects_ingress_gateway(document) else None
+def _if_for_ingress_gateway(policy: Targeting) -> Targeting | None:
+    return policy if selects_ingress_gateway(policy) else None
 
 
-def _select_resources(document: GlobalService, indexes: _PolicyIndexes) -> _ServiceResources:
-    return _ServiceResources(
+def _select_resources(document: GlobalService, indexes: _PolicyIndexes) -> _AppliedPolicies:
+    return _AppliedPolicies(
         destination_rules=indexes.destination_rules.of(document),
         authorization_policies=indexes.authorization_policies.of(document),
         request_authentications=indexes.request_authentications.of(document),
         peer_authentications=indexes.peer_authentications.of(document),
         telemetries=indexes.telemetries.of(document),
-        quotas=quota_limits(document, indexes.mixer),
+        mixer_quota_limits=quota_limits(document, indexes.mixer),
     )
 
 
-def _subsets(resources: _ServiceResources) -> frozenset[str] | None:
+def _subsets(resources: _AppliedPolicies) -> frozenset[str] | None:
     return (
         frozenset(subset.name for rule in resources.destination_rules for subset in rule.spec.subsets or ())
         or None
@@ -283,7 +293,7 @@ def _subsets(resources: _ServiceResources) -> frozenset[str] | None:
 
 def _build_service(
     document: GlobalService,
-    resources_by_service: Mapping[ServiceKey, _ServiceResources],
+    resources_by_service: Mapping[ServiceKey, _AppliedPolicies],
     routes: _TranslatedRoutes,
     fleet_settings: _FleetSettings,
     public_hosts: Mapping[ServiceKey, tuple[str, ...]],
@@ -331,7 +341,9 @@ def _build_service(
             ),
             client_localities=fleet_settings.client_localities if public else (),
         ),
-        rate_limits=translate_rate_limits(document, fleet_settings.gateway_count, resources.quotas),
+        rate_limits=translate_rate_limits(
+            document, fleet_settings.gateway_count, resources.mixer_quota_limits
+        ),
         telemetry=telemetry_of(resources.telemetries, fleet_settings.telemetry_providers, document),
         longest_route_timeout_s=routes.longest_route_timeout_s.get(key),
         wildcard_target_ports=document.forwarded_ports if isinstance(document, ExternalHostService) else (),
@@ -344,7 +356,7 @@ def build_timeouts(document: GlobalService) -> ServiceTimeouts:
     return ServiceTimeouts(timeouts.request or 0.0, timeouts.per_try, timeouts.idle, hedge_methods)
 
 
-def _build_backend(single_port_service: GlobalService, resources: _ServiceResources) -> Backend:
+def _build_backend(single_port_service: GlobalService, resources: _AppliedPolicies) -> Backend:
     """Build the backend of `single_port_service`, a copy of a service with only one of its ports."""
     spec, port = single_port_service.spec, single_port_service.spec.ports[0]
     return Backend(
@@ -362,7 +374,7 @@ def _build_backend(single_port_service: GlobalService, resources: _ServiceResour
 def _build_security(
     document: GlobalService,
     single_port_service: GlobalService,
-    resources: _ServiceResources,
+    resources: _AppliedPolicies,
     fleet_settings: _FleetSettings,
     accepts_plaintext: bool,
 ) -> Security:
@@ -434,14 +446,14 @@ def _read_routes(
     declared = memo.map_items(
         remove_egress_hop, by_kind.by_age(VirtualService), egress_gateway_names(by_kind.of(Gateway))
     )
-    virtual = memo.map_items(
+    virtual_services = memo.map_items(
         _merged_root_virtual_service,
         declared,
         index_delegates(memo.map_items(_if_delegate, declared).values()),
     )
-    routed: Mapping[Rank, RouteDocument] = by_kind.by_age(HTTPRoute, GRPCRoute)
-    host_index = add_unowned_hosts(host_index, [virtual, routed], memo)
-    traffic = _read_traffic(virtual, routed, host_index, memo)
+    route_documents: Mapping[Rank, RouteDocument] = by_kind.by_age(HTTPRoute, GRPCRoute)
+    host_index = add_unowned_hosts(host_index, [virtual_services, route_documents], memo)
+    http_routes = _translate_http_routes(virtual_services, route_documents, host_index, memo)
     tcp_routes = translate_connection_routes(by_kind.of(TCPRoute, TLSRoute), host_index, services)
     tcp_routes |= connection_rules(
         sort_by_rank(memo.map_items(_if_tcp_or_tls, declared)), host_index, services
@@ -449,13 +461,13 @@ def _read_routes(
     attached_hosts: dict[ServiceKey, dict[str, bool]] = {}
     for host, service_key in sorted(host_index.backend_by_unowned_host.items()):
         attached_hosts.setdefault(service_key, {})[host] = host in host_index.hosts_without_backend
-    return _TranslatedRoutes(traffic, attached_hosts, tcp_routes, longest_timeouts(traffic, memo))
+    return _TranslatedRoutes(http_routes, attached_hosts, tcp_routes, longest_timeouts(http_routes, memo))
 
 
 def _merged_root_virtual_service(
-    document: VirtualService, delegates: Mapping[tuple[str, str], VirtualService]
+    document: VirtualService, delegates_by_name: Mapping[tuple[str, str], VirtualService]
 ) -> VirtualService | None:
-    return merge_delegates(document, delegates).document if document.spec.hosts else None
+    return merge_delegates(document, delegates_by_name).document if document.spec.hosts else None
 
 
 def _if_delegate(document: VirtualService) -> VirtualService | None:
@@ -466,18 +478,25 @@ def _if_tcp_or_tls(document: VirtualService) -> VirtualService | None:
     return document if document.spec.tcp or document.spec.tls else None
 
 
-def _read_traffic(
+def _translate_http_routes(
     virtual_services: Mapping[Rank, VirtualService],
     route_documents: Mapping[Rank, RouteDocument],
     host_index: HostIndex,
     memo: Memo,
 ) -> Mapping[ServiceKey, tuple[HostRules, ...]]:
     owners = assign_host_owners(virtual_services, host_index, memo)
-    rules, first = (
+    istio_rules, gateway_api_rules = (
         host_rules(virtual_services, host_index, owners, memo),
         route_rules(route_documents, host_index, owners, memo),
     )
-    if not (rules and first):
-        return rules or first
+    if not (istio_rules and gateway_api_rules):
+        return istio_rules or gateway_api_rules
     # Clients arrive through Gateways, so routes attached to one precede a VirtualService that names none.
-    return {**rules, **first, **{key: first[key] + rules[key] for key in first.keys() & rules.keys()}}
+    return {
+        **istio_rules,
+        **gateway_api_rules,
+        **{
+            key: gateway_api_rules[key] + istio_rules[key]
+            for key in gateway_api_rules.keys() & istio_rules.keys()
+        },
+    }

@@ -107,21 +107,29 @@ def assemble_assignment(
         and split_hosts == _subset_split_hosts(previous.translation, cluster)
     )
     if previous is not None and is_reusable and previous.translation.catalog is catalog:
-        parts, findings, memo = previous.snapshot.resources, previous.problem_messages, previous.memo
+        resources_by_type, findings, memo = (
+            previous.snapshot.resources,
+            previous.problem_messages,
+            previous.memo,
+        )
     else:
         memo = previous.memo.next_generation() if previous else Memo()
-        parts = _resources_without_endpoints(catalog, cluster, split_hosts, memo)
+        resources_by_type = _resources_without_endpoints(catalog, cluster, split_hosts, memo)
         findings = _findings(catalog, cluster)
         if is_drained:
-            parts = {
-                **parts,
-                LISTENER: {name: drained_listener(listener) for name, listener in parts[LISTENER].items()},
+            resources_by_type = {
+                **resources_by_type,
+                LISTENER: {
+                    name: drained_listener(listener) for name, listener in resources_by_type[LISTENER].items()
+                },
             }
-    old = previous.snapshot.of(ENDPOINT) if previous else {}
+    previous_endpoints = previous.snapshot.of(ENDPOINT) if previous else {}
     resources = {
-        **parts,
-        ENDPOINT: load_assignments(translation, cluster, previous.translation if previous else None, old),
-        IMPORT: translation.imports.resources,
+        **resources_by_type,
+        ENDPOINT: load_assignments(
+            translation, cluster, previous.translation if previous else None, previous_endpoints
+        ),
+        IMPORT: translation.imports.resources_by_name,
     }
     snapshot, marker = _finish_snapshot(translation.plan.position, resources, previous)
     return AssembledAssignment(
@@ -293,14 +301,17 @@ def _resources_without_endpoints(
     sidecar_resources = _sidecar_resources(catalog, cluster, memo)
     patches, plugins = catalog.shared_patches, catalog.plugins
     patched_listeners = [
-        plugins.add_to_listener(patches.listener(listener, memo), memo) for listener in all_listeners
+        plugins.add_to_listener(patches.patched_listener(listener, memo), memo) for listener in all_listeners
     ]
     return {
         **sidecar_resources,
         SECRET: secrets,
         CLUSTER: {resource.name: resource for resource in envoy_clusters},
         LISTENER: {resource.name: resource for resource in (*patched_listeners, *patches.added_listeners)},
-        ROUTE: {routes.name: plugins.enable_in_routes(patches.routing(routes)) for routes in route_configs},
+        ROUTE: {
+            routes.name: plugins.enable_in_routes(patches.patched_route_config(routes))
+            for routes in route_configs
+        },
     }
 
 
@@ -367,9 +378,9 @@ def _gateway_use(catalog: Catalog, parts: ServiceParts, cluster: ClusterName) ->
     region = catalog.locality_by_cluster[cluster].region if cluster in catalog.locality_by_cluster else ""
     if catalog.forbids(key, cluster) or (policy is not None and not policy.residency_allows(region, region)):
         return GatewayUse.REQUIRED
-    if not parts.hosts.egress:
+    if not parts.hosts.serialised_egress:
         return GatewayUse.NEVER
-    if catalog.plugins.by_service.get(key) or parts.patches:
+    if catalog.plugins.by_service.get(key) or parts.applied_patches:
         return GatewayUse.REQUIRED
     return GatewayUse.PREFERRED
 

@@ -20,7 +20,7 @@ from envoy.extensions.transport_sockets.tls.v3 import secret_pb2, tls_pb2
 from google.protobuf import any_pb2
 
 from gtm.xds.memo import SizeBoundedMemo
-from gtm.xds.phased_updates.route_tables import read_outlines
+from gtm.xds.phased_updates.route_tables import read_host_summaries
 from gtm.xds.resource import (
     ASSIGNMENT,
     CLUSTER,
@@ -81,12 +81,12 @@ def _updated_endpoints(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> Resour
     return None if removed_names(old, new) else changed_resources(old, new)
 
 
-def _is_complete(snapshot: XdsSnapshot) -> bool:
+def _is_gateway_snapshot(snapshot: XdsSnapshot) -> bool:
     return not snapshot.of(ASSIGNMENT)
 
 
 def _secret_names(snapshot: XdsSnapshot) -> set[str]:
-    return {*snapshot.of(SECRET), *(() if _is_complete(snapshot) else AGENT_SECRETS)}
+    return {*snapshot.of(SECRET), *(() if _is_gateway_snapshot(snapshot) else AGENT_SECRETS)}
 
 
 def _listeners_unchanged(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> bool:
@@ -124,14 +124,18 @@ def _resources_to_check(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> dict[
 def _check_clusters(snapshot: XdsSnapshot, resources_to_check: ResourcesByName) -> Iterator[str]:
     if not resources_to_check:
         return
-    assigned = snapshot.of(ENDPOINT)
+    load_assignments = snapshot.of(ENDPOINT)
     secrets = _secret_names(snapshot)
-    complete = _is_complete(snapshot)
+    is_gateway_snapshot = _is_gateway_snapshot(snapshot)
     for name, resource in resources_to_check.items():
-        traits = _read_traits(resource)
-        if traits.uses_eds and name not in assigned and (complete or not is_local_cluster(name)):
+        settings = _merged_cluster_settings(resource)
+        if (
+            settings.uses_eds
+            and name not in load_assignments
+            and (is_gateway_snapshot or not is_local_cluster(name))
+        ):
             yield f"EnvoyCluster {name}: has no load assignment"
-        for match, secret in traits.socket_match_secrets:
+        for match, secret in settings.socket_match_secrets:
             if secret not in secrets:
                 yield f"EnvoyCluster {name}: {match} refers to the missing secret {secret}"
 
@@ -150,7 +154,7 @@ def _check_assignment(envoy_cluster_name: str, resource: Resource, cluster: Reso
     if cluster is None:
         messages = [f"load assignment {envoy_cluster_name}: belongs to no EnvoyCluster"]
     else:
-        messages = list(_check_against_cluster(envoy_cluster_name, groups, _read_traits(cluster)))
+        messages = list(_check_against_cluster(envoy_cluster_name, groups, _merged_cluster_settings(cluster)))
     # When protobuf merges parts, the last value of a singular field wins.
     last_name = next(filter(None, reversed(cluster_names)), "")
     if last_name != envoy_cluster_name:
@@ -217,14 +221,14 @@ class _EndpointSet(NamedTuple):
     """The owners and addresses of a locality's endpoints."""
 
     peer_labels: frozenset[str]
-    addresses: tuple[bytes, ...]
+    serialised_addresses: tuple[bytes, ...]
     distinct_addresses: frozenset[bytes]
 
 
 @lru_cache(maxsize=1 << 14)
-def _endpoint_set(peer_labels: frozenset[str], addresses: tuple[bytes, ...]) -> _EndpointSet:
+def _endpoint_set(peer_labels: frozenset[str], serialised_addresses: tuple[bytes, ...]) -> _EndpointSet:
     """Share one object across all weights and priorities of a locality, so that it stays in the CPU cache."""
-    return _EndpointSet(peer_labels, addresses, frozenset(addresses))
+    return _EndpointSet(peer_labels, serialised_addresses, frozenset(serialised_addresses))
 
 
 class _LocalityGroup(NamedTuple):
@@ -285,7 +289,9 @@ def _check_priorities(groups: Groups) -> Iterator[str]:
 
 
 def _check_addresses(groups: Groups) -> Iterator[str]:
-    for body, count in Counter(body for group in groups for body in group.endpoints.addresses).items():
+    for body, count in Counter(
+        body for group in groups for body in group.endpoints.serialised_addresses
+    ).items():
         if count > 1:
             address = address_pb2.Address.FromString(body).socket_address
             yield (
@@ -344,7 +350,7 @@ class _ClusterSettings(NamedTuple):
 
 
 @lru_cache(maxsize=1 << 14)
-def _read_traits(resource: Resource) -> _ClusterSettings:
+def _merged_cluster_settings(resource: Resource) -> _ClusterSettings:
     """Parse an Envoy cluster. A peer's transport socket is shared by its services and is parsed once."""
     *common, specific = resource.parts
     parts = [*map(_TRAITS.__getitem__, common), _read_cluster_settings(specific)]
@@ -424,7 +430,7 @@ def _check_listeners(snapshot: XdsSnapshot) -> Iterator[str]:
 def _check_routes(snapshot: XdsSnapshot, resources_to_check: ResourcesByName) -> Iterator[str]:
     cluster_names = set(snapshot.of(CLUSTER) if resources_to_check else ())
     for name, resource in resources_to_check.items():
-        hosts = read_outlines(resource)
+        hosts = read_host_summaries(resource)
         listed = [domain for host in hosts for domain in host.listed_domains]
         if len(set(listed)) < len(listed):
             for domain, count in Counter(listed).items():

@@ -32,7 +32,7 @@ from gtm.model.report import LocalityHealth
 from gtm.model.world import World
 from gtm.policy.analysis.rules import analyze
 from gtm.policy.load import load_documents
-from gtm.routing.compute import PlanMemory, replan
+from gtm.routing.compute import PlanCache, replan
 from gtm.telemetry.responsive import tune_interpreter_for_latency
 from gtm.xds.gateway.localize import (
     GatewayKeys,
@@ -84,7 +84,7 @@ class Builder:
     """Assignments of one world after the other, as a manager builds them. `over` are rows over budget."""
 
     def __init__(self) -> None:
-        self.memory: PlanMemory | None = None
+        self.memory: PlanCache | None = None
         self.edition: TranslationInput | None = None
         self.assemblies: dict[str, AssembledAssignment] = {}
         self.over: list[str] = []
@@ -92,7 +92,7 @@ class Builder:
     def build(self, world: World) -> list[float]:
         """Plan, then build and check. Milliseconds of the edition, then of each cluster."""
         planned = replan(self.memory, world)
-        self.memory = planned.memory
+        self.memory = planned.plan_cache
         times = [time.process_time()]
         self.edition = prepare_translation(world, planned.plan, self.edition)
         times.append(time.process_time())
@@ -217,7 +217,7 @@ def merge(cluster: str, before: AssembledAssignment, after: AssembledAssignment)
         type_url: {name: resource.version for name, resource in named.items()}
         for type_url, named in first.snapshot_to_publish.resources.items()
     }
-    state = advance_rollout(first.state, held, acknowledged, 0.0).state
+    state = advance_rollout(first.next_state, held, acknowledged, 0.0).next_state
     durations = []
     for _ in range(20):
         start = time.process_time()

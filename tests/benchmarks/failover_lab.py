@@ -19,7 +19,7 @@ from gtm.lab.lab import Lab, Progress
 from gtm.lab.setup.config_files import FreePorts
 from gtm.lab.setup.manifests import render_services
 from gtm.lab.stub_resolver import StubResolver
-from gtm.lab.topology import DNS_ORIGIN, BackendSite, ClusterSite
+from gtm.lab.topology import DNS_ORIGIN, BackendLayout, ClusterLayout
 from gtm.model.document_base import API_VERSION
 from gtm.xds.resources.names import CLUSTER_HEADER
 from gtm.xds.server.load_reports import INTERVAL_S
@@ -39,12 +39,12 @@ class DefaultTimersLab(Lab):
     def __init__(self, folder: Path, progress: Progress, services: int) -> None:
         super().__init__(folder, progress)
         self.eu, self.ap = self.topology.cluster("eu"), self.topology.cluster("ap")
-        self.backends: dict[str, BackendSite] = {}
+        self.backends: dict[str, BackendLayout] = {}
         pick = FreePorts()
         for number in range(services):
             name = f"bench-{number}"
             addresses = tuple(f"127.0.{self.eu.subnet_octet}.{first + number}" for first in (110, 180))
-            self.backends[name] = BackendSite(
+            self.backends[name] = BackendLayout(
                 name=name, zone="a", addresses=addresses, port=pick(addresses[0])
             )
 
@@ -52,7 +52,7 @@ class DefaultTimersLab(Lab):
         self._use_default_timers(name)
         await super().start_manager(name)
 
-    async def start_agent(self, cluster: ClusterSite) -> None:
+    async def start_agent(self, cluster: ClusterLayout) -> None:
         self._use_default_timers(f"agent-{cluster.name}")
         services = yaml.safe_load(render_services(cluster))["services"]
         for name, own in self.backends.items() if cluster != self.ap else ():

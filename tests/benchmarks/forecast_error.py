@@ -95,7 +95,7 @@ def evaluate(step_s, values, horizon_s, origins=400):
         known = samples[max(0, target - ahead - HISTORY_STEPS * STEP_S // step_s) : target - ahead + 1]
         history = resample(known[~np.isnan(known[:, 1])], step_at(known[-1, 0] + step_s - 1))
         made = predict(history, np.array([step_at(times[target] + step_s - 1)]))
-        found.append((made.expected[0], made.lower_bound[0], made.upper_bound[0]))
+        found.append((made.predicted_values[0], made.lower_bound[0], made.upper_bound[0]))
     (expected, low, high), actual = np.array(found).T, values[targets]
     errors = {
         name: np.abs(np.where(np.isnan(each[targets]), values[targets - ahead], each[targets]) - actual).sum()

@@ -224,7 +224,7 @@ def rotate_fleet(folder: Path, count: int) -> tuple[float, float]:
     renewed = renew_due(folder / "fleet", due)
     seen = [each.current().chain_pem for each in files]
     took, cores = time.perf_counter() - began, _processor_s() - used
-    assert len(renewed.issued) == count
+    assert len(renewed.renewed_requests) == count
     assert not set(first) & set(seen)
     print(
         f"{count} gateways' certificates renewed and taken up in {took:.1f} s, {cores / took:.2f} of one core"

@@ -21,7 +21,7 @@ from gtm.model.document import ClusterLimitsPart
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ClusterLedger, Withdrawal
 from gtm.model.world import World
-from gtm.routing.compute import PlanMemory, ReplanResult, replan
+from gtm.routing.compute import PlanCache, ReplanResult, replan
 from gtm.routing.simulation.cluster_load import plan_loads
 from gtm.routing.simulation.impact import Outlook, forecast_baseline, forecast_from_baseline
 from gtm.routing.simulation.scenarios import without_clusters
@@ -58,7 +58,7 @@ def measure(size: Size, ceilings: int = 0) -> dict[str, float]:
     before_mib = _peak_mib()
     found: dict[str, float] = {}
     full, found["full plan"] = _timed(lambda: replan(None, world))
-    memory = full.memory
+    memory = full.plan_cache
     found["digest of it"] = _timed(memory.digest)[1]
     found["time passes, nothing else"] = _best(lambda n: replan(memory, world.evolve(clock=world.clock + n)))
     for count in (1, 3, 10, 30, 100, 300, 1000):
@@ -66,7 +66,7 @@ def measure(size: Size, ceilings: int = 0) -> dict[str, float]:
             name = "one service" if count == 1 else f"{count} services"
             found[name] = _best(partial(_some, memory, world, count), REPEATS if count < 100 else 2)
     found["one service, with the digest"] = _best(
-        lambda n: replan(memory, _sicken(world, 1, n)).memory.digest()
+        lambda n: replan(memory, _sicken(world, 1, n)).plan_cache.digest()
     )
     found["removal of a cluster"], moved = _removal(memory, world, at_once=True)
     found["removal, services"] = moved
@@ -95,7 +95,7 @@ def _limited(world: World, count: int) -> World:
     return world.evolve(documents=documents)
 
 
-def _removal(memory: PlanMemory, world: World, *, at_once: bool) -> tuple[float, int]:
+def _removal(memory: PlanCache, world: World, *, at_once: bool) -> tuple[float, int]:
     """A cluster is recorded as LOST: every service it carries is planned without it.
 
     `at_once`: taken out of the routes there are; else planned in full.
@@ -136,7 +136,7 @@ def _timed(work: Callable[[], Result]) -> tuple[Result, float]:
     return result, (time.process_time() - started) * 1000
 
 
-def _some(memory: PlanMemory, world: World, count: int, turn: int) -> ReplanResult:
+def _some(memory: PlanCache, world: World, count: int, turn: int) -> ReplanResult:
     return replan(memory, _sicken(world, count, turn))
 
 

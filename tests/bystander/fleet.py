@@ -136,7 +136,7 @@ class Fleet(Lab):
         write_identity(self.paths.identity(f"agent-{cluster}") / directory, issued)
 
     def authority(self, cluster: str) -> Authority:
-        return Authority.open(self.paths.authority(self.topology.cluster(cluster).trust_domain))
+        return Authority.open(self.paths.ca_dir(self.topology.cluster(cluster).trust_domain))
 
     # Paths.
 

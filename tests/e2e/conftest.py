@@ -62,7 +62,7 @@ async def lab() -> AsyncIterator[World]:
         yield World(running, gtm)
         for ended in running.processes.unexpected_exits:
             exits.record(ended)
-        token = running.processes._token
+        token = running.processes._lab_id
     assert not await asyncio.to_thread(lab_process_pids, token)
     assert not folder.exists()
     assert not running.paths.data_dir.exists()

@@ -39,7 +39,7 @@ async def traffic(lab):
         address: version
         for cluster in lab.topology.clusters
         for backend in (*cluster.backends, *cluster.replacement_backends)
-        for version, address in backend.versions.items()
+        for version, address in backend.address_by_version.items()
     }
     counts, done = Counter(), asyncio.Event()
 
@@ -75,7 +75,7 @@ async def only_serves(counts, version):
 
 
 async def test_a_good_version_survives_a_managers_loss_and_a_bad_one_is_rolled_back(lab, tmp_path):
-    path, faults = tmp_path / "rollout.yaml", LabFaults(lab.lab.paths.faults)
+    path, faults = tmp_path / "rollout.yaml", LabFaults(lab.lab.paths.fault_socket)
     await lab.reached()
     try:
         async with lab.store(lab.lab.paths.operator) as store, traffic(lab) as counts:

@@ -10,7 +10,7 @@ import pytest
 
 from gtm.federation.ca.authority import Authority, write_identity
 from gtm.federation.spiffe_id import GATEWAY, SpiffeId
-from gtm.lab.topology import ClusterSite
+from gtm.lab.topology import ClusterLayout
 from tests.e2e.world import CLIENTS, MARKS, World, eventually
 
 pytestmark = MARKS
@@ -134,7 +134,7 @@ async def test_an_ingress_lets_only_known_gateways_in(lab: World, tmp_path: Path
         await plain(eu)
 
 
-async def ready(lab: World, cluster: ClusterSite, identity: Path | None) -> str:
+async def ready(lab: World, cluster: ClusterLayout, identity: Path | None) -> str:
     """The status line of its first ingress, or why there is none."""
     gateway = cluster.gateways[0]
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -156,7 +156,7 @@ async def ready(lab: World, cluster: ClusterSite, identity: Path | None) -> str:
         return f"{type(error).__name__}: {error}"
 
 
-async def plain(cluster: ClusterSite) -> str:
+async def plain(cluster: ClusterLayout) -> str:
     gateway = cluster.gateways[0]
     async with asyncio.timeout(90):
         return await status_line(*await asyncio.open_connection(gateway.address, gateway.ingress_port))

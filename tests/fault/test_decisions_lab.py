@@ -54,7 +54,7 @@ async def lab():
 @asynccontextmanager
 async def backends(lab, service, **fields):
     """Change how the service's backends respond, for the duration of the block."""
-    faults = LabFaults(lab.lab.paths.faults)
+    faults = LabFaults(lab.lab.paths.fault_socket)
     try:
         await faults.inject(BackendFault.model_validate({"fault": "backend", "service": service, **fields}))
         yield

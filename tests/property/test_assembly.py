@@ -180,7 +180,7 @@ def _held(catalog: Catalog) -> list[object]:
             each.jwt_policies,
             each.public_jwt_policies,
             each.tcp_listeners,
-            each.patches,
+            each.applied_patches,
             [one.egress_cluster for one in each.subset_and_port_parts],
         )
         for each in catalog.services.values()

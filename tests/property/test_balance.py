@@ -120,7 +120,7 @@ def test_the_plan_costs_no_more_than_greedy_spill(
     found = build_service_problem(case, build_candidates(case), scene)
     if found is None:
         return
-    instance = found.instance
+    instance = found.solver_input
     flows = np.zeros(instance.arc_costs.shape, dtype=np.int64)
     left = (
         instance.cost_step_capacities[:, 0].copy()

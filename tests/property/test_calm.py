@@ -12,7 +12,7 @@ from immutables import Map
 from gtm.model.document import CapacityPart, GlobalService
 from gtm.model.ids import Position
 from gtm.model.world import World
-from gtm.routing.compute import PlanMemory, replan
+from gtm.routing.compute import PlanCache, replan
 from gtm.routing.simulation.scenarios import apply_ledger_writes
 from tests.property.test_balance import load
 from tests.support.effort import tries
@@ -55,10 +55,10 @@ def with_load() -> World:
     return now.evolve(documents=now.documents.set(document.key, whole), loads=Map(found))
 
 
-def settled(now: World, memory: PlanMemory | None) -> tuple[World, PlanMemory]:
+def settled(now: World, memory: PlanCache | None) -> tuple[World, PlanCache]:
     for _ in range(5):
         found = replan(memory, now)
-        memory = found.memory
+        memory = found.plan_cache
         if not found.writes:
             break
         now = apply_ledger_writes(now, found.writes)

@@ -12,7 +12,7 @@ from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.rdata.parser import TYPE_NUMBERS
 from gtm.dns.table import compile_table
 from gtm.dns.zone import ZoneError, parse_zone
-from gtm.dns.zones.generate import MAX_GENERATED_RECORDS, GenerateError, expand
+from gtm.dns.zones.generate import MAX_GENERATED_RECORDS, GenerateError, expand_generate
 from gtm.dns.zones.zonefile import split_fields
 
 HEAD = "$TTL 60\n@ SOA ns admin 1 2 3 4 5\n@ NS ns\nns A 192.0.2.1\n"
@@ -57,7 +57,7 @@ def test_any_zone_file_is_a_zone_or_faults_and_answers_everything(
 @given(st.text(alphabet="0123456789-/ $,{}dxnN\\ab", max_size=40))
 def test_any_generate_line_is_bounded(text: str) -> None:
     try:
-        count = sum(1 for _ in expand(split_fields(text)))
+        count = sum(1 for _ in expand_generate(split_fields(text)))
     except (GenerateError, ValueError):
         return
     assert count <= MAX_GENERATED_RECORDS

@@ -126,27 +126,27 @@ def test_localities_share_what_their_priority_gets(
         panic_threshold_percent=threshold,
         locality_weighted=weighted,
     )
-    given_out = sum(each.total for level in loads.localities for each in level)
+    given_out = sum(each.total for level in loads.localities_by_priority for each in level)
     assert given_out + loads.rejected_percent == pytest.approx(100)
     for level, healthy, degraded, parts in zip(
-        found, loads.priorities.healthy, loads.priorities.degraded, loads.localities, strict=True
+        found, loads.priorities.healthy, loads.priorities.degraded, loads.localities_by_priority, strict=True
     ):
         if any(each.hosts for each in level) and any(each.total for each in parts):
             assert sum(each.total for each in parts) == pytest.approx(healthy + degraded)
         for hosts, part in zip(level, parts, strict=True):
-            assert hosts.healthy or not part.healthy
-            assert hosts.degraded or not part.degraded
-            assert hosts.hosts or not part.panic
+            assert hosts.healthy or not part.healthy_percent
+            assert hosts.degraded or not part.degraded_percent
+            assert hosts.hosts or not part.panic_percent
 
 
 def test_a_locality_half_healthy_weighs_less() -> None:
     halves = [[LocalityHosts(1, 100, 50), LocalityHosts(2, 100, 100)]]
-    parts = assignment_loads(halves).localities[0]
-    assert [round(part.healthy, 2) for part in parts] == [25.93, 74.07]
+    parts = assignment_loads(halves).localities_by_priority[0]
+    assert [round(part.healthy_percent, 2) for part in parts] == [25.93, 74.07]
 
 
 def test_a_weight_of_none_gets_nothing_while_others_have_one() -> None:
-    parts = assignment_loads([[LocalityHosts(0, 2, 2), LocalityHosts(1, 2, 2)]]).localities[0]
+    parts = assignment_loads([[LocalityHosts(0, 2, 2), LocalityHosts(1, 2, 2)]]).localities_by_priority[0]
     assert [part.total for part in parts] == [0, 100]
 
 

@@ -56,7 +56,9 @@ def _check(
 ) -> None:
     for subject in subjects:
         assert list(index.of(subject)) == [item for item in items if fits(subject, item)]
-    assert index.among(subjects) == [(item, [one for one in subjects if fits(one, item)]) for item in items]
+    assert index.subjects_by_item(subjects) == [
+        (item, [one for one in subjects if fits(one, item)]) for item in items
+    ]
 
 
 @settings(max_examples=tries(100), deadline=None)
@@ -116,11 +118,11 @@ _PATCHES = (st.sampled_from(["", "shop/a"]) | _HOST).map(
 def test_patches_by_subject(services: list[GlobalService], filters: list[EnvoyFilter]) -> None:
     patches = [
         Patch(
-            document=each.key,
+            envoy_filter_key=each.key,
             content_hash="",
             index_in_document=0,
             scope=scope_of(each),
-            config=config,
+            config_patch=config,
             value=None,
         )
         for each in filters

@@ -57,7 +57,7 @@ def same(memory: Any, world: World) -> Any:
     plan, writes = compute_plan(world)
     assert found.plan == plan
     assert found.writes == writes
-    assert found.memory.digest() == plan.digest()
+    assert found.plan_cache.digest() == plan.digest()
     return found
 
 
@@ -66,10 +66,10 @@ def same(memory: Any, world: World) -> Any:
 def test_any_parts_of_a_world_may_change(
     first: World, other: World, changed: list[str], later: float
 ) -> None:
-    memory = same(None, first).memory
+    memory = same(None, first).plan_cache
     parts = {part: getattr(other, part) for part in changed}
     second = first.evolve(**parts, clock=first.clock + later, position=Position(1, 8))
-    memory = same(memory, second).memory
+    memory = same(memory, second).plan_cache
     same(memory, first)
 
 
@@ -78,9 +78,9 @@ def test_any_parts_of_a_world_may_change(
 def test_deferred_services_end_with_the_full_plan(first: World, other: World, changed: list[str]) -> None:
     second = first.evolve(loads=other.loads, vantages=other.vantages)
     third = second.evolve(**{part: getattr(other, part) for part in changed})
-    memory = replan(None, first).memory
+    memory = replan(None, first).plan_cache
     for world in (second, third):
-        memory = replan(memory, world, max_rebalanced=0).memory
+        memory = replan(memory, world, max_rebalanced=0).plan_cache
     same(memory, third)
 
 
@@ -101,10 +101,10 @@ def test_a_loss_is_the_same_from_what_is_known_and_from_nothing(world: World, na
 def test_what_is_taken_out_at_once_agrees_with_the_full_plan_in_the_end(
     first: World, other: World, changed: list[str]
 ) -> None:
-    memory = replan(None, first).memory
+    memory = replan(None, first).plan_cache
     second = first.evolve(**{part: getattr(other, part) for part in changed}, position=Position(1, 8))
     quick = replan(memory, second, removals_only=True)
-    found = same(quick.memory, second)
+    found = same(quick.plan_cache, second)
     assert found.changed_services >= quick.incomplete_services
     for key, service in found.plan.services.items():
         for route in quick.plan.services[key].routes:
@@ -113,7 +113,9 @@ def test_what_is_taken_out_at_once_agrees_with_the_full_plan_in_the_end(
             assert full is not None
             gone = {each.cluster for each in full.excluded}
             assert full.outcome is not None or gone.isdisjoint(each.cluster for each in route.targets)
-    assert replan(quick.memory, second, removals_only=True).incomplete_services >= quick.incomplete_services
+    assert (
+        replan(quick.plan_cache, second, removals_only=True).incomplete_services >= quick.incomplete_services
+    )
 
 
 @MANY
@@ -123,7 +125,7 @@ def test_time_and_recorded_facts_may_pass(world: World, steps: list[float]) -> N
     for elapsed_s in steps:
         world = apply_ledger_writes(world, found.writes)
         world = world.evolve(clock=world.clock + elapsed_s)
-        found = same(found.memory, world)
+        found = same(found.plan_cache, world)
 
 
 @MANY
@@ -133,8 +135,8 @@ def test_time_may_pass_in_the_steps_that_the_plan_names(world: World, steps: int
     for _ in range(steps):
         if found.plan.next_change_at is None:
             break
-        world = apply_ledger_writes(found.memory.fleet.world, found.writes)
-        found = same(found.memory, world.evolve(clock=found.plan.next_change_at))
+        world = apply_ledger_writes(found.plan_cache.fleet.world, found.writes)
+        found = same(found.plan_cache, world.evolve(clock=found.plan.next_change_at))
 
 
 @MANY
@@ -142,11 +144,11 @@ def test_time_may_pass_in_the_steps_that_the_plan_names(world: World, steps: int
 def test_senseless_times_change_nothing_of_that(
     first: World, other: World, changed: list[str], override: Any, clock: float
 ) -> None:
-    memory = replan(None, first).memory
+    memory = replan(None, first).plan_cache
     parts = {part: getattr(other, part) for part in changed}
     second = first.evolve(**parts, clock=clock).evolve(overrides=first.overrides.set("o", override))
     found, plan = replan(memory, second), compute_plan(second)
-    assert found.memory.digest() == plan[0].digest()
+    assert found.plan_cache.digest() == plan[0].digest()
     assert repr(found.writes) == repr(plan[1])
 
 
@@ -154,7 +156,7 @@ def test_senseless_times_change_nothing_of_that(
 @given(shops())
 def test_one_service_changed_is_one_service_planned(world: World) -> None:
     world = settle_ledgers(world)
-    memory = replan(None, world).memory
+    memory = replan(None, world).plan_cache
     assert replan(memory, world).changed_services == frozenset()
     reported = world.services.get(WEB, Map())
     second = world.evolve(
@@ -167,7 +169,7 @@ def test_one_service_changed_is_one_service_planned(world: World) -> None:
 @MANY
 @given(shops())
 def test_a_service_that_is_gone_is_named(world: World) -> None:
-    memory = replan(None, world).memory
+    memory = replan(None, world).plan_cache
     gone = world.evolve(documents=Map({k: d for k, d in world.documents.items() if k.name != "cart"}))
     found = same(memory, gone)
     assert CART in found.changed_services

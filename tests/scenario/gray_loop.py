@@ -44,7 +44,7 @@ class Loop:
 
     def _plan(self):
         self.world, result = settle_and_plan(self.memory, self.world)
-        self.memory, self.plan = result.memory, result.plan
+        self.memory, self.plan = result.plan_cache, result.plan
 
     def shares(self, caller="eu"):
         route = self.plan.services[str(WEB)].route(worlds.cluster_source(caller))

@@ -95,7 +95,7 @@ def gateway_shares(priorities, unavailable, avoided=frozenset()):
     loads = assignment_loads(levels, overprovisioning_percent=OVERPROVISIONING, panic_threshold_percent=1)
     return [
         (cluster, load.total / 100)
-        for level, level_loads in zip(priorities, loads.localities, strict=True)
+        for level, level_loads in zip(priorities, loads.localities_by_priority, strict=True)
         for (cluster, _), load in zip(level, level_loads, strict=True)
         if load.total
     ]

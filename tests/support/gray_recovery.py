@@ -72,7 +72,7 @@ class RecoveryLoop:
             if signals != self._signals:
                 self._signals, world = signals, world.evolve(signals=Map({WEB: Map(signals)}))
         self._world, result = settle_and_plan(self._memory, world)
-        self._memory, self._plan = result.memory, result.plan
+        self._memory, self._plan = result.plan_cache, result.plan
         self.record = (self._plan.services[str(WEB)].impaired or {}).get("eu")
         percent = self.record.percent if self.record else 100
         if percent != self.percent:

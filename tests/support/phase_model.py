@@ -131,7 +131,7 @@ class Run:
     def step(self) -> RolloutStep:
         """Decide and publish."""
         step = advance_rollout(self.state, self.wanted, self.gateway.acknowledged, self.now)
-        self.state = step.state
+        self.state = step.next_state
         return step
 
     def settle(self, rounds: int = 12) -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from gtm.native.build import DNS_LOOP, FLOW, Library, NotBuilt, find_compiler
+from gtm.native.build import DNS_LOOP, FLOW, NativeLibrary, NotBuilt, find_compiler
 
 
 @pytest.fixture
@@ -17,7 +17,7 @@ def compiler() -> str:
 
 
 @pytest.mark.parametrize("library", [DNS_LOOP, FLOW], ids=lambda library: library.name)
-def test_it_is_built_once(compiler: str, library: Library) -> None:
+def test_it_is_built_once(compiler: str, library: NativeLibrary) -> None:
     assert compiler
     library.build()
     assert library.path().exists()

@@ -134,7 +134,7 @@ def egress_endpoints(
         return None
     addresses_by_port: dict[int, set[str]] = {}
     for address, port in egress_addresses(settings, ready_addresses_of):
-        if _is_endpoint(address):
+        if _is_valid_endpoint_address(address):
             addresses_by_port.setdefault(port, set()).add(address)
     return tuple(
         PublicGatewayPort(port=port, addresses=tuple(sorted(port_addresses)))
@@ -150,7 +150,7 @@ def _limits(gateway: GatewaySettings) -> GatewayLimits | msgspec.UnsetType:
     )
 
 
-def _is_endpoint(address_text: str) -> bool:
+def _is_valid_endpoint_address(address_text: str) -> bool:
     address = ip_address(address_text)
     return not (
         address.is_loopback or address.is_link_local or address.is_multicast or address.is_unspecified

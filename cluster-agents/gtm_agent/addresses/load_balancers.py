@@ -68,11 +68,15 @@ class LoadBalancerTracker:
         self._reconcile(asyncio.get_running_loop().time())
 
     def restore(
-        self, balancer_names_by_service: Mapping[ServiceKey, Collection[str]], gateways: Iterable[Gateway]
+        self,
+        balancer_names_by_service: Mapping[ServiceKey, Collection[str]],
+        stored_gateways: Iterable[Gateway],
     ) -> None:
         """Restore the previous run's load balancers for services that have none yet."""
         previous_gateways = {
-            gateway.name: gateway for gateway in gateways if gateway.is_foreign and _PORT.search(gateway.name)
+            gateway.name: gateway
+            for gateway in stored_gateways
+            if gateway.is_foreign and _PORT.search(gateway.name)
         }
         for gateway in previous_gateways.values():
             self._resolver.restore(_parse_balancer(gateway.name).host, gateway.addresses)

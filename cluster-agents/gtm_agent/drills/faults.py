@@ -111,7 +111,9 @@ class FaultInjector:
         killed = await kill_pods(self._kubernetes, services, only_one=fault.count == "one")
         return f"ended {', '.join(killed)}"
 
-    def _prepare_at_gateways(self, description: str, runtime_settings: Mapping[str, float]) -> PreparedFault:
+    def _prepare_at_gateways(
+        self, fault_description: str, runtime_settings: Mapping[str, float]
+    ) -> PreparedFault:
         unsupported = sorted(
             node_id for gateway in self._gateways.values() for node_id in gateway.without_fault_injection
         )
@@ -136,7 +138,7 @@ class FaultInjector:
 
         names = ", ".join(sorted(self._gateways))
         return PreparedFault(
-            description=f"{description} at {names}",
+            description=f"{fault_description} at {names}",
             start_fault=lambda: apply(runtime_settings),
             stop_fault=lambda: apply(None),
         )

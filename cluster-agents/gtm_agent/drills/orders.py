@@ -50,7 +50,7 @@ class DrillOrderExecutor:
         cluster: str,
         allowed_fault_kinds: tuple[str, ...],
         store: Store,
-        identity: IdentityFiles,
+        control_identity: IdentityFiles,
         heartbeat: HeartbeatLease,
         publisher: ReportPublisher,
         injector: FaultInjector,
@@ -59,7 +59,7 @@ class DrillOrderExecutor:
         self._cluster = cluster
         self._allowed_faults = allowed_fault_kinds
         self._store = store
-        self._identity = identity
+        self._identity = control_identity
         self._heartbeat = heartbeat
         self._publisher = publisher
         self._injector = injector
@@ -141,10 +141,12 @@ class DrillOrderExecutor:
             if name not in orders or self._active[name].expires_at_s <= loop.time():
                 await self._end(name)
         fault_starters = [
-            begin for name, value in orders.items() if (begin := await self._process_order(name, value))
+            start_fault
+            for name, value in orders.items()
+            if (start_fault := await self._process_order(name, value))
         ]
-        for begin in fault_starters:  # report all results first, because a fault may silence the agent
-            begin()
+        for start_fault in fault_starters:  # report all results first, because a fault may silence the agent
+            start_fault()
         self._delete_expired_results(orders)
         deadlines = [active.expires_at_s for active in self._active.values()]
         try:
@@ -170,12 +172,12 @@ class DrillOrderExecutor:
             if order.id != order_id:
                 raise OrderRejected(f"order {order.id} is stored under the wrong name, {order_id}")
             # Both times are from the manager's clock. Ours may be off by an order's lifetime.
-            until = loop.time() + min(ORDER_LIFETIME_S, order.until_s - order.signed_s)
+            deadline_s = loop.time() + min(ORDER_LIFETIME_S, order.until_s - order.signed_s)
             active = self._active.get(order_id)
             if active is None:
-                return await self._begin(order, until, is_resumed=result is not None)
+                return await self._begin(order, deadline_s, is_resumed=result is not None)
             if order.signed_s > active.signed_at_s:
-                active.signed_at_s, active.expires_at_s = order.signed_s, until
+                active.signed_at_s, active.expires_at_s = order.signed_s, deadline_s
         except OrderRejected as error:
             if order_id not in self._active:  # an active fault expires by itself
                 self._rejected_orders.inc()

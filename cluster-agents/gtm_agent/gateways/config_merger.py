@@ -71,9 +71,9 @@ class ConfigMerger:
         self._replicas = replicas_by_gateway
         self._identity = gateway_identity
         self._cache = cache
-        self._services: dict[ServiceKey, tuple[LocalEndpoint, ...]] | None = None
+        self._endpoints_by_service: dict[ServiceKey, tuple[LocalEndpoint, ...]] | None = None
         self._localized: LocalizedAssignment | None = None
-        self._changed: set[ServiceKey] = set()
+        self._changed_services: set[ServiceKey] = set()
         self._unreachable_gateways: frozenset[GatewayAddress] = frozenset()
         self._last_valid: XdsSnapshot | None = None
         self._sent_snapshots: dict[str, XdsSnapshot] = {}
@@ -112,14 +112,14 @@ class ConfigMerger:
 
     def set_services(self, changed_services: Mapping[ServiceKey, tuple[LocalEndpoint, ...] | None]) -> None:
         """Update the endpoints of the changed services. None withdraws a service."""
-        if self._services is None:
-            self._services = {}
+        if self._endpoints_by_service is None:
+            self._endpoints_by_service = {}
         for key, endpoints in changed_services.items():
             if endpoints is None:
-                self._services.pop(key, None)
+                self._endpoints_by_service.pop(key, None)
             else:
-                self._services[key] = endpoints
-        self._changed |= changed_services.keys()
+                self._endpoints_by_service[key] = endpoints
+        self._changed_services |= changed_services.keys()
         self._merge_soon()
 
     def set_unreachable_gateways(self, addresses: frozenset[GatewayAddress]) -> None:
@@ -138,27 +138,27 @@ class ConfigMerger:
 
     def _merge(self) -> None:
         self._is_merge_scheduled = False
-        changed = frozenset(self._changed)
-        self._changed = set()
-        if self.assignment is None or self._services is None:
-            self._changed |= changed
+        changed = frozenset(self._changed_services)
+        self._changed_services = set()
+        if self.assignment is None or self._endpoints_by_service is None:
+            self._changed_services |= changed
             return
         with self._merge_duration.time():
-            targets = self._build_snapshots(self.assignment, self._services, changed)
-            errors = self._validate(targets)
-            if targets and not errors:
+            snapshots = self._build_snapshots(self.assignment, self._endpoints_by_service, changed)
+            errors = self._validate(snapshots)
+            if snapshots and not errors:
                 self._last_valid = self.assignment
             elif errors and self._last_valid is not None:
                 # With no valid assignment to fall back on, Envoy gets the invalid one and may NACK it.
-                targets = self._build_snapshots(self._last_valid, self._services, changed)
-                if self._validate(targets):
-                    targets = {}
+                snapshots = self._build_snapshots(self._last_valid, self._endpoints_by_service, changed)
+                if self._validate(snapshots):
+                    snapshots = {}
             if self._modules:
                 self._modules.set_assignment(self._last_valid or self.assignment)
             self._report_errors(errors)
-            for name, target in targets.items():
-                self._sent_snapshots[name] = target
-                self._replicas[name].set_target(self._modules.apply(target) if self._modules else target)
+            for name, snapshot in snapshots.items():
+                self._sent_snapshots[name] = snapshot
+                self._replicas[name].set_target(self._modules.apply(snapshot) if self._modules else snapshot)
 
     def _build_snapshots(
         self,
@@ -268,9 +268,9 @@ def _local_gateway(gateway: GatewaySettings, *, allows_drill_faults: bool = Fals
     )
 
 
-def read_keys(identity: IdentityFiles, public_key_pair: PemKeyPair | None = None) -> GatewayKeys:
+def read_keys(gateway_identity: IdentityFiles, public_key_pair: PemKeyPair | None = None) -> GatewayKeys:
     """Return a gateway's key pairs, with the identity currently on disk. Raises ConfigError."""
-    current = identity.current()
+    current = gateway_identity.current()
     return GatewayKeys(
         certificate_chain=current.chain_pem,
         private_key=current.key_pem,
@@ -296,12 +296,12 @@ class ManagerConnection:
         self,
         manager_addresses: Sequence[str],
         cluster: str,
-        identity: IdentityFiles,
+        control_identity: IdentityFiles,
         registry: CollectorRegistry,
     ) -> None:
         self._managers = manager_addresses
         self._cluster = cluster
-        self._identity = identity
+        self._identity = control_identity
         self._renewed = asyncio.Event()
         self._client: AssignmentClient | None = None
         self._metrics = _CurrentRegistryCollector()

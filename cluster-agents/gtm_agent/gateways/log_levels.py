@@ -49,7 +49,7 @@ class _GatewayLogState:
     request_or_reply_received: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
-    def active(self) -> LogOverride | None:
+    def active_override(self) -> LogOverride | None:
         return self.override if asyncio.get_running_loop().time() < self.override_expires_at_s else None
 
 
@@ -85,21 +85,21 @@ class LogLevelService:
                 for change in changes:
                     self._on_change(change)
 
-    def _on_change(self, change: Entry | Change) -> None:
-        name = change.key.removeprefix(keys.log_requests(self._cluster)).partition("/")[0]
+    def _on_change(self, etcd_change: Entry | Change) -> None:
+        name = etcd_change.key.removeprefix(keys.log_requests(self._cluster)).partition("/")[0]
         gateway = self._gateways.get(name)
         if gateway is None:
             return
-        is_override = change.key == keys.log_override(self._cluster, name)
-        if is_override and change.mod_revision != gateway.override_revision:
-            gateway.override_revision = change.mod_revision
-            gateway.override = _read_override(change)
+        is_override = etcd_change.key == keys.log_override(self._cluster, name)
+        if is_override and etcd_change.mod_revision != gateway.override_revision:
+            gateway.override_revision = etcd_change.mod_revision
+            gateway.override = _read_override(etcd_change)
             if override := gateway.override:
                 # The duration limits the override even if this machine's clock is behind the manager's.
                 remaining_s = min(override.for_s, override.until_s - time.time())
                 gateway.override_expires_at_s = asyncio.get_running_loop().time() + remaining_s
-        if change.mod_revision > gateway.request_revision:
-            gateway.request_revision = change.mod_revision
+        if etcd_change.mod_revision > gateway.request_revision:
+            gateway.request_revision = etcd_change.mod_revision
             gateway.levels_by_node_id = {}
             gateway.request_or_reply_received.set()
 
@@ -108,21 +108,24 @@ class LogLevelService:
         while True:
             await gateway.request_or_reply_received.wait()
             gateway.request_or_reply_received.clear()
-            request = gateway.request_revision
-            if not request:
+            request_revision = gateway.request_revision
+            if not request_revision:
                 continue
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_TIMEOUT_S):
                     while (
-                        gateway.request_revision == request and _SILENT in self._levels(gateway_name).values()
+                        gateway.request_revision == request_revision
+                        and _SILENT in self._levels(gateway_name).values()
                     ):
                         await gateway.request_or_reply_received.wait()
                         gateway.request_or_reply_received.clear()
-            if gateway.request_revision != request:
+            if gateway.request_revision != request_revision:
                 gateway.request_or_reply_received.set()  # the response to the newer request serves both
                 continue
-            until_s = override.until_s if (override := gateway.active) else None
-            report = GatewayLogLevels(revision=request, replicas=self._levels(gateway_name), until_s=until_s)
+            until_s = override.until_s if (override := gateway.active_override) else None
+            report = GatewayLogLevels(
+                revision=request_revision, replicas=self._levels(gateway_name), until_s=until_s
+            )
             publish(keys.log_report(self._cluster, gateway_name), msgspec.json.encode(report))
             gateway.request_revision = 0
 
@@ -143,13 +146,13 @@ class LogLevelService:
         if poll.levels_by_logger and gateway.request_revision and poll.request_id == gateway.request_revision:
             gateway.levels_by_node_id[poll.node_id] = EnvoyLogLevels(levels=poll.levels_by_logger)
             gateway.request_or_reply_received.set()
-        override = gateway.active
+        override = gateway.active_override
         return poll_reply(gateway.request_revision, override.levels if override else {})
 
 
-def _read_override(change: Entry | Change) -> LogOverride | None:
+def _read_override(etcd_change: Entry | Change) -> LogOverride | None:
     try:
-        return msgspec.json.decode(change.value, type=LogOverride) if change.value else None
+        return msgspec.json.decode(etcd_change.value, type=LogOverride) if etcd_change.value else None
     except msgspec.MsgspecError as error:
-        _log.warning("log_override_unreadable", key=change.key, reason=str(error))
+        _log.warning("log_override_unreadable", key=etcd_change.key, reason=str(error))
         return None

@@ -125,10 +125,10 @@ class GatewayReplicas:
         for session in self._sessions.values():
             session.set_withheld_reason(reason)
 
-    def set_faults(self, settings: Settings) -> None:
+    def set_faults(self, runtime_settings: Settings) -> None:
         """Set the faults that every replica injects for a drill. Empty settings clear them."""
-        if settings != self._injected_faults:
-            self._injected_faults = settings
+        if runtime_settings != self._injected_faults:
+            self._injected_faults = runtime_settings
             for node_id, snapshot in self._published.items():
                 self._publish(node_id, snapshot)
 

@@ -173,7 +173,7 @@ class GatewaySession:
         step = advance_rollout(
             self._state, target, acknowledged, loop.time(), rejected_virtual_hosts(self.nack_state)
         )
-        self._state = step.state
+        self._state = step.next_state
         if step.snapshot_to_publish is not self._published:
             self._published = step.snapshot_to_publish
             self._publish(step.snapshot_to_publish)
@@ -206,7 +206,7 @@ class GatewaySession:
 
     def _update_status(self) -> None:
         self._update_serving()
-        self.status = self._describe()
+        self.status = self._build_status()
         self._on_change()
 
     def _wanted_digest(self) -> str:
@@ -234,7 +234,7 @@ class GatewaySession:
             for key in sorted(list(resources_by_nack)[:_MAX_NACKS])
         )
 
-    def _describe(self) -> GatewayStatus:
+    def _build_status(self) -> GatewayStatus:
         now = round(time.time(), 3)
         all_types_acknowledged = bool(self._client.synced_version_by_type) and all(
             type_url in self._client.synced_version_by_type

@@ -61,7 +61,7 @@ class HealthObserver:
         self._scheduler = ProbeScheduler(self._mark_dirty, registry, prometheus, check_settings)
         self._services: Services = {}
         self._observed: dict[ServiceKey, ObservedService] = {}
-        self._touched: set[ServiceKey] = set()
+        self._dirty_services: set[ServiceKey] = set()
         self._unreported: set[ServiceKey] = set()
         """The changed services for which `on_change` has not returned yet."""
         self._is_probing = self._has_results = False
@@ -117,7 +117,7 @@ class HealthObserver:
         self.settled.set()
         self._has_results = True
         # Notify even if there are no services, because that is also a result.
-        self._touched.update(self._services)
+        self._dirty_services.update(self._services)
         self._flush(notify_if_unchanged=True)
 
     def _on_services(self, services: Services) -> None:
@@ -133,18 +133,18 @@ class HealthObserver:
             self._scheduler.update(services)
         self._services = services
         self._services_received.set()
-        self._touched |= changed
+        self._dirty_services |= changed
         if self._has_results:
             self._flush()
 
     def _mark_dirty(self, service: ServiceKey) -> None:
-        self._touched.add(service)
+        self._dirty_services.add(service)
         self._probed.set()
 
     def _flush(self, *, notify_if_unchanged: bool = False) -> None:
         """Report the touched services that changed. After an error, the next call reports them."""
-        self._unreported.update(key for key in self._touched if self._reevaluate(key))
-        self._touched.clear()
+        self._unreported.update(key for key in self._dirty_services if self._reevaluate(key))
+        self._dirty_services.clear()
         if self._unreported or notify_if_unchanged:
             self._on_change(frozenset(self._unreported))
             self._unreported.clear()

@@ -17,7 +17,7 @@ _GROUPS = {"Service": "v1", "Ingress": "networking.k8s.io/v1"}
 @dataclass(frozen=True, slots=True)
 class EventSubject:
     kind: str
-    key: ServiceKey
+    object_key: ServiceKey
     uid: str
 
 
@@ -26,12 +26,15 @@ def warning_event(subject: EventSubject, errors: tuple[str, ...], now_timestamp:
     message = "; ".join(errors)[:_MAX_MESSAGE]
     digest = hashlib.sha256(f"{subject.kind} {subject.uid} {message}".encode()).hexdigest()[:16]
     return {
-        "metadata": {"namespace": subject.key.namespace, "name": f"{subject.key.name[:230]}.{digest}"},
+        "metadata": {
+            "namespace": subject.object_key.namespace,
+            "name": f"{subject.object_key.name[:230]}.{digest}",
+        },
         "involvedObject": {
             "apiVersion": _GROUPS.get(subject.kind, "gateway.networking.k8s.io/v1"),
             "kind": subject.kind,
-            "namespace": subject.key.namespace,
-            "name": subject.key.name,
+            "namespace": subject.object_key.namespace,
+            "name": subject.object_key.name,
             "uid": subject.uid,
         },
         "type": "Warning",

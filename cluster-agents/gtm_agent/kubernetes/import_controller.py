@@ -180,10 +180,10 @@ class Importer:
         while True:
             entry = (self._imports or {}).get(key)
             wanted = entry[1] if entry is not None and key.namespace in self._namespace_names else None
-            writes = plan_import_writes(key, wanted, self._objects(key), egress_endpoints, version)
+            writes = plan_import_writes(key, wanted, self._existing_objects(key), egress_endpoints, version)
             write = next((planned for planned in writes if planned.dedup_key not in tried), None)
             if write is None:
-                if entry is None and not any(self._objects(key).values()):
+                if entry is None and not any(self._existing_objects(key).values()):
                     del self._existing[key]
                 return
             tried.add(write.dedup_key)
@@ -207,7 +207,7 @@ class Importer:
     async def _write(self, key: ServiceKey, write: ImportWrite) -> None:
         group = self._informers[write.kind].path.rpartition("/")[0]
         collection = f"{group}/namespaces/{key.namespace}/{write.kind}"
-        objects = self._objects(key)[write.kind]
+        objects = self._existing_objects(key)[write.kind]
         if write.manifest is None:
             await self._api.delete(f"{collection}/{write.name}")
             objects.pop(write.name, None)
@@ -233,13 +233,13 @@ class Importer:
             )
         objects[write.name] = written
 
-    def _objects(self, key: ServiceKey) -> dict[ImportObjectKind, dict[str, ImportedObject]]:
+    def _existing_objects(self, key: ServiceKey) -> dict[ImportObjectKind, dict[str, ImportedObject]]:
         return self._existing.setdefault(key, {kind: {} for kind in ImportObjectKind})
 
     def _on_objects(self, kind: ImportObjectKind, changes: list[ObjectChange[ImportedObject]]) -> None:
         for change in changes:
-            owner = self._owner(kind, change)
-            objects = self._objects(owner)[kind]
+            owner = self._owning_import(kind, change)
+            objects = self._existing_objects(owner)[kind]
             before = objects.pop(change.key.name, None)
             if change.object is not None:
                 objects[change.key.name] = change.object
@@ -247,7 +247,7 @@ class Importer:
             if after != (before.metadata.resource_version if before else ""):
                 self._mark_dirty([owner])
 
-    def _owner(self, kind: ImportObjectKind, change: ObjectChange[ImportedObject]) -> ServiceKey:
+    def _owning_import(self, kind: ImportObjectKind, change: ObjectChange[ImportedObject]) -> ServiceKey:
         if kind is ImportObjectKind.ROOT:
             return change.key
         if change.object is not None:

@@ -65,7 +65,7 @@ class _LeaseExpiry:
         self._unrenewed_s = self._grace_s = 0.0
         self._failed = self._was_slow = self._probed = self._write_failed = False
 
-    def read(self, spec: LeaseSpec | None, now: float) -> bool:
+    def record_read(self, spec: LeaseSpec | None, now: float) -> bool:
         """Record a successful read and return whether the Lease has expired."""
         gap_s = now - self._read_at
         failed = self._failed
@@ -88,7 +88,7 @@ class _LeaseExpiry:
             self._unrenewed_s += RENEW_INTERVAL_S
         return self._unrenewed_s > LEASE_DURATION_S + self._grace_s
 
-    def failed(self, retry_after_s: float | None) -> None:
+    def record_failure(self, retry_after_s: float | None) -> None:
         """Record a failed request. The holder may be waiting out the same `Retry-After`."""
         self._failed = True
         self._grace_s = max(self._grace_s, retry_after_s or 0.0)
@@ -99,7 +99,7 @@ class _LeaseExpiry:
         return not self._probed and self._unrenewed_s > _PROBE_AFTER_S
 
     @contextmanager
-    def writing(self) -> Iterator[None]:
+    def recording_write(self) -> Iterator[None]:
         """Record the outcome of a write. After a failure, the holder's time starts when writes work again."""
         failed_before = self._write_failed
         self._write_failed = True  # stays set if the write raises
@@ -138,18 +138,18 @@ class LeaseElection:
         """Stand by, and return once this agent holds the Lease."""
         loop = asyncio.get_running_loop()
         backoff = Backoff(POLL_INTERVAL_S, 2 * POLL_INTERVAL_S)
-        expiry = _LeaseExpiry(loop.time())
+        expiry_tracker = _LeaseExpiry(loop.time())
         # A restarted container inherits the label of its pod.
         unlabelling = asyncio.create_task(self._set_pod_label(None))
         _log.info("standing_by", lease=str(self._lease_key), identity=self._identity)
         try:
             while True:
                 try:
-                    if await self._try_acquire(expiry):
+                    if await self._try_acquire(expiry_tracker):
                         break
                 except _FAILURES as error:
                     self._log_error(error)
-                    expiry.failed(retry_after(error))
+                    expiry_tracker.record_failure(retry_after(error))
                     await backoff.wait(retry_after(error))
                 else:
                     self._last_error = ""
@@ -180,17 +180,19 @@ class LeaseElection:
             self._is_leader.set(0)
             await cancel_and_wait(labelling)
 
-    async def _try_acquire(self, expiry: _LeaseExpiry) -> bool:
+    async def _try_acquire(self, expiry_tracker: _LeaseExpiry) -> bool:
         async with asyncio.timeout(_TIMEOUT_S):
             lease = await self._read()
-            expired = expiry.read(lease.spec if lease else None, asyncio.get_running_loop().time())
-            if expiry.holder in {None, "", self._identity}:
+            expired = expiry_tracker.record_read(
+                lease.spec if lease else None, asyncio.get_running_loop().time()
+            )
+            if expiry_tracker.holder in {None, "", self._identity}:
                 return await self._acquire(lease)
-            if lease and expiry.needs_probe:
-                with expiry.writing():
+            if lease and expiry_tracker.needs_probe:
+                with expiry_tracker.recording_write():
                     await self._probe_write()
             elif expired:
-                with expiry.writing():
+                with expiry_tracker.recording_write():
                     return await self._acquire(lease)
         return False
 

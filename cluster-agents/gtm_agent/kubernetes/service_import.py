@@ -39,7 +39,9 @@ class ImportedObject(Object, frozen=True, rename="camel"):
     status: object = None
     address_type: object = None
     ports: object = None
+    """The `ports` of an EndpointSlice, or None for other kinds."""
     endpoints: object = None
+    """The `endpoints` of an EndpointSlice, or None for other kinds."""
 
     @property
     def is_headless(self) -> bool:
@@ -159,11 +161,11 @@ def _wanted_manifests(
     egress_endpoints: EgressEndpoints,
     api_version: str,
 ) -> dict[ImportObjectKind, dict[str, JsonObject]]:
-    root = existing_objects[ImportObjectKind.ROOT].get(key.name)
-    derived = existing_objects[ImportObjectKind.SERVICE].get(derived_service_name(key.name))
+    import_object = existing_objects[ImportObjectKind.ROOT].get(key.name)
+    derived_service = existing_objects[ImportObjectKind.SERVICE].get(derived_service_name(key.name))
     wanted: dict[ImportObjectKind, dict[str, JsonObject]] = {}
-    if root is not None:
-        owner = owner_reference_to(root, api_version)
+    if import_object is not None:
+        owner = owner_reference_to(import_object, api_version)
         wanted[ImportObjectKind.SERVICE] = {
             derived_service_name(key.name): build_service(key, service_import, owner)
         }
@@ -172,14 +174,16 @@ def _wanted_manifests(
         wanted.get(ImportObjectKind.SLICE)
         or (_waits_for_gateway(service_import, egress_endpoints) and existing_objects[ImportObjectKind.SLICE])
     )
-    addresses = derived.addresses if derived is not None and not service_import.headless else {}
+    addresses = (
+        derived_service.addresses if derived_service is not None and not service_import.headless else {}
+    )
     status: JsonObject = {
         "clusters": [{"cluster": name} for name in service_import.clusters],
         "endpointSliceObjects": "Present" if has_slices else "Absent",
         "conditions": [
             _ready_condition(
                 service_import,
-                derived,
+                derived_service,
                 existing_objects[ImportObjectKind.SLICE].values() if has_slices else None,
             )
         ],
@@ -403,10 +407,10 @@ def _metadata(
     }
 
 
-def _port(port: ImportedPort, name: str) -> JsonObject:
+def _port(port: ImportedPort, port_name: str) -> JsonObject:
     fields: JsonObject = {"port": port.port, "protocol": port.transport}
-    if name:
-        fields["name"] = name
+    if port_name:
+        fields["name"] = port_name
     if port.app_protocol:
         fields["appProtocol"] = port.app_protocol
     return fields

@@ -33,7 +33,7 @@ class LinkMonitor:
         self._on_change = on_change
         self._idle_rounds: dict[ClusterName, int] = {}
         self._avoided: dict[ClusterName, frozenset[GatewayAddress]] = {}
-        self._parsed: dict[Resource, PeerGateways] = {}
+        self._peers_by_resource: dict[Resource, PeerGateways] = {}
         self._has_probes = asyncio.Event()
         self._outages = Counter(
             "gtm_link_outages", "Times that gateways began to avoid a silent peer cluster", registry=registry
@@ -45,11 +45,13 @@ class LinkMonitor:
             return
         rates = defaultdict[ClusterName, float](float)
         gateways = defaultdict[ClusterName, set[GatewayAddress]](set)
-        self._parsed = {
-            resource: self._parsed[resource] if resource in self._parsed else first_priority_peers(resource)
+        self._peers_by_resource = {
+            resource: self._peers_by_resource[resource]
+            if resource in self._peers_by_resource
+            else first_priority_peers(resource)
             for resource in assignment.of(ENDPOINT).values()
         }
-        for resource, peers in self._parsed.items():
+        for resource, peers in self._peers_by_resource.items():
             service = egress_service(resource.name) if peers else None
             for peer, addresses in peers.items():
                 gateways[peer] |= addresses

@@ -32,7 +32,9 @@ class _Sample(msgspec.Struct):
     """`value` is missing where the series is a histogram."""
 
     metric: dict[str, str] = {}
+    """The labels of the series."""
     value: tuple[float, str] | None = None
+    """The Unix time of the sample, and its value as text."""
 
 
 class _Data(msgspec.Struct, rename="camel"):

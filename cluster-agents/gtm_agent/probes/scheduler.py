@@ -113,13 +113,16 @@ class ProbeScheduler:
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self,
+        error_type: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
     ) -> None:
         for query in self._queries.values():
             query.task.cancel()
         self._queries.clear()
         self._endpoints.clear()
-        await self._stack.__aexit__(kind, error, trace)
+        await self._stack.__aexit__(error_type, error, traceback)
 
     def update(self, services: Services) -> None:
         """Start and stop probes to match `services`. An endpoint keeps its state if its probe changes."""

@@ -39,7 +39,7 @@ class ReportPublisher:
         self._prefix = f"clusters/{cluster}/"
         self._store = store
         self._heartbeat = heartbeat
-        self._wanted: dict[str, bytes] = {}
+        self._desired_values: dict[str, bytes] = {}
         self._stored: dict[str, tuple[bytes, int]] | None = None
         self._rejected: dict[str, Put | Delete] = {}
         self._is_open = False
@@ -88,8 +88,8 @@ class ReportPublisher:
         """
         if not etcd_key.startswith(self._prefix):
             raise ValueError(f"{etcd_key} isn't under {self._prefix}")
-        if self._wanted.get(etcd_key) != value:
-            self._wanted[etcd_key] = value
+        if self._desired_values.get(etcd_key) != value:
+            self._desired_values[etcd_key] = value
             if is_urgent:
                 self._wake.set()
             else:
@@ -109,7 +109,7 @@ class ReportPublisher:
         self._wake.set()
 
     def drop(self, etcd_key: str) -> None:
-        if self._wanted.pop(etcd_key, None) is not None:
+        if self._desired_values.pop(etcd_key, None) is not None:
             self._wake.set()
 
     async def run(self) -> None:
@@ -135,16 +135,16 @@ class ReportPublisher:
                     if change.mod_revision > self._stored.get(change.key, (b"", 0))[1]:
                         self._record_stored(change.key, change.value, change.mod_revision)
                         # Another writer's change, or an abandoned write that committed late.
-                        if change.value != self._wanted.get(change.key):
+                        if change.value != self._desired_values.get(change.key):
                             self._wake.set()
 
-    def _record_stored(self, etcd_key: str, value: bytes | None, revision: int) -> None:
+    def _record_stored(self, etcd_key: str, stored_value: bytes | None, revision: int) -> None:
         if self._stored is None:
             return
-        if value is None:
+        if stored_value is None:
             self._stored.pop(etcd_key, None)
         else:
-            self._stored[etcd_key] = (value, revision)
+            self._stored[etcd_key] = (stored_value, revision)
 
     def _operations(self) -> list[Put | Delete]:
         if self._stored is None or not self._is_open or self._is_frozen:
@@ -152,10 +152,10 @@ class ReportPublisher:
         stored = self._stored
         puts: list[Put | Delete] = [
             Put(key, value)
-            for key, value in self._wanted.items()
+            for key, value in self._desired_values.items()
             if key not in stored or stored[key][0] != value
         ]
-        return puts + [Delete(key) for key in sorted(stored.keys() - self._wanted.keys())]
+        return puts + [Delete(key) for key in sorted(stored.keys() - self._desired_values.keys())]
 
     async def _write(self) -> None:
         backoff = Backoff(0.2, _MAX_RETRY_DELAY_S)

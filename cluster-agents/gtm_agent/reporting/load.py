@@ -73,10 +73,10 @@ def sum_rates(gateway_rates: Iterable[Rates], minimum_rates: Rates) -> dict[Dema
     """Sum the gateways' rates, with `minimum_rates` as a floor. Omit rates that round to zero."""
     sums: dict[DemandKey, float] = {}
     for rates in gateway_rates:
-        for row, rate in rates.items():
-            sums[row] = sums.get(row, 0.0) + rate
-    for row, rate in minimum_rates.items():
-        sums[row] = max(rate, sums.get(row, 0.0))
+        for key, rate in rates.items():
+            sums[key] = sums.get(key, 0.0) + rate
+    for key, rate in minimum_rates.items():
+        sums[key] = max(rate, sums.get(key, 0.0))
     rounded = {row: round(rate, _DIGITS) for row, rate in sums.items()}
     return {row: rounded[row] for row in sorted(rounded) if rounded[row] > 0}
 
@@ -96,9 +96,9 @@ def with_changed_shards(reported_rates: Rates, current_rates: Rates) -> Rates:
     The others need not be written again.
     """
     updated = dict(reported_rates)
-    rows = list(reported_rates)
-    for start in range(0, len(rows), SHARD_SIZE):
-        old = {row: reported_rates[row] for row in rows[start : start + SHARD_SIZE]}
+    demand_keys = list(reported_rates)
+    for start in range(0, len(demand_keys), SHARD_SIZE):
+        old = {row: reported_rates[row] for row in demand_keys[start : start + SHARD_SIZE]}
         new = {row: current_rates.get(row, rate) for row, rate in old.items()}
         if rates_changed(old, new):
             updated |= new
@@ -136,60 +136,60 @@ class LoadTracker:
         self._cluster = cluster
         self._gateways = frozenset(gateway_names)
         self._cluster_source = str(Source(SourceKind.CLUSTER, cluster))
-        self._rates: dict[str, Rates] = {}
-        self._inherited: Rates = {}
-        self._reported: Rates = {}
+        self._rates_by_node: dict[str, Rates] = {}
+        self._previous_run_rates: Rates = {}
+        self._reported_rates: Rates = {}
         self._reported_at_s = -math.inf
         self._publisher: ReportPublisher | None = None
 
     def record(self, node_id: str, load: GatewayLoad, now_s: float) -> None:
         """Record one Envoy's load report at the monotonic time `now_s`."""
-        self._rates[node_id] = update_rates(
-            self._rates.get(node_id), rates_by_source(load, self._cluster_source), load.interval_s
+        self._rates_by_node[node_id] = update_rates(
+            self._rates_by_node.get(node_id), rates_by_source(load, self._cluster_source), load.interval_s
         )
         if self._all_gateways_reported():
-            self._inherited = {}
+            self._previous_run_rates = {}
         self._publish(now_s)
 
     def forget(self, node_id: str) -> None:
         """Forget a removed Envoy, whose callers have moved to other replicas."""
-        self._rates.pop(node_id, None)
+        self._rates_by_node.pop(node_id, None)
 
     def open(self, publisher: ReportPublisher, now_s: float) -> None:
         """Start publishing. The previous run's rates apply until every gateway has reported."""
         self._publisher = publisher
-        self._reported = self._read(publisher.stored())
+        self._reported_rates = self._read(publisher.stored())
         if not self._all_gateways_reported():
-            self._inherited = self._reported
+            self._previous_run_rates = self._reported_rates
         self._reported_at_s = -math.inf
         self._publish(now_s)
 
     def rates(self) -> Rates:
         """Return the offered requests per second by service and source."""
-        return sum_rates(self._rates.values(), self._inherited)
+        return sum_rates(self._rates_by_node.values(), self._previous_run_rates)
 
     def _all_gateways_reported(self) -> bool:
-        return self._gateways <= {gateway_of(name) for name in self._rates}
+        return self._gateways <= {gateway_of(name) for name in self._rates_by_node}
 
     def _publish(self, now_s: float) -> None:
         rates = self.rates()
         if self._publisher is None:
             return
         is_due = now_s - self._reported_at_s >= REPORT_INTERVAL_S
-        if not is_due and not rates_changed(self._reported, rates):
+        if not is_due and not rates_changed(self._reported_rates, rates):
             return
-        if is_due or rates_changed(*_removed_and_added(self._reported, rates)):
+        if is_due or rates_changed(*_removed_and_added(self._reported_rates, rates)):
             self._reported_at_s = now_s
         else:
-            rates = with_changed_shards(self._reported, rates)
+            rates = with_changed_shards(self._reported_rates, rates)
         self._write(self._publisher, rates)
-        self._reported = rates
+        self._reported_rates = rates
 
     def _write(self, publisher: ReportPublisher, rates: Rates) -> None:
         wanted = shard_load_reports(rates)
         for shard, report in wanted.items():
             publisher.want(keys.load(self._cluster, shard), encode(report))
-        for shard in shard_load_reports(self._reported).keys() - wanted.keys():
+        for shard in shard_load_reports(self._reported_rates).keys() - wanted.keys():
             publisher.drop(keys.load(self._cluster, shard))
 
     def _read(self, stored_by_etcd_key: Mapping[str, bytes]) -> Rates:

@@ -46,7 +46,7 @@ _REAUTHENTICATE_S = 1800.0
 
 @dataclass(slots=True)
 class _Certificate:
-    secret: Resource | None = None
+    sds_secret: Resource | None = None
     renew_at_s: float = 0.0
 
 
@@ -92,13 +92,13 @@ class SidecarXdsServer:
         )
         self._trust_domain = trial.spiffe_id.trust_domain
         self._snapshots = SnapshotCache()
-        self._views: dict[str, _SidecarGroup] = {}
+        self._groups_by_view: dict[str, _SidecarGroup] = {}
         self._certificates: dict[Workload, _Certificate] = {}
         self._assignment: XdsSnapshot | None = None
         self._changed = asyncio.Event()
         self._server = XdsServer(
             self._snapshots,
-            authenticate=self._authenticate,
+            authenticate_headers=self._authenticate,
             view_for_peer=self._identify,
             on_status=self._on_status,
             max_connection_age_s=_REAUTHENTICATE_S,
@@ -148,16 +148,18 @@ class SidecarXdsServer:
         return json.dumps([namespace, account, asdict(options)])
 
     def _on_status(self, view_name: str, _node_id: str, status: ClientStatus) -> None:
-        if status.connected and view_name not in self._views:
+        if status.connected and view_name not in self._groups_by_view:
             namespace, account, options = json.loads(view_name)
-            self._views[view_name] = _SidecarGroup(Workload(namespace, account), SidecarOptions(**options))
+            self._groups_by_view[view_name] = _SidecarGroup(
+                Workload(namespace, account), SidecarOptions(**options)
+            )
             self._changed.set()
 
     def _forget_disconnected(self) -> None:
-        for name in [name for name in self._views if not self._snapshots.is_watched(name)]:
-            del self._views[name]
+        for name in [name for name in self._groups_by_view if not self._snapshots.is_watched(name)]:
+            del self._groups_by_view[name]
             self._snapshots.withdraw(name)
-        workloads = {view.workload for view in self._views.values()}
+        workloads = {view.workload for view in self._groups_by_view.values()}
         self._certificates = {
             workload: self._certificates.get(workload) or _Certificate() for workload in workloads
         }
@@ -173,23 +175,23 @@ class SidecarXdsServer:
             bundle_pem=identity.bundle_pem.decode(),
             egress_addresses=tuple(sorted(self._egress_addresses())),
         )
-        if any(view.options.intercept for view in self._views.values()):
+        if any(view.options.intercept for view in self._groups_by_view.values()):
             current = intercepted_services(assignment, self._cluster_services())
             if current != self._intercepted:  # An unchanged object makes each view's comparison cheap.
                 self._intercepted = current
-        for name, view in self._views.items():
-            secret = self._certificates.get(view.workload, _Certificate()).secret
-            inbound = inbound_resources(assignment, view.workload.namespace, view.options.service)
-            intercepted = self._intercepted if view.options.intercept else None
+        for name, group in self._groups_by_view.items():
+            secret = self._certificates.get(group.workload, _Certificate()).sds_secret
+            inbound = inbound_resources(assignment, group.workload.namespace, group.options.service)
+            intercepted = self._intercepted if group.options.intercept else None
             inputs = (local, secret, inbound, intercepted)
-            if secret is None or view.last_snapshot_inputs == inputs:
+            if secret is None or group.last_snapshot_inputs == inputs:
                 continue
             interception = []
             if intercepted is not None:
-                interception = build_interception(intercepted, view.workload.namespace, view.options)
-            snapshot = build_sidecar_snapshot(local, view.options, secret, inbound, interception)
+                interception = build_interception(intercepted, group.workload.namespace, group.options)
+            snapshot = build_sidecar_snapshot(local, group.options, secret, inbound, interception)
             self._snapshots.publish(name, snapshot, wake_others=False)
-            view.last_snapshot_inputs = inputs
+            group.last_snapshot_inputs = inputs
 
     async def _renew(self, workload: Workload, certificate: _Certificate) -> None:
         """Issue a new certificate. After a failure, the current one stays in effect."""
@@ -208,5 +210,5 @@ class SidecarXdsServer:
         _log.info(
             "sidecar_certificate_issued", spiffe_id=str(issued.spiffe_id), expires=str(issued.not_after)
         )
-        certificate.secret = key_pair(WORKLOAD_CERTIFICATE, issued.chain_pem, issued.key_pem)
+        certificate.sds_secret = key_pair(WORKLOAD_CERTIFICATE, issued.chain_pem, issued.key_pem)
         certificate.renew_at_s = (time.time() + issued.not_after.timestamp()) / 2

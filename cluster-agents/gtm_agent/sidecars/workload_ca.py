@@ -60,11 +60,11 @@ def issue_workload_svid(
     return issued
 
 
-def _check_ca_is_separate(issued: IssuedSvid, identity: Identity) -> None:
-    chain = load_pem_chain(issued.chain_pem + issued.bundle_pem)
-    roots = load_pem_chain(identity.bundle_pem)
-    domain = identity.spiffe_id.trust_domain
-    if issued.spiffe_id.trust_domain == domain or any(
+def _check_ca_is_separate(workload_svid: IssuedSvid, agent_identity: Identity) -> None:
+    chain = load_pem_chain(workload_svid.chain_pem + workload_svid.bundle_pem)
+    roots = load_pem_chain(agent_identity.bundle_pem)
+    domain = agent_identity.spiffe_id.trust_domain
+    if workload_svid.spiffe_id.trust_domain == domain or any(
         chains_to_anchor([certificate], roots) for certificate in chain
     ):
         advice = "create a CA with its own trust domain and root, for example with `gtm ca init`"

@@ -25,19 +25,19 @@ class GatewaySignals:
         self.signals: Mapping[ServiceKey, Signal] = {}
         """Replaced by a new object at the end of each interval."""
         self._windows: dict[tuple[ServiceKey, str], SignalWindow] = {}
-        self._pending: dict[str, GatewayLoad] = {}
-        self._expected: frozenset[str] = frozenset()
+        self._load_by_node: dict[str, GatewayLoad] = {}
+        self._expected_nodes: frozenset[str] = frozenset()
         self._last_report_at_s = -math.inf
 
     def record(self, node_id: str, load: GatewayLoad, now_s: float) -> None:
         """Record one Envoy's report at the monotonic time `now_s`."""
         self.expire(now_s)
         self._last_report_at_s = now_s
-        if node_id in self._pending:
+        if node_id in self._load_by_node:
             self._end_interval()
-        self._pending[node_id] = load
+        self._load_by_node[node_id] = load
         # The first interval waits for a repeat, because it cannot know how many Envoys there are.
-        if self._expected and self._expected <= self._pending.keys():
+        if self._expected_nodes and self._expected_nodes <= self._load_by_node.keys():
             self._end_interval()
 
     def expire(self, now_s: float) -> None:
@@ -46,21 +46,21 @@ class GatewaySignals:
             self.clear()
 
     def clear(self) -> None:
-        if self._pending or self._expected:
+        if self._load_by_node or self._expected_nodes:
             self.signals = {}
             self._windows = {}
-            self._pending = {}
-            self._expected = frozenset()
+            self._load_by_node = {}
+            self._expected_nodes = frozenset()
 
     def _end_interval(self) -> None:
         samples = defaultdict[tuple[ServiceKey, str], Sample](Sample)
-        for load in self._pending.values():
+        for load in self._load_by_node.values():
             for counts in load.attempts:
                 for subset in {"", counts.subset}:
                     samples[counts.service, subset].add_counts(counts)
-        interval_s = max(load.attempts_interval_s for load in self._pending.values()) or INTERVAL_S
-        self._expected = frozenset(self._pending)
-        self._pending = {}
+        interval_s = max(load.attempts_interval_s for load in self._load_by_node.values()) or INTERVAL_S
+        self._expected_nodes = frozenset(self._load_by_node)
+        self._load_by_node = {}
         by_service = defaultdict[ServiceKey, dict[str, Signal]](dict)
         for series in sorted(samples.keys() | self._windows.keys()):
             window = self._windows.get(series) or self._windows.setdefault(series, SignalWindow())

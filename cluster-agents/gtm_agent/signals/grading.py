@@ -19,7 +19,7 @@ _FIRST_INTERVAL_S, _LOW_RATE = 7.5, 0.5
 _RECOVERY_GROWTH = 1.1
 
 
-class Grade(IntEnum):
+class ChangeUrgency(IntEnum):
     """How much a change matters, and so how soon it is written."""
 
     SAME = 0
@@ -31,7 +31,7 @@ class Grade(IntEnum):
     """A failure or slowdown began or ended."""
 
 
-def grade_change(stored_signal: Signal | None, current_signal: Signal | None) -> Grade:
+def grade_change(stored_signal: Signal | None, current_signal: Signal | None) -> ChangeUrgency:
     """Return the highest grade among a service and its subsets. None means no data."""
     before = stored_signal.subsets if stored_signal else {}
     after = current_signal.subsets if current_signal else {}
@@ -39,78 +39,82 @@ def grade_change(stored_signal: Signal | None, current_signal: Signal | None) ->
     return max((_grade(stored_signal, current_signal), *subsets))
 
 
-def _grade(old: Signal | None, new: Signal | None) -> Grade:
-    if old is None or new is None:
-        signal = old or new
+def _grade(stored: Signal | None, current: Signal | None) -> ChangeUrgency:
+    if stored is None or current is None:
+        signal = stored or current
         if signal is None:
-            return Grade.SAME
+            return ChangeUrgency.SAME
         if is_failing(signal.errors, signal.attempts):
-            return Grade.URGENT
-        return Grade.NOTABLE if _is_busy(signal) else Grade.DRIFT
+            return ChangeUrgency.URGENT
+        return ChangeUrgency.NOTABLE if _is_busy(signal) else ChangeUrgency.DRIFT
     if _health_changed(
-        old, new, min_error_fraction=0.05, min_client_error_fraction=0.2, min_latency_fraction=0.2
+        stored, current, min_error_fraction=0.05, min_client_error_fraction=0.2, min_latency_fraction=0.2
     ):
-        return Grade.URGENT
+        return ChangeUrgency.URGENT
     # The first interval after a change also has attempts from before it, so its successor is wanted sooner.
-    growth = 1.5 if old.window_s < _FIRST_INTERVAL_S else 2
+    growth = 1.5 if stored.window_s < _FIRST_INTERVAL_S else 2
     grew = (
-        old.attempts < _MANY_ATTEMPTS
-        and new.attempts >= growth * old.attempts
-        and new.window_s > old.window_s
+        stored.attempts < _MANY_ATTEMPTS
+        and current.attempts >= growth * stored.attempts
+        and current.window_s > stored.window_s
     )
     if (
         _health_changed(
-            old, new, min_error_fraction=0.005, min_client_error_fraction=0.01, min_latency_fraction=0.01
+            stored,
+            current,
+            min_error_fraction=0.005,
+            min_client_error_fraction=0.01,
+            min_latency_fraction=0.01,
         )
-        or (grew and _is_busy(new))
-        or _rate_changed(old, new, 3.0)
-        or _failing_callers_changed(old, new)
-        or _failure_began(old, new)
-        or _failure_faded(old, new)
-        or _recovery_progressed(old, new)
-        or _hang_became_clear(old, new)
-        or old.by_outcome != new.by_outcome
+        or (grew and _is_busy(current))
+        or _rate_changed(stored, current, 3.0)
+        or _failing_callers_changed(stored, current)
+        or _failure_began(stored, current)
+        or _failure_faded(stored, current)
+        or _recovery_progressed(stored, current)
+        or _hang_became_clear(stored, current)
+        or stored.by_outcome != current.by_outcome
         # A few attempts from gateways lack a latency whenever all of them got a 4xx.
-        or (bool(old.latency) != bool(new.latency) and (_is_busy(new) or not new.by_outcome))
+        or (bool(stored.latency) != bool(current.latency) and (_is_busy(current) or not current.by_outcome))
     ):
-        return Grade.NOTABLE
-    drifted = grew or _rate_changed(old, new, 1.3) or _latency_drifted(old.latency, new.latency)
+        return ChangeUrgency.NOTABLE
+    drifted = grew or _rate_changed(stored, current, 1.3) or _latency_drifted(stored.latency, current.latency)
     # Errors that resume wait for drift, so a service that always has a few cannot use up the write budget.
-    resumed = old.errors_subsided and not new.errors_subsided
-    return Grade.DRIFT if drifted or resumed else Grade.SAME
+    resumed = stored.errors_subsided and not current.errors_subsided
+    return ChangeUrgency.DRIFT if drifted or resumed else ChangeUrgency.SAME
 
 
-def _failure_began(old: Signal, new: Signal) -> bool:
+def _failure_began(stored: Signal, current: Signal) -> bool:
     """Return whether failures have passed the alert level. At a low rate, significance comes much later."""
     was_failing, fails = (
-        is_failing(max(signal.errors, signal.hung), signal.attempts) for signal in (old, new)
+        is_failing(max(signal.errors, signal.hung), signal.attempts) for signal in (stored, current)
     )
     return fails and not was_failing
 
 
-def _failure_faded(old: Signal, new: Signal) -> bool:
+def _failure_faded(stored: Signal, current: Signal) -> bool:
     """Return whether the stored signal shows an ongoing failure that the traffic no longer supports.
 
     This needs no significance, because a stale failure can move traffic and a stale recovery only delays it.
     """
-    is_shown = is_failing(old.errors, old.attempts) and not old.errors_subsided
-    return is_shown and (new.errors_subsided or not is_failing(new.errors, new.attempts))
+    is_shown = is_failing(stored.errors, stored.attempts) and not stored.errors_subsided
+    return is_shown and (current.errors_subsided or not is_failing(current.errors, current.attempts))
 
 
-def _recovery_progressed(old: Signal, new: Signal) -> bool:
+def _recovery_progressed(stored: Signal, current: Signal) -> bool:
     """Return whether a recovery began, or its sample grew. A shifted cluster waits for that sample."""
-    if not new.after_recovery:
+    if not current.after_recovery:
         return False
-    if not old.after_recovery or new.attempts < old.attempts:
+    if not stored.after_recovery or current.attempts < stored.attempts:
         return True
-    return old.attempts < ENOUGH_ATTEMPTS and new.attempts >= _RECOVERY_GROWTH * old.attempts
+    return stored.attempts < ENOUGH_ATTEMPTS and current.attempts >= _RECOVERY_GROWTH * stored.attempts
 
 
-def _hang_became_clear(old: Signal, new: Signal) -> bool:
+def _hang_became_clear(stored: Signal, current: Signal) -> bool:
     """Return whether a longer window now tells many hung attempts from very slow ones."""
-    if not is_failing(new.unanswered, new.attempts) or new.window_s < HANG_WINDOW_S:
+    if not is_failing(current.unanswered, current.attempts) or current.window_s < HANG_WINDOW_S:
         return False
-    return old.window_s < HANG_WINDOW_S or bool(old.hung) != bool(new.hung)
+    return stored.window_s < HANG_WINDOW_S or bool(stored.hung) != bool(current.hung)
 
 
 def _is_busy(signal: Signal) -> bool:
@@ -119,8 +123,8 @@ def _is_busy(signal: Signal) -> bool:
 
 
 def _health_changed(
-    old: Signal,
-    new: Signal,
+    stored: Signal,
+    current: Signal,
     *,
     min_error_fraction: float,
     min_client_error_fraction: float,
@@ -128,26 +132,35 @@ def _health_changed(
 ) -> bool:
     """Return whether the given fraction of the attempts changed its outcome or its latency."""
     return (
-        ratio_change_score(old.errors, old.attempts, new.errors, new.attempts, min_error_fraction)
-        > _SIGNIFICANT_SCORE
-        or ratio_change_score(
-            old.client_errors, old.attempts, new.client_errors, new.attempts, min_client_error_fraction
+        ratio_change_score(
+            stored.errors, stored.attempts, current.errors, current.attempts, min_error_fraction
         )
         > _SIGNIFICANT_SCORE
-        or latency_change_score(old.latency, new.latency, min_latency_fraction) > _SIGNIFICANT_SCORE
+        or ratio_change_score(
+            stored.client_errors,
+            stored.attempts,
+            current.client_errors,
+            current.attempts,
+            min_client_error_fraction,
+        )
+        > _SIGNIFICANT_SCORE
+        or latency_change_score(stored.latency, current.latency, min_latency_fraction) > _SIGNIFICANT_SCORE
     )
 
 
-def _rate_changed(old: Signal, new: Signal, min_factor: float) -> bool:
+def _rate_changed(stored: Signal, current: Signal, min_factor: float) -> bool:
     return (
-        rate_change_score(old.attempts, old.window_s, new.attempts, new.window_s, min_factor)
+        rate_change_score(stored.attempts, stored.window_s, current.attempts, current.window_s, min_factor)
         > _SIGNIFICANT_SCORE
     )
 
 
-def _failing_callers_changed(old: Signal, new: Signal) -> bool:
+def _failing_callers_changed(stored: Signal, current: Signal) -> bool:
     """Return whether the errors moved between classes of callers."""
-    pairs = ((old.callers[name], new.callers[name]) for name in old.callers.keys() & new.callers.keys())
+    pairs = (
+        (stored.callers[name], current.callers[name])
+        for name in stored.callers.keys() & current.callers.keys()
+    )
     return any(
         ratio_change_score(before[1], before[0], after[1], after[0], 0.05) > _SIGNIFICANT_SCORE
         for before, after in pairs

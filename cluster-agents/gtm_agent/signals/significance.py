@@ -25,13 +25,19 @@ def ratio_change_score(
 
 
 def rate_change_score(
-    count: int, duration: float, other_count: int, other_duration: float, min_factor: float
+    attempt_count: int,
+    window_length: float,
+    other_attempt_count: int,
+    other_window_length: float,
+    min_factor: float,
 ) -> float:
     """Score two rates. One must be more than `min_factor` times the other."""
-    rate, other_rate = count / duration, other_count / other_duration
+    rate, other_rate = attempt_count / window_length, other_attempt_count / other_window_length
     if max(rate, other_rate) <= min_factor * min(rate, other_rate):
         return 0.0
-    return _split_score(count, other_count, duration / (duration + other_duration))
+    return _split_score(
+        attempt_count, other_attempt_count, window_length / (window_length + other_window_length)
+    )
 
 
 def latency_change_score(

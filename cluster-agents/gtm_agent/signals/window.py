@@ -93,21 +93,28 @@ class Sample:
 class SignalWindow:
     """Keeps running totals, so that the counts of any span are one subtraction."""
 
-    __slots__ = ("_after_recovery", "_reference", "_starts_in_failure", "_statuses", "_totals", "_usual")
+    __slots__ = (
+        "_after_recovery",
+        "_baseline_totals",
+        "_running_totals",
+        "_starts_in_failure",
+        "_statuses",
+        "_usual_latency",
+    )
 
     def __init__(self) -> None:
-        self._totals = [array("q", [0] * _SIZE)]
-        self._reference = self._totals[0]
+        self._running_totals = [array("q", [0] * _SIZE)]
+        self._baseline_totals = self._running_totals[0]
         """The totals at the start of the attempts with which new errors and latency are compared."""
         self._statuses: list[int] = []
         self._after_recovery = False
         self._starts_in_failure = False
         """Whether the first interval has the end of a failure. It is dropped when the next one arrives."""
-        self._usual = UsualLatency()
+        self._usual_latency = UsualLatency()
 
     def add(self, sample: Sample, interval_s: float) -> None:
         """Append one interval, and drop those that are too old or that precede a change."""
-        totals = self._totals
+        totals = self._running_totals
         for status in sorted(sample.statuses.keys() - self._statuses):
             self._statuses.append(status)
             for total in totals:
@@ -123,23 +130,23 @@ class SignalWindow:
                 break
             del totals[0]
             self._after_recovery = False
-            if not is_failing(*_failures_between(self._reference, latest)):
-                self._reference = totals[0]
+            if not is_failing(*_failures_between(self._baseline_totals, latest)):
+                self._baseline_totals = totals[0]
         if self._starts_in_failure:
             del totals[0]
-            self._reference = totals[0]
+            self._baseline_totals = totals[0]
             self._starts_in_failure = False
         self._restart_at_change()
         if self._after_recovery and (split := self._end_of_recovery(0)):
             self._restart_after_change(split, has_improved=True)
-        self._usual.update(_latency_between(totals[0], totals[-1]), interval_s)
+        self._usual_latency.update(_latency_between(totals[0], totals[-1]), interval_s)
 
     def _restart_at_change(self) -> None:
-        totals = self._totals
+        totals = self._running_totals
         splits = range(1, len(totals) - 1)
         # Trying a few recent splits finds nearly every change, at a fraction of the cost.
         candidates = [splits[-(1 << power)] for power in range(len(splits).bit_length())]
-        if splits and is_failing(*_failures_between(self._reference, totals[-1])):
+        if splits and is_failing(*_failures_between(self._baseline_totals, totals[-1])):
             candidates.append(max(splits, key=self._error_score))  # a shifted cluster waits for this change
         if not any(self._score(split) > _CERTAIN_SCORE for split in candidates):
             return
@@ -152,11 +159,11 @@ class SignalWindow:
             self._restart_after_change(split, has_improved=True)
 
     def _restart_after_change(self, split_index: int, *, has_improved: bool) -> None:
-        totals = self._totals
+        totals = self._running_totals
         failures, _ = _failures_between(totals[split_index], totals[split_index + 1])
         self._after_recovery = has_improved
         self._starts_in_failure = has_improved and failures > 0
-        self._reference = totals[split_index]
+        self._baseline_totals = totals[split_index]
         del totals[:split_index]
 
     def _end_of_recovery(self, start_index: int) -> int:
@@ -164,7 +171,7 @@ class SignalWindow:
 
         The start is an estimate, and a few failures from before the true end would delay the return.
         """
-        totals = self._totals
+        totals = self._running_totals
 
         def fall(split_index: int) -> float:
             old_failures, old_attempts = _failures_between(totals[start_index], totals[split_index])
@@ -181,19 +188,19 @@ class SignalWindow:
 
         A restart there would forget the failure, and its true end would take much longer to show.
         """
-        errors, attempts = _failures_between(self._totals[split_index + 1], self._totals[-1])
+        errors, attempts = _failures_between(self._running_totals[split_index + 1], self._running_totals[-1])
         return attempts < _PARTIAL_RECOVERY_ATTEMPTS and errors >= max(2, _FAILING_RATIO * attempts)
 
     def signal(self) -> Signal | None:
         """Return the window's counts, or None if it has no attempt."""
-        counts = list(map(sub, self._totals[-1], self._totals[0]))
+        counts = list(map(sub, self._running_totals[-1], self._running_totals[0]))
         attempts = counts[_ATTEMPTS]
-        latency = _latency_between(self._totals[0], self._totals[-1])
+        latency = _latency_between(self._running_totals[0], self._running_totals[-1])
         if not attempts:
             return None
         while latency and not latency[-1]:
             latency.pop()
-        errors, _ = _errors_between(self._totals[0], self._totals[-1])
+        errors, _ = _errors_between(self._running_totals[0], self._running_totals[-1])
         return Signal(
             attempts=attempts,
             window_s=max(0.1, round(counts[_MS] / 1000, 1)),
@@ -208,7 +215,7 @@ class SignalWindow:
             after_recovery=self._after_recovery,
             by_outcome=True,
             answered_late=counts[_ANSWERED_LATE],
-            usual_latency_ms=self._usual.latency_ms,
+            usual_latency_ms=self._usual_latency.latency_ms,
             statuses={
                 status: min(attempts, count)
                 for status, count in sorted(zip(self._statuses, counts[_SIZE:], strict=True))
@@ -218,7 +225,7 @@ class SignalWindow:
 
     def _still_fails(self, error_ratio: float) -> bool:
         """Test only the latest attempts. At a low rate, a recovery takes minutes to restart the window."""
-        totals, latest = self._totals, self._totals[-1]
+        totals, latest = self._running_totals, self._running_totals[-1]
         # The span ends at the report nearest to its limit, and has at least one interval.
         start = min(totals[:-1], key=lambda total: abs(latest[_MS] - total[_MS] - _RECENT_MS))
         errors, attempts = _errors_between(start, latest)
@@ -238,35 +245,44 @@ class SignalWindow:
         )
 
     def _error_score(self, split_index: int) -> float:
-        old = _failures_between(self._reference, self._totals[split_index])
-        new = _failures_between(self._totals[split_index], self._totals[-1])
+        old = _failures_between(self._baseline_totals, self._running_totals[split_index])
+        new = _failures_between(self._running_totals[split_index], self._running_totals[-1])
         return ratio_change_score(*new, *old, _ERROR_STEP)
 
     def _client_error_score(self, split_index: int) -> float:
-        old = _errors_between(self._totals[0], self._totals[split_index], _CLIENT_ERRORS)
-        new = _errors_between(self._totals[split_index], self._totals[-1], _CLIENT_ERRORS)
+        old = _errors_between(self._running_totals[0], self._running_totals[split_index], _CLIENT_ERRORS)
+        new = _errors_between(self._running_totals[split_index], self._running_totals[-1], _CLIENT_ERRORS)
         return ratio_change_score(*new, *old, _CLIENT_ERROR_STEP)
 
     def _rate_score(self, split_index: int) -> float:
-        if split_index >= len(self._totals) - 2:
+        if split_index >= len(self._running_totals) - 2:
             return 0.0  # A single interval of a bursty service says little about its rate.
-        first, middle, last = self._totals[0], self._totals[split_index], self._totals[-1]
+        first, middle, last = (
+            self._running_totals[0],
+            self._running_totals[split_index],
+            self._running_totals[-1],
+        )
         old = middle[_ATTEMPTS] - first[_ATTEMPTS], middle[_MS] - first[_MS]
         new = last[_ATTEMPTS] - middle[_ATTEMPTS], last[_MS] - middle[_MS]
         return rate_change_score(*new, *old, _RATE_FACTOR)
 
     def _latencies(self, split_index: int) -> tuple[list[int], list[int]]:
         """Return the histograms before and after `split_index`."""
-        middle = self._totals[split_index]
-        before, after = _latency_between(self._reference, middle), _latency_between(middle, self._totals[-1])
-        if self._totals[-1][_ANSWERED_LATE] > self._reference[_ANSWERED_LATE]:
+        middle = self._running_totals[split_index]
+        before, after = (
+            _latency_between(self._baseline_totals, middle),
+            _latency_between(middle, self._running_totals[-1]),
+        )
+        if self._running_totals[-1][_ANSWERED_LATE] > self._baseline_totals[_ANSWERED_LATE]:
             return before, after  # Slow attempts do get responses, so their buckets show a latency.
         return _merge_unanswered(before), _merge_unanswered(after)
 
     def _has_improved(self, split_index: int) -> bool:
         """Return whether a failure or a slowdown clearly eased at `split_index`."""
-        old_errors, old_attempts = _failures_between(self._reference, self._totals[split_index])
-        new_errors, new_attempts = _failures_between(self._totals[split_index], self._totals[-1])
+        old_errors, old_attempts = _failures_between(self._baseline_totals, self._running_totals[split_index])
+        new_errors, new_attempts = _failures_between(
+            self._running_totals[split_index], self._running_totals[-1]
+        )
         if self._error_score(split_index) > _CERTAIN_SCORE:
             has_fallen = new_errors * old_attempts < old_errors * new_attempts
             return has_fallen and is_failing(old_errors, old_attempts)

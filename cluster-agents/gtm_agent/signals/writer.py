@@ -14,7 +14,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.signals import Signal, SignalReport, signal_shard
 from gtm.store import keys
 from gtm.store.codec import encode
-from gtm_agent.signals.grading import Grade, grade_change
+from gtm_agent.signals.grading import ChangeUrgency, grade_change
 
 BYTES_PER_S = 250.0
 _BURST_BYTES = 300 * BYTES_PER_S
@@ -60,34 +60,34 @@ class SignalWriter:
         for shard in sorted(grades, key=lambda shard: (-grades[shard], self._written_at_s[shard], shard)):
             is_affordable = self._budget_bytes > -_BURST_BYTES or not self._stored[shard]
             if (
-                grades[shard] is Grade.URGENT
+                grades[shard] is ChangeUrgency.URGENT
                 or not current  # all data is lost
-                or (grades[shard] is Grade.NOTABLE and is_affordable)
+                or (grades[shard] is ChangeUrgency.NOTABLE and is_affordable)
                 or (drift_is_due and self._budget_bytes > 0)
             ):
                 cost = self._write(shard, {name: current.get(name) for name in changes[shard]})
-                if grades[shard] is Grade.DRIFT:
+                if grades[shard] is ChangeUrgency.DRIFT:
                     cost = max(cost, _DRIFT_BYTES)
                 # The debt is bounded, so that an incident does not hold back other changes for long after it.
                 self._budget_bytes = max(self._budget_bytes, -_BURST_BYTES) - cost
                 self._written_at_s[shard] = now_s
 
-    def _changes(self, signals_by_service: Mapping[str, Signal]) -> dict[str, dict[str, Grade]]:
+    def _changes(self, signals_by_service: Mapping[str, Signal]) -> dict[str, dict[str, ChangeUrgency]]:
         """Return the grade of each changed service, by shard."""
-        changes = defaultdict[str, dict[str, Grade]](dict)
+        changes = defaultdict[str, dict[str, ChangeUrgency]](dict)
         for name in set(signals_by_service).union(*self._stored.values()):
             shard = signal_shard(name)
             if grade := grade_change(self._stored[shard].get(name), signals_by_service.get(name)):
                 changes[shard][name] = grade
         return changes
 
-    def _write(self, shard: str, changed_by_service: Mapping[str, Signal | None]) -> int:
+    def _write(self, shard_name: str, changed_by_service: Mapping[str, Signal | None]) -> int:
         """Write a shard and return its size."""
-        merged = {**self._stored[shard], **changed_by_service}
-        self._stored[shard] = {name: signal for name, signal in sorted(merged.items()) if signal}
-        key = keys.signals(self._cluster, shard)
-        value = encode(SignalReport(services=self._stored[shard]))
-        if self._stored[shard]:
+        merged = {**self._stored[shard_name], **changed_by_service}
+        self._stored[shard_name] = {name: signal for name, signal in sorted(merged.items()) if signal}
+        key = keys.signals(self._cluster, shard_name)
+        value = encode(SignalReport(services=self._stored[shard_name]))
+        if self._stored[shard_name]:
             self._publisher.want(key, value)
         else:
             self._publisher.drop(key)

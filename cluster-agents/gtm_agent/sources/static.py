@@ -130,8 +130,8 @@ class StaticSource:
         return assign_generations(self._services, desired_services(document, self._path.name))
 
 
-def _is_empty(document: StaticServices) -> bool:
-    return "services" not in document.model_fields_set
+def _is_empty(services_file: StaticServices) -> bool:
+    return "services" not in services_file.model_fields_set
 
 
 def _content(path: Path) -> bytes:

@@ -80,9 +80,9 @@ class WasmModules:
                 self._use(new, fetched.module)
         self._changed.set()
 
-    def apply(self, snapshot: XdsSnapshot) -> XdsSnapshot:
+    def apply(self, gateway_snapshot: XdsSnapshot) -> XdsSnapshot:
         """Return a gateway's snapshot with the modules that are available now."""
-        return with_extension_configs(snapshot, self._config)
+        return with_extension_configs(gateway_snapshot, self._config)
 
     def _config(self, plugin: PluginSettings) -> Resource:
         fetched = self._fetched.get(plugin.key)
@@ -160,10 +160,10 @@ class WasmModules:
         return module, reason
 
 
-def _has_new_host(plugin: PluginSettings, before: XdsSnapshot, after: XdsSnapshot) -> bool:
+def _has_new_host(plugin: PluginSettings, old_assignment: XdsSnapshot, new_assignment: XdsSnapshot) -> bool:
     """Return whether the plugin applies to a virtual host that gateways do not serve yet."""
-    for name, routes in after.of(ROUTE).items():
-        old = before.of(ROUTE).get(name)
+    for name, routes in new_assignment.of(ROUTE).items():
+        old = old_assignment.of(ROUTE).get(name)
         served = parse_route_config(old).hosts if old else {}
         plugin_name = plugin.name.encode()
         if any(

@@ -18,7 +18,7 @@ from aiohttp import web
 
 from gtm.api.auth.tokens import PREFIX, AccessFileWatcher
 from gtm.api.http.responses import Forbidden, Handler, RateLimited, Unauthenticated, json_response, peer_of
-from gtm.api.roles import Caller, Proof, Role
+from gtm.api.roles import AuthMethod, Caller, Role
 from gtm.federation.spiffe_id import AGENT, DNS, MANAGER, OPERATOR, PERSON, SpiffeId
 from gtm.model.errors import ConfigError
 from gtm.xds.rate_limiter import AdmissionRate
@@ -135,18 +135,18 @@ class Authenticator:
         if kind == OPERATOR:
             role = Role.ADMIN
         elif kind == PERSON and self._access_file:
-            role = self._access_file.by_name(name)
-        return Caller(name=name, role=role, auth_method=Proof.CERTIFICATE)
+            role = self._access_file.role_of_person(name)
+        return Caller(name=name, role=role, auth_method=AuthMethod.CERTIFICATE)
 
-    def _count_request(self, caller_key: str, rate: AdmissionRate) -> None:
+    def _count_request(self, caller_key: str, rate_limit: AdmissionRate) -> None:
         """Count one request against the rate limit of `caller_key`. Raises RateLimited above the limit."""
         now = time.monotonic()
-        next_slot_s, wait_s = rate.admit(self._next_slot_by_caller.pop(caller_key, 0.0), now)
+        next_slot_s, wait_s = rate_limit.admit(self._next_slot_by_caller.pop(caller_key, 0.0), now)
         self._next_slot_by_caller[caller_key] = next_slot_s
         if len(self._next_slot_by_caller) > _MAX_TRACKED_CALLERS:
             self._next_slot_by_caller.popitem(last=False)
         if wait_s is None:
-            raise RateLimited(f"more than {rate.streams_per_s:g} requests a second; wait a moment")
+            raise RateLimited(f"more than {rate_limit.streams_per_s:g} requests a second; wait a moment")
 
 
 class OwnerAuthenticator(Authenticator):
@@ -162,7 +162,7 @@ class OwnerAuthenticator(Authenticator):
         super().__init__("")
         self._login_hint = login_hint
         self._token = token.encode()
-        self._owner = Caller(name=owner_name, role=Role.ADMIN, auth_method=Proof.BEARER)
+        self._owner = Caller(name=owner_name, role=Role.ADMIN, auth_method=AuthMethod.BEARER)
 
     async def _identify(self, request: web.Request) -> tuple[Caller, str]:
         if "Authorization" not in request.headers and not request.cookies.get(_cookie_name(request)):
@@ -213,9 +213,9 @@ def _session_body(caller: Caller, session_cookie: str) -> dict[str, str]:
     return {**identity, "csrf": _csrf_token(session_cookie) if session_cookie else ""}
 
 
-def _csrf_token(secret: str) -> str:
+def _csrf_token(session_cookie: str) -> str:
     """Derive the CSRF token. Other sites cannot read it, and every manager computes the same value."""
-    return hmac.new(secret.encode(), b"gtm csrf", hashlib.sha256).hexdigest()
+    return hmac.new(session_cookie.encode(), b"gtm csrf", hashlib.sha256).hexdigest()
 
 
 def _reject_cross_site_writes(request: web.Request) -> None:

@@ -15,7 +15,7 @@ import msgspec
 import structlog
 
 from gtm.api.http.responses import Forbidden, Unauthenticated, UpstreamError
-from gtm.api.roles import Caller, Proof, Role
+from gtm.api.roles import AuthMethod, Caller, Role
 from gtm.api.settings import OidcSettings
 from gtm.model.errors import ConfigError
 from gtm.retry import parse_retry_after
@@ -43,11 +43,11 @@ class OidcVerifier:
 
     def __init__(self, settings: OidcSettings) -> None:
         self._settings = settings
-        self._context = _tls_context(settings)
+        self._ssl_context = _tls_context(settings)
         self._keys: dict[str, jwt.PyJWK] = {}
         self._fetched_at: float | None = None
         self._next_fetch_at = float("-inf")
-        self._fetching = asyncio.Lock()
+        self._fetch_lock = asyncio.Lock()
 
     async def verify(self, token: str, now_s: float) -> Caller:
         """Return the token's caller at monotonic time `now_s`. Raises Unauthenticated if the token is
@@ -92,14 +92,14 @@ class OidcVerifier:
                 f"{name} has no role: the token's {settings.role_claim} claim contains {values_text}; ask "
                 "an administrator to add a matching value to api.oidc.roles"
             )
-        return Caller(name=name, role=max(roles, key=list(Role).index), auth_method=Proof.OIDC)
+        return Caller(name=name, role=max(roles, key=list(Role).index), auth_method=AuthMethod.OIDC)
 
     async def _key(self, key_id: str, now_s: float) -> jwt.PyJWK:
         """Return the key with id `key_id`. Fetch the keys again if it is unknown or the cache is old."""
         cached_key = self._find(key_id)
-        if cached_key is not None and self._fetching.locked():
+        if cached_key is not None and self._fetch_lock.locked():
             return cached_key  # a valid token must not wait for a provider that hangs
-        async with self._fetching:
+        async with self._fetch_lock:
             is_stale = self._fetched_at is None or now_s - self._fetched_at > REFRESH_S
             if (is_stale or self._find(key_id) is None) and now_s > self._next_fetch_at:
                 self._next_fetch_at = now_s + RETRY_S
@@ -145,7 +145,7 @@ class OidcVerifier:
         return url
 
     async def _get(self, session: aiohttp.ClientSession, url: str) -> dict[str, object]:
-        async with session.get(url, ssl=self._context, allow_redirects=False) as response:
+        async with session.get(url, ssl=self._ssl_context, allow_redirects=False) as response:
             if response.status != 200:
                 raise _HttpError(url, response)
             body = bytearray()

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import structlog
 
-from gtm.api.roles import Caller, Proof, Role
+from gtm.api.roles import AuthMethod, Caller, Role
 from gtm.api.settings import AccessFile
 from gtm.files.changes import WatchedFiles
 from gtm.model.errors import ConfigError
@@ -51,22 +51,22 @@ class AccessFileWatcher:
     def by_token(self, token: str, today: date) -> Caller | None:
         """Return the token's caller, or None if the token is unknown or has expired."""
         self._reload_if_changed()
-        grant = self._tokens.get(_hash(token))
+        grant = self._grant_by_hash.get(_hash(token))
         if grant is None:
             return None
         name, role, expires = grant
         if expires is not None and today > expires:
             return None
-        return Caller(name=name, role=role, auth_method=Proof.BEARER)
+        return Caller(name=name, role=role, auth_method=AuthMethod.BEARER)
 
-    def by_name(self, person_name: str) -> Role:
+    def role_of_person(self, person_name: str) -> Role:
         """Return the role of a person who authenticates with a certificate."""
         self._reload_if_changed()
-        return self._people.get(person_name, Role.VIEWER)
+        return self._role_by_person.get(person_name, Role.VIEWER)
 
     def _apply(self, content: AccessFile) -> None:
-        self._people = content.people
-        self._tokens = {
+        self._role_by_person = content.people
+        self._grant_by_hash = {
             token.sha256: (name, token.role, token.expires) for name, token in content.tokens.items()
         }
 
@@ -80,7 +80,7 @@ class AccessFileWatcher:
             _log.error("access_file_kept", path=str(self._path), faults=error.faults)
         else:
             self._load_error = ""
-            _log.info("access_file_read", path=str(self._path), tokens=len(self._tokens))
+            _log.info("access_file_read", path=str(self._path), tokens=len(self._grant_by_hash))
 
 
 def _hash(token: str) -> str:

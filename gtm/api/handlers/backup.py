@@ -95,7 +95,7 @@ class RestorePlan:
     keys_to_delete: Sequence[DocumentKey]
     missing_records: Sequence[Put]
     """The puts for the overrides and trust bundles that the store lacks."""
-    overrides: Sequence[Override]
+    missing_overrides: Sequence[Override]
     """The overrides among those puts."""
     failed_checks: Sequence[str]
 
@@ -117,40 +117,42 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
 
     Raises ConfigError with every unreadable record.
     """
-    documents, overrides, trust = _decode_backup(backup)
-    present = {key for key, document in world.documents.items() if not is_implied(document)}
-    deleted = sorted(present - {document.key for document in documents})
-    differing = [
+    documents, overrides, bundle_by_domain = _decode_backup(backup)
+    stored_keys = {key for key, document in world.documents.items() if not is_implied(document)}
+    keys_to_delete = sorted(stored_keys - {document.key for document in documents})
+    changed_documents = [
         document
         for document in documents
         if world.documents.get(document.key) != document
         or transactions.is_missing_from_store(world, document.key)
     ]
     before_overrides = after = world.evolve(documents=Map({document.key: document for document in documents}))
-    absent = []
-    added = []
-    refused = []
+    missing_records = []
+    missing_overrides = []
+    failed_checks = []
     for name, override in overrides.items():
         shifted = _shift_override(override, world.clock - backup.plan_time - (now_s - backup.taken_at))
         if name in world.overrides or (shifted.expires_at is not None and shifted.expires_at <= world.clock):
             continue
-        refused += check_override(after, shifted)
+        failed_checks += check_override(after, shifted)
         after = after.evolve(overrides=after.overrides.set(name, shifted))
-        absent.append(Put(keys.override(name), codec.encode(shifted)))
-        added.append(shifted)
-    if added:
-        refused += check_wait(before_overrides, (), added)
-    absent += [
-        Put(keys.trust(domain), text.encode()) for domain, text in trust.items() if domain not in world.trust
+        missing_records.append(Put(keys.override(name), codec.encode(shifted)))
+        missing_overrides.append(shifted)
+    if missing_overrides:
+        failed_checks += check_wait(before_overrides, (), missing_overrides)
+    missing_records += [
+        Put(keys.trust(domain), text.encode())
+        for domain, text in bundle_by_domain.items()
+        if domain not in world.trust
     ]
-    prepared = prepare(world, differing, deleted)
-    refused = [*prepared.failed_checks, *refused]
+    prepared = prepare(world, changed_documents, keys_to_delete)
+    failed_checks = [*prepared.failed_checks, *failed_checks]
     return RestorePlan(
         resource_change=prepared,
-        keys_to_delete=deleted,
-        missing_records=absent,
-        overrides=added,
-        failed_checks=refused,
+        keys_to_delete=keys_to_delete,
+        missing_records=missing_records,
+        missing_overrides=missing_overrides,
+        failed_checks=failed_checks,
     )
 
 
@@ -165,7 +167,7 @@ def _decode_backup(backup: Backup) -> tuple[list[Document], dict[str, Override],
         raise ConfigError([f"format: {backup.format} is not supported; this release reads format {FORMAT}"])
     documents: list[Document] = []
     overrides: dict[str, Override] = {}
-    trust: dict[str, str] = {}
+    bundle_by_domain: dict[str, str] = {}
     errors = []
     for key, value in backup.records.items():
         parsed_key = codec.parse_store_key(key)
@@ -177,7 +179,7 @@ def _decode_backup(backup: Backup) -> tuple[list[Document], dict[str, Override],
             ):
                 raise RecordError(f"{key}: isn't part of a backup")
             if parsed_key.kind is codec.KeyKind.TRUST:
-                trust[parsed_key.variable_segments[0]] = msgspec.json.decode(value, type=str)
+                bundle_by_domain[parsed_key.variable_segments[0]] = msgspec.json.decode(value, type=str)
                 continue
             record = codec.decode(key, bytes(value))
         except (RecordError, msgspec.DecodeError) as error:
@@ -189,7 +191,7 @@ def _decode_backup(backup: Backup) -> tuple[list[Document], dict[str, Override],
             documents.append(record)
     if errors:
         raise ConfigError(errors)
-    return documents, overrides, trust
+    return documents, overrides, bundle_by_domain
 
 
 class Backups:
@@ -226,16 +228,16 @@ class Restores:
     async def _restore(self, body: Restore, actor: transactions.Actor | None) -> dict[str, object]:
         world = self._manager.world
         plan = await asyncio.to_thread(plan_restore, world, body.backup, time.time())
-        refused = [
+        failed_checks = [
             *check_file_owned(
                 self._manager, plan.resource_change.documents, plan.keys_to_delete, dry_run=body.dry_run
             ),
             *plan.failed_checks,
-            *(await transactions.lock_refusals(self._manager.store) if plan.overrides else ()),
+            *(await transactions.override_lock_errors(self._manager.store) if plan.missing_overrides else ()),
         ]
-        result = {**plan.to_response(), "refused": refused, "written": []}
+        result = {**plan.to_response(), "refused": failed_checks, "written": []}
         if actor is not None:
-            transactions.raise_unless_forced(refused, actor)
+            transactions.raise_unless_forced(failed_checks, actor)
             result["written"] = await self._write(world, plan, actor, body.backup)
         return result
 
@@ -246,21 +248,23 @@ class Restores:
         deletions last, and repeating it after a failure resumes it. Restoring overrides is an ordinary
         override change: it respects the lock and starts a waitPeriod.
         """
-        written = plan.resource_change.documents
+        documents_to_write = plan.resource_change.documents
         store = self._manager.store
-        lock = await transactions.require_unlocked(store, actor) if plan.overrides else []
-        is_bulk_deletion = transactions.guard_documents(world, written, plan.keys_to_delete, actor)
+        lock_compares = await transactions.require_unlocked(store, actor) if plan.missing_overrides else []
+        is_bulk_deletion = transactions.guard_documents(world, documents_to_write, plan.keys_to_delete, actor)
         restored: list[str] = []
         revision = 0
-        count = len(written) + len(plan.missing_records) + len(plan.keys_to_delete)
-        for documents, absent, deleted in _transaction_batches(
-            written, plan.missing_records, plan.keys_to_delete
+        total_count = len(documents_to_write) + len(plan.missing_records) + len(plan.keys_to_delete)
+        for documents, missing_records, deleted in _transaction_batches(
+            documents_to_write, plan.missing_records, plan.keys_to_delete
         ):
-            details = {"backup": backup.position, "others": [put.key for put in absent]}
+            details = {"backup": backup.position, "others": [put.key for put in missing_records]}
             overrides = [
-                record for put in absent if isinstance(record := codec.decode(put.key, put.value), Override)
+                record
+                for put in missing_records
+                if isinstance(record := codec.decode(put.key, put.value), Override)
             ]
-            guards = _override_guards(world, overrides, lock) if overrides else ([], [])
+            guards = _override_guards(world, overrides, lock_compares) if overrides else ([], [])
             try:
                 revision = await transactions.write_documents(
                     store,
@@ -269,15 +273,18 @@ class Restores:
                     deleted,
                     actor,
                     "restore",
-                    create_only_puts=absent,
+                    create_only_puts=missing_records,
                     extra_guards=guards,
                     audit_details=details,
                 )
             except (StoreUnavailable, StaleWrite) as error:
-                raise _interrupted_restore_error(error, len(restored), count) from error
+                raise _interrupted_restore_error(error, len(restored), total_count) from error
             if overrides:
                 world = world.evolve(revisions=world.revisions.set(keys.OVERRIDES_REVISION, revision))
-            restored += [*(str(document.key) for document in documents), *(put.key for put in absent)]
+            restored += [
+                *(str(document.key) for document in documents),
+                *(put.key for put in missing_records),
+            ]
             restored += [str(key) for key in deleted]
         if is_bulk_deletion:
             await transactions.accept_deletions(store, world, revision, actor, len(plan.keys_to_delete))

@@ -26,7 +26,7 @@ from gtm.control.writes import transactions
 from gtm.control.writes.bulk import wait_until_visible
 from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import deletion_warnings, prepare_text
-from gtm.control.writes.transactions import Actor, check_not_emptying, lock_refusals
+from gtm.control.writes.transactions import Actor, check_not_emptying, override_lock_errors
 from gtm.health.fleet import view_fleet
 from gtm.health.liveness import caught_up_plan_time
 from gtm.model.document import KINDS, Document
@@ -188,8 +188,8 @@ class ChangeHandlers:
         if actor is None:
             deletable = transactions.validate_deletion_keys(world, targets)
             changes = [f"removed {key}" for key in deletable]
-            refused = [*file_errors, *check_not_emptying(world, (), deletable)]
-            return json_response({"deleted": [], "changes": changes, "refused": refused, **findings})
+            failed_checks = [*file_errors, *check_not_emptying(world, (), deletable)]
+            return json_response({"deleted": [], "changes": changes, "refused": failed_checks, **findings})
         require_role(request, *role_for_documents(targets))
         deleted = await transactions.delete_documents(self._manager.store, world, targets, actor)
         if len(deleted) > BATCH_OPERATIONS:
@@ -252,9 +252,9 @@ class ChangeHandlers:
         return json_response({"confirmed": count})
 
 
-def require_role(request: web.Request, role: Role, action: str) -> None:
+def require_role(request: web.Request, role: Role, action_description: str) -> None:
     """Raise Forbidden, naming the required role, unless the caller has `role`."""
-    refusal = role_error(caller_of(request), role, action)
+    refusal = role_error(caller_of(request), role, action_description)
     if refusal:
         raise Forbidden(refusal)
 
@@ -299,7 +299,9 @@ def _check_address(body: NewOverride, world: World) -> None:
     known = set[str]()
     for key, document in world.global_services().items():
         if document.spec.targets and body.service in ("", str(key)):
-            known |= drainable_addresses(service_inputs_of(world, fleet, {}, key, document).destinations)
+            known |= drainable_addresses(
+                service_inputs_of(world, fleet, {}, key, document).destinations_by_cluster
+            )
     if body.cluster not in known:
         scope = f" of {body.service}" if body.service else ""
         hint = "`gtm explain SERVICE` lists the addresses of a service's targets"
@@ -351,8 +353,10 @@ async def dry_run_overrides(
     `new_overrides`.
     """
     world = manager.world
-    refused, changes = await asyncio.to_thread(_check_and_forecast, world, removed_ids, new_overrides)
-    return json_response({"refused": [*await lock_refusals(manager.store), *refused], "forecast": changes})
+    failed_checks, outlook = await asyncio.to_thread(_check_and_forecast, world, removed_ids, new_overrides)
+    return json_response(
+        {"refused": [*await override_lock_errors(manager.store), *failed_checks], "forecast": outlook}
+    )
 
 
 def _check_and_forecast(

@@ -56,16 +56,16 @@ class Doctor:
             is_client_waiting=lambda: request.transport is not None,
         )
         risks = await asyncio.to_thread(find_risks, fleet)
-        checked = [rule.__name__ for rule in RULES if rule.__name__ != "bundles" or self._federator]
+        checked_rules = [rule.__name__ for rule in RULES if rule.__name__ != "bundles" or self._federator]
         if resource_file_of(manager):
             risks = [risk for risk in risks if risk.rule not in _FLEET_RULES]
-            checked = [rule for rule in checked if rule not in _FLEET_RULES]
+            checked_rules = [rule for rule in checked_rules if rule not in _FLEET_RULES]
         return json_response(
             {
                 "name": manager.name,
                 "position": str(fleet.world.position),
                 "etcd_database": fleet.database,
-                "checked": checked,
+                "checked": checked_rules,
                 "risks": risks,
             }
         )

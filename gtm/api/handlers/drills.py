@@ -99,8 +99,8 @@ class DrillReads:
         store = self._manager.store
         now = self._manager.world.clock
         unforceable = await start_blockers(store, now, forced=True)
-        refusals = [*(unforceable or await start_blockers(store, now)), *assessment.refusals]
-        fields = {"refusals": refusals, "final": unforceable, "left_out": scenario.ignored_parts}
+        failed_checks = [*(unforceable or await start_blockers(store, now)), *assessment.refusals]
+        fields = {"refusals": failed_checks, "final": unforceable, "left_out": scenario.ignored_parts}
         return json_response({**msgspec.to_builtins(assessment), **fields})
 
 
@@ -141,11 +141,11 @@ class DrillChanges:
         inject their faults, and the response says what they did.
         """
         body = await read_body(request, Entering)
-        drill = request.match_info["id"]
+        drill_id = request.match_info["id"]
         actor = actor_of(request, body.reason, forced=body.force)
-        overrides = await self._repository.enter(drill, body.number, actor)
-        agent_actions = await self._repository.wait_for_agents(drill) if body.number == 1 else ()
-        return json_response({"overrides": overrides, "done": agent_actions})
+        override_ids = await self._repository.enter(drill_id, body.number, actor)
+        agent_actions = await self._repository.wait_for_agents(drill_id) if body.number == 1 else ()
+        return json_response({"overrides": override_ids, "done": agent_actions})
 
     async def beat(self, request: web.Request) -> web.Response:
         """Send a drill heartbeat. If the drill must end, `end` says why."""

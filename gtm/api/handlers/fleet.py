@@ -27,7 +27,7 @@ from gtm.control.views.alerts import current_activity, tracker_of
 from gtm.control.views.flows import flows
 from gtm.control.views.local_answers import local_answer_alerts
 from gtm.control.views.share_history import ShareHistory
-from gtm.control.writes.transactions import locked
+from gtm.control.writes.transactions import overrides_lock_text
 from gtm.incidents.wording import alert_text
 from gtm.model.document import KINDS
 from gtm.model.errors import ConfigError
@@ -208,7 +208,7 @@ class FleetHandlers:
         world = self._manager.world
         plan = self._manager.plan
         _validate_whatif(body, world.cluster_names())
-        lost = scenarios.failure_combinations(
+        lost_cluster_sets = scenarios.failure_combinations(
             world.cluster_names(), include_singles=body.each, include_pairs=body.pairs
         )
         demand = _demand_of(body.demand, plan)
@@ -218,8 +218,10 @@ class FleetHandlers:
                 name: {**expected.get(name, {}), **demand.get(name, {})} for name in {*expected, *demand}
             }
         connected = self._manager.connected
-        if lost:
-            return await _forecast_each(request, world, lost, demand, body.within_s, etcd_connected=connected)
+        if lost_cluster_sets:
+            return await _stream_loss_forecasts(
+                request, world, lost_cluster_sets, demand, body.within_s, etcd_connected=connected
+            )
         return json_response(
             await asyncio.to_thread(_forecast, world, body, demand, etcd_connected=connected)
         )
@@ -234,7 +236,7 @@ class FleetHandlers:
 
     async def lock(self, _request: web.Request) -> web.Response:
         """Show who locked overrides and why. The value is empty if they are unlocked."""
-        return json_response({"locked": await locked(self._manager.store)})
+        return json_response({"locked": await overrides_lock_text(self._manager.store)})
 
 
 async def documents_response(request: web.Request, world: World) -> web.Response:
@@ -245,10 +247,10 @@ async def documents_response(request: web.Request, world: World) -> web.Response
     documents = await asyncio.to_thread(
         partial(fleet.document_views, world, **filters, include_implied=implied)
     )
-    return json_response(*paginate(request, documents, _document_name))
+    return json_response(*paginate(request, documents, _document_cursor))
 
 
-def _document_name(document: fleet.View) -> str:
+def _document_cursor(document: fleet.View) -> str:
     metadata = document["metadata"]
     return " ".join((document["kind"], metadata.get("namespace") or "", metadata["name"]))
 
@@ -288,18 +290,20 @@ def _demand_of(
 ) -> scenarios.RpsByServiceAndSource:
     """Validate the demand by service and source, and expand bare names. All errors are raised together."""
     errors: list[str] = []
-    missing: list[str] = []
+    not_found_errors: list[str] = []
     demand: dict[str, dict[str, float]] = {}
     for service, rates in rates_by_service.items():
-        planned = plan.services.get(service)
-        if planned is None:
-            missing.append(f"demand: {service}: there is no such service; see `gtm services`")
+        service_plan = plan.services.get(service)
+        if service_plan is None:
+            not_found_errors.append(f"demand: {service}: there is no such service; see `gtm services`")
             continue
         for text, rate in rates.items():
             try:
-                source = _source_of(text, planned)
+                source = _source_of(text, service_plan)
             except NotFound as error:
-                missing += [message.replace("from: ", f"demand: {service}: ", 1) for message in error.faults]
+                not_found_errors += [
+                    message.replace("from: ", f"demand: {service}: ", 1) for message in error.faults
+                ]
                 continue
             if not 0 <= rate <= MAX_WHATIF_RATE:  # also rejects NaN
                 errors.append(
@@ -307,9 +311,9 @@ def _demand_of(
                 )
             demand.setdefault(service, {})[str(source)] = rate
     if errors:
-        raise ConfigError([*missing, *errors])
-    if missing:
-        raise NotFound(missing)
+        raise ConfigError([*not_found_errors, *errors])
+    if not_found_errors:
+        raise NotFound(not_found_errors)
     return demand
 
 
@@ -333,15 +337,17 @@ def _validate_whatif(body: WhatIf, known_clusters: Sequence[str]) -> None:
 
 
 def _forecast(
-    world: World, body: WhatIf, demand: scenarios.RpsByServiceAndSource, *, etcd_connected: bool
+    world: World, body: WhatIf, assumed_demand: scenarios.RpsByServiceAndSource, *, etcd_connected: bool
 ) -> fleet.View:
-    after = scenarios.with_demand(world, demand) if demand else world
+    after = scenarios.with_demand(world, assumed_demand) if assumed_demand else world
     if body.cut:
         after = scenarios.without_links(after, body.cut)
     for name in body.drain:
         after = scenarios.with_drain(after, name)
     planned = replan(None, world)
-    loss = after_loss(after, replan(planned.memory, after), body.without, is_connected=etcd_connected)
+    loss = after_loss(
+        after, replan(planned.plan_cache, after), body.without, is_store_reachable=etcd_connected
+    )
     outlook = forecast_from_baseline(forecast_baseline(world, planned.plan), loss.world, loss.plan)
     result: fleet.View = fleet.to_json_value(
         msgspec.structs.replace(outlook, undetected=loss.undetected_loss_warnings or msgspec.UNSET)
@@ -349,11 +355,11 @@ def _forecast(
     return result
 
 
-async def _forecast_each(
+async def _stream_loss_forecasts(
     request: web.Request,
     world: World,
     lost_cluster_sets: Sequence[Sequence[str]],
-    demand: scenarios.RpsByServiceAndSource,
+    assumed_demand: scenarios.RpsByServiceAndSource,
     time_limit_s: float,
     *,
     etcd_connected: bool,
@@ -364,8 +370,8 @@ async def _forecast_each(
     `X-Total-Count` gives the number of losses requested.
     """
     deadline = time.monotonic() + time_limit_s
-    if demand:
-        world = await asyncio.to_thread(scenarios.with_demand, world, demand)
+    if assumed_demand:
+        world = await asyncio.to_thread(scenarios.with_demand, world, assumed_demand)
     planned = await asyncio.to_thread(replan, None, world)
     baseline = await asyncio.to_thread(forecast_baseline, world, planned.plan)
     loads = load_by_cluster(baseline)
@@ -374,7 +380,7 @@ async def _forecast_each(
     )
 
     def loss_of(lost_clusters: Sequence[str]) -> bytes:
-        after = after_loss(world, planned, lost_clusters, is_connected=etcd_connected)
+        after = after_loss(world, planned, lost_clusters, is_store_reachable=etcd_connected)
         outlook = forecast_from_baseline(baseline, after.world, after.plan)
         outlook = msgspec.structs.replace(outlook, undetected=after.undetected_loss_warnings or msgspec.UNSET)
         loss = Loss(**{name: getattr(outlook, name) for name in Loss.__struct_fields__})

@@ -50,18 +50,20 @@ class ForecastHandlers:
         forecaster = require_forecaster(self._manager)
         world = self._manager.world
         plan = self._manager.plan
-        for_s = _duration(request, "86400")
+        for_s = _query_duration_s(request, "86400")
         if for_s > MAX_HORIZON_S:
             raise ConfigError(["for_s: forecasts reach at most 7 days ahead"])
         await forecaster.copy_seeds(service)
 
         def work() -> DemandForecast:
-            sources = forecaster.history(service)
-            if TOTAL not in sources:
+            history_by_source = forecaster.history(service)
+            if TOTAL not in history_by_source:
                 fix = "Wait for load reports from the agents, or import history with `gtm seed-demand`"
                 raise NotFound([f"{service}: no demand is known for the last 7 days. {fix}"])
             (headroom,) = headrooms(world, plan, {service})
-            return forecast_demand(headroom, sources.pop(TOTAL), sources, forecaster.clock(), for_s)
+            return forecast_demand(
+                headroom, history_by_source.pop(TOTAL), history_by_source, forecaster.clock(), for_s
+            )
 
         return json_response(await asyncio.to_thread(work))
 
@@ -71,7 +73,7 @@ class ForecastHandlers:
         world = self._manager.world
         plan = self._manager.plan
         cluster, service = request.query.get("cluster", ""), request.query.get("service", "")
-        for_s = min(_duration(request, ""), MAX_HORIZON_S)
+        for_s = min(_query_duration_s(request, ""), MAX_HORIZON_S)
         if cluster not in world.cluster_names():
             raise NotFound([f"cluster: {sanitize_input(cluster)}: there is no such cluster"])
         if service and service not in plan.services:
@@ -93,10 +95,10 @@ class ForecastHandlers:
         service = self._service(request)
         seed = await read_body(request, Seed)
         forecaster = require_forecaster(self._manager)
-        now = step_at(forecaster.clock())
+        current_step = step_at(forecaster.clock())
         series = seed.series()
         key = keys.demand_seed(service)
-        if seed.rates and not now - HISTORY_STEPS < series.last_step <= now + 1:
+        if seed.rates and not current_step - HISTORY_STEPS < series.last_step <= current_step + 1:
             raise ConfigError([f"start: the rates must end within the last {HISTORY_DAYS} days"])
         change = Put(key, msgspec.json.encode(seed)) if seed.rates else Delete(key)
         result = SeedResult(service, sum(rate is not None for rate in seed.rates))
@@ -114,7 +116,7 @@ class ForecastHandlers:
         return service
 
 
-def _duration(request: web.Request, default: str) -> float:
+def _query_duration_s(request: web.Request, default: str) -> float:
     text = request.query.get("for_s", default)
     try:
         if 0 < (seconds := float(text)) < math.inf:

@@ -92,14 +92,14 @@ class LogLevelHandlers:
         gateway_name: str,
         encoded_record: bytes,
         actor: transactions.Actor,
-        action: str,
-        details: dict[str, object],
+        audit_action: str,
+        extra_audit_details: dict[str, object],
     ) -> web.Response:
         manager = self._manager
         put = Put(keys.log_override(cluster, gateway_name), encoded_record)
-        audit_details = {"gateway": f"{cluster}/{gateway_name}", **details}
+        audit_details = {"gateway": f"{cluster}/{gateway_name}", **extra_audit_details}
         committed = await transactions.commit(
-            manager.store, manager.world, [], [put], actor, action, audit_details
+            manager.store, manager.world, [], [put], actor, audit_action, audit_details
         )
         return json_response(await self._response(cluster, gateway_name, committed.revision))
 

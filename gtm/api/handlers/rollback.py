@@ -53,9 +53,12 @@ class _Record(msgspec.Struct):
     """The reason that the caller gave."""
     action: str = ""
     forced: bool = False
+    """Whether safety checks were overridden."""
     wall_time_s: float = 0.0
     documents: list[str] = []
+    """The names of the written and deleted resources."""
     deleted: list[str] = []
+    """The store keys of the deleted resources."""
     before: str = ""
     """The previous values of the resources, as `audit_log.pack` encodes them."""
     bulk: str = ""
@@ -140,14 +143,14 @@ class Rollbacks:
         file_errors = check_file_owned(
             manager, rollback_plan.documents_to_write, rollback_plan.keys_to_delete, dry_run=body.dry_run
         )
-        refused = [
+        failed_checks = [
             *file_errors,
             *_changed_since_errors(body.record, rollback_plan.resources_changed_since),
             *prepared.failed_checks,
         ]
         result = {
             **prepared.to_response(),
-            "refused": refused,
+            "refused": failed_checks,
             "changed_since": rollback_plan.resources_changed_since,
             "written": [],
         }
@@ -162,7 +165,7 @@ class Rollbacks:
                     ]
                 ),
             )
-            transactions.raise_unless_forced(refused, actor)
+            transactions.raise_unless_forced(failed_checks, actor)
             result["written"] = await transactions.change_documents(
                 manager.store,
                 world,
@@ -174,19 +177,19 @@ class Rollbacks:
             )
         return json_response(result)
 
-    async def _plan_rollback(self, entry: Entry) -> tuple[World, RollbackPlan]:
+    async def _plan_rollback(self, audit_entry: Entry) -> tuple[World, RollbackPlan]:
         manager = self._manager
-        record = _decode_record(entry)
+        record = _decode_record(audit_entry)
         if not record.bulk:
-            await wait_until_caught_up(manager, entry.mod_revision)
+            await wait_until_caught_up(manager, audit_entry.mod_revision)
             world = manager.world
-            return world, await asyncio.to_thread(undo, world, entry)
+            return world, await asyncio.to_thread(plan_rollback, world, audit_entry)
         try:
             previous, end_revision = await staging.read_undo(manager.store, record.bulk)
             await wait_until_caught_up(manager, end_revision, BULK_CATCH_UP_S)
             world = manager.world
             return world, await asyncio.to_thread(
-                _undo_bulk, world, previous, range(entry.mod_revision, end_revision + 1)
+                _undo_bulk, world, previous, range(audit_entry.mod_revision, end_revision + 1)
             )
         except (ValueError, RecordError) as error:
             raise ConfigError(
@@ -220,18 +223,23 @@ def _changed_since_errors(audit_sequence: int, changed_resources: Sequence[str])
     ]
 
 
-def undo(world: World, entry: Entry) -> RollbackPlan:
+def plan_rollback(world: World, audit_entry: Entry) -> RollbackPlan:
     """Return the writes that undo an audit record. Raises ConfigError if it cannot be undone."""
-    record = _decode_record(entry)
+    record = _decode_record(audit_entry)
     if not record.before:
         problem = "changed no resources" if not record.documents else "has no previous values recorded"
         raise ConfigError([f"record {record.sequence}: {record.action} {problem}, so it can't be undone"])
     try:
-        before = audit_log.unpack_previous_values(record.before)
+        previous_values = audit_log.unpack_previous_values(record.before)
         rollback_plan = RollbackPlan()
-        for key, value in before.items():
+        for key, value in previous_values.items():
             _undo_key(
-                world, key, value, (entry.mod_revision,), rollback_plan, was_deleted=key in record.deleted
+                world,
+                key,
+                value,
+                (audit_entry.mod_revision,),
+                rollback_plan,
+                was_deleted=key in record.deleted,
             )
     except (ValueError, RecordError) as error:
         raise ConfigError(
@@ -292,10 +300,10 @@ async def wait_until_caught_up(manager: Manager, revision: int, timeout_s: float
         raise StaleWrite(f"this manager has not received revision {revision} yet") from None
 
 
-def _details(entry: Entry) -> dict[str, object]:
+def _details(audit_entry: Entry) -> dict[str, object]:
     """Return the action-specific fields of a record, such as its drill or its overrides."""
     try:
-        fields = msgspec.json.decode(entry.value, type=dict[str, object])
+        fields = msgspec.json.decode(audit_entry.value, type=dict[str, object])
     except msgspec.DecodeError:
         return {}
     return {name: value for name, value in fields.items() if name not in _COMMON_FIELDS}

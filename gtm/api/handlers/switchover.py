@@ -66,20 +66,24 @@ class Switches:
             if override.cluster in body.on and override.action in _OFF_ACTIONS
         ]
         owner = caller_of(request).name
-        drains = [_drain(cluster, body, owner, world.clock) for cluster in body.off]
+        drains = [_drain_override(cluster, body, owner, world.clock) for cluster in body.off]
         if actor is None:
             return await dry_run_overrides(self._manager, removed_ids, drains)
-        refusals = await asyncio.to_thread(check_switch, world, removed_ids, drains)
-        transactions.raise_unless_forced(refusals, actor)
-        added = {f"{Action.DRAIN.value}-{drain.cluster}-{uuid.uuid4().hex[:8]}": drain for drain in drains}
-        if added or removed_ids:
+        failed_checks = await asyncio.to_thread(check_switch, world, removed_ids, drains)
+        transactions.raise_unless_forced(failed_checks, actor)
+        drains_by_id = {
+            f"{Action.DRAIN.value}-{drain.cluster}-{uuid.uuid4().hex[:8]}": drain for drain in drains
+        }
+        if drains_by_id or removed_ids:
             compares, bump = transactions.overrides_guard(world)
             compares += await transactions.require_unlocked(store, actor)
             operations = transactions.override_removal_operations(world, removed_ids)
-            operations += [Put(keys.override(name), codec.encode(drain)) for name, drain in added.items()]
-            details = {"overrides": [*added], "removed": removed_ids, "overruled": refusals}
+            operations += [
+                Put(keys.override(name), codec.encode(drain)) for name, drain in drains_by_id.items()
+            ]
+            details = {"overrides": [*drains_by_id], "removed": removed_ids, "overruled": failed_checks}
             await transactions.commit(store, world, compares, [*operations, bump], actor, "switch", details)
-        return json_response({"set": [*added], "removed": removed_ids})
+        return json_response({"set": [*drains_by_id], "removed": removed_ids})
 
     async def lock(self, request: web.Request) -> web.Response:
         """Lock overrides against changes. Running drills can still remove their own."""
@@ -99,20 +103,20 @@ class Switches:
         actor = actor_of(request, body.reason)
         require_reason(body.reason)
         store = self._manager.store
-        if not await transactions.locked(store):
+        if not await transactions.overrides_lock_text(store):
             raise NotFound(["overrides aren't locked"])
         delete = Delete(keys.OVERRIDES_LOCK)
         await transactions.commit(store, self._manager.world, [], [delete], actor, "unlock", {})
         return json_response({"locked": ""})
 
 
-def _drain(cluster: str, body: Switch, owner: str, now: float) -> Override:
+def _drain_override(cluster: str, body: Switch, owner: str, plan_time: float) -> Override:
     return Override(
         cluster=cluster,
         action=Action.DRAIN,
         owner=owner,
         reason=body.reason,
-        created_at=now,
+        created_at=plan_time,
         step=body.step,
         every_s=body.every_s,
     )

@@ -45,7 +45,7 @@ class TrafficReads:
         self._dns = DnsRateTable()
         self._thread = ThreadPoolExecutor(1, "traffic")
         self._last_inputs: tuple[object, object, bool] = (None, None, False)
-        self._rest_until = 0.0
+        self._next_update_at = 0.0
         self._jobs: set[object] = set()
 
     async def run(self, _application: web.Application) -> AsyncIterator[None]:
@@ -56,40 +56,44 @@ class TrafficReads:
 
     async def services(self, request: web.Request) -> web.Response:
         """List each service's health, request rate, errors and latency, the worst first."""
-        rows = await self._current(lambda: self._traffic.services(request.query.get("find", "")))
+        rows = await self._update_and_read(lambda: self._traffic.services(request.query.get("find", "")))
         return json_response(*paginate(request, rows, lambda row: row.service))
 
     async def service(self, request: web.Request) -> web.Response:
         """Show a service's planned and measured traffic by cluster, now and over time."""
         name = "{namespace}/{name}".format_map(request.match_info)
         range_s = _range_of(request)
-        traffic = await self._current(lambda: self._traffic.service(name, time.time(), range_s))
+        traffic = await self._update_and_read(lambda: self._traffic.service(name, time.time(), range_s))
         if traffic is None:
             raise _unknown_service(name)
         return json_response(traffic)
 
     async def graph(self, request: web.Request) -> web.Response:
         """Show the sources and clusters of the worst and busiest services."""
-        return json_response(await self._current(lambda: self._traffic.graph(request.query.get("find", ""))))
+        return json_response(
+            await self._update_and_read(lambda: self._traffic.graph(request.query.get("find", "")))
+        )
 
     async def checks(self, request: web.Request) -> web.Response:
         """List the checked addresses with their votes and history, the worst first."""
         service, search = request.query.get("service", ""), request.query.get("find", "")
         if service and service not in self._manager.plan.services:
             raise _unknown_service(service)
-        rows = await self._current(lambda: self._checks.rows(service, search))
+        rows = await self._update_and_read(lambda: self._checks.rows(service, search))
         return json_response(*paginate(request, rows, row_key))
 
     async def dns_rates(self, request: web.Request) -> web.Response:
         """Show the rate of DNS queries that this process answered, over time."""
         range_s = _range_of(request)
-        return json_response(await self._current(lambda: self._dns.read(time.time(), range_s)))
+        return json_response(await self._update_and_read(lambda: self._dns.read(time.time(), range_s)))
 
     async def _sample(self) -> None:
-        await self._current(self._sample_dns, may_run_inline=is_small_state(self._manager.world))
+        await self._update_and_read(self._sample_dns, may_run_inline=is_small_state(self._manager.world))
 
-    async def _current(self, read: Callable[[], Result], *, may_run_inline: bool = False) -> Result:
-        """Bring the tables up to date, then call `read`."""
+    async def _update_and_read(
+        self, read_tables: Callable[[], Result], *, may_run_inline: bool = False
+    ) -> Result:
+        """Bring the tables up to date, then call `read_tables`."""
         world = self._manager.world
         plan = self._manager.plan
         connected = self._manager.connected
@@ -100,14 +104,14 @@ class TrafficReads:
                 and plan is self._last_inputs[1]
                 and connected == self._last_inputs[2]
             )
-            if not is_unchanged and time.monotonic() >= self._rest_until:
+            if not is_unchanged and time.monotonic() >= self._next_update_at:
                 started_s = time.thread_time()
                 self._traffic.update(time.time(), world, plan, etcd_connected=connected)
                 self._checks.update(time.time(), world, plan)
                 self._last_inputs = (world, plan, connected)
                 if (cost_s := time.thread_time() - started_s) > COSTLY_S:
-                    self._rest_until = time.monotonic() + min(MAX_PAUSE_S, 4 * cost_s)
-            return read()
+                    self._next_update_at = time.monotonic() + min(MAX_PAUSE_S, 4 * cost_s)
+            return read_tables()
 
         if may_run_inline and not self._jobs:
             return work()

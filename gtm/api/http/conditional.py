@@ -29,7 +29,7 @@ async def conditional_middleware(request: web.Request, handler: Handler) -> web.
     """Reject query parameters and preconditions that would be ignored. Tag and compress GET responses."""
     route = declared_route(request)
     if route:
-        _check_queries(request, route.query_parameters)
+        _check_query_parameters(request, route.query_parameters)
     if (
         request.method not in _READ_METHODS
         and "If-Match" in request.headers
@@ -97,7 +97,7 @@ def _etag_matches(request_etags: tuple[ETag, ...] | None, current_etag: str) -> 
     )
 
 
-def _check_queries(request: web.Request, allowed_parameters: tuple[str, ...]) -> None:
+def _check_query_parameters(request: web.Request, allowed_parameters: tuple[str, ...]) -> None:
     unknown = [name for name in dict.fromkeys(request.query) if name not in allowed_parameters]
     if unknown:
         hint = f"known: {', '.join(allowed_parameters)}" if allowed_parameters else "it has none"

@@ -16,11 +16,11 @@ from gtm.api.http.responses import error_middleware
 
 
 async def with_progress(
-    request: web.Request, work: Callable[[Callable[[float], None]], Awaitable[web.Response]]
+    request: web.Request, run_change: Callable[[Callable[[float], None]], Awaitable[web.Response]]
 ) -> web.StreamResponse:
-    """Run `work` to its end, whether or not the client keeps reading."""
+    """Run `run_change` to its end, whether or not the client keeps reading."""
     fractions: asyncio.Queue[float | None] = asyncio.Queue()
-    task = asyncio.ensure_future(error_middleware(request, lambda _request: work(fractions.put_nowait)))
+    task = asyncio.ensure_future(error_middleware(request, lambda _request: run_change(fractions.put_nowait)))
     task.add_done_callback(lambda _task: fractions.put_nowait(None))
     stream = web.StreamResponse(headers={"Content-Type": "application/json"})
     sent_percent = 0

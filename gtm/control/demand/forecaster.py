@@ -51,10 +51,12 @@ _SEED_WAIT_S = 2.0
 
 
 @dataclass(slots=True)
-class _Assessment:
-    alerts: list[str] = field(default_factory=list)
+class _DemandAssessment:
+    overload_alerts: list[str] = field(default_factory=list)
     requests_per_s_after_loss: dict[tuple[str, str], float] = field(default_factory=dict)
+    """The load after the worst loss of another cluster, by service and cluster."""
     overload_in_s: dict[tuple[str, str], float] = field(default_factory=dict)
+    """Seconds until the expected overload, by service and scope."""
     growth_ratio_by_service: dict[str, float] = field(default_factory=dict)
 
 
@@ -65,18 +67,18 @@ class DemandForecaster:
         self.clock = clock
         self._manager = manager
         self._file = HistoryFile(state_dir / "demand.db")
-        self._recorded: set[SeriesName] = set()
+        self._recorded_series: set[SeriesName] = set()
         self._current_step: tuple[int, dict[str, dict[str, tuple[float, int]]]] = (0, {})
         """The current step, and its mean rates and sample counts so far, by service and source."""
         self._predictions: dict[str, tuple[int, Prediction | None]] = {}
-        self._assessment = _Assessment()
+        self._assessment = _DemandAssessment()
         self._disk_errors: dict[str, str] = {}
-        self._seeded = asyncio.Event()
+        self._seed_changed = asyncio.Event()
 
     @property
     def alerts(self) -> list[str]:
         """The predicted overloads, and any failure of the history file."""
-        alerts = self._assessment.alerts
+        alerts = self._assessment.overload_alerts
         overflow = [f"{len(alerts) - _MAX_ALERTS} more services are forecast to be overloaded"]
         disk_alerts = [
             f"cannot use the demand history, so forecasts are outdated; routing is not affected: {error}"
@@ -87,15 +89,15 @@ class DemandForecaster:
     def history(self, service: str) -> dict[str, Series]:
         """Return a service's history by source. It is empty if too old to forecast from. Blocks."""
         step, means = self._current_step
-        now = step_at(self.clock())
+        current_step = step_at(self.clock())
         unsaved = {
             source: Series(step, np.array([mean])) for source, (mean, _) in means.get(service, {}).items()
         }
-        history = self._file.read(service, now, unsaved)
+        history = self._file.read(service, current_step, unsaved)
         return {
             name: series
             for name, series in history.items()
-            if (now - series.last_step) * STEP_S <= MAX_HORIZON_S
+            if (current_step - series.last_step) * STEP_S <= MAX_HORIZON_S
         }
 
     async def copy_seeds(self, service: str = "") -> None:
@@ -103,7 +105,7 @@ class DemandForecaster:
         with suppress(StoreUnavailable, TimeoutError):
             async with asyncio.timeout(_SEED_WAIT_S):
                 if self._manager.connected and await copy_seeds(self._manager.store, self._file, service):
-                    self._seeded.set()
+                    self._seed_changed.set()
 
     async def record_forever(self) -> None:
         """Sample the demand and assess it, until cancelled."""
@@ -117,7 +119,7 @@ class DemandForecaster:
     async def predict_forever(self) -> None:
         """Keep the predictions current, until cancelled."""
         while True:
-            await wait_for_event(self._seeded, _PREDICT_EVERY_S)
+            await wait_for_event(self._seed_changed, _PREDICT_EVERY_S)
             await self.predict()
 
     async def sample(self) -> float:
@@ -145,12 +147,12 @@ class DemandForecaster:
             if self._manager.connected:
                 with suppress(StoreUnavailable):
                     if await copy_seeds(self._manager.store, self._file):
-                        self._seeded.set()
+                        self._seed_changed.set()
                     await remove_expired_seeds(self._manager.store, self._file, self.clock())
-            is_seeded = self._seeded.is_set()
+            has_new_seed = self._seed_changed.is_set()
             stored = await asyncio.to_thread(self._file.series)
-            self._seeded.clear()
-            self._recorded = {name for name in stored if name[1] != SEEDED}
+            self._seed_changed.clear()
+            self._recorded_series = {name for name in stored if name[1] != SEEDED}
             services = (
                 {service for service, _ in stored} | self._current_step[1].keys()
             ) & self._manager.plan.services.keys()
@@ -161,7 +163,7 @@ class DemandForecaster:
                 is_current = (
                     cached is not None
                     and 0 <= step_at(self.clock()) - cached[0] < reuse_steps
-                    and not is_seeded
+                    and not has_new_seed
                 )
                 predictions[service] = (
                     cached if cached and is_current else await asyncio.to_thread(self._predict, service)
@@ -169,7 +171,7 @@ class DemandForecaster:
             self._predictions = predictions
             self._disk_errors.pop("read", None)
         except (sqlite3.Error, OSError) as error:
-            self._seeded.clear()
+            self._seed_changed.clear()
             self._disk_errors["read"] = str(error)
 
     def save(self) -> None:
@@ -222,31 +224,33 @@ class DemandForecaster:
 
     def _record(self, service_headrooms: list[Headroom], *, is_demand_reported: bool) -> None:
         """Add one sample to the current step. Agents omit zero rates, so a missing known series is 0."""
-        step, earlier = self._current_step
-        now = step_at(self.clock())
-        known: dict[str, set[str]] = {service: set(by_source) for service, by_source in earlier.items()}
-        for service, source in self._recorded:
-            known.setdefault(service, set()).add(source)
-        if step != now:
+        step, earlier_means = self._current_step
+        current_step = step_at(self.clock())
+        sources_by_service: dict[str, set[str]] = {
+            service: set(by_source) for service, by_source in earlier_means.items()
+        }
+        for service, source in self._recorded_series:
+            sources_by_service.setdefault(service, set()).add(source)
+        if step != current_step:
             self.save()
-            earlier = {}
-        means = dict(earlier)
+            earlier_means = {}
+        means = dict(earlier_means)
         remaining_series = MAX_SOURCE_SERIES
         for headroom in service_headrooms:
-            if not headroom.demand and not (is_demand_reported and headroom.service in known):
+            if not headroom.demand and not (is_demand_reported and headroom.service in sources_by_service):
                 continue
             sources = {source for source, rate in headroom.rps_by_source.items() if rate}
-            sources |= known.get(headroom.service, set()) & headroom.route_by_source.keys()
+            sources |= sources_by_service.get(headroom.service, set()) & headroom.route_by_source.keys()
             sources = sources if len(sources) <= remaining_series else set()
             remaining_series -= len(sources)
             rates = {TOTAL: headroom.demand} | {
                 source: headroom.rps_by_source.get(source, 0.0) for source in sources
             }
-            means[headroom.service] = source_means = dict(earlier.get(headroom.service, {}))
+            means[headroom.service] = source_means = dict(earlier_means.get(headroom.service, {}))
             for source, rate in rates.items():
                 mean, count = source_means.get(source, (0.0, 0))
                 source_means[source] = (mean + (rate - mean) / (count + 1), count + 1)
-        self._current_step = now, means
+        self._current_step = current_step, means
 
     def _predict(self, service: str) -> tuple[int, Prediction | None]:
         """Predict the total. Less than an hour of history is too little to alert or to scale on."""
@@ -256,32 +260,32 @@ class DemandForecaster:
             return step_at(now_s), None
         return step_at(now_s), predict(history, steps_between(now_s, now_s + ALERT_AHEAD_S))
 
-    def _assess(self, service_headrooms: list[Headroom]) -> _Assessment:
-        assessment = _Assessment()
+    def _assess(self, service_headrooms: list[Headroom]) -> _DemandAssessment:
+        assessment = _DemandAssessment()
         now_s = self.clock()
         predictions = self._predictions
         for headroom in sorted(service_headrooms, key=lambda headroom: headroom.max_rps_by_cluster is None):
-            step, total = predictions.get(headroom.service, (0, None))
+            step, prediction = predictions.get(headroom.service, (0, None))
             if len(assessment.requests_per_s_after_loss) < MAX_LOSS_GAUGES and headroom.demand:
                 assessment.requests_per_s_after_loss |= {
                     (headroom.service, name): load for name, load in headroom.after_worst_loss().items()
                 }
                 assessment.growth_ratio_by_service[headroom.service] = 1.0
-            if total is None or not 0 <= step_at(now_s) - step <= _MAX_AGE:
+            if prediction is None or not 0 <= step_at(now_s) - step <= _MAX_AGE:
                 continue
             if headroom.demand:
-                peak = total.expected[total.steps <= step_at(now_s + GROWTH_AHEAD_S)].max()
+                peak = prediction.predicted_values[prediction.steps <= step_at(now_s + GROWTH_AHEAD_S)].max()
                 assessment.growth_ratio_by_service[headroom.service] = round(
                     max(1.0, float(peak) / headroom.demand), 3
                 )
-            overloads = fleet_overloads(headroom, total, now_s)
+            overloads = fleet_overloads(headroom, prediction, now_s)
             for overload in overloads:
                 if overload.expected_at is not None:
                     assessment.overload_in_s[headroom.service, overload.scope] = round(
                         overload.expected_at - now_s
                     )
             if alert := overload_alert(headroom, overloads):
-                assessment.alerts.append(alert)
+                assessment.overload_alerts.append(alert)
         return assessment
 
 
@@ -320,10 +324,10 @@ async def expected_demand(manager: Manager, at_s: float) -> dict[str, dict[str, 
         demand = {}
         steps = steps_between(at_s, at_s)
         for headroom in headrooms(world, plan, plan.services):
-            sources = forecaster.history(headroom.service)
-            if TOTAL in sources:
-                total = predict(sources.pop(TOTAL), steps).expected[0]
-                fractions = source_fractions(headroom, sources, steps)
+            history_by_source = forecaster.history(headroom.service)
+            if TOTAL in history_by_source:
+                total = predict(history_by_source.pop(TOTAL), steps).predicted_values[0]
+                fractions = source_fractions(headroom, history_by_source, steps)
                 demand[headroom.service] = {
                     name: float(total * fraction[0]) for name, fraction in fractions.items()
                 }

@@ -45,6 +45,7 @@ class Risk(msgspec.Struct, frozen=True, kw_only=True):
     what: str
     """The problem."""
     remedy: str
+    """How to fix the problem."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -78,7 +79,7 @@ class DoctorInput:
         return [name for name in self.world.cluster_names() if name not in inactive]
 
     @cached_property
-    def planned(self) -> ReplanResult:
+    def replan_result(self) -> ReplanResult:
         return replan(None, self.world)
 
     def site_of(self, witness: str) -> str:
@@ -106,7 +107,7 @@ def capacity(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     active = fleet.serving_clusters()
     if len(active) < 2:
         return
-    planned = fleet.planned
+    planned = fleet.replan_result
     baseline = comparison_baseline(fleet.world, planned.plan)
     current_outcomes = set(compare_with_baseline(baseline, fleet.world, planned.plan).outcomes)
     for name in active:
@@ -154,13 +155,15 @@ def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     if len(active) < 2:
         return
     non_voters = sorted(voters.witness_by_name.keys() - voters.completed_round_by_voter.keys())
-    remedy = "run witnesses at two more sites, in two more regions"
+    quorum_fix = "run witnesses at two more sites, in two more regions"
     if non_voters:
-        remedy = f"{', '.join(non_voters)} can't vote now: start them or fix their connectivity, or {remedy}"
+        quorum_fix = (
+            f"{', '.join(non_voters)} can't vote now: start them or fix their connectivity, or {quorum_fix}"
+        )
     undetected = [name for name, cluster in active.items() if not _has_failover_quorum(voters, name, cluster)]
     for name in undetected:
         problem = f"no automatic failover if {name} goes down: too few witnesses at other sites can vote"
-        yield problem, remedy + _local_checks_note(fleet.world, name)
+        yield problem, quorum_fix + _local_checks_note(fleet.world, name)
     for name in [name for name in active if name not in undetected]:
         isolated = witnesses_isolated_by(fleet.world, [active[name].site])
         rounds = {
@@ -172,7 +175,7 @@ def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
             replace(voters, completed_round_by_voter=rounds), name, active[name]
         ):
             undetected.append(name)
-            reason = f"{_first_names(sorted(isolated))} would reach no other site, and so could not vote"
+            reason = f"{_abbreviate_names(sorted(isolated))} would reach no other site, and so could not vote"
             fix = "set spec.ready in each Witness" + _local_checks_note(fleet.world, name)
             yield f"no automatic failover if {name} goes down: {reason}", fix
     regions = sorted({cluster.spec.locality.region for cluster in active.values()})
@@ -198,7 +201,7 @@ def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
         if undetected_in_region:
             yield (
                 f"no automatic failover if region {region} ({', '.join(undetected_in_region)}) goes down",
-                remedy,
+                quorum_fix,
             )
 
 
@@ -218,13 +221,13 @@ def _local_checks_note(world: World, cluster: str) -> str:
         return ""
     note = ". Until then only DNS answers move, by each node's own checks"
     return (
-        f"{note}, and not for {_first_names(without_failover)} (withoutQuorum: hold)"
+        f"{note}, and not for {_abbreviate_names(without_failover)} (withoutQuorum: hold)"
         if without_failover
         else note
     )
 
 
-def _first_names(names: Sequence[str]) -> str:
+def _abbreviate_names(names: Sequence[str]) -> str:
     return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
 
 
@@ -249,14 +252,14 @@ def targets(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
                 undetected[cluster, reason].append(str(key))
     for (cluster, reason), services in sorted(undetected.items()):
         yield (
-            f"the loss of {cluster} would not be detected for {_first_names(services)}: {reason}",
+            f"the loss of {cluster} would not be detected for {_abbreviate_names(services)}: {reason}",
             "check every target, and run witnesses at two other sites or set withoutQuorum: localChecks",
         )
 
 
 def health(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """No service is down or fails open, and all targets are healthy."""
-    plan = fleet.planned.plan
+    plan = fleet.replan_result.plan
     yield from all_down_problems(plan)
     yield from fail_open_problems(plan)
     yield from impairment_problems(plan)
@@ -328,7 +331,9 @@ def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
             str(key) for key, service in services.items() if service.spec.without_quorum == "hold"
         )
         if without_failover:
-            problem = f"etcd is unreachable, so DNS would not fail over for {_first_names(without_failover)}"
+            problem = (
+                f"etcd is unreachable, so DNS would not fail over for {_abbreviate_names(without_failover)}"
+            )
             yield f"{problem} (withoutQuorum: hold)", "restore etcd"
     if fleet.etcd_members is None:
         yield "the etcd member list is unavailable", "see `gtm status`"
@@ -363,8 +368,8 @@ def identities(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 def bundles(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """Every trust bundle is present, and its CAs are not about to expire."""
     for alert in fleet.trust_bundle_alerts:
-        problem, _, remedy = alert.rpartition(". ")
-        yield problem, remedy
+        problem, _, fix = alert.rpartition(". ")
+        yield problem, fix
 
 
 def clocks(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
@@ -380,12 +385,14 @@ def clocks(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 
 def versions(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """All processes run the same version, except during an upgrade."""
-    running: dict[str, list[str]] = defaultdict(list)
+    processes_by_version: dict[str, list[str]] = defaultdict(list)
     for name, heartbeat in sorted(fleet.world.heartbeats.items()):
         if heartbeat.version:
-            running[heartbeat.version].append(name)
-    if len(running) > 1:
-        listing = "; ".join(f"{version}: {', '.join(names)}" for version, names in sorted(running.items()))
+            processes_by_version[heartbeat.version].append(name)
+    if len(processes_by_version) > 1:
+        listing = "; ".join(
+            f"{version}: {', '.join(names)}" for version, names in sorted(processes_by_version.items())
+        )
         yield f"versions differ ({listing})", "finish the upgrade: managers and DNS nodes first, then agents"
 
 

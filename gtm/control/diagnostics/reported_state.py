@@ -132,14 +132,19 @@ def _abbreviate_names(names: Sequence[str]) -> str:
 
 
 def _missing_destination(
-    resource_key: str, field_path: str, message: str, hint: str, routes: Sequence[str]
+    resource_key: str, field_path: str, message: str, hint: str, referring_routes: Sequence[str]
 ) -> Finding:
-    """Return a finding about a missing destination. It is an error if `routes` send traffic there."""
+    """Return a finding about a missing destination.
+
+    It is an error if `referring_routes` send traffic there.
+    """
     return Finding(
-        severity=Severity.ERROR if routes else Severity.WARNING,
+        severity=Severity.ERROR if referring_routes else Severity.WARNING,
         document=resource_key,
         path=field_path,
-        message=f"{message}; traffic is sent there by {_abbreviate_names(routes)}" if routes else message,
+        message=f"{message}; traffic is sent there by {_abbreviate_names(referring_routes)}"
+        if referring_routes
+        else message,
         hint=hint,
     )
 
@@ -189,7 +194,7 @@ def _subset_findings(
     ):
         return
     key = service.document.service
-    document, path = _subset_path(service, subset.name)
+    resource_key, path = _subset_path(service, subset.name)
     if is_subset_applied and (problem := missing_subset_or_port(subset.name, 0, service.reports)):
         labels = ", ".join(f"{name}={value}" for name, value in subset.labels)
         total = sum(
@@ -204,7 +209,7 @@ def _subset_findings(
         routes = [
             route for route, destination in service.route_destinations if destination.subset == subset.name
         ]
-        yield _missing_destination(document, path, f"{key}: {problem}", hint, routes)
+        yield _missing_destination(resource_key, path, f"{key}: {problem}", hint, routes)
         return
     reason = "agents do not count endpoints with these labels yet"
     hint = "apply the subset before the routes to it, then analyze again"
@@ -213,7 +218,7 @@ def _subset_findings(
         reason = f"it isn't counted in {_abbreviate_names(uncounted)}"
         hint = "try again in a moment; subsets of a service in observe mode are never counted"
     message = f"{key}: the endpoints of subset {subset.name} are unknown: {reason}"
-    yield Finding(severity=Severity.INFO, document=document, path=path, message=message, hint=hint)
+    yield Finding(severity=Severity.INFO, document=resource_key, path=path, message=message, hint=hint)
 
 
 def _subset_path(service: ReportedService, subset: str) -> tuple[str, str]:
@@ -231,7 +236,7 @@ def ports_unserved(fleet: ReportedState) -> Iterator[Finding]:
     not. The first port is always served, whatever number the clusters give it.
     """
     for service in fleet.services:
-        document = str(service.document.key)
+        resource_key = str(service.document.key)
         for index, port in enumerate(service.document.spec.ports):
             problem = missing_subset_or_port("", port.port, service.reports)
             if not problem:
@@ -248,12 +253,12 @@ def ports_unserved(fleet: ReportedState) -> Iterator[Finding]:
                     if destination.port.number == port.port
                 ]
                 yield _missing_destination(
-                    document, path, problem, f"{hint}: export it, or remove it here", routes
+                    resource_key, path, problem, f"{hint}: export it, or remove it here", routes
                 )
             else:
                 message = f"{problem}, so their first one is used"
                 yield Finding(
-                    severity=Severity.INFO, document=document, path=path, message=message, hint=hint
+                    severity=Severity.INFO, document=resource_key, path=path, message=message, hint=hint
                 )
 
 
@@ -273,13 +278,13 @@ def _rejected_policy_paths(world: World, nack_message: str) -> list[tuple[str, s
         # Subsets inherit a rejected service-level policy.
         subsets = [""] if "" in rejected_subsets[key] else sorted(rejected_subsets[key])
         for subset in subsets:
-            location = _policy_at(rules_for(services[key], rules.of(services[key])), subset)
+            location = _traffic_policy_path(rules_for(services[key], rules.of(services[key])), subset)
             if location:
                 locations.append(location)
     return locations
 
 
-def _policy_at(rules: Sequence[DestinationRule], subset: str) -> tuple[str, str] | None:
+def _traffic_policy_path(rules: Sequence[DestinationRule], subset: str) -> tuple[str, str] | None:
     """Locate the subset's own traffic policy, or else the one in effect for the service."""
     defined = [
         (rule, index, definition)

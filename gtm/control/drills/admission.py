@@ -24,7 +24,9 @@ class DrillAssessment(msgspec.Struct, frozen=True, kw_only=True):
     """A drill's forecast and its failed safety checks."""
 
     scenario: View
+    """The DrillPlanSpec as JSON, with a cluster chosen for `random`."""
     clusters: tuple[str, ...]
+    """The clusters that the drill would fail."""
     forecast: Forecast
     refusals: tuple[str, ...]
     """The failed safety checks."""
@@ -51,7 +53,7 @@ def assess_drill(
     for candidate in _random_candidates(world, spec):
         forecast = forecast_from(baseline, candidate, is_lab=is_lab)
         disallowed = disallowed_faults(world, candidate, allowed_faults, is_lab=is_lab)
-        fleet_wide_errors = (*staleness_errors, *safety_checks.check_returned(forecast))
+        fleet_wide_errors = (*staleness_errors, *safety_checks.check_failback_done(forecast))
         assessment = DrillAssessment(
             scenario=candidate.model_dump(mode="json", by_alias=True, exclude_none=True),
             clusters=candidate.clusters,

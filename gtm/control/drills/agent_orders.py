@@ -147,8 +147,8 @@ def _fault_label(fault: FaultPart) -> str:
 def _injecting_clusters(fault: FaultPart, world: World) -> list[str]:
     """Return the clusters whose agents inject the fault. A link is cut at both ends."""
     if isinstance(fault, CutFault):
-        fleet = active_agent_clusters(world)
-        return [name for name in fleet if fault.clusters_cut_off(name, fleet)]
+        agent_clusters = active_agent_clusters(world)
+        return [name for name in agent_clusters if fault.clusters_cut_off(name, agent_clusters)]
     cluster = getattr(fault, "cluster", None)
     return [cluster] if cluster else []
 
@@ -190,8 +190,8 @@ def _with_blocked_callers(
     return replace(order, callers=tuple(map(str, callers)))
 
 
-def _signed_order_put(order: FaultOrder, identity: "Identity") -> Put:
+def _signed_order_put(order: FaultOrder, manager_identity: "Identity") -> Put:
     from gtm.federation.signed_text import sign
 
-    signed = sign(identity, PURPOSE, msgspec.json.encode(order).decode())
+    signed = sign(manager_identity, PURPOSE, msgspec.json.encode(order).decode())
     return Put(f"{keys.drill_orders(order.cluster)}{order.id}", msgspec.json.encode(signed))

@@ -77,11 +77,13 @@ class DrillIndex:
             await self.refresh()
             summaries = self.summaries
             previous_ends = chain_ends
-            lock_entry, stop = await asyncio.gather(entry_at(self._store, LOCK), entry_at(self._store, STOP))
+            lock_entry, kill_switch_entry = await asyncio.gather(
+                entry_at(self._store, LOCK), entry_at(self._store, STOP)
+            )
             if (chain_ends := await self._read_chain_ends()) == previous_ends:
                 break
         lock = decode_entry(lock_entry, DrillLock)
-        running = lock.drill if lock is not None and lock.expires_at > now else ""
+        running_id = lock.drill if lock is not None and lock.expires_at > now else ""
         rows = []
         for state in (
             summary.list_columns
@@ -89,15 +91,15 @@ class DrillIndex:
             if summary.chain_link is None and summary.list_columns
         ):
             report = summaries.get(report_key(state["id"]))
-            outcome = state["outcome"] or ("running" if state["id"] == running else "lost")
+            outcome = state["outcome"] or ("running" if state["id"] == running_id else "lost")
             times = report.list_columns if report else {}
             rows.append({**state, "outcome": outcome, "moved_s": None, "restored_s": None, **times})
         links = {
             key: summary.chain_link for key, summary in summaries.items() if summary.chain_link is not None
         }
         return {
-            "stopped": describe_kill_switch(stop) if stop else "",
-            "running": running,
+            "stopped": describe_kill_switch(kill_switch_entry) if kill_switch_entry else "",
+            "running": running_id,
             "drills": sorted(rows, key=lambda row: row["id"], reverse=True),
             "faults": check_links(links, *chain_ends),
         }

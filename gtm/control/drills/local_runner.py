@@ -44,7 +44,7 @@ class LocalDrills:
 
     async def start(self, spec: DrillPlanSpec, actor: Actor, plan_name: str) -> State:
         """Start a drill and return once it holds the lock. Raises GuardRefused if it cannot start."""
-        control = LocalControl(self._manager, spec, actor, plan_name)
+        control = LocalDrillControl(self._manager, spec, actor, plan_name)
         runner = Runner(control, NoLabFaultInjector(), None, lambda text: _log.info("drill", what=text))
         task = asyncio.create_task(runner.run(spec))
         self._running.add(task)
@@ -75,7 +75,7 @@ def remaining_request_rates(world: World, clusters: Iterable[str]) -> dict[str, 
     return rates_by_cluster
 
 
-class LocalControl:
+class LocalDrillControl:
     """Implements `gtm.drill.manager_api.DrillControl` inside a manager. The drill may come from a DrillPlan.
 
     `begun` resolves to the drill's state once the lock is acquired.

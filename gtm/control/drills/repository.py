@@ -151,7 +151,7 @@ class DrillRepository:
 
         Raises GuardRefused if the state has changed so that the drill must not continue.
         """
-        state = await self._running(drill_id)
+        state = await self._require_running(drill_id)
         spec = DrillPlanSpec.model_validate(state.scenario)
         if not 1 <= phase_number <= len(spec.phases):
             raise ConfigError([f"phase: {phase_number} is not in 1..{len(spec.phases)}"])
@@ -160,13 +160,13 @@ class DrillRepository:
         world = self._manager.world
         assessment = await self.assess(spec, is_lab=state.lab)
         # The effects of the drill's own first phase must not block its later phases.
-        refusals = (
+        failed_checks = (
             assessment.refusals
             if phase_number == 1
             else safety_checks.check_drill(world, spec, assessment.forecast)
         )
-        if refusals and not actor.forced:
-            raise GuardRefused("\n".join(refusals))
+        if failed_checks and not actor.forced:
+            raise GuardRefused("\n".join(failed_checks))
         share = spec.phases[phase_number - 1].share
         overrides = overrides_of(spec, share, owner=state.owner, now=world.clock, duration_s=DRILL_TTL_S)
         overrides_by_id = {
@@ -193,20 +193,20 @@ class DrillRepository:
 
     async def wait_for_agents(self, drill_id: str) -> tuple[str, ...]:
         """Return what the agents did in the first phase. Raises GuardRefused if one injected no fault."""
-        return await self._orders.wait_for_agents(await self._running(drill_id))
+        return await self._orders.wait_for_agents(await self._require_running(drill_id))
 
     async def beat(
         self, drill_id: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
     ) -> str:
         """Handle a heartbeat: renew the lock, overrides and orders. Return why the drill must end, or ""."""
-        lock, stop, entry = await asyncio.gather(
+        lock, kill_switch_entry, entry = await asyncio.gather(
             self._entry(LOCK), self._entry(STOP), self._entry(state_key(drill_id))
         )
         state, holder = decode_entry(entry, State), decode_entry(lock, DrillLock)
         if entry is None or state is None:
             raise NotFound([f"{drill_id}: there is no such drill; see `gtm drill history`"])
-        if stop is not None:
-            return describe_kill_switch(stop)
+        if kill_switch_entry is not None:
+            return describe_kill_switch(kill_switch_entry)
         if lock is None or holder is None or holder.drill != drill_id:
             return "its lock expired because it sent no heartbeat for too long"
         if state.abort:
@@ -302,7 +302,7 @@ class DrillRepository:
 
     async def approve(self, drill_id: str, actor: Actor) -> None:
         """Approve a waiting drill. Raises GuardRefused if the approver is the drill's owner."""
-        state = await self._running(drill_id)
+        state = await self._require_running(drill_id)
         if state.phase != "approval":
             raise ConfigError([f"{drill_id}: is not waiting for approval"])
         if state.owner == actor.name:
@@ -349,7 +349,7 @@ class DrillRepository:
         """Remove expired drill overrides, or all of them while the kill switch key exists, and return their
         ids. Every manager can do this at any time.
         """
-        stop, overrides, orders = await asyncio.gather(
+        kill_switch_entry, overrides, orders = await asyncio.gather(
             self._entry(STOP), self._overrides(DRILL_PREFIX), self._orders.stored_orders()
         )
         if orders:
@@ -358,13 +358,18 @@ class DrillRepository:
         expired = [
             entry
             for entry, override in overrides
-            if stop or override is None or (override.expires_at is not None and override.expires_at < now)
+            if kill_switch_entry
+            or override is None
+            or (override.expires_at is not None and override.expires_at < now)
         ]
         if not expired:
             return ()
         names = tuple(entry.key.removeprefix(keys.override("")) for entry in expired)
         actor = Actor(
-            name=self._manager.name, reason=describe_kill_switch(stop) if stop else "the drill has no runner"
+            name=self._manager.name,
+            reason=describe_kill_switch(kill_switch_entry)
+            if kill_switch_entry
+            else "the drill has no runner",
         )
         await self._remove(expired, [], actor, "end-drill-overrides", {"overrides": list(names)})
         return names
@@ -389,7 +394,7 @@ class DrillRepository:
         world = self._manager.world
         await transactions.commit(store, world, compares, [Delete(STOP)], actor, "allow-drills", {})
 
-    async def _running(self, drill_id: str) -> State:
+    async def _require_running(self, drill_id: str) -> State:
         lock, entry = await asyncio.gather(self._entry(LOCK), self._entry(state_key(drill_id)))
         state, holder = decode_entry(entry, State), decode_entry(lock, DrillLock)
         if state is None:

@@ -17,8 +17,8 @@ from gtm.routing.guards.wait_period import check_drill_wait
 
 def check_settled(world: World, plan: RoutingPlan, service: ServiceKey, record: RolloutRecord) -> list[str]:
     """Reject more traffic for the new version during an incident or maintenance in the rollout's clusters."""
-    planned = plan.services.get(str(service))
-    clusters = {name for name in record.clusters if planned is None or name in planned.clusters}
+    service_plan = plan.services.get(str(service))
+    clusters = {name for name in record.clusters if service_plan is None or name in service_plan.clusters}
     clusters |= set(record.new_clusters)
     return check_fresh(world, plan, clusters) + [
         f"{override_id} by {override.owner} is active on {override.cluster}; end it first"
@@ -50,32 +50,33 @@ def check_promotion(record: RolloutRecord, actor_name: str, *, skip_remaining_st
     )
 
 
-def _check_serving_version(previous: RolloutRecord | None, record: RolloutRecord) -> list[str]:
+def _check_serving_version(previous_run: RolloutRecord | None, new_run: RolloutRecord) -> list[str]:
     """Reject a run whose first step would move most traffic, unchecked, to a version that has none."""
-    if previous is None:
+    if previous_run is None:
         return []
-    succeeded = previous.phase is RolloutPhase.SUCCEEDED
-    if record.moves_subsets:
-        serving = previous.new_subset if succeeded else previous.old_subset
-        is_old_version_unused = bool(serving) and record.old_subset != serving
+    succeeded = previous_run.phase is RolloutPhase.SUCCEEDED
+    if new_run.moves_subsets:
+        serving = previous_run.new_subset if succeeded else previous_run.old_subset
+        is_old_version_unused = bool(serving) and new_run.old_subset != serving
     else:
         is_old_version_unused = bool(
-            set(record.old_clusters) & set(previous.old_clusters if succeeded else previous.new_clusters)
+            set(new_run.old_clusters)
+            & set(previous_run.old_clusters if succeeded else previous_run.new_clusters)
         )
     if not is_old_version_unused:
         return []
-    serving_version = previous.new_version if succeeded else previous.old_version
+    serving_version = previous_run.new_version if succeeded else previous_run.old_version
     refusal = (
-        f"rollout {previous.name} left the traffic on {serving_version}, so starting from "
-        f"{record.old_version} would move traffic there without checks; set `from` to {serving_version}"
+        f"rollout {previous_run.name} left the traffic on {serving_version}, so starting from "
+        f"{new_run.old_version} would move traffic there without checks; set `from` to {serving_version}"
     )
     return [refusal]
 
 
 def _check_capacity(world: World, plan: RoutingPlan, service: ServiceKey, record: RolloutRecord) -> list[str]:
     """A move between clusters ends like a drain of the old ones, so it must pass a drain's checks."""
-    planned = plan.services.get(str(service))
-    clusters = planned.clusters if planned else {}
+    service_plan = plan.services.get(str(service))
+    clusters = service_plan.clusters if service_plan else {}
     if not any(clusters[name].healthy for name in record.new_clusters if name in clusters):
         return []  # the rollout waits until the new clusters are deployed
     world = world.evolve(rollouts=world.rollouts.delete(service)) if service in world.rollouts else world
@@ -89,7 +90,7 @@ def _check_capacity(world: World, plan: RoutingPlan, service: ServiceKey, record
             created_at=world.clock,
             step=1.0,
         )
-        if refusals := check_override(world, drain):
-            return [f"the last step is equivalent to a drain: {refusal}" for refusal in refusals]
+        if failed_checks := check_override(world, drain):
+            return [f"the last step is equivalent to a drain: {refusal}" for refusal in failed_checks]
         world = world.evolve(overrides=world.overrides.set(f"rollout-{name}", drain))
     return []

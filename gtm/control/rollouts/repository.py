@@ -102,12 +102,16 @@ class RolloutRepository:
                 plan=plan.services.get(str(rollout.service)),
             )
             compares += await self._require_locks_free(actor)
-            refusals = await asyncio.to_thread(admission.check_start, world, plan, rollout.service, record)
-            transactions.raise_unless_forced(refusals, actor)
+            failed_checks = await asyncio.to_thread(
+                admission.check_start, world, plan, rollout.service, record
+            )
+            transactions.raise_unless_forced(failed_checks, actor)
             # Changing this counter also stops a drill that checked for rollouts a moment ago.
-            unchanged, bump = transactions.overrides_guard(world)
+            override_compares, bump = transactions.overrides_guard(world)
             run = StoredRun(rollout.service, record, 0)
-            return await self._commit(run, "start", actor, [*compares, *unchanged], refusals, [bump])
+            return await self._commit(
+                run, "start", actor, [*compares, *override_compares], failed_checks, [bump]
+            )
 
         return await self._retry(attempt)
 
@@ -146,13 +150,13 @@ class RolloutRepository:
     async def _change(
         self,
         audit_verb: str,
-        command: Callable[[RolloutRecord, float, str, str], RolloutRecord],
+        apply_command: Callable[[RolloutRecord, float, str, str], RolloutRecord],
         actor: Actor,
         run_id: str,
         *,
         safety_check: Callable[[RolloutRecord], list[str]] | None = None,
     ) -> RolloutRow:
-        """Apply `command`. With `safety_check`, the locks and the common safety checks apply too."""
+        """Apply `apply_command`. With `safety_check`, the locks and the common safety checks apply too."""
 
         async def attempt() -> StoredRun:
             manager = self._manager
@@ -163,18 +167,20 @@ class RolloutRepository:
                 raise GuardRefused(f"rollout {self._name} has not been started; see `gtm rollout start`")
             if run_id not in ("", run.record.run_id):
                 raise GuardRefused(f"rollout {self._name} was started again; see `gtm rollout status`")
-            record = command(run.record, manager.world.clock, actor.name, actor.reason[:_MAX_REASON_LENGTH])
+            record = apply_command(
+                run.record, manager.world.clock, actor.name, actor.reason[:_MAX_REASON_LENGTH]
+            )
             if record == run.record:
                 return run
             compares = [Compare(keys.rollout(run.service), run.mod_revision)]
-            refusals = []
+            failed_checks = []
             if safety_check is not None:
                 compares += await self._require_locks_free(actor)
-                refusals = safety_check(run.record)
-                refusals += admission.check_settled(manager.world, manager.plan, run.service, record)
-                transactions.raise_unless_forced(refusals, actor)
+                failed_checks = safety_check(run.record)
+                failed_checks += admission.check_settled(manager.world, manager.plan, run.service, record)
+                transactions.raise_unless_forced(failed_checks, actor)
             return await self._commit(
-                StoredRun(run.service, record, 0), audit_verb, actor, compares, refusals
+                StoredRun(run.service, record, 0), audit_verb, actor, compares, failed_checks
             )
 
         return await self._retry(attempt)
@@ -205,8 +211,8 @@ class RolloutRepository:
 
     async def _require_locks_free(self, actor: Actor) -> list[Compare]:
         store = self._manager.store
-        drill = await require_no_drill(store, self._manager.world.clock)
-        return [drill, *await transactions.require_unlocked(store, actor)]
+        no_drill_compare = await require_no_drill(store, self._manager.world.clock)
+        return [no_drill_compare, *await transactions.require_unlocked(store, actor)]
 
     async def _require_loaded(self, world: World, store_key: str) -> Compare:
         """Return the compare that keeps `store_key` unchanged.
@@ -242,9 +248,9 @@ class RolloutRepository:
         world = self._manager.world
         if run is not None:
             loaded_record = world.rollouts.get(run.service)
-            planned = self._manager.plan.services.get(str(run.service))
+            service_plan = self._manager.plan.services.get(str(run.service))
             is_planned = loaded_record is not None and loaded_record.events == run.record.events
-            split = planned.subset_split if planned and is_planned else None
+            split = service_plan.subset_split if service_plan and is_planned else None
             return run_row(run.service, run.record, world.clock, split or None)
         if (rollout := self._resource(world)) is None:
             raise self._not_found()

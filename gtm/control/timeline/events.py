@@ -62,11 +62,11 @@ class TimelineEvent(msgspec.Struct, frozen=True, kw_only=True):
     clusters: tuple[str, ...] = ()
     """The affected clusters. If `services` is empty too, any service may be affected."""
 
-    def affects(self, service: str, clusters: Collection[str]) -> bool:
-        """Return whether the event concerns a service that runs in `clusters`."""
+    def affects(self, service: str, service_clusters: Collection[str]) -> bool:
+        """Return whether the event concerns a service that runs in `service_clusters`."""
         if self.services:
             return service in self.services
-        return not self.clusters or any(cluster in clusters for cluster in self.clusters)
+        return not self.clusters or any(cluster in service_clusters for cluster in self.clusters)
 
 
 class Timeline(msgspec.Struct, frozen=True, kw_only=True):
@@ -89,7 +89,7 @@ class StoredEvent(TimelineEvent, frozen=True, kw_only=True):
         event = TimelineEvent(**fields)
         return event if len(self.services) <= MAX_SERVICES else replace(event, services=())
 
-    def including(self, services: Iterable[str]) -> "StoredEvent":
+    def with_added_services(self, services: Iterable[str]) -> "StoredEvent":
         return replace(self, services=tuple(sorted({*self.services, *services})[: MAX_SERVICES + 1]))
 
 
@@ -98,14 +98,14 @@ class TimelineUpdate:
 
     def __init__(self, events_by_id: Mapping[str, StoredEvent], now_s: float, plan_time: float) -> None:
         self.events = dict(events_by_id)
-        self.changed: set[str] = set()
+        self.changed_ids: set[str] = set()
         self.now_s = now_s
         self._plan_time = plan_time
 
     @property
     def is_full(self) -> bool:
         """Whether further changes must wait for the next transaction."""
-        return len(self.changed) >= _EVENTS_PER_WRITE
+        return len(self.changed_ids) >= _EVENTS_PER_WRITE
 
     def unix_time(self, plan_time: float) -> float:
         """Convert a plan time. In a new store it is 0 until its first tick."""
@@ -143,11 +143,11 @@ class TimelineUpdate:
         )
         if event != self.events.get(event.id):
             self.events[event.id] = event
-            self.changed.add(event.id)
+            self.changed_ids.add(event.id)
 
     def remove(self, event: StoredEvent) -> None:
         del self.events[event.id]
-        self.changed.add(event.id)
+        self.changed_ids.add(event.id)
 
 
 def newest_first(events: Iterable[StoredEvent]) -> list[TimelineEvent]:

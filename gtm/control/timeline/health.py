@@ -69,7 +69,7 @@ def record_changes(
     Only a backfill takes the times from the ledger, because plan time lags for a moment after an outage.
     """
     changes = track_conditions(recorded_changes, world, plan)
-    for cluster in sorted(changes.waiting()):
+    for cluster in sorted(changes.unreported_by_cluster()):
         if draft.is_full:
             break
         changes, messages = take_cluster_messages(changes, cluster, plan)
@@ -81,37 +81,39 @@ def record_changes(
 
 
 def record_stages(
-    draft: TimelineUpdate, previous_stage_by_cluster: Mapping[str, str], world: World
+    draft: TimelineUpdate, previous_text_by_stage: Mapping[str, str], world: World
 ) -> dict[str, str]:
-    """Add a step for each stage that differs from `previous_stage_by_cluster`. Return the new stages."""
-    recorded = dict(previous_stage_by_cluster)
+    """Add a step for each stage that differs from `previous_text_by_stage`. Return the new stages."""
+    text_by_stage = dict(previous_text_by_stage)
     stages = _stages(world)
-    for key in sorted({*previous_stage_by_cluster, *stages}):
+    for key in sorted({*previous_text_by_stage, *stages}):
         stage, _, cluster = key.partition(" ")
         text, services = stages.get(key, ("", set()))
-        if draft.is_full or text == previous_stage_by_cluster.get(key, ""):
+        if draft.is_full or text == previous_text_by_stage.get(key, ""):
             continue
         topic = _STAGE_TOPICS.get(stage, "")
         event = _latest_event(draft, topic, cluster, services)
         ramp_ended = f"The ramp of {cluster} ended"
         if not text:
-            del recorded[key]
-            is_ramp = stage == "ramp" and not _is_leaving(world, cluster, event.services if event else ())
-            if event and is_ramp and event.steps[-1].text == previous_stage_by_cluster[key]:
+            del text_by_stage[key]
+            is_ramp = stage == "ramp" and not _is_ramp_interrupted(
+                world, cluster, event.services if event else ()
+            )
+            if event and is_ramp and event.steps[-1].text == previous_text_by_stage[key]:
                 draft.save(event, draft.now_s, [ramp_ended])
             continue
-        recorded[key] = text
+        text_by_stage[key] = text
         if event and stage == "ramp" and event.steps[-1].text in (text, ramp_ended):
             event = None  # that return has had its ramp
         # A drained cluster can be lost or ramp up without a failover or a return before it.
         if stage in ("lost", "ramp") and (event is None or event.updated_s < draft.now_s - GROUP_S):
-            event = _new_event(draft, topic, cluster, draft.now_s).including(services)
+            event = _new_event(draft, topic, cluster, draft.now_s).with_added_services(services)
         if event:
             draft.save(event, draft.now_s, [text])
-    return recorded
+    return text_by_stage
 
 
-def _is_leaving(world: World, cluster: str, services: Collection[str]) -> bool:
+def _is_ramp_interrupted(world: World, cluster: str, services: Collection[str]) -> bool:
     """Return whether a drain or a failure, which has an event of its own, has interrupted a ramp."""
     service_names = set(services)
     return any(
@@ -132,7 +134,7 @@ def _stages(world: World) -> dict[str, tuple[str, set[str]]]:
     services = defaultdict[str, set[str]](set)
     percents = dict[str, int]()
     for service, ledger in world.service_ledgers.items():
-        for key, text in _recoveries(ledger):
+        for key, text in _recovery_stages(ledger):
             texts[key] = text
             services[key].add(str(service))
         for cluster, impairment in (ledger.impaired or {}).items():
@@ -140,12 +142,12 @@ def _stages(world: World) -> dict[str, tuple[str, set[str]]]:
                 percents[cluster] = min(impairment.percent, percents.get(cluster, 100))
                 services[f"shift {cluster}"].add(str(service))
     for cluster, percent in percents.items():
-        lowest = " for the most affected service" if len(services[f"shift {cluster}"]) > 1 else ""
-        texts[f"shift {cluster}"] = f"{cluster} keeps {percent} % of its share{lowest}"
+        qualifier = " for the most affected service" if len(services[f"shift {cluster}"]) > 1 else ""
+        texts[f"shift {cluster}"] = f"{cluster} keeps {percent} % of its share{qualifier}"
     return {key: (text, services[key]) for key, text in texts.items()}
 
 
-def _recoveries(ledger: ServiceLedger) -> Iterator[tuple[str, str]]:
+def _recovery_stages(ledger: ServiceLedger) -> Iterator[tuple[str, str]]:
     for path in ledger.returned.keys() - ledger.drains.keys():
         cluster = path.partition("/")[0]
         if path not in ledger.out:
@@ -158,7 +160,7 @@ def _record(draft: TimelineUpdate, message: Message, at_s: float) -> None:
     topic = _TOPICS[message.type]
     cluster = message.cluster
     event = _continued_event(draft, message, at_s) or _new_event(draft, message.type, cluster, at_s)
-    event = event.including(message.services)
+    event = event.with_added_services(message.services)
     summary = topic.summary_template.format(cluster=cluster, services=_describe_services(event.services))
     if event.relapses:
         summary += f", and failed again {'once' if event.relapses == 1 else f'{event.relapses} times'}"
@@ -170,17 +172,19 @@ def _record(draft: TimelineUpdate, message: Message, at_s: float) -> None:
 def _continued_event(draft: TimelineUpdate, message: Message, at_s: float) -> StoredEvent | None:
     """Return the event that a change belongs to. A relapse turns the return before it into steps."""
     earlier = _latest_event(draft, message.type, message.cluster, message.services)
-    opposite = _UNDONE_BY.get(message.type) or _TOPICS[message.type].undoes_topic
-    undone = _latest_event(draft, opposite, message.cluster, message.services)
+    opposite_topic = _UNDONE_BY.get(message.type) or _TOPICS[message.type].undoes_topic
+    opposite_event = _latest_event(draft, opposite_topic, message.cluster, message.services)
     if earlier and _covers(earlier, message.services):
-        if undone is None or undone.started_s < earlier.started_s:
+        if opposite_event is None or opposite_event.started_s < earlier.started_s:
             if at_s < earlier.updated_s + RELAPSE_S:
                 return earlier
-        elif _is_relapse(message, earlier) and at_s < undone.updated_s + RELAPSE_S:
-            draft.remove(undone)
-            return replace(earlier, steps=(*earlier.steps, *undone.steps), relapses=earlier.relapses + 1)
+        elif _is_relapse(message, earlier) and at_s < opposite_event.updated_s + RELAPSE_S:
+            draft.remove(opposite_event)
+            return replace(
+                earlier, steps=(*earlier.steps, *opposite_event.steps), relapses=earlier.relapses + 1
+            )
     latest = _latest_event(draft, message.type, message.cluster, ())
-    if latest is None or (undone and undone.started_s >= latest.started_s):
+    if latest is None or (opposite_event and opposite_event.started_s >= latest.started_s):
         return None
     return latest if abs(at_s - latest.started_s) < GROUP_S else None
 
@@ -195,14 +199,14 @@ def _covers(event: StoredEvent, services: Collection[str]) -> bool:
 
 
 def _latest_event(
-    draft: TimelineUpdate, topic: str, cluster: str, services: Collection[str]
+    draft: TimelineUpdate, change_type: str, cluster: str, services: Collection[str]
 ) -> StoredEvent | None:
     """Return a cluster's latest event with this topic. If `services` are given, it must have one of them."""
     service_names = set(services)
     candidates = (
         event
         for event in draft.events.values()
-        if (event.topic, event.clusters) == (topic, (cluster,))
+        if (event.topic, event.clusters) == (change_type, (cluster,))
         and (
             not service_names
             or len(event.services) > MAX_SERVICES
@@ -212,9 +216,9 @@ def _latest_event(
     return max(candidates, key=lambda event: event.started_s, default=None)
 
 
-def _new_event(draft: TimelineUpdate, topic: str, cluster: str, at_s: float) -> StoredEvent:
-    event = draft.event(f"{topic} {cluster} {at_s:.3f}", _TOPICS[topic].kind, at_s, [cluster])
-    return replace(event, topic=topic)
+def _new_event(draft: TimelineUpdate, change_type: str, cluster: str, at_s: float) -> StoredEvent:
+    event = draft.event(f"{change_type} {cluster} {at_s:.3f}", _TOPICS[change_type].kind, at_s, [cluster])
+    return replace(event, topic=change_type)
 
 
 def _failure_time(message: Message, world: World) -> float:

@@ -49,17 +49,23 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
     why: str = ""
     """The reason that the caller gave."""
     documents: tuple[str, ...] = ()
+    """The names of the changed resources: first the written, then the deleted."""
     deleted: tuple[str, ...] = ()
     """The store keys of the deleted resources."""
     resources: int = 0
     """The size of a bulk change, whose `documents` may be incomplete."""
     override: str = ""
+    """The ID of the override that was set."""
     overrides: tuple[str, ...] = ()
+    """The IDs of the overrides that were set, or removed if the action removes them."""
     removed: tuple[str, ...] = ()
     """The IDs of the overrides that a switchover removed."""
     drill: str = ""
+    """The drill's ID."""
     phase: int = 0
+    """The number of the drill phase that began, from 1."""
     outcome: str = ""
+    """How the drill ended."""
 
     def with_reason(self, sentence: str) -> str:
         return f"{sentence}: {self.why}" if self.why else sentence
@@ -144,7 +150,7 @@ def record_rollouts(
         for step in steps:
             at_s = draft.unix_time(step.at)
             event = draft.event(f"rollout {service} {run.run_id}", EventKind.ROLLOUT, at_s, run.clusters)
-            draft.save(event.including([service]), at_s, [step.message], summary)
+            draft.save(event.with_added_services([service]), at_s, [step.message], summary)
         recorded[service] = (run.run_id, steps[-1].number)
     return recorded
 
@@ -154,15 +160,15 @@ def _record_apply(draft: TimelineUpdate, record: AuditRecord) -> None:
     resources = [name.partition("/") for name in record.documents]
     kinds = {kind for kind, _, _ in resources} if count == len(resources) else set()
     names = sorted(name for _, _, name in resources)
-    source = f"audit {record.sequence} {record.wall_time_s}"
+    source_id = f"audit {record.sequence} {record.wall_time_s}"
     # Any other mix of resources may affect every service.
-    event = draft.event(source, EventKind.APPLY, record.wall_time_s, names if kinds == {"Cluster"} else ())
-    event = event.including(names if kinds == {"GlobalService"} else ())
+    event = draft.event(source_id, EventKind.APPLY, record.wall_time_s, names if kinds == {"Cluster"} else ())
+    event = event.with_added_services(names if kinds == {"GlobalService"} else ())
     subject = record.documents[0] if count == 1 else f"{count} resources"
     summary = record.with_reason(f"{record.who} {_APPLY_VERBS.get(record.action, 'changed')} {subject}")
-    written = len(record.documents) - len(record.deleted) if count == len(resources) else count
+    written_count = len(record.documents) - len(record.deleted) if count == len(resources) else count
     steps = [
-        f"{name} was {'written' if index < written else 'deleted'}"
+        f"{name} was {'written' if index < written_count else 'deleted'}"
         for index, name in enumerate(record.documents[:_MAX_NAMED])
     ]
     if count > _MAX_NAMED:
@@ -191,7 +197,7 @@ def _record_override(
     if override and override.weight is not None:
         sentence += f" with {override.weight}"
     if override and override.service:
-        event = event.including([override.service])
+        event = event.with_added_services([override.service])
         sentence = f"{sentence} for {override.service}"
     steps = [record.with_reason(sentence)]
     if override and override.expires_at is not None:
@@ -200,10 +206,12 @@ def _record_override(
     draft.save(event, record.wall_time_s, steps)
 
 
-def _end_override(draft: TimelineUpdate, override_id: str, at_s: float, step_text: str, outcome: str) -> None:
+def _end_override(
+    draft: TimelineUpdate, override_id: str, at_s: float, step_text: str, past_tense_verb: str
+) -> None:
     event, _, _ = _override_event(draft, override_id, at_s)
     subject = event.steps[0].text if event.steps else f"Override {override_id}"
-    draft.save(event, max(at_s, event.updated_s), [step_text], f"{subject} ({outcome})")
+    draft.save(event, max(at_s, event.updated_s), [step_text], f"{subject} ({past_tense_verb})")
 
 
 def _record_drill(draft: TimelineUpdate, record: AuditRecord, drill_state: State) -> None:

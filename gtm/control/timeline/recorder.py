@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from gtm.control.timeline.events import TimelineUpdate, event_ids_to_prune
 from gtm.control.timeline.health import record_changes, record_stages
 from gtm.control.timeline.operations import AuditRecord, record_audit, record_overrides, record_rollouts
-from gtm.control.timeline.storage import EVENTS, HEAD, Head, Snapshot, TimelineReader
+from gtm.control.timeline.storage import EVENTS, HEAD, Head, StoredTimeline, TimelineReader
 from gtm.control.writes import audit_log, audit_store
 from gtm.drill.records import State, state_key
 from gtm.model.plan import RoutingPlan
@@ -37,23 +37,23 @@ class TimelineRecorder:
         self._store = store
         self._clock = clock
         self._reader = TimelineReader(store)
-        self._idle: tuple[World, int] | None = None
+        self._caught_up_state: tuple[World, int] | None = None
         """The last state, and the audit log's revision, in which nothing was left to record."""
 
     def is_behind(self, world: World) -> bool:
         """Return whether `world` may have changes to record. Only `step` finds other audit records."""
-        if self._idle is None:
+        if self._caught_up_state is None:
             return True
-        recorded = self._idle[0]
+        recorded = self._caught_up_state[0]
         return recorded.documents is not world.documents or not _same_sources(recorded, world)
 
     async def step(self, world: World, plan: RoutingPlan) -> bool:
         """Write one transaction. Return False if nothing is new. Raises what the store raises."""
         listing = await self._store.list(audit_log.HEAD, keys_only=True)
         audit_revision = max((entry.mod_revision for entry in listing.entries), default=0)
-        if self._idle and self._idle[1] == audit_revision and not self.is_behind(world):
+        if self._caught_up_state and self._caught_up_state[1] == audit_revision and not self.is_behind(world):
             return False
-        self._idle = None
+        self._caught_up_state = None
         stored = await self._reader.read()
         if stored.head and world.position < stored.head.position:
             return False
@@ -65,19 +65,21 @@ class TimelineRecorder:
         )
         if head.audit_sequence > last_sequence:  # the audit log was deleted, and its numbers start again
             head = replace(head, audit_sequence=0)
-        audited = await self._read_audit(head.audit_sequence, world)
-        operations = await asyncio.to_thread(_operations, stored, head, audited, world, plan, self._clock())
+        audit_entries = await self._read_audit(head.audit_sequence, world)
+        operations = await asyncio.to_thread(
+            _operations, stored, head, audit_entries, world, plan, self._clock()
+        )
         if operations:
             await self._store.commit([Compare(HEAD, stored.head_revision)], operations)
         elif audit_revision <= world.position.revision:
-            self._idle = (world, audit_revision)
+            self._caught_up_state = (world, audit_revision)
         return bool(operations)
 
     async def _read_audit(self, after_sequence: int, world: World) -> list[_Audited]:
         """Return the next audit records whose changes `world` includes."""
         start = audit_log.key_of(after_sequence + 1)
         listing = await self._store.list(audit_store.PREFIX, start=start, limit=_AUDIT_RECORDS_PER_WRITE)
-        audited = []
+        audit_entries = []
         for entry in listing.entries:
             if entry.mod_revision > world.position.revision:
                 break
@@ -88,8 +90,8 @@ class TimelineRecorder:
                     if record and record.drill
                     else None
                 )
-                audited.append((sequence, record, decode(drill, State)))
-        return audited
+                audit_entries.append((sequence, record, decode(drill, State)))
+        return audit_entries
 
 
 def _same_sources(before: World, after: World) -> bool:
@@ -105,7 +107,7 @@ def _same_sources(before: World, after: World) -> bool:
 
 
 def _operations(
-    stored_timeline: Snapshot,
+    stored_timeline: StoredTimeline,
     head: Head,
     audit_entries: Sequence[_Audited],
     world: World,
@@ -135,19 +137,23 @@ def _operations(
         overrides=tuple(sorted(overrides)),
         rollouts=rollouts,
     )
-    if head == stored_timeline.head and not draft.changed:
+    if head == stored_timeline.head and not draft.changed_ids:
         return []
-    values = {name: msgspec.json.encode(draft.events[name]) for name in draft.changed & draft.events.keys()}
-    sizes = {
-        name: size for name, size in stored_timeline.bytes_by_event_id.items() if name not in draft.changed
+    encoded_events = {
+        name: msgspec.json.encode(draft.events[name]) for name in draft.changed_ids & draft.events.keys()
     }
-    sizes |= {name: len(value) for name, value in values.items()}
+    bytes_by_event_id = {
+        name: size
+        for name, size in stored_timeline.bytes_by_event_id.items()
+        if name not in draft.changed_ids
+    }
+    bytes_by_event_id |= {name: len(value) for name, value in encoded_events.items()}
     deleted = {
-        *(draft.changed - values.keys()),
-        *event_ids_to_prune(draft.events, sizes, now_s)[:_DELETES_PER_WRITE],
+        *(draft.changed_ids - encoded_events.keys()),
+        *event_ids_to_prune(draft.events, bytes_by_event_id, now_s)[:_DELETES_PER_WRITE],
     }
     return [
-        *(Put(EVENTS + name, value) for name, value in values.items() if name not in deleted),
+        *(Put(EVENTS + name, value) for name, value in encoded_events.items() if name not in deleted),
         *(Delete(EVENTS + name) for name in sorted(deleted)),
         Put(HEAD, msgspec.json.encode(replace(head, position=world.position))),
     ]

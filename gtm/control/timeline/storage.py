@@ -24,6 +24,7 @@ class Head(msgspec.Struct, frozen=True, kw_only=True):
     """The state that was last recorded. A manager with an older state records nothing."""
     audit_sequence: int
     changes: StoredChanges
+    """The packed state of the condition changes that have been recorded so far."""
     stages: dict[str, str] = {}
     """The last recorded sentence of each stage that a cluster is in, by `<stage> <cluster>`."""
     overrides: tuple[str, ...] = ()
@@ -33,7 +34,7 @@ class Head(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class StoredTimeline:
     """The stored timeline.
 
     `bytes_by_event_id` has the bytes of each event by ID, including the unreadable ones.
@@ -53,7 +54,7 @@ class TimelineReader:
         self._entries: dict[str, Entry] = {}
         self._cluster_id = 0
 
-    async def read(self) -> Snapshot:
+    async def read(self) -> StoredTimeline:
         """Return the current timeline, without the unreadable records. Raises StoreUnavailable."""
         listing = await self._store.list(keys.TIMELINE, keys_only=True)
         cached = (
@@ -72,4 +73,4 @@ class TimelineReader:
         }
         sizes = {event_id: len(entry.value) for event_id, entry in stored.items()}
         # A write after the listing makes its revision of the head stale, so a compare with it fails.
-        return Snapshot(decode(entries.get(HEAD), Head), revisions.get(HEAD, 0), events, sizes)
+        return StoredTimeline(decode(entries.get(HEAD), Head), revisions.get(HEAD, 0), events, sizes)

@@ -60,8 +60,8 @@ class CheckTable:
 
     def update(self, at_s: float, world: World, plan: RoutingPlan) -> None:
         """Take in a planning cycle."""
-        before, self._inputs = self._inputs, {}
-        voting = frozenset(electorate(world).completed_round_by_voter)
+        previous_inputs, self._inputs = self._inputs, {}
+        voting_witnesses = frozenset(electorate(world).completed_round_by_voter)
         voters = target_voters(world)
         fleet = None
         vantages: dict[str, dict[str, Vantage]] = {}
@@ -70,10 +70,13 @@ class CheckTable:
                 vantages.setdefault(cluster, {})[witness] = vantage
         for cluster, verdict in plan.clusters.items():
             cluster_vantages = vantages.get(cluster, {})
-            self._inputs[cluster] = (verdict, cluster_vantages, voting)
-            if self._inputs[cluster] != before.get(cluster):
-                self._set(
-                    at_s, cluster, "", list(_gateway_statuses(cluster, verdict, cluster_vantages, voting))
+            self._inputs[cluster] = (verdict, cluster_vantages, voting_witnesses)
+            if self._inputs[cluster] != previous_inputs.get(cluster):
+                self._replace_rows(
+                    at_s,
+                    cluster,
+                    "",
+                    list(_gateway_statuses(cluster, verdict, cluster_vantages, voting_witnesses)),
                 )
         for key, document in world.global_services().items():
             if not (document.spec.targets or document.spec.health_check):
@@ -81,10 +84,10 @@ class CheckTable:
             votes = world.target_votes.get(key)
             ledger = world.service_ledgers.get(key)
             self._inputs[key] = (document, plan.services.get(str(key)), votes, ledger, voters)
-            if self._inputs[key] != before.get(key):
+            if self._inputs[key] != previous_inputs.get(key):
                 fleet = fleet or view_fleet(world)
                 inputs = service_inputs_of(world, fleet, {}, key, document, voters)
-                self._set(at_s, key, str(key), target_statuses(world, inputs))
+                self._replace_rows(at_s, key, str(key), target_statuses(world, inputs))
         self._rows = {key: rows for key, rows in self._rows.items() if key in self._inputs}
 
     def rows(self, service: str = "", search: str = "") -> list[AddressCheck]:
@@ -100,7 +103,7 @@ class CheckTable:
             key=lambda row: (order.index(row.state), row_key(row)),
         )
 
-    def _set(
+    def _replace_rows(
         self, at_s: float, service_or_cluster: ServiceKey | str, service: str, statuses: list[TargetStatus]
     ) -> None:
         histories = {

@@ -52,19 +52,19 @@ class IncidentTracker:
 
     async def run(self) -> None:
         """Follow the state until cancelled, so that start times do not depend on when somebody asks."""
-        analyzed: object = None
+        analyzed_documents: object = None
         while True:
             started_s = time.monotonic()
             world = self._manager.world
-            if world.documents is not analyzed:
+            if world.documents is not analyzed_documents:
                 self._findings = await asyncio.to_thread(routing_findings, world)
-                analyzed = world.documents
+                analyzed_documents = world.documents
             if self._manager.ready and is_small_state(world):
                 self.update()
             elif self._manager.ready:
                 await self.update_in_thread()
-            rest_s = min(MAX_PAUSE_S, PAUSE_FACTOR * (time.monotonic() - started_s))
-            await asyncio.sleep(max(until_tick_s(UPDATE_EVERY_S), rest_s))
+            pause_s = min(MAX_PAUSE_S, PAUSE_FACTOR * (time.monotonic() - started_s))
+            await asyncio.sleep(max(until_tick_s(UPDATE_EVERY_S), pause_s))
 
     @property
     def latest(self) -> list[Incident]:

@@ -39,7 +39,7 @@ class DecisionBuffer:
 
     def __init__(self, manager: Manager, max_entries: int = MAX_ENTRIES) -> None:
         self._manager = manager
-        self._process = secrets.token_hex(4)
+        self._process_id = secrets.token_hex(4)
         self._entries: deque[Entry] = deque(maxlen=max_entries)
         self._count = 0
         self._readers: set[asyncio.Event] = set()
@@ -53,16 +53,16 @@ class DecisionBuffer:
     def number_of(self, entry_id: str) -> int | None:
         """Return the number in an entry id, or None if it is another process's or has left the buffer."""
         process, _, digits = entry_id.partition(".")
-        if process != self._process or not digits.isascii() or not digits.isdigit():
+        if process != self._process_id or not digits.isascii() or not digits.isdigit():
             return None
         number = int(digits[:18])
-        return number if self._first - 1 <= number <= self._count else None
+        return number if self._first_number - 1 <= number <= self._count else None
 
     def after(self, entry_number: int) -> list[Entry] | None:
         """Return the entries after `entry_number`, oldest first, or None if some have left the buffer."""
-        if entry_number < self._first - 1:
+        if entry_number < self._first_number - 1:
             return None
-        return list(self._entries)[entry_number - self._first + 1 :]
+        return list(self._entries)[entry_number - self._first_number + 1 :]
 
     def latest(self) -> list[Entry]:
         """Return all entries, newest first."""
@@ -82,7 +82,7 @@ class DecisionBuffer:
         await asyncio.wait({task})
 
     @property
-    def _first(self) -> int:
+    def _first_number(self) -> int:
         return self._count - len(self._entries) + 1
 
     async def _follow(self) -> None:
@@ -111,7 +111,7 @@ class DecisionBuffer:
             self._count += 1
             self._entries.append(
                 Entry(
-                    id=f"{self._process}.{self._count}",
+                    id=f"{self._process_id}.{self._count}",
                     at_s=now,
                     plan_time=plan.plan_time,
                     position=str(plan.position),

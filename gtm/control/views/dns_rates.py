@@ -53,8 +53,8 @@ class DnsRateTable:
     def read(self, now_s: float, range_s: float) -> DnsRates:
         """Return the last `range_s` seconds."""
 
-        def series_of(label: str) -> TimeSeries:
-            busiest = self._window[-1][1][label].most_common(MAX_CHARTED_SERIES) if self._window else []
-            return self._history.read(label, sorted(name for name, _ in busiest), now_s, range_s)
+        def series_of(label_name: str) -> TimeSeries:
+            busiest = self._window[-1][1][label_name].most_common(MAX_CHARTED_SERIES) if self._window else []
+            return self._history.read(label_name, sorted(name for name, _ in busiest), now_s, range_s)
 
         return DnsRates(by_rcode=series_of("rcode"), by_cluster=series_of("cluster"))

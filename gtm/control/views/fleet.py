@@ -46,10 +46,10 @@ def to_json_value(value: object) -> Any:
 
 def cluster_views(world: World, plan: RoutingPlan) -> list[View]:
     """Return one row per cluster: its declared state, liveness, gateways and endpoint counts."""
-    reported: dict[str, list[ServiceReport]] = {}
+    reports_by_cluster: dict[str, list[ServiceReport]] = {}
     for by_cluster in world.services.values():
         for name, report in by_cluster.items():
-            reported.setdefault(name, []).append(report)
+            reports_by_cluster.setdefault(name, []).append(report)
     targets: dict[str, list[ServiceCluster]] = {}
     if world.target_clusters():
         for service in plan.services.values():
@@ -61,7 +61,7 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[View]:
     for name, view in view_fleet(world).items():
         verdict = plan.clusters.get(name)
         liveness = verdict.liveness if verdict else None
-        reports = targets.get(name, []) if view.is_agentless else reported.get(name, [])
+        reports = targets.get(name, []) if view.is_agentless else reports_by_cluster.get(name, [])
         rows.append(
             {
                 "name": name,
@@ -175,7 +175,7 @@ def service_views(plan: RoutingPlan, search: str = "", source_kind: SourceKind |
                 "source": str(route.source),
                 "targets": route.weights,
                 "fallbacks": [fallback.cluster for fallback in route.fallbacks],
-                "because": _because(route),
+                "because": _route_reason(route),
                 "ttl_s": service.ttl_s,
             }
             for route in service.routes
@@ -203,7 +203,7 @@ def share_views(world: World, plan: RoutingPlan) -> list[View]:
 
 def _cluster_shares(
     service: ServicePlan,
-    shares: Mapping[str, float],
+    share_by_cluster: Mapping[str, float],
     unweighted_shares: Mapping[str, float],
     report_by_cluster: Mapping[str, ServiceReport],
 ) -> View:
@@ -215,7 +215,7 @@ def _cluster_shares(
     counts: dict[str, ServiceCluster | ServiceReport] = {**service.clusters, **report_by_cluster}
     return {
         cluster: {
-            "share": round(shares.get(cluster, 0.0), 4),
+            "share": round(share_by_cluster.get(cluster, 0.0), 4),
             "reason": reasons.get(cluster, "no share"),
             "healthy": counts.get(cluster, empty_report).healthy,
             "total": counts.get(cluster, empty_report).total,
@@ -225,7 +225,7 @@ def _cluster_shares(
     }
 
 
-def _because(route: Route) -> str:
+def _route_reason(route: Route) -> str:
     if not route.targets:
         return str(route.outcome) if route.outcome else "no cluster is in rotation"
     return "; ".join(str(target.because) for target in route.targets)
@@ -257,7 +257,7 @@ def _failback_rows(ledger: ServiceLedger, now: float) -> list[View]:
         cluster, _, listener = path.partition("/")
         removal = ledger.out.get(path)
         penalty = ledger.penalty.get(path)
-        returned = ledger.returned.get(path)
+        returned_at = ledger.returned.get(path)
         reuse = reuse_at(penalty)
         rows.append(
             {
@@ -265,7 +265,7 @@ def _failback_rows(ledger: ServiceLedger, now: float) -> list[View]:
                 "side": listener,
                 "out_s": max(0.0, now - removal.at) if removal else None,
                 "reason": removal.reason if removal else "",
-                "returned_s": max(0.0, now - returned) if returned is not None else None,
+                "returned_s": max(0.0, now - returned_at) if returned_at is not None else None,
                 "penalty": round(decayed_penalty(penalty, now)) if penalty else 0,
                 "out_above": SUPPRESS_ABOVE,
                 "reuse_in_s": max(0.0, reuse - now) if reuse is not None else None,

@@ -92,6 +92,7 @@ class RolloutRow(msgspec.Struct, frozen=True, kw_only=True):
     steps: tuple[RolloutStep, ...] = ()
     """The steps of each wave."""
     checks: RolloutLimits = RolloutLimits()
+    """The limits that the new version must stay within."""
     old: VersionRow = VersionRow()
     new: VersionRow = VersionRow()
     events: tuple[RolloutEventRow, ...] = ()
@@ -134,11 +135,11 @@ def unstarted_row(rollout: Rollout) -> RolloutRow:
 
 
 def run_row(
-    service: ServiceKey, record: RolloutRecord, now: float, split: SubsetSplit | None = None
+    service: ServiceKey, record: RolloutRecord, plan_time: float, split: SubsetSplit | None = None
 ) -> RolloutRow:
-    """Return the row of a run at plan time `now`. `split` is what the plan made of this record."""
+    """Return the row of a run at plan time `plan_time`. `split` is what the plan made of this record."""
     weights = split.weights if split else {}
-    end = now if record.finished_at is None else record.finished_at
+    end = plan_time if record.finished_at is None else record.finished_at
     return RolloutRow(
         name=f"{service.namespace}/{record.name}",
         service=str(service),
@@ -164,8 +165,8 @@ def run_row(
         ),
         steps=record.steps,
         checks=record.limits,
-        old=_version(record.old_version, record.old, record.limits),
-        new=_version(record.new_version, record.new, record.limits),
+        old=_version_row(record.old_version, record.old, record.limits),
+        new=_version_row(record.new_version, record.new, record.limits),
         events=tuple(
             RolloutEventRow(
                 number=event.number, after_s=round(event.at - record.started_at, 1), message=event.message
@@ -181,7 +182,7 @@ def _wave_weight(record: RolloutRecord, wave_index: int) -> int:
     return 100 if wave_index < record.wave else 0
 
 
-def _version(name: str, sample: RequestSample, limits: RolloutLimits) -> VersionRow:
+def _version_row(name: str, sample: RequestSample, limits: RolloutLimits) -> VersionRow:
     rate = sample.success_rate
     latency = latency_quantile_ms(sample.latency, limits.latency_percentile / 100)
     return VersionRow(

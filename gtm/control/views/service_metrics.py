@@ -42,7 +42,7 @@ class ExportsServices(Protocol):
 
 
 class _RenderedMetrics(NamedTuple):
-    inputs: tuple[object, ...]
+    cache_key: tuple[object, ...]
     text_by_metric: Mapping[str, str]
 
 
@@ -53,8 +53,8 @@ class ServiceMetrics:
         self._max_pairs = max_service_cluster_pairs
         self._lock = asyncio.Lock()
         self._demand: Demand = {}
-        self._shared: object = None
-        self._services: dict[str, _RenderedMetrics] = {}
+        self._fleet_cache_key: object = None
+        self._rendered_by_service: dict[str, _RenderedMetrics] = {}
         self.render_count = 0
 
     async def text(self, world: World, plan: RoutingPlan) -> bytes:
@@ -67,23 +67,27 @@ class ServiceMetrics:
         demand = demand_of(world, self._demand)
         max_clusters = self._max_pairs // max(1, len(plan.services))
         silent = figures.SilentClusters.of(plan)
-        shared = (max_clusters, silent, set(world.signal_reports) - set(world.heartbeats))
-        cache = self._services if shared == self._shared else {}
+        fleet_cache_key = (max_clusters, silent, set(world.signal_reports) - set(world.heartbeats))
+        cache = self._rendered_by_service if fleet_cache_key == self._fleet_cache_key else {}
         changed = changed_services(self._demand, demand) if cache else frozenset()
         services = {}
         for name, service in plan.services.items():
             key = ServiceKey.parse(name)
-            inputs = (service, world.signals.get(key), world.service_ledgers.get(key))
+            cache_key = (service, world.signals.get(key), world.service_ledgers.get(key))
             rendered = cache.get(name)
-            if rendered is None or name in changed or list(map(id, inputs)) != list(map(id, rendered.inputs)):
+            if (
+                rendered is None
+                or name in changed
+                or list(map(id, cache_key)) != list(map(id, rendered.cache_key))
+            ):
                 lines = defaultdict[str, str](str)
                 for family, labels, value in _samples(world, key, service, demand, silent, max_clusters):
                     # Resource names contain nothing that a label value must escape.
                     lines[family.name] += f'{family.name}{{{labels}service="{name}"}} {value:.6g}\n'
-                rendered = _RenderedMetrics(inputs, lines)
+                rendered = _RenderedMetrics(cache_key, lines)
                 self.render_count += 1
             services[name] = rendered
-        self._demand, self._shared, self._services = demand, shared, services
+        self._demand, self._fleet_cache_key, self._rendered_by_service = demand, fleet_cache_key, services
         return "".join(
             f"# HELP {family.name} {family.documentation}\n# TYPE {family.name} gauge\n"
             + "".join(rendered.text_by_metric.get(family.name, "") for rendered in services.values())

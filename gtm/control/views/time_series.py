@@ -44,9 +44,9 @@ class SeriesStore:
         self, metric_names: Sequence[str], *, peak_metrics: Collection[str] = (), max_points: int = MAX_POINTS
     ) -> None:
         self._metrics = metric_names
-        self._peaks = peak_metrics
+        self._peak_metrics = peak_metrics
         self._max_points = max_points
-        self._point = struct.Struct(f"<d{len(metric_names)}f")
+        self._point_struct = struct.Struct(f"<d{len(metric_names)}f")
         self._groups: dict[str, dict[str, bytearray]] = {}
         self._no_data = self._pack(0.0, ())[8:]
         self._since = self._latest = -math.inf
@@ -100,14 +100,14 @@ class SeriesStore:
 
     def _pack(self, at_s: float, values: Values) -> bytes:
         numbers = (math.nan if value is None else min(value, 1e30) for value in values)
-        return self._point.pack(at_s, *numbers, *[math.nan] * (len(self._metrics) - len(values)))
+        return self._point_struct.pack(at_s, *numbers, *[math.nan] * (len(self._metrics) - len(values)))
 
     def _resample(
         self, packed_points: bytearray, sample_times_s: Sequence[float], step_s: float
     ) -> dict[str, list[float | None]]:
         """Return each metric's value at each time, or for a peak metric its maximum since the time before."""
         points = list(
-            self._point.iter_unpack(
+            self._point_struct.iter_unpack(
                 packed_points[self._offset_at(packed_points, sample_times_s[0] - step_s) :]
             )
         )
@@ -119,7 +119,7 @@ class SeriesStore:
                 end += 1
             latest = points[end - 1 : end] if end and at_s >= self._since else []
             for column, metric in enumerate(self._metrics, start=1):
-                candidates = latest + points[begin:end] if latest and metric in self._peaks else latest
+                candidates = latest + points[begin:end] if latest and metric in self._peak_metrics else latest
                 value = max(
                     (point[column] for point in candidates if not math.isnan(point[column])), default=None
                 )
@@ -128,11 +128,11 @@ class SeriesStore:
 
     def _offset_at(self, packed_points: bytearray, at_s: float) -> int:
         """Return the offset of the point that is in effect at a time, or 0 if none is."""
-        size = self._point.size
+        size = self._point_struct.size
         after = bisect_right(
             range(0, len(packed_points), size),
             at_s,
-            key=lambda offset: self._point.unpack_from(packed_points, offset)[0],
+            key=lambda offset: self._point_struct.unpack_from(packed_points, offset)[0],
         )
         return max(0, after - 1) * size
 
@@ -146,7 +146,7 @@ class SeriesStore:
                 if data[8:] == self._no_data:
                     del group_series[name]
                 else:
-                    self.point_count += len(data) // self._point.size
+                    self.point_count += len(data) // self._point_struct.size
             self._series_count += len(group_series)
             if not group_series:
                 del self._groups[group]

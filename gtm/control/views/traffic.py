@@ -145,8 +145,8 @@ class TrafficTable:
         self._plans = dict[str, ServicePlan]()
         self._demand: Demand = {}
         self._demand_in_effect: Demand = {}
-        self._silent = figures.SilentClusters()
-        self._reporting = self._unreachable = frozenset[str]()
+        self._silent_clusters = figures.SilentClusters()
+        self._reporting_agents = self._unreachable_clusters = frozenset[str]()
         self._summaries: dict[str, ServiceSummary] = {}
         self._history = SeriesStore(_METRICS, peak_metrics=("error_ratio", "p50_ms", "p99_ms"))
         self._responses = SeriesStore(("requests_per_s",), max_points=MAX_RESPONSE_POINTS)
@@ -159,7 +159,7 @@ class TrafficTable:
             frozenset(world.heartbeats if etcd_connected else ()),
             frozenset(name for name, verdict in plan.clusters.items() if verdict.sides_out),
         )
-        fleet_changed = fleet != (self._silent, self._reporting, self._unreachable)
+        fleet_changed = fleet != (self._silent_clusters, self._reporting_agents, self._unreachable_clusters)
         demand_changed = changed_services(self._demand, demand)
         changed = [
             name
@@ -170,15 +170,15 @@ class TrafficTable:
             or world.signals.get(key := ServiceKey.parse(name)) is not self._world.signals.get(key)
         ]
         self._world, self._plans, self._demand = world, plan.services, demand
-        self._silent, self._reporting, self._unreachable = fleet
-        self._demand_in_effect = figures.demand_in_effect(demand, self._silent)
+        self._silent_clusters, self._reporting_agents, self._unreachable_clusters = fleet
+        self._demand_in_effect = figures.demand_in_effect(demand, self._silent_clusters)
         for name in self._summaries.keys() - plan.services.keys():
             del self._summaries[name]
             self._history.record(at_s, name, {})
             self._responses.record(at_s, name, {})
         for name in changed:
             self._summaries[name] = self._summary(name)
-            values = {row.cluster: _values(row) for row in self._clusters(name)}
+            values = {row.cluster: _metric_values(row) for row in self._clusters(name)}
             self._history.record(at_s, name, values)
             self._responses.record(at_s, name, _response_rates(self._summaries[name]))
 
@@ -217,10 +217,10 @@ class TrafficTable:
         shown = sorted(matching[:GRAPHED_SERVICES], key=lambda row: (row.health == "healthy", row.service))
         callers = []
         backends = []
-        demand = figures.current_demand(self._demand, self._silent)
+        demand = figures.current_demand(self._demand, self._silent_clusters)
         for name in (row.service for row in shown):
             rates = offered_load(demand, name)
-            routes = figures.live_routes(self._plans[name], self._silent)
+            routes = figures.live_routes(self._plans[name], self._silent_clusters)
             callers += [
                 GraphEdge(service=name, peer=source, requests_per_s=rates.get(source))
                 for source in (str(route.source) for route in routes)
@@ -238,14 +238,14 @@ class TrafficTable:
         return ServiceGraph(services=shown, matching=len(matching), callers=callers, backends=backends)
 
     def _signals(self, service_name: str) -> dict[str, Signal]:
-        if not self._reporting:
+        if not self._reporting_agents:
             return {}
-        return figures.current_signals(self._world, ServiceKey.parse(service_name), self._silent)
+        return figures.current_signals(self._world, ServiceKey.parse(service_name), self._silent_clusters)
 
     def _summary(self, service_name: str) -> ServiceSummary:
         plan = self._plans[service_name]
         signals = self._signals(service_name)
-        silent = self._silent
+        silent = self._silent_clusters
         healthy, total = figures.endpoint_counts(plan, silent)
         # A STALE cluster still gets traffic, so a silent agent does not make a service down.
         is_up = any(counts.healthy for cluster, counts in plan.clusters.items() if cluster not in silent.lost)
@@ -257,7 +257,7 @@ class TrafficTable:
                 cluster
                 for cluster, counts in plan.clusters.items()
                 if silent.includes(cluster)
-                or cluster in self._unreachable
+                or cluster in self._unreachable_clusters
                 or counts.healthy < DEGRADED_BELOW * counts.total
             ),
         }
@@ -276,7 +276,7 @@ class TrafficTable:
         plan = self._plans[service_name]
         signals = self._signals(service_name)
         planned = figures.planned_shares(
-            plan, offered_load(self._demand_in_effect, service_name), self._silent
+            plan, offered_load(self._demand_in_effect, service_name), self._silent_clusters
         )
         impaired = _impaired_clusters(plan, ImpairmentState.IMPAIRED, ImpairmentState.RECOVERING)
         total_rate = sum(signal.requests_per_second for signal in signals.values())
@@ -299,7 +299,7 @@ class TrafficTable:
         endpoints = defaultdict[str, list[LocalityHealth]](list)
         for cluster, report in (self._world.services.get(ServiceKey.parse(service_name)) or {}).items():
             for counts in report.localities:
-                if counts.subset and not self._silent.includes(cluster):
+                if counts.subset and not self._silent_clusters.includes(cluster):
                     endpoints[counts.subset].append(counts)
         signals = defaultdict[str, list[Signal]](list)
         for service_signal in self._signals(service_name).values():
@@ -323,21 +323,21 @@ class TrafficTable:
         return rows
 
 
-def _measure(signals: Collection[Signal]) -> dict[str, float | None]:
+def _measure(traffic_signals: Collection[Signal]) -> dict[str, float | None]:
     """Return the fields of `MeasuredTraffic`. Windows differ, so counts are weighted as rates."""
-    rate = sum(signal.requests_per_second for signal in signals)
+    rate = sum(signal.requests_per_second for signal in traffic_signals)
     if not rate:
-        return {"requests_per_s": 0.0} if signals else {}
-    latency = _merged_latency(signals)
-    error_ratio = sum(signal.errors / signal.window_s for signal in signals) / rate
+        return {"requests_per_s": 0.0} if traffic_signals else {}
+    latency = _merged_latency(traffic_signals)
+    error_ratio = sum(signal.errors / signal.window_s for signal in traffic_signals) / rate
     fields = {
         "requests_per_s": round(rate, 3),
         "error_ratio": round(error_ratio, 5),
         "p50_ms": latency_quantile_ms(latency, 0.5),
         "p99_ms": latency_quantile_ms(latency, 0.99),
     }
-    if all(signal.by_outcome for signal in signals if signal.attempts):
-        client_error_ratio = sum(signal.client_errors / signal.window_s for signal in signals) / rate
+    if all(signal.by_outcome for signal in traffic_signals if signal.attempts):
+        client_error_ratio = sum(signal.client_errors / signal.window_s for signal in traffic_signals) / rate
         fields["client_error_ratio"] = round(client_error_ratio, 5)
         fields["success_ratio"] = round(max(0.0, 1 - error_ratio - client_error_ratio), 5)
     return fields
@@ -354,11 +354,11 @@ def _response_rates(traffic: MeasuredTraffic) -> dict[str, list[float]]:
     return {name: [ratio * rate] for name, ratio in ratios.items() if ratio is not None}
 
 
-def _merged_latency(signals: Collection[Signal]) -> tuple[int, ...]:
-    if len(signals) == 1:
-        return next(iter(signals)).latency
+def _merged_latency(traffic_signals: Collection[Signal]) -> tuple[int, ...]:
+    if len(traffic_signals) == 1:
+        return next(iter(traffic_signals)).latency
     return merge_latency(
-        [round(3600 * count / signal.window_s) for count in signal.latency] for signal in signals
+        [round(3600 * count / signal.window_s) for count in signal.latency] for signal in traffic_signals
     )
 
 
@@ -381,5 +381,5 @@ def _urgency(row: ClusterTraffic, affected_clusters: Iterable[str]) -> tuple[boo
     )
 
 
-def _values(row: ClusterTraffic) -> list[float | None]:
+def _metric_values(row: ClusterTraffic) -> list[float | None]:
     return [getattr(row, metric) for metric in _METRICS]

@@ -72,8 +72,8 @@ def next_records(head: Head, record_fields: Mapping[str, object]) -> list[Put]:
     """Return the puts that append one record after `head`."""
     sequence = head.sequence + 1
     value = msgspec.json.encode({"sequence": sequence, "previous": head.digest, **record_fields})
-    chain = msgspec.json.encode((sequence, _digest(value)))
-    return [Put(key_of(sequence), value), Put(HEAD, chain)]
+    encoded_head = msgspec.json.encode((sequence, _digest(value)))
+    return [Put(key_of(sequence), value), Put(HEAD, encoded_head)]
 
 
 def pack_previous_values(previous_values: Mapping[str, bytes | None]) -> str:

@@ -81,18 +81,20 @@ class _ConflictCheck:
 
     def __init__(self, store: Store, expected_revisions: Mapping[str, int]) -> None:
         self._store = store
-        self._expected = expected_revisions
-        self._passed_at: int | None = None
+        self._expected_revisions = expected_revisions
+        self._checked_audit_sequence: int | None = None
 
     async def __call__(self, head: audit_log.Head) -> None:
-        if self._passed_at is None or await self._resources_changed_since(self._passed_at):
+        if self._checked_audit_sequence is None or await self._resources_changed_since(
+            self._checked_audit_sequence
+        ):
             await staging.finish(self._store)
             listing = await self._store.list("config/", keys_only=True)
             revisions = {entry.key: entry.mod_revision for entry in listing.entries}
-            for key, revision in self._expected.items():
+            for key, revision in self._expected_revisions.items():
                 if revisions.get(key, 0) != revision:
                     raise StaleWrite(f"{key}: another change was written first; apply again")
-        self._passed_at = head.sequence
+        self._checked_audit_sequence = head.sequence
 
     async def _resources_changed_since(self, audit_sequence: int) -> bool:
         """Skipping the listing after a drain keeps frequent drains from starving the bulk change."""

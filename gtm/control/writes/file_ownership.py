@@ -28,14 +28,12 @@ def check_file_owned(
         *(document.key for document in documents_to_write if stored.get(document.key) != document),
         *keys_to_delete,
     ]
-    refusals = [
+    errors = [
         f"{key}: comes from {file.path}; edit that file instead"
         for key in changed
         if key in file.owned_resources
     ]
-    refusals += [
-        f"{key}: `gtm up` is its own only witness" for key in changed if key.kind == Witness.__name__
-    ]
-    if refusals and not dry_run:
-        raise GuardRefused("\n".join(refusals))
-    return refusals
+    errors += [f"{key}: `gtm up` is its own only witness" for key in changed if key.kind == Witness.__name__]
+    if errors and not dry_run:
+        raise GuardRefused("\n".join(errors))
+    return errors

@@ -47,7 +47,7 @@ def prepare_text(world: World, manifest_text: str) -> PlannedChange:
     if errors:
         raise ConfigError(errors)
     check_zone_sizes(document for document in documents if world.documents.get(document.key) != document)
-    return prepare(world, documents, findings=findings)
+    return prepare(world, documents, load_findings=findings)
 
 
 def prepare(
@@ -55,38 +55,48 @@ def prepare(
     documents: Sequence[Document],
     keys_to_delete: Collection[DocumentKey] = (),
     *,
-    findings: Sequence[Finding] = (),
+    load_findings: Sequence[Finding] = (),
 ) -> PlannedChange:
-    """Plan writing `documents` and deleting `keys_to_delete`. `findings` are listed first in the result."""
-    changed = with_changes_applied(world, documents, keys_to_delete)
-    present = world.documents
-    merged = changed.documents
-    stored = [document for document in present.values() if not is_implied(document)]
+    """Plan writing `documents` and deleting `keys_to_delete`.
+
+    `load_findings` are listed first in the result.
+    """
+    new_world = with_changes_applied(world, documents, keys_to_delete)
+    current_documents = world.documents
+    merged = new_world.documents
+    stored = [document for document in current_documents.values() if not is_implied(document)]
     proposed = [document for document in merged.values() if not is_implied(document)]
     changes = diff.diff(stored, proposed)
-    unchanged = sorted(document.key for document in documents if present.get(document.key) == document)
+    unchanged = sorted(
+        document.key for document in documents if current_documents.get(document.key) == document
+    )
     restored = [f"restored {key}" for key in unchanged if is_missing_from_store(world, key)]
-    before = {
-        str(finding) for finding in findings_of(list(present.values()), world.created, changed_documents=())
+    old_findings = {
+        str(finding)
+        for finding in findings_of(list(current_documents.values()), world.created, changed_documents=())
     }
-    changed_documents = [document for document in documents if present.get(document.key) != document]
-    after = findings_of(list(merged.values()), world.created, changed_documents=changed_documents)
-    errors = [str(finding) for finding in after if finding.severity is Severity.ERROR]
+    changed_documents = [
+        document for document in documents if current_documents.get(document.key) != document
+    ]
+    new_findings = findings_of(list(merged.values()), world.created, changed_documents=changed_documents)
+    errors = [str(finding) for finding in new_findings if finding.severity is Severity.ERROR]
     errors += [
         (
             f"{document.key}: spec.mode: observe removes the service from DNS and the gateways, and "
             "it may be serving traffic"
         )
         for document in documents
-        if _is_observed(document) and document.key in present and not _is_observed(present[document.key])
+        if _is_observed(document)
+        and document.key in current_documents
+        and not _is_observed(current_documents[document.key])
     ]
     return PlannedChange(
         documents=documents,
         change_descriptions=[*map(str, changes), *restored],
         diff_lines=[*(line for change in changes for line in change.lines()), *restored],
-        findings=[*findings, *after, *_drain_warnings(world, changed)],
+        findings=[*load_findings, *new_findings, *_drain_warnings(world, new_world)],
         failed_checks=[
-            *(error for error in errors if error not in before),
+            *(error for error in errors if error not in old_findings),
             *check_not_emptying(world, documents, keys_to_delete),
         ],
     )

@@ -47,8 +47,8 @@ class Actor:
 
 def is_missing_from_store(world: World, key: DocumentKey) -> bool:
     """Return whether a resource is still in effect but missing from etcd: deleted in bulk, or unreadable."""
-    stored = keys.document(key)
-    return stored in world.held or stored in world.rejected
+    store_key = keys.document(key)
+    return store_key in world.held or store_key in world.rejected
 
 
 async def apply_documents(
@@ -153,9 +153,9 @@ def check_not_emptying(
     world: World, documents_to_write: Sequence[Document], keys_to_delete: Collection[DocumentKey]
 ) -> list[str]:
     """Return the failed safety checks of a change: a bulk deletion, or no active cluster left."""
-    refusals = []
+    failed_checks = []
     if _would_be_pending(world, keys_to_delete):
-        refusals.append(
+        failed_checks.append(
             f"this deletes {len(keys_to_delete)} of {len(world.documents)} resources, more than 30 % of "
             "all resources, clusters or hosts at once: delete fewer at a time"
         )
@@ -173,8 +173,8 @@ def check_not_emptying(
             for document in remaining.values()
         )
     ):
-        refusals.append("this leaves no active cluster, so no traffic would be served: keep one active")
-    return refusals
+        failed_checks.append("this leaves no active cluster, so no traffic would be served: keep one active")
+    return failed_checks
 
 
 async def write_documents(
@@ -228,8 +228,8 @@ async def write_documents(
             "resources": len(names),
             **(audit_details or {}),
         }
-        compares = [*staged.compares, *other_compares]
-        puts = [*staged.operations, *other_puts]
+        compares = [*staged.commit_compares, *other_compares]
+        puts = [*staged.commit_operations, *other_puts]
         return await commit(store, world, compares, puts, actor, audit_action, body, check=check)
 
     confirm_as = (actor.name, actor.reason) if confirm_deletion else None
@@ -296,13 +296,13 @@ async def write_override(store: Store, world: World, override: Override, actor: 
 
     Raises StaleWrite if any override changed after `world`, because the forecast is then out of date.
     """
-    refusals = await asyncio.to_thread(check_switch, world, (), [override])
-    raise_unless_forced(refusals, actor)
+    failed_checks = await asyncio.to_thread(check_switch, world, (), [override])
+    raise_unless_forced(failed_checks, actor)
     override_id = f"{override.action.value}-{override.cluster}-{uuid.uuid4().hex[:8]}"
     compares, bump = overrides_guard(world)
     compares += await require_unlocked(store, actor)
     put = Put(keys.override(override_id), codec.encode(override))
-    details = {"override": override_id, "overruled": refusals}
+    details = {"override": override_id, "overruled": failed_checks}
     await commit(store, world, compares, [put, bump], actor, override.action.value, details)
     return override_id
 
@@ -312,11 +312,11 @@ async def remove_overrides(
 ) -> list[str]:
     """Remove overrides by id; raises ConfigError for unknown ones, GuardRefused within a waitPeriod."""
     unique_ids = validate_override_ids(world, override_ids)
-    refusals = await asyncio.to_thread(check_switch, world, unique_ids, ())
-    raise_unless_forced(refusals, actor)
+    failed_checks = await asyncio.to_thread(check_switch, world, unique_ids, ())
+    raise_unless_forced(failed_checks, actor)
     compares, bump = overrides_guard(world)
     compares += await require_unlocked(store, actor)
-    details = {"overrides": unique_ids, "overruled": refusals}
+    details = {"overrides": unique_ids, "overruled": failed_checks}
     await commit(
         store,
         world,
@@ -358,15 +358,15 @@ def override_removal_operations(world: World, override_ids: Sequence[str]) -> li
     return [*(Delete(keys.override(override_id)) for override_id in override_ids), *records]
 
 
-async def locked(store: Store) -> str:
+async def overrides_lock_text(store: Store) -> str:
     """Return who locked overrides and why, or "" if they are unlocked."""
     entries = (await store.list(keys.OVERRIDES_LOCK)).entries
     return entries[0].value.decode(errors="replace") if entries else ""
 
 
-async def lock_refusals(store: Store) -> list[str]:
+async def override_lock_errors(store: Store) -> list[str]:
     """Return the error for changing overrides while they are locked, or nothing if they are unlocked."""
-    text = await locked(store)
+    text = await overrides_lock_text(store)
     return [f"overrides are locked ({text}). See `gtm override unlock`"] if text else []
 
 
@@ -374,7 +374,7 @@ async def require_unlocked(store: Store, actor: Actor) -> list[Compare]:
     """Return the compares that keep overrides unlocked until commit. Raises GuardRefused if locked."""
     if actor.forced:
         return []
-    if refusals := await lock_refusals(store):
+    if refusals := await override_lock_errors(store):
         raise GuardRefused("\n".join(refusals))
     return [Compare(keys.OVERRIDES_LOCK, 0)]
 

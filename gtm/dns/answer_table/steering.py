@@ -126,20 +126,20 @@ def with_cnames(
     return combined, reduce_weights(scaled)
 
 
-def main_cname(shares: Sequence[tuple[int, tuple[bytes, ...]]]) -> bytes | None:
+def main_cname(weights_and_cnames: Sequence[tuple[int, tuple[bytes, ...]]]) -> bytes | None:
     """Return the CNAME that represents a name in static data, given each cluster's weight and CNAME targets.
 
     That is the heaviest CNAME target, or None unless CNAME targets hold most of the weight.
     """
-    aliased = [(weight, targets[0]) for weight, targets in shares if targets]
-    if 2 * sum(weight for weight, _ in aliased) <= sum(weight for weight, _ in shares):
+    aliased = [(weight, targets[0]) for weight, targets in weights_and_cnames if targets]
+    if 2 * sum(weight for weight, _ in aliased) <= sum(weight for weight, _ in weights_and_cnames):
         return None
     return max(aliased, key=lambda share: share[0])[1]
 
 
-def reduce_weights(weights: Sequence[tuple[int, int]]) -> Shares:
+def reduce_weights(index_weight_pairs: Sequence[tuple[int, int]]) -> Shares:
     """Return the positive weights divided by their greatest common divisor, in the given order."""
-    positive = [share for share in weights if share[1] > 0]
+    positive = [share for share in index_weight_pairs if share[1] > 0]
     divisor = math.gcd(*[weight for _, weight in positive])
     if divisor > 1:
         return tuple([(cluster, weight // divisor) for cluster, weight in positive])
@@ -177,10 +177,12 @@ def rotate(rdatas: tuple[bytes, ...], positions: int, max_records: int | None = 
     return rdatas if max_records is None else rdatas[:max_records]
 
 
-def draw_addresses(steered: SteeredSet, variants: Sequence[int], draw: int) -> tuple[int, tuple[bytes, ...]]:
+def draw_addresses(
+    steered: SteeredSet, cluster_cycle: Sequence[int], draw: int
+) -> tuple[int, tuple[bytes, ...]]:
     """Return the cluster of variant `draw` mod n, and its addresses for turn `draw` div n."""
-    cluster = variants[draw % len(variants)]
-    return cluster, steered.answer_of(cluster, draw // len(variants))
+    cluster = cluster_cycle[draw % len(cluster_cycle)]
+    return cluster, steered.answer_of(cluster, draw // len(cluster_cycle))
 
 
 def draw_with_affinity(
@@ -192,8 +194,10 @@ def draw_with_affinity(
     and adding or removing a cluster moves only that cluster's clients. The same holds for weighted addresses.
     """
 
-    def score(key: bytes, weight: int) -> float:
-        hash_value = int.from_bytes(blake2b(client_prefix + b"/" + key, digest_size=6).digest(), "big")
+    def score(cluster_or_address: bytes, weight: int) -> float:
+        hash_value = int.from_bytes(
+            blake2b(client_prefix + b"/" + cluster_or_address, digest_size=6).digest(), "big"
+        )
         return -math.log((hash_value + 1) / (1 << 48)) / weight
 
     cluster, _ = min(
@@ -210,12 +214,13 @@ def draw_with_affinity(
 class VariantCycle:
     """The distinct variants of an answer and the order in which they are served.
 
-    `draws[i]` is a draw that produces variant i. `labels[i]` is its metric label: the cluster (empty for
-    static data), a space and the reason. `order[k]` is the variant for draw k, over one full cycle.
+    `draw_by_variant[i]` is a draw that produces variant i. `metric_labels[i]` is its metric label: the
+    cluster (empty for static data), a space and the reason. `order[k]` is the variant for draw k, over one
+    full cycle.
     """
 
-    draws: tuple[int, ...]
-    labels: tuple[str, ...]
+    draw_by_variant: tuple[int, ...]
+    metric_labels: tuple[str, ...]
     order: tuple[int, ...]
 
 
@@ -223,27 +228,29 @@ def answer_label(cluster: str, reason: str | None) -> str:
     return f"{cluster} {reason}" if reason else cluster
 
 
-def steered_cycle(steered: SteeredSet, variants: Sequence[int], reasons: Mapping[int, str]) -> VariantCycle:
+def steered_cycle(
+    steered: SteeredSet, cluster_cycle: Sequence[int], reason_by_cluster_index: Mapping[int, str]
+) -> VariantCycle:
     """Return a cycle that covers each variant with each rotation of its gateways equally often.
 
     If that cycle would be too long, the rotations are uneven, but the cluster shares stay exact.
     """
-    rotations = {cluster: steered.rotation_of(cluster) for cluster in set(variants)}
+    rotations = {cluster: steered.rotation_of(cluster) for cluster in set(cluster_cycle)}
     counts = {cluster: len(rotation) for cluster, rotation in rotations.items()}
     turns = math.lcm(*counts.values())
-    if turns * len(variants) > _MAX_CYCLE_LENGTH:
+    if turns * len(cluster_cycle) > _MAX_CYCLE_LENGTH:
         turns = max(counts.values())
     draws: list[int] = []
     labels: list[str] = []
     variant_indices: dict[tuple[int, int], int] = {}
     order = []
-    for draw in range(turns * len(variants)):
-        cluster = variants[draw % len(variants)]
-        variant_key = (cluster, rotations[cluster][draw // len(variants) % counts[cluster]])
+    for draw in range(turns * len(cluster_cycle)):
+        cluster = cluster_cycle[draw % len(cluster_cycle)]
+        variant_key = (cluster, rotations[cluster][draw // len(cluster_cycle) % counts[cluster]])
         if variant_key not in variant_indices:
             variant_indices[variant_key] = len(draws)
             draws.append(draw)
-            labels.append(answer_label(steered.clusters[cluster], reasons.get(cluster)))
+            labels.append(answer_label(steered.clusters[cluster], reason_by_cluster_index.get(cluster)))
         order.append(variant_indices[variant_key])
     return VariantCycle(tuple(draws), tuple(labels), tuple(order))
 

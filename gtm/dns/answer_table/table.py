@@ -312,7 +312,7 @@ class AnswerTable:
         if hashlib.sha256(encoded).digest()[:16] != checksum:
             raise AnswerTableError("the answer table is damaged (wrong checksum); publish it again")
         try:
-            body = _lazy(_DECODER.decode(encoded))
+            body = _with_lazy_nodes(_DECODER.decode(encoded))
             return cls(body, encoded, serial, not_ready=bool(not_ready))
         except (msgspec.DecodeError, KeyError, IndexError, struct.error) as error:
             raise AnswerTableError(f"the answer table can't be read: {error}; publish it again") from error
@@ -327,7 +327,7 @@ class AnswerTable:
         return hash((self.digest, self.serial))
 
 
-def _lazy(raw: _RawBody) -> TableBody:
+def _with_lazy_nodes(raw: _RawBody) -> TableBody:
     """Wrap the body so that its nodes are decoded on demand."""
     zones = {
         key: ZoneTable(
@@ -391,11 +391,11 @@ def encode_steered(steered: SteeredSet) -> bytes:
     return _ENCODER.encode(steered)
 
 
-def encode_families(families: Mapping[int, SteeredSet]) -> dict[int, bytes]:
+def encode_families(sets_by_rtype: Mapping[int, SteeredSet]) -> dict[int, bytes]:
     """Encode a name's steered sets. Data that the address families share is stored once, under type A."""
-    a_set = families.get(Type.A)
+    a_set = sets_by_rtype.get(Type.A)
     encoded_sets = {}
-    for rtype, steered in families.items():
+    for rtype, steered in sets_by_rtype.items():
         if (
             a_set is not None
             and rtype == Type.AAAA

@@ -58,7 +58,9 @@ class SignedDenials:
             signatures = signer.sign(
                 nsec, zone.origin, signing, charge_budget=lambda: signer.spend(now, over_tcp=over_tcp)
             )
-            section = self._sections.get((zone.origin, origin_offset)) or self._section(zone, origin_offset)
+            section = self._sections.get((zone.origin, origin_offset)) or self._signed_soa_section(
+                zone, origin_offset
+            )
         except (MissingPrivateKey, SigningBudgetExceeded):
             return None
         authority_count = 2 + 2 * len(signatures.rdatas)
@@ -77,7 +79,7 @@ class SignedDenials:
         header = bytes((0x86 | query[2] & 1, query[3] & 0x10, 0, 1, 0, 0, 0, 0, 0, 1))
         return query[:2] + header + query[12:question_end] + _OPT_PREFIX + b"\x80\0\0\0", Rcode.NOERROR
 
-    def _section(self, zone: ZoneTable, origin_offset: int) -> bytes:
+    def _signed_soa_section(self, zone: ZoneTable, origin_offset: int) -> bytes:
         """Render and cache the SOA and its signatures."""
         assert zone.signing is not None
         soa = negative_soa(self._table, zone)

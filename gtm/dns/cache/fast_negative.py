@@ -207,12 +207,12 @@ def _redirects(node: Node) -> bool:
     return node.cut or Type.DNAME in node.sets
 
 
-def _is_redirected(nodes: dict[bytes, Node], name: bytes, offset: int, origin_offset: int) -> bool:
+def _is_redirected(nodes: dict[bytes, Node], name: bytes, encloser_offset: int, origin_offset: int) -> bool:
     """Return whether there is a delegation or DNAME at or above the closest encloser."""
-    while offset <= origin_offset:
-        if _redirects(nodes[name[offset:]]):
+    while encloser_offset <= origin_offset:
+        if _redirects(nodes[name[encloser_offset:]]):
             return True
-        offset += 1 + name[offset]
+        encloser_offset += 1 + name[encloser_offset]
     return False
 
 

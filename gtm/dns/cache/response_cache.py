@@ -107,7 +107,7 @@ class ResponseCache:
         self._udp_pools = [CachePool() for _ in range(locality_count)]
         self._tcp_pools = [CachePool() for _ in range(locality_count)]
         self._entry_count = self._raw_key_count = 0
-        self._hosts: dict[str, tuple[int, IPAddress]] = {}
+        self._located_clients: dict[str, tuple[int, IPAddress]] = {}
         self.caches: dict[str, dict[bytes, CacheEntry]] = {}
         self._clear_shapes()
 
@@ -149,16 +149,16 @@ class ResponseCache:
 
     def locality(self, host: str) -> int:
         """Return the locality index for a client address."""
-        return self._locate_host(host)[0]
+        return self._locate_client(host)[0]
 
-    def _locate_host(self, client_ip: str) -> tuple[int, IPAddress]:
+    def _locate_client(self, client_ip: str) -> tuple[int, IPAddress]:
         """Return the locality index and parsed address for `client_ip`, using a bounded cache."""
-        located = self._hosts.get(client_ip)
+        located = self._located_clients.get(client_ip)
         if located is None:
-            if len(self._hosts) >= _MAX_HOSTS:
-                self._hosts.clear()
+            if len(self._located_clients) >= _MAX_HOSTS:
+                self._located_clients.clear()
             address = ip_address(client_ip.partition("%")[0])
-            located = self._hosts[client_ip] = (self.table.localities.locate(address), address)
+            located = self._located_clients[client_ip] = (self.table.localities.locate(address), address)
         return located
 
     def cache_of(self, host: str) -> dict[bytes, CacheEntry]:
@@ -212,7 +212,7 @@ class ResponseCache:
             negative = self._answer_negative(query, transport) if name != lower_name else None
             if negative is not None:
                 return negative
-            address = self._locate_host(client_ip)[1]
+            address = self._locate_client(client_ip)[1]
             entry = self._create_entry(b"\0\0" + key, qname_end, address, transport, self.locality(client_ip))
             if entry is None:
                 return self._answer_uncached(query, client_ip, transport)
@@ -236,7 +236,7 @@ class ResponseCache:
         if query_shape is None:
             query_shape = parse_query_shape(
                 opt_wire,
-                self._locate_host(client_ip)[1],
+                self._locate_client(client_ip)[1],
                 transport,
                 self._secrets,
                 self.table.localities,
@@ -277,7 +277,11 @@ class ResponseCache:
             if wire is not None:
                 return wire[:-2] + shape.options_without_scope
             entry = self._create_entry(
-                b"\0\0" + key, qname_end, ecs_address or self._locate_host(client_ip)[1], transport, locality
+                b"\0\0" + key,
+                qname_end,
+                ecs_address or self._locate_client(client_ip)[1],
+                transport,
+                locality,
             )
             if entry is None:
                 return self._answer_uncached(query, client_ip, transport)
@@ -302,7 +306,7 @@ class ResponseCache:
             )
         if len(body) - ede_size + len(options) > shape.max_response_bytes:
             response = self._respond(
-                query, self._locate_host(client_ip)[1], transport, entry.cycle.draws[index]
+                query, self._locate_client(client_ip)[1], transport, entry.cycle.draw_by_variant[index]
             )
             return response.wire if response else None
         return query[:2] + body[:10] + query[12:qname_end] + body[qname_end - 2 : -2 - ede_size] + options
@@ -321,10 +325,10 @@ class ResponseCache:
             self._negative_counters[qtype, rcode, decision] = counter
         counter[0] += 1
         if self.removed_name_queries:
-            self._count_removed(query, qtype)
+            self._count_removed_name_query(query, qtype)
         return wire
 
-    def _count_removed(self, query: bytes, qtype: int) -> None:
+    def _count_removed_name_query(self, query: bytes, qtype: int) -> None:
         name = query[12 : query.find(b"\0", 12) + 1].lower()
         if name in self.removed_name_queries and qtype in (Type.A, Type.AAAA):
             self.removed_name_queries[name] += 1
@@ -354,7 +358,7 @@ class ResponseCache:
         variant_cycle, next_index = self._rotation(result, result.cycle(self.table))
         entry = CacheEntry(
             next_index=next_index,
-            variants=[None] * len(variant_cycle.draws),
+            variants=[None] * len(variant_cycle.draw_by_variant),
             cycle=variant_cycle,
             query=query,
             client=client,
@@ -366,7 +370,7 @@ class ResponseCache:
             locality=locality_index,
             ede_options=caveat_options(result.caveat),
         )
-        if variant_cycle.draws[0] == 0:
+        if variant_cycle.draw_by_variant[0] == 0:
             self._render(entry, 0, response)
         return entry
 
@@ -416,11 +420,13 @@ class ResponseCache:
 
     def render_variant(self, entry: CacheEntry, index: int) -> Variant | None:
         """Render and cache the variant at `index`."""
-        response = self._respond(entry.query, entry.client, entry.transport, entry.cycle.draws[index])
+        response = self._respond(
+            entry.query, entry.client, entry.transport, entry.cycle.draw_by_variant[index]
+        )
         return None if response is None else self._render(entry, index, response)
 
     def _render(self, entry: CacheEntry, variant_index: int, response: Response) -> Variant:
-        label = entry.cycle.labels[variant_index]
+        label = entry.cycle.metric_labels[variant_index]
         decision = with_fallback_decision(entry.decision, label)
         variant = (response.wire[2:], self._counter(entry.qtype, entry.rcode, decision, label))
         entry.variants[variant_index] = variant
@@ -434,7 +440,7 @@ class ResponseCache:
                 self._front_cache.add_entry(native_entry)
         return variant
 
-    def _clear_caches(self, entry: CacheEntry, variant_index: int) -> None:
+    def _clear_caches(self, current_entry: CacheEntry, variant_index: int) -> None:
         """Clear both caches. Otherwise entries in Python would never reach the front cache again."""
         assert self._front_cache is not None
         self._front_cache.clear()
@@ -442,13 +448,14 @@ class ResponseCache:
             pool.rotate()
             pool.old = {}
         self._entry_count = self._raw_key_count = 0
-        entry.variants[:] = [
-            variant if position == variant_index else None for position, variant in enumerate(entry.variants)
+        current_entry.variants[:] = [
+            variant if position == variant_index else None
+            for position, variant in enumerate(current_entry.variants)
         ]
 
     def _answer_uncached(self, query: bytes, client_ip: str, transport: str) -> bytes | None:
         """Answer without caching, but advance the same counters as cached responses do."""
-        client = self._locate_host(client_ip)[1]
+        client = self._locate_client(client_ip)[1]
         response = self._respond(query, client, transport, 0)
         if response is None:
             self.dropped += 1
@@ -460,12 +467,14 @@ class ResponseCache:
             if len(variant_cycle.order) > 1:
                 variant_cycle, next_index = self._rotation(result, variant_cycle)
                 index = next_index()
-                label = variant_cycle.labels[index]
-                response = self._respond(query, client, transport, variant_cycle.draws[index]) or response
-            elif variant_cycle.labels:
-                label = variant_cycle.labels[0]
+                label = variant_cycle.metric_labels[index]
+                response = (
+                    self._respond(query, client, transport, variant_cycle.draw_by_variant[index]) or response
+                )
+            elif variant_cycle.metric_labels:
+                label = variant_cycle.metric_labels[0]
         elif self.removed_name_queries:
-            self._count_removed(query, response.qtype)
+            self._count_removed_name_query(query, response.qtype)
         self._count(
             response.qtype, response.rcode, with_fallback_decision(decision_of(response), label), label
         )
@@ -476,11 +485,13 @@ class ResponseCache:
             query, client, self.table, transport=transport, now=self.now, draw=draw, secrets=self._secrets
         )
 
-    def _counter(self, qtype: int, rcode: int, decision: AnswerDecision, cluster: str) -> QueryCounter:
-        return self._counters.setdefault(query_labels(qtype, rcode, decision, cluster), [0])
+    def _counter(
+        self, qtype: int, rcode: int, decision: AnswerDecision, cluster_and_reason: str
+    ) -> QueryCounter:
+        return self._counters.setdefault(query_labels(qtype, rcode, decision, cluster_and_reason), [0])
 
-    def _count(self, qtype: int, rcode: int, decision: AnswerDecision, cluster: str = "") -> None:
-        self._counter(qtype, rcode, decision, cluster)[0] += 1
+    def _count(self, qtype: int, rcode: int, decision: AnswerDecision, cluster_and_reason: str = "") -> None:
+        self._counter(qtype, rcode, decision, cluster_and_reason)[0] += 1
 
     def count_transfer(self, query: bytes) -> None:
         """Count a zone transfer, which gtm.dns.transfer answers."""

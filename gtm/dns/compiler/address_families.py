@@ -67,11 +67,13 @@ def fail_over_families(
     `failed_families` holds the family that is down, by cluster, and `records` includes those addresses. A
     CNAME applies to every query type, so it follows IPv4, which more clients depend on.
     """
-    answered = family_weights(weights, records, route, answers_partial_family=settings.answers_partial_family)
+    weights_by_family = family_weights(
+        weights, records, route, answers_partial_family=settings.answers_partial_family
+    )
     cname_weights = weights
     for rtype in FAMILIES:
         down = {name for name, family in failed_families.items() if family == rtype}
-        if down.isdisjoint(answered[rtype]):
+        if down.isdisjoint(weights_by_family[rtype]):
             continue
         types = (Type.A, Type.CNAME) if rtype == Type.A else (Type.AAAA,)
         usable = {name for name in records.keys() - down if any(map(records[name].get, types))}
@@ -81,12 +83,12 @@ def fail_over_families(
             if settings.fails_open:
                 continue
             failover_weights = {FALLBACK: 1} if FALLBACK in usable else {}
-        answered[rtype] = family_weights(
+        weights_by_family[rtype] = family_weights(
             failover_weights, records, route, answers_partial_family=settings.answers_partial_family
         )[rtype]
         if rtype == Type.A and failover_weights:
             cname_weights = failover_weights
-    return answered, cname_weights
+    return weights_by_family, cname_weights
 
 
 def _without_clusters(

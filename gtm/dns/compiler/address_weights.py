@@ -31,7 +31,9 @@ def with_address_weights(
         return steered_sets
     weighted_sets = {}
     for rtype, steered in steered_sets.items():
-        by_rdata = {name: _by_rdata(weights, rtype, flattened_cnames) for name, weights in weighted.items()}
+        by_rdata = {
+            name: _weights_by_rdata(weights, rtype, flattened_cnames) for name, weights in weighted.items()
+        }
         address_weights = tuple(
             integer_weights([by_rdata[name][rdata] for rdata in rdatas]) if name in by_rdata else ()
             for name, rdatas in zip(steered.clusters, steered.addresses, strict=True)
@@ -40,7 +42,7 @@ def with_address_weights(
     return weighted_sets
 
 
-def _by_rdata(
+def _weights_by_rdata(
     weight_by_address: Mapping[str, float], rtype: int, flattened_cnames: Mapping[bytes, Outside]
 ) -> dict[bytes, float]:
     """Return a cluster's weights by RDATA. The addresses of a flattened CNAME share its weight."""

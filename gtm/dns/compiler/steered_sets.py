@@ -161,8 +161,8 @@ def _compile_service(service: str, inputs: TableInputs) -> ServiceSteeredSets:
     # Any cluster may have to replace a failed family, or a CNAME that cannot be answered.
     uses_fallbacks = cnames or _failed_families(service_plan)
     routes = _client_routes(service_plan, inputs.localities)
-    used = service_plan.clusters if uses_fallbacks else _target_clusters(routes)
-    return ServiceSteeredSets(frozenset(used), encode_families(sets), cnames, warnings)
+    used_clusters = service_plan.clusters if uses_fallbacks else _target_clusters(routes)
+    return ServiceSteeredSets(frozenset(used_clusters), encode_families(sets), cnames, warnings)
 
 
 def service_sets(
@@ -178,43 +178,47 @@ def service_sets(
     """
     service_plan, settings = inputs.plans[service], inputs.services.get(service, DEFAULT_SERVICE_DNS)
     routes = _client_routes(service_plan, inputs.localities)
-    failed = _failed_families(service_plan)
-    clusters = service_plan.clusters.keys() if replaced_cnames or failed else set[str]()
+    failed_families = _failed_families(service_plan)
+    clusters = service_plan.clusters.keys() if replaced_cnames or failed_families else set[str]()
     records = {
         name: _cluster_records(name, service_plan, inputs.gateway_addresses)
         for name in {FALLBACK, *clusters, *_target_clusters(routes)}
     }
     weights = [_weights(route) for route in routes]
     caveats = [_caveat(route, inputs.stale_clusters) for route in routes]
-    ttls = {}
+    ttl_by_cluster = {}
     if replaced_cnames:
-        ttls = _replace_cnames(records, replaced_cnames)
+        ttl_by_cluster = _replace_cnames(records, replaced_cnames)
         for locality, route in enumerate(routes):
             if (
                 route
                 and not any(map(records.get, weights[locality]))
-                and not ttls.keys().isdisjoint(weights[locality])
+                and not ttl_by_cluster.keys().isdisjoint(weights[locality])
             ):
                 weights[locality] = _first_fallback(route, records)
                 if not weights[locality]:
                     caveats[locality] = Caveat.UNRESOLVED
-    answered = [
+    answered_weights = [
         family_weights(route_weights, records, route, answers_partial_family=settings.answers_partial_family)
         for route_weights, route in zip(weights, routes, strict=True)
     ]
     warnings = tuple(
-        [f"{service}: {warning}" for warning in partial_family_warnings(weights, answered, records)]
+        [f"{service}: {warning}" for warning in partial_family_warnings(weights, answered_weights, records)]
     )
     for locality, route in enumerate(routes):
-        if failed and route:
+        if failed_families and route:
             route_settings = _last_resort_settings(settings, service_plan, route)
-            answered[locality], weights[locality] = fail_over_families(
-                weights[locality], records, failed, route, route_settings
+            answered_weights[locality], weights[locality] = fail_over_families(
+                weights[locality], records, failed_families, route, route_settings
             )
-    in_use = [*weights, *(family for families in answered for family in families.values())] if ttls else []
+    in_use = (
+        [*weights, *(family for families in answered_weights for family in families.values())]
+        if ttl_by_cluster
+        else []
+    )
     flattened_ttls = [
         ttl
-        for name, ttl in ttls.items()
+        for name, ttl in ttl_by_cluster.items()
         if records[name] and any(name in route_weights for route_weights in in_use)
     ]
     base_set = SteeredSet(
@@ -228,7 +232,7 @@ def service_sets(
         affinity=settings.affinity_prefixlens,
         caveats=tuple(map(int, caveats)) if any(caveats) else (),
     )
-    sets = _family_sets(base_set, routes, answered, records)
+    sets = _family_sets(base_set, routes, answered_weights, records)
     if any(Type.CNAME in rdatas for rdatas in records.values()):
         sets |= _cname_set(base_set, routes, weights, records)
     return with_address_weights(sets, service_plan, replaced_cnames or {}), warnings

@@ -38,9 +38,9 @@ def next_day(now: float) -> int:
     return (int(now) // _DAY_S + 1) * _DAY_S
 
 
-def _increase_serial(soa: RecordSet, days: int) -> RecordSet:
+def _increase_serial(soa: RecordSet, serial_increase: int) -> RecordSet:
     rdata = soa.rdatas[0]
-    serial = (int.from_bytes(rdata[-20:-16], "big") + days) & 0xFFFFFFFF
+    serial = (int.from_bytes(rdata[-20:-16], "big") + serial_increase) & 0xFFFFFFFF
     return RecordSet(soa.ttl, (rdata[:-20] + serial.to_bytes(4, "big") + rdata[-16:],))
 
 

@@ -7,7 +7,7 @@ An unreadable file does not affect other keys. A loaded key stays in memory unti
 from collections.abc import Iterable
 from pathlib import Path
 
-from gtm.dns.dnssec.keyfile import KeyPair, read_pair, write_private, write_public
+from gtm.dns.dnssec.keyfile import KeyPair, private_file_text, public_file_text, read_pair
 from gtm.dns.dnssec.loaded_keys import LoadedKeys
 from gtm.federation.key_files import require_private
 from gtm.files.atomic import replace_files
@@ -60,8 +60,8 @@ def write_keys(directory: Path, key_pairs: Iterable[KeyPair], ttl: int) -> None:
     """Write the key files, either all or none. Raises ConfigError."""
     files = []
     for pair in key_pairs:
-        files.append((directory / (pair.stem + PUBLIC), write_public(pair, ttl).encode(), 0o644))
-        files.append((directory / (pair.stem + PRIVATE), write_private(pair).encode(), 0o600))
+        files.append((directory / (pair.stem + PUBLIC), public_file_text(pair, ttl).encode(), 0o644))
+        files.append((directory / (pair.stem + PRIVATE), private_file_text(pair).encode(), 0o600))
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         replace_files(files)

@@ -162,13 +162,13 @@ def confirm_parent_ds(
     ):
         return {}
     return {
-        key: replace(key.times, delete=_last_use(key, now, delays))
+        key: replace(key.times, delete=_safe_delete_time(key, now, delays))
         for key in outgoing
         if key.times.delete is None
     }
 
 
-def _last_use(key: ZoneKey, now: int, delays: RolloverDelays) -> int:
+def _safe_delete_time(key: ZoneKey, now: int, delays: RolloverDelays) -> int:
     """Return the time when the old DS and the key's signatures have expired from all caches."""
     return max(now + delays.ds_ttl, (key.times.inactive or now) + delays.longest_ttl) + delays.margin_s
 

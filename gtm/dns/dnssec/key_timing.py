@@ -111,7 +111,7 @@ def key_sets(keys: Iterable[ZoneKey], now: float) -> KeySets:
         for key in published
         if key in ksks or key in data_signers
     )
-    offered = [
+    cds_keys = [
         key
         for key in ksks
         if _has_passed(key.times.sync_publish, now) and not _has_passed(key.times.sync_delete, now)
@@ -119,8 +119,8 @@ def key_sets(keys: Iterable[ZoneKey], now: float) -> KeySets:
     return KeySets(
         signing,
         tuple(key.dnskey for key in published),
-        tuple(key.ds for key in offered),
-        tuple(key.dnskey for key in offered),
+        tuple(key.ds for key in cds_keys),
+        tuple(key.dnskey for key in cds_keys),
     )
 
 

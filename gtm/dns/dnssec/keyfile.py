@@ -123,7 +123,7 @@ def _parse_time(text: str) -> int:
     return int(datetime.strptime(digits, "%Y%m%d%H%M%S").replace(tzinfo=UTC).timestamp())
 
 
-def write_private(pair: KeyPair) -> str:
+def private_file_text(pair: KeyPair) -> str:
     """Return the text of the `.private` file."""
     if isinstance(pair.private_key, Ed25519PrivateKey):
         key_bytes = pair.private_key.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption())
@@ -134,17 +134,17 @@ def write_private(pair: KeyPair) -> str:
         "Private-key-format: v1.3",
         f"Algorithm: {int(algorithm)} ({algorithm.name})",
         f"PrivateKey: {base64.b64encode(key_bytes).decode()}",
-        *(f"{name}: {_format_time(timestamp)}" for name, timestamp in _set_times(pair.key.times)),
+        *(f"{name}: {_format_time(timestamp)}" for name, timestamp in _timing_fields(pair.key.times)),
     ]
     return "\n".join(lines) + "\n"
 
 
-def write_public(pair: KeyPair, ttl: int) -> str:
+def public_file_text(pair: KeyPair, ttl: int) -> str:
     """Return the text of the `.key` file: the DNSKEY record, with timing metadata as comments."""
     key = pair.key
     kind = "key-signing" if key.is_ksk else "zone-signing"
     comments = [f"; This is a {kind} key, keyid {key.tag}, for {name_to_text(key.zone)}"]
-    comments += [f"; {name}: {_format_time(timestamp)}" for name, timestamp in _set_times(key.times)]
+    comments += [f"; {name}: {_format_time(timestamp)}" for name, timestamp in _timing_fields(key.times)]
     flags = int.from_bytes(key.dnskey[:2], "big")
     public = base64.b64encode(key.public_key).decode()
     return "\n".join(
@@ -152,7 +152,7 @@ def write_public(pair: KeyPair, ttl: int) -> str:
     )
 
 
-def _set_times(times: KeyTimes) -> list[tuple[str, int]]:
+def _timing_fields(times: KeyTimes) -> list[tuple[str, int]]:
     timestamps = {
         "Created": times.created,
         "Publish": times.publish,

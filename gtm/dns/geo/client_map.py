@@ -59,8 +59,8 @@ def places_of(spec: ClientMapSpec) -> PlaceLocalityIndex:
 
 def geography_of_place(spec: ClientMapSpec, place: Place) -> Geography:
     """Return a geography that puts every address in one place, to explain the answer for one client."""
-    owner = places_of(spec).find(*place)
-    return Geography(Intervals(32, (0,), (owner,)), Intervals(128, (0,), (owner,)))
+    locality_index = places_of(spec).find(*place)
+    return Geography(Intervals(32, (0,), (locality_index,)), Intervals(128, (0,), (locality_index,)))
 
 
 def describe_client_rule(spec: ClientMapSpec | None, client: IPAddress, place: Place | None = None) -> str:
@@ -130,10 +130,12 @@ def _compile(spec: ClientMapSpec, geography: Geography | None) -> ClientLocaliti
     )
 
 
-def _flatten_prefixes(address_bits: int, networks: Sequence[tuple[int, int, int]]) -> list[tuple[int, int]]:
+def _flatten_prefixes(
+    address_bits: int, start_prefixlen_locality: Sequence[tuple[int, int, int]]
+) -> list[tuple[int, int]]:
     """Flatten nested prefixes into (start, owner) points. The innermost prefix owns each address."""
     # One integer per prefix sorts several times faster than tuples, and the sort blocks all other threads.
-    ordered = sorted(networks, key=lambda network: network[0] << 8 | network[1])
+    ordered = sorted(start_prefixlen_locality, key=lambda network: network[0] << 8 | network[1])
     points: list[tuple[int, int]] = [(0, NO_LOCALITY)]
     open_until: list[tuple[int, int]] = []
 
@@ -143,10 +145,10 @@ def _flatten_prefixes(address_bits: int, networks: Sequence[tuple[int, int, int]
             if end < 1 << address_bits:
                 points.append((end, open_until[-1][1] if open_until else NO_LOCALITY))
 
-    for start, length, owner in ordered:
+    for start, length, locality_index in ordered:
         close(start)
-        points.append((start, owner))
-        open_until.append((start + (1 << (address_bits - length)), owner))
+        points.append((start, locality_index))
+        open_until.append((start + (1 << (address_bits - length)), locality_index))
     close(1 << address_bits)
     return points
 
@@ -165,19 +167,21 @@ def _overlay_points(
     base: Intervals, overlay: Intervals, default_locality_index: int
 ) -> Iterator[tuple[int, int]]:
     position = 0
-    for index, (start, owner) in enumerate(zip(overlay.starts, overlay.locality_indices, strict=True)):
+    for index, (start, locality_index) in enumerate(
+        zip(overlay.starts, overlay.locality_indices, strict=True)
+    ):
         end = overlay.starts[index + 1] if index + 1 < len(overlay.starts) else 1 << base.address_bits
-        if owner != NO_LOCALITY:
-            yield start, owner
+        if locality_index != NO_LOCALITY:
+            yield start, locality_index
             continue
         while position + 1 < len(base.starts) and base.starts[position + 1] <= start:
             position += 1
         base_index = position
         while base_index < len(base.starts) and base.starts[base_index] < end:
-            base_owner = base.locality_indices[base_index]
+            base_locality_index = base.locality_indices[base_index]
             yield (
                 max(start, base.starts[base_index]),
-                default_locality_index if base_owner == NO_LOCALITY else base_owner,
+                default_locality_index if base_locality_index == NO_LOCALITY else base_locality_index,
             )
             base_index += 1
 
@@ -185,12 +189,12 @@ def _overlay_points(
 def merge_intervals(address_bits: int, interval_starts: Iterable[tuple[int, int]]) -> Intervals:
     """Turn sorted points into intervals, merging neighbors with one owner. The later of equal starts wins."""
     starts: list[int] = []
-    owners: list[int] = []
-    for start, owner in interval_starts:
+    locality_indices: list[int] = []
+    for start, locality_index in interval_starts:
         if starts and starts[-1] == start:
             starts.pop()
-            owners.pop()
-        if not owners or owners[-1] != owner:
+            locality_indices.pop()
+        if not locality_indices or locality_indices[-1] != locality_index:
             starts.append(start)
-            owners.append(owner)
-    return Intervals(address_bits, tuple(starts), tuple(owners))
+            locality_indices.append(locality_index)
+    return Intervals(address_bits, tuple(starts), tuple(locality_indices))

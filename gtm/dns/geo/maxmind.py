@@ -64,17 +64,17 @@ def read_geography(path: Path, places: PlaceLocalityIndex) -> Geography:
     """Map every network in the file to the locality of its place."""
     v4: list[tuple[int, int]] = [(0, NO_LOCALITY)]
     v6: list[tuple[int, int]] = [(0, NO_LOCALITY)]
-    owners: dict[Place, int] = {}
+    locality_by_place: dict[Place, int] = {}
     with maxminddb.open_database(str(path)) as reader:
         for network, record in reader:
             place = place_of(record)
-            if place not in owners:
-                owners[place] = places.find(*place)
-            _append(v4 if network.version == 4 else v6, network, owners[place])
+            if place not in locality_by_place:
+                locality_by_place[place] = places.find(*place)
+            _append(v4 if network.version == 4 else v6, network, locality_by_place[place])
     return Geography(
         merge_intervals(32, _within_address_space(v4, 32)),
         merge_intervals(128, _within_address_space(v6, 128)),
-        tuple(_missing_fields(path, owners, places)),
+        tuple(_missing_fields(path, locality_by_place, places)),
     )
 
 

@@ -149,7 +149,7 @@ class CompiledLoop:
         self.table_rejected = False
         self._rotations: dict[int, SharedRotation] = {}
         self._counter_indices: dict[QueryLabels, int] = {}
-        self._hosts: dict[bytes, str] = {}
+        self._ip_text_by_packed: dict[bytes, str] = {}
         self._unhandled = (_UnhandledQuery * _BATCH_SIZE)()
         self._drained, self._source_fd = ctypes.c_int(), ctypes.c_int()
         self._udp_fds = (ctypes.c_int * 0)()
@@ -302,12 +302,12 @@ class CompiledLoop:
     def _read_unhandled(self, unhandled_query: _UnhandledQuery) -> tuple[bytes, Peer]:
         query = ctypes.string_at(unhandled_query.query, unhandled_query.size)
         packed = bytes(unhandled_query.address[: unhandled_query.address_size])
-        host = self._hosts.get(packed)
+        host = self._ip_text_by_packed.get(packed)
         if host is None:
-            if len(self._hosts) >= _MAX_HOSTS:
-                self._hosts.clear()
+            if len(self._ip_text_by_packed) >= _MAX_HOSTS:
+                self._ip_text_by_packed.clear()
             family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
-            host = self._hosts[packed] = socket.inet_ntop(family, packed)
+            host = self._ip_text_by_packed[packed] = socket.inet_ntop(family, packed)
         peer: Peer = (
             (host, unhandled_query.port)
             if len(packed) == 4

@@ -69,7 +69,7 @@ class Cloudflare(Provider):
         self._zone_id = self._token = ""
         self._client: object = None
         self._lease_name = lease_name(spec.zone, spec.owner)
-        self._lease_text = name_to_text(self._lease_name).removesuffix(".")
+        self._lease_name_text = name_to_text(self._lease_name).removesuffix(".")
         self._lease: list[Record] = []
         self._records: dict[tuple[bytes, int], list[Record]] = {}
 
@@ -88,7 +88,7 @@ class Cloudflare(Provider):
         return contents
 
     async def read_lease(self) -> tuple[bytes, ...]:
-        self._lease = self._lease_records(await self._list(name={"exact": self._lease_text}, type="TXT"))
+        self._lease = self._lease_records(await self._list(name={"exact": self._lease_name_text}, type="TXT"))
         return parse_records(Type.TXT, self._lease).rdatas
 
     def adapt(self, names: Mapping[bytes, DesiredName]) -> Mapping[bytes, DesiredName]:
@@ -113,7 +113,7 @@ class Cloudflare(Provider):
             raise self._invalid_response()
 
     def _lease_records(self, records: Sequence[Record]) -> list[Record]:
-        return [record for record in records if (record.name, record.type) == (self._lease_text, "TXT")]
+        return [record for record in records if (record.name, record.type) == (self._lease_name_text, "TXT")]
 
     async def _list(self, **filters: object) -> list[Record]:
         zone_id = await self._find_zone()
@@ -144,7 +144,7 @@ class Cloudflare(Provider):
             self._zone_id = ids[0]
         return self._zone_id
 
-    def _send(self, method: str, **parameters: object) -> object:
+    def _send(self, sdk_method_path: str, **parameters: object) -> object:
         import cloudflare
 
         token = self._read_token()
@@ -153,7 +153,7 @@ class Cloudflare(Provider):
                 client = cloudflare.Cloudflare(api_token=token, timeout=self._timeout_s, max_retries=0)
                 client.api_email = client.api_key = None  # from the environment, they would replace the token
                 self._client, self._token = client, token
-            body = msgspec.json.decode(attrgetter(method)(self._client)(**parameters).read())
+            body = msgspec.json.decode(attrgetter(sdk_method_path)(self._client)(**parameters).read())
         except cloudflare.APIStatusError as error:
             response = error.response
             detail = redact(_error_text(response.content), (token,))

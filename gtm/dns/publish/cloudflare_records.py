@@ -64,14 +64,14 @@ class Batch:
             body = _body(name, Type.TXT, REGISTRY_TTL_S, rdata)
             self.posts.append(body | {"comment": comment} if comment else body)
 
-    def add(self, change: NameChange, zone: Zone) -> None:
-        proxied = _is_proxied(change.name, change.registry_name, zone)
+    def add(self, change: NameChange, zone_records: Zone) -> None:
+        proxied = _is_proxied(change.name, change.registry_name, zone_records)
         for rtype in sorted(change.old_rrsets.keys() | change.new_rrsets.keys()):
             records = change.new_rrsets.get(rtype, Records(0, ()))
-            existing = zone.get((change.name, rtype), ())
+            existing = zone_records.get((change.name, rtype), ())
             self._replace_set(change.name, rtype, existing, records, proxied=proxied and rtype in _PROXIABLE)
         claim = render_claim(change.new_claim) if change.new_claim else None
-        owner_records = zone.get((change.registry_name, Type.TXT), ())
+        owner_records = zone_records.get((change.registry_name, Type.TXT), ())
         self.replace_txt(change.registry_name, owner_records, claim, _PROXIED_COMMENT if proxied else "")
 
     def _replace_set(
@@ -103,13 +103,13 @@ def parse_records(rtype: int, records: Sequence[Record]) -> Records:
 
 
 def with_valid_ttls(
-    name: bytes, desired: DesiredName, zone: Zone, registry_label: str, explicit_ttl: float | None
+    name: bytes, desired: DesiredName, zone_records: Zone, registry_label: str, explicit_ttl: float | None
 ) -> DesiredName:
     """Limit TTLs to Cloudflare's range.
 
     `explicit_ttl` may be lower, as Enterprise zones allow.
     """
-    proxied = _is_proxied(name, registry_name(name, registry_label) or b"", zone)
+    proxied = _is_proxied(name, registry_name(name, registry_label) or b"", zone_records)
     minimum = min(CLOUDFLARE_MIN_TTL_S, int(explicit_ttl or CLOUDFLARE_MIN_TTL_S))
     rrsets = {}
     for rtype, records in desired.rrsets.items():
@@ -120,13 +120,14 @@ def with_valid_ttls(
     return replace(desired, rrsets=rrsets)
 
 
-def _is_proxied(name: bytes, registry_record_name: bytes, zone: Zone) -> bool:
+def _is_proxied(name: bytes, registry_record_name: bytes, zone_records: Zone) -> bool:
     """Return whether a name is proxied. While it has no addresses, the owner record's comment says so."""
-    records = [record for rtype in _PROXIABLE for record in zone.get((name, rtype), ())]
+    records = [record for rtype in _PROXIABLE for record in zone_records.get((name, rtype), ())]
     if records:
         return any(record.proxied for record in records)
     return any(
-        record.comment == _PROXIED_COMMENT for record in zone.get((registry_record_name, Type.TXT), ())
+        record.comment == _PROXIED_COMMENT
+        for record in zone_records.get((registry_record_name, Type.TXT), ())
     )
 
 

@@ -91,7 +91,7 @@ def desired_records(
     spec: DnsPublicationSpec, inputs: PublicationInputs, *, use_weighted_records: bool = False
 ) -> DesiredRecords:
     """Return the records to publish. With `use_weighted_records`, steered names get WeightedRecords."""
-    table, findings = view_table(spec, inputs)
+    table, findings = publication_table(spec, inputs)
     origin = name_from_text(spec.zone + ".").lower()
     names = {}
     for name, node in table.zones[origin].nodes.items():
@@ -127,7 +127,9 @@ def desired_records(
     return DesiredRecords(names=names, findings=findings)
 
 
-def view_table(spec: DnsPublicationSpec, inputs: PublicationInputs) -> tuple[AnswerTable, tuple[str, ...]]:
+def publication_table(
+    spec: DnsPublicationSpec, inputs: PublicationInputs
+) -> tuple[AnswerTable, tuple[str, ...]]:
     """Return an answer table for only this zone and one client locality, and any findings."""
     origin = name_from_text(spec.zone + ".").lower()
     own_zone = inputs.zones.get(origin)

@@ -174,19 +174,19 @@ def _diff_name(
         )
         return ForeignName(name=name, reason=f"{ownership}; gtm does not update it")
     present = contents.get(name, {})
-    registered = registration.rdatas if registration else ()
+    registry_rdatas = registration.rdatas if registration else ()
     owned_types = claim.owned_types if claim else ()
-    before = {rtype: present[rtype] for rtype in owned_types if rtype in present}
+    owned_rrsets = {rtype: present[rtype] for rtype in owned_types if rtype in present}
     if desired is None:
         return NameChange(kind=NameChangeKind.WITHDRAW, name=name, registry_name=registry,
-                          registry_rdatas=registered, new_claim=None,
-                      old_rrsets=before, new_rrsets={})  # fmt: skip
+                          registry_rdatas=registry_rdatas, new_claim=None,
+                      old_rrsets=owned_rrsets, new_rrsets={})  # fmt: skip
     if desired.is_unresolved:
         reason = "needs the addresses of a CNAME target, which gtm cannot publish, so it is left as it is"
-        return ForeignName(name=name, reason=reason, has_stale_records=True) if before else None
+        return ForeignName(name=name, reason=reason, has_stale_records=True) if owned_rrsets else None
     conflict = _conflict_reason(desired, present, owned_types, adopt_existing=adopt_existing)
     if conflict:
-        return ForeignName(name=name, reason=conflict, has_stale_records=bool(before))
+        return ForeignName(name=name, reason=conflict, has_stale_records=bool(owned_rrsets))
     existing = {rtype: present[rtype] for rtype in _exclusive_types(desired) if rtype in present}
     if claim and claim.owned_types == desired.owned_types and _same_rrsets(existing, desired.rrsets):
         return None
@@ -194,14 +194,14 @@ def _diff_name(
         kind=NameChangeKind.CHANGE if claim else NameChangeKind.CLAIM,
         name=name,
         registry_name=registry,
-        registry_rdatas=registered,
+        registry_rdatas=registry_rdatas,
         new_claim=OwnerClaim(
             owner_id=owner_id,
             owned_types=desired.owned_types,
             write_counter=claim.write_counter + 1 if claim else 1,
             service=desired.service,
         ),
-        old_rrsets={**before, **existing},
+        old_rrsets={**owned_rrsets, **existing},
         new_rrsets=desired.rrsets,
         absent_types=()
         if adopt_existing

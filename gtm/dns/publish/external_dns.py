@@ -33,8 +33,8 @@ from gtm.dns.publish.desired import (
     PublishedShare,
     choose_addresses,
     is_unresolved,
+    publication_table,
     steered_shares,
-    view_table,
 )
 from gtm.dns.publish.weights import Targets, percentages, set_identifier, with_departed_clusters
 from gtm.dns.rdata.parser import type_name
@@ -59,7 +59,7 @@ class EndpointObject:
     """One host's DNSEndpoint object. `record_lines` has a one-line summary of each endpoint."""
 
     host: str
-    name: str
+    object_name: str
     service: str
     manifest_text: str
     record_lines: tuple[str, ...]
@@ -121,7 +121,7 @@ def endpoint_objects(
     `published_objects` holds the existing objects. Their clusters stay listed, at weight 0 if they have no
     traffic.
     """
-    table, findings = view_table(spec, inputs)
+    table, findings = publication_table(spec, inputs)
     partial_table = _with_partial_families(spec, inputs, table)
     origin = name_from_text(spec.zone + ".").lower()
     objects = {}
@@ -129,15 +129,17 @@ def endpoint_objects(
         if node.steered:
             host = name_to_text(key).rstrip(".")
             previous = (published_objects or {}).get(object_name(publication_name, host), {})
-            history = [*endpoints_of(previous), *_withdrawn_endpoints(previous)]
-            history = [
-                endpoint for endpoint in history if (endpoint.weight is None) == (settings.weights == "none")
+            previous_endpoints = [*endpoints_of(previous), *_withdrawn_endpoints(previous)]
+            previous_endpoints = [
+                endpoint
+                for endpoint in previous_endpoints
+                if (endpoint.weight is None) == (settings.weights == "none")
             ]
-            service, endpoints = _endpoints(spec, settings, inputs.plan, table, node, history)
+            service, endpoints = _endpoints(spec, settings, inputs.plan, table, node, previous_endpoints)
             if is_unresolved(table, node):
                 endpoints = endpoints_of(previous)
             elif partial_table is not table:
-                withheld = {endpoint.rtype for endpoint in history} - {
+                withheld = {endpoint.rtype for endpoint in previous_endpoints} - {
                     endpoint.rtype for endpoint in endpoints
                 }
                 _, all_endpoints = _endpoints(
@@ -146,7 +148,7 @@ def endpoint_objects(
                     inputs.plan,
                     partial_table,
                     partial_table.zones[origin].nodes[key],
-                    history,
+                    previous_endpoints,
                 )
                 retained = [endpoint for endpoint in all_endpoints if endpoint.rtype in withheld]
                 endpoints += retained
@@ -154,9 +156,9 @@ def endpoint_objects(
                     _kept_family_finding(host, rtype) for rtype in {endpoint.rtype for endpoint in retained}
                 )
             endpoint_object = _endpoint_object(
-                publication_name, host, spec, settings, service, endpoints, history
+                publication_name, host, spec, settings, service, endpoints, previous_endpoints
             )
-            objects[endpoint_object.name] = endpoint_object
+            objects[endpoint_object.object_name] = endpoint_object
     return objects, findings
 
 
@@ -170,7 +172,11 @@ def _with_partial_families(
         for name, sets in steered.items()
         if sets.warnings
     }
-    return view_table(spec, replace(inputs, services={**inputs.services, **changed}))[0] if changed else table
+    return (
+        publication_table(spec, replace(inputs, services={**inputs.services, **changed}))[0]
+        if changed
+        else table
+    )
 
 
 def _kept_family_finding(host: str, rtype: str) -> str:
@@ -293,7 +299,7 @@ def _endpoint_object(
     }
     return EndpointObject(
         host=host,
-        name=name,
+        object_name=name,
         service=service,
         manifest_text=f"{ownership_header(spec.owner, publication_name)}\n"
         f"{yaml.dump(body, Dumper=_DUMPER, sort_keys=False)}",
@@ -372,7 +378,7 @@ def _parse_endpoints(items: object) -> list[Endpoint]:
     return endpoints
 
 
-def _texts(addresses: Sequence[bytes], rtype: str) -> tuple[str, ...]:
+def _texts(rdatas: Sequence[bytes], rtype: str) -> tuple[str, ...]:
     if rtype == "CNAME":
-        return tuple(name_to_text(name).removesuffix(".") for name in addresses)
-    return tuple(str(ip_address(address)) for address in addresses)
+        return tuple(name_to_text(name).removesuffix(".") for name in rdatas)
+    return tuple(str(ip_address(address)) for address in rdatas)

@@ -88,10 +88,12 @@ class DirectoryPublication:
                 foreign.add(path.stem)
         return owned_texts, foreign
 
-    def _write_file(self, name: str, desired: EndpointObject | None, may_write: Callable[[], bool]) -> None:
+    def _write_file(
+        self, object_name: str, desired: EndpointObject | None, may_write: Callable[[], bool]
+    ) -> None:
         if not may_write():
             raise PublishFault(LOST_LEADERSHIP)
-        path = self._directory / f"{name}.yaml"
+        path = self._directory / f"{object_name}.yaml"
         if desired is None:
             path.unlink(missing_ok=True)
             return

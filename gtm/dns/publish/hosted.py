@@ -12,7 +12,14 @@ from dataclasses import replace
 
 from gtm.dns.publish.desired import DesiredRecords, PublicationInputs, desired_records
 from gtm.dns.publish.diff import NameChange, NameChangeKind, PublicationDiff, apply, compare
-from gtm.dns.publish.lease import LeaseObservation, LeaseState, active_peer, next_lease, observe, render_lease
+from gtm.dns.publish.lease import (
+    LeaseObservation,
+    LeaseState,
+    active_peer,
+    next_lease,
+    observe_lease,
+    render_lease,
+)
 from gtm.dns.publish.provider import ChangeRejected, Provider
 from gtm.dns.publish.report import Proposal, PublishFault, proposal_of
 from gtm.dns.publish.txt_registry import Contents
@@ -29,12 +36,12 @@ class HostedPublication:
         assert spec.hosted_provider is not None
         self._spec = spec
         self._provider = provider
-        self._node = leases.node
-        self._observations = leases.observations
+        self._node = leases.local_node
+        self._observations = leases.observation_by_lease
         self._lease_key = (provider.title, spec.zone, spec.owner)
         self._lease_s = math.ceil(spec.hosted_provider.takeover_after)
         self._lease_due_s = 0.8 * spec.hosted_provider.renewal_interval_s
-        self._peer: str | None = None
+        self._active_peer: str | None = None
         self._contents: Contents | None = None
         self._lease_due_at = self._recheck_at = self._read_at = -math.inf
         self._read_has_failed = False
@@ -71,8 +78,8 @@ class HostedPublication:
         self, desired: DesiredRecords, may_write: Callable[[], bool], *, force: bool, one_by_one: bool
     ) -> Proposal:
         lease_is_due = _now() >= self._lease_due_at
-        if self._peer and not lease_is_due:
-            return Proposal(active_node=self._peer)
+        if self._active_peer and not lease_is_due:
+            return Proposal(active_node=self._active_peer)
         contents = self._contents
         diff = None if contents is None else self._compare(desired, contents, force=force)
         if diff is not None and not diff.changes and not lease_is_due:
@@ -80,10 +87,10 @@ class HostedPublication:
 
         self._contents = None  # until the outcome is known
         observation = await self._read_lease()
-        self._peer = active_peer(observation, self._node, _now())
-        if self._peer:
+        self._active_peer = active_peer(observation, self._node, _now())
+        if self._active_peer:
             self._lease_due_at = _now() + self._lease_due_s
-            return Proposal(active_node=self._peer)
+            return Proposal(active_node=self._active_peer)
 
         lease = observation.lease
         is_lease_holder = lease is not None and lease.holder == self._node
@@ -114,10 +121,10 @@ class HostedPublication:
                 )
                 self._observations[self._lease_key] = replace(observation, unchanged_since=unchanged_since)
             self._read_at, self._read_has_failed = _now(), has_failed
-        return self._observe(rdatas)
+        return self._observe_lease(rdatas)
 
-    def _observe(self, rdatas: Sequence[bytes]) -> LeaseObservation:
-        observation = observe(self._observations.get(self._lease_key), rdatas, _now())
+    def _observe_lease(self, rdatas: Sequence[bytes]) -> LeaseObservation:
+        observation = observe_lease(self._observations.get(self._lease_key), rdatas, _now())
         self._observations[self._lease_key] = observation
         return observation
 
@@ -163,7 +170,7 @@ class HostedPublication:
         current = self._observations[self._lease_key].lease
         lease = render_lease(next_lease(current, self._node, self._lease_s))
         await self._provider.write(changes, lease)
-        self._observe((lease,))
+        self._observe_lease((lease,))
         self._lease_due_at = _now() + self._lease_due_s
 
 

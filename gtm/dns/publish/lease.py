@@ -48,8 +48,8 @@ class LeaseObservation:
 class LeaseState:
     """One process's observations by provider, zone and owner. They outlive a reload of the publication."""
 
-    node: NodeIdentity = FLEET
-    observations: dict[tuple[str, str, str], LeaseObservation] = field(default_factory=dict)
+    local_node: NodeIdentity = FLEET
+    observation_by_lease: dict[tuple[str, str, str], LeaseObservation] = field(default_factory=dict)
 
 
 def lease_name(zone: str, owner_id: str) -> bytes:
@@ -63,7 +63,9 @@ def render_lease(lease: Lease) -> bytes:
     return bytes((len(text),)) + text
 
 
-def observe(previous: LeaseObservation | None, rdatas: Collection[bytes], now: float) -> LeaseObservation:
+def observe_lease(
+    previous: LeaseObservation | None, rdatas: Collection[bytes], now: float
+) -> LeaseObservation:
     """Record a read of the lease's TXT records.
 
     Nodes that start together can each create a record at Cloudflare. All nodes then choose the same one.
@@ -78,19 +80,19 @@ def observe(previous: LeaseObservation | None, rdatas: Collection[bytes], now: f
     return LeaseObservation(lease, now, is_initial=previous is None)
 
 
-def active_peer(observation: LeaseObservation, node: NodeIdentity, now: float) -> str | None:
-    """Return the name of the other node that publishes, or None if `node` may publish.
+def active_peer(observation: LeaseObservation, local_node: NodeIdentity, now: float) -> str | None:
+    """Return the name of the other node that publishes, or None if `local_node` may publish.
 
     A restarted node resumes its lease at once. That applies only to the first lease that it reads, so two
     nodes with the same name do not keep taking the lease from each other.
     """
     lease = observation.lease
-    if lease is None or lease.holder == node:
+    if lease is None or lease.holder == local_node:
         return None
-    if observation.is_initial and lease.holder.name == node.name:
+    if observation.is_initial and lease.holder.name == local_node.name:
         return None
     return None if now - observation.unchanged_since >= lease.duration_s else lease.holder.name
 
 
-def next_lease(current_lease: Lease | None, node: NodeIdentity, duration_s: int) -> Lease:
-    return Lease(node, duration_s, current_lease.renewal_count + 1 if current_lease else 1)
+def next_lease(current_lease: Lease | None, local_node: NodeIdentity, duration_s: int) -> Lease:
+    return Lease(local_node, duration_s, current_lease.renewal_count + 1 if current_lease else 1)

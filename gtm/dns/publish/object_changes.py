@@ -47,7 +47,7 @@ def propose_changes(
                 [
                     endpoint_object
                     for endpoint_object in desired_objects.values()
-                    if endpoint_object.name not in pending_deletions
+                    if endpoint_object.object_name not in pending_deletions
                 ]
             ),
         ),

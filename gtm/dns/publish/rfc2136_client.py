@@ -58,7 +58,7 @@ class ZoneServer:
     async def serial(self) -> int:
         query = dns.message.make_query(self._origin, dns.rdatatype.SOA, flags=0)
         response = await self._exchange(query)
-        self._require(response, dns.rcode.NOERROR)
+        self._require_rcode(response, dns.rcode.NOERROR)
         for rrset in response.answer:
             if rrset.rdtype == dns.rdatatype.SOA and rrset.name == self._origin:
                 return int(rrset[0].serial)
@@ -113,7 +113,7 @@ class ZoneServer:
         response = await self._exchange(render_update(self._origin_wire, changes, secrets.randbelow(1 << 16)))
         if response.rcode() in _PREREQUISITE_RCODES:
             return False
-        self._require(response, dns.rcode.NOERROR)
+        self._require_rcode(response, dns.rcode.NOERROR)
         return True
 
     async def _exchange(self, message: dns.message.Message) -> dns.message.Message:
@@ -124,10 +124,10 @@ class ZoneServer:
                 message, host, timeout=self._settings.timeout, port=self._settings.address[1]
             )
         if self._settings.tsig is not None and not response.had_tsig:
-            self._require(response, None)
+            self._require_rcode(response, None)
         return response
 
-    def _require(self, response: dns.message.Message, expected_rcode: dns.rcode.Rcode | None) -> None:
+    def _require_rcode(self, response: dns.message.Message, expected_rcode: dns.rcode.Rcode | None) -> None:
         """Raise unless the response has the rcode `expected_rcode`.
 
         Pass None to reject an unsigned response.

@@ -75,7 +75,7 @@ class Route53(Provider):
         self._record_sets: _RecordSets = {}
         self._client: object = None
         self._credentials_version: object = None
-        self._secrets: Callable[[], Sequence[str | None]] = tuple
+        self._get_secrets: Callable[[], Sequence[str | None]] = tuple
 
     async def read_zone(self) -> Contents:
         listed: list[RecordSet] = []
@@ -173,7 +173,7 @@ class Route53(Provider):
         if status in (401, 403) or code == "ExpiredToken":
             self._client = None  # look for credentials again
         if code in _REJECTED:
-            return ChangeRejected(f"{self.title}: {code}: {redact(message, self._secrets())}")
+            return ChangeRejected(f"{self.title}: {code}: {redact(message, self._get_secrets())}")
         # Other messages are not shown, because those about signatures repeat the session token.
         detail = f" {code}; {_FIXES[code]}" if code in _FIXES else ""
         return self._error(f"HTTP {status}{detail}", retry_after)
@@ -194,7 +194,7 @@ class Route53(Provider):
             aws.set_credentials(*keys)
         if (credentials := aws.get_credentials()) is None:
             raise exceptions.NoCredentialsError
-        self._secrets, self._credentials_version = credentials.get_frozen_credentials, version
+        self._get_secrets, self._credentials_version = credentials.get_frozen_credentials, version
         options = config.Config(
             connect_timeout=settings.timeout, read_timeout=settings.timeout, retries={"total_max_attempts": 1}
         )

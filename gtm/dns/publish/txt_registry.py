@@ -43,10 +43,10 @@ class Registration:
     claim: OwnerClaim | None
 
 
-def registry_name(name: bytes, registry_label: str) -> bytes | None:
-    """Return the name of the registry record for `name`, or None if it would be too long."""
+def registry_name(published_name: bytes, registry_label: str) -> bytes | None:
+    """Return the name of the registry record for `published_name`, or None if it would be too long."""
     prefix = registry_label.encode()
-    full_name = bytes((len(prefix),)) + prefix + name
+    full_name = bytes((len(prefix),)) + prefix + published_name
     return full_name if len(full_name) <= MAX_NAME else None
 
 
@@ -79,7 +79,7 @@ def parse_claim(rdata: bytes) -> OwnerClaim | None:
     owner, version = fields.get("owner", ""), fields.get("version", "")
     if fields.get("heritage") != "gtm" or not owner or not _is_counter(version):
         return None
-    numbers = [_type(type_text) for type_text in fields.get("types", "").split("+") if type_text]
+    numbers = [_parse_type(type_text) for type_text in fields.get("types", "").split("+") if type_text]
     if None in numbers:
         return None
     types = tuple(sorted({number for number in numbers if number is not None}))
@@ -104,7 +104,7 @@ def _is_counter(text: str) -> bool:
     return text.isascii() and text.isdigit() and len(text) < 19
 
 
-def _type(text: str) -> int | None:
+def _parse_type(text: str) -> int | None:
     if text.startswith("TYPE") and _is_counter(text[4:]) and len(text) < 10:
         return int(text[4:])
     return TYPE_NUMBERS.get(text)

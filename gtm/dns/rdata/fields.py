@@ -82,7 +82,7 @@ ALGORITHMS: Mapping[str, int] = {
 algorithm = mnemonic_encoder(8, ALGORITHMS)
 
 
-def domain(field: Token, origin: bytes) -> bytes:
+def encode_domain_name(field: Token, origin: bytes) -> bytes:
     """Encode a domain name without compression."""
     return name_from_text(field.text, origin)
 
@@ -106,7 +106,7 @@ def encode_timestamp(field: Token, _: bytes) -> bytes:
     return (timegm((year, month, day, hour, minute, second)) % (1 << 32)).to_bytes(4, "big")
 
 
-def rtype(field: Token, _: bytes) -> bytes:
+def encode_record_type(field: Token, _: bytes) -> bytes:
     return type_number(field.text).to_bytes(2, "big")
 
 
@@ -124,7 +124,7 @@ def unescape_to_bytes(text: str) -> bytes:
     return bytes(data)
 
 
-def string(field: Token, _: bytes = b"") -> bytes:
+def encode_string(field: Token, _: bytes = b"") -> bytes:
     """Encode a character string: a length byte and up to 255 bytes (RFC 1035 section 3.3)."""
     data = unescape_to_bytes(field.text)
     if len(data) > 255:
@@ -137,8 +137,8 @@ def encode_final_field(field: Token, _: bytes) -> bytes:
     return unescape_to_bytes(field.text)
 
 
-def strings(fields: Sequence[Token], _: bytes) -> bytes:
-    return b"".join(string(field) for field in fields)
+def encode_strings(fields: Sequence[Token], _: bytes) -> bytes:
+    return b"".join(encode_string(field) for field in fields)
 
 
 def ipv4(field: Token, _: bytes) -> bytes:
@@ -152,7 +152,7 @@ def ipv6(field: Token, _: bytes) -> bytes:
     return IPv6Address(field.text).packed
 
 
-def hexadecimal(text: str) -> bytes:
+def hex_to_bytes(text: str) -> bytes:
     """Decode hexadecimal text. Raises RdataError."""
     try:
         return binascii.unhexlify(text)
@@ -170,7 +170,7 @@ def base64_to_bytes(text: str) -> bytes:
 
 def hex_rest(fields: Sequence[Token], _: bytes) -> bytes:
     """Decode the remaining fields as one hexadecimal value."""
-    return hexadecimal("".join(field.text for field in fields))
+    return hex_to_bytes("".join(field.text for field in fields))
 
 
 def base64_rest(fields: Sequence[Token], _: bytes) -> bytes:
@@ -178,7 +178,7 @@ def base64_rest(fields: Sequence[Token], _: bytes) -> bytes:
     return base64_to_bytes("".join(field.text for field in fields))
 
 
-def bitmap(fields: Sequence[Token], _: bytes) -> bytes:
+def encode_type_bitmap(fields: Sequence[Token], _: bytes) -> bytes:
     """Encode record types as a type bitmap (RFC 4034 section 4.1.2)."""
     return type_bitmap(frozenset(type_number(field.text) for field in fields))
 

@@ -16,20 +16,20 @@ from gtm.dns.rdata.fields import (
     Token,
     algorithm,
     base64_rest,
-    bitmap,
-    domain,
+    encode_domain_name,
     encode_duration,
     encode_final_field,
+    encode_record_type,
+    encode_string,
+    encode_strings,
     encode_timestamp,
+    encode_type_bitmap,
     hex_rest,
     ipv4,
     ipv6,
     mnemonic_encoder,
     parse_ttl,
     rdata_encoder,
-    rtype,
-    string,
-    strings,
     u8,
     u16,
     u32,
@@ -38,14 +38,14 @@ from gtm.dns.rdata.fields import (
 from gtm.dns.rdata.special_types import (
     amtrelay,
     encode_apl,
+    encode_hip,
+    encode_ilnp_node_id,
     encode_loc,
+    encode_nsec3_salt,
     eui,
-    hip,
     ipseckey,
     next_hash_and_types,
-    node_id,
     nsap,
-    salt,
 )
 from gtm.dns.rdata.svcb import encode_svcb, split_svcb
 
@@ -131,26 +131,34 @@ def _typed_from_text(rtype: int, fields: Sequence[Token], origin: bytes) -> byte
     return encoder(fields, origin)
 
 
-def _tag(field: Token, _: bytes) -> bytes:
+def _encode_caa_tag(field: Token, _: bytes) -> bytes:
     rdata = unescape_to_bytes(field.text)
     if not 0 < len(rdata) < 256 or not rdata.isalnum():
         raise RdataError(f"{field.text}: is not a CAA property tag (RFC 8659 section 4.1)")
     return bytes((len(rdata),)) + rdata
 
 
-def _isdn(fields: Sequence[Token], _: bytes) -> bytes:
+def _encode_isdn(fields: Sequence[Token], _: bytes) -> bytes:
     if not 1 <= len(fields) <= 2:
         raise RdataError(f"has {len(fields)} fields; expected 1 or 2")
-    return strings(fields, _)
+    return encode_strings(fields, _)
 
 
-_HOST = rdata_encoder(domain)
-_PREFERRED = rdata_encoder(u16, domain)
-_TEXT = rdata_encoder(rest_encoder=strings)
+_HOST = rdata_encoder(encode_domain_name)
+_PREFERRED = rdata_encoder(u16, encode_domain_name)
+_TEXT = rdata_encoder(rest_encoder=encode_strings)
 _KEY = rdata_encoder(u16, u8, algorithm, rest_encoder=base64_rest)
 _DIGEST = rdata_encoder(u16, algorithm, u8, rest_encoder=hex_rest)
 _SIGNATURE = rdata_encoder(
-    rtype, algorithm, u8, u32, encode_timestamp, encode_timestamp, u16, domain, rest_encoder=base64_rest
+    encode_record_type,
+    algorithm,
+    u8,
+    u32,
+    encode_timestamp,
+    encode_timestamp,
+    u16,
+    encode_domain_name,
+    rest_encoder=base64_rest,
 )
 _ASSOCIATION = rdata_encoder(u8, u8, u8, rest_encoder=hex_rest)
 
@@ -159,30 +167,37 @@ _ENCODERS: Mapping[str, Encoder] = {
     "NS": _HOST, "CNAME": _HOST, "ALIAS": _HOST, "DNAME": _HOST, "PTR": _HOST, "NSAP-PTR": _HOST,
     "MD": _HOST, "MF": _HOST, "MB": _HOST, "MG": _HOST, "MR": _HOST,
     "MX": _PREFERRED, "AFSDB": _PREFERRED, "RT": _PREFERRED, "KX": _PREFERRED, "LP": _PREFERRED,
-    "SRV": rdata_encoder(u16, u16, u16, domain),
-    "RP": rdata_encoder(domain, domain), "MINFO": rdata_encoder(domain, domain),
-    "PX": rdata_encoder(u16, domain, domain),
+    "SRV": rdata_encoder(u16, u16, u16, encode_domain_name),
+    "RP": rdata_encoder(encode_domain_name, encode_domain_name),
+    "MINFO": rdata_encoder(encode_domain_name, encode_domain_name),
+    "PX": rdata_encoder(u16, encode_domain_name, encode_domain_name),
     "SOA": rdata_encoder(
-        domain, domain, u32, encode_duration, encode_duration, encode_duration, encode_duration
+        encode_domain_name, encode_domain_name, u32,
+        encode_duration, encode_duration, encode_duration, encode_duration
     ),
-    "NAPTR": rdata_encoder(u16, u16, string, string, string, domain),
+    "NAPTR": rdata_encoder(u16, u16, encode_string, encode_string, encode_string, encode_domain_name),
     "TXT": _TEXT, "SPF": _TEXT, "AVC": _TEXT, "NINFO": _TEXT, "RESINFO": _TEXT, "WALLET": _TEXT,
-    "HINFO": rdata_encoder(string, string), "X25": rdata_encoder(string), "ISDN": _isdn,
-    "GPOS": rdata_encoder(string, string, string),
-    "CAA": rdata_encoder(u8, _tag, encode_final_field), "URI": rdata_encoder(u16, u16, encode_final_field),
+    "HINFO": rdata_encoder(encode_string, encode_string),
+    "X25": rdata_encoder(encode_string),
+    "ISDN": _encode_isdn,
+    "GPOS": rdata_encoder(encode_string, encode_string, encode_string),
+    "CAA": rdata_encoder(u8, _encode_caa_tag, encode_final_field),
+    "URI": rdata_encoder(u16, u16, encode_final_field),
     "SSHFP": rdata_encoder(u8, u8, rest_encoder=hex_rest), "TLSA": _ASSOCIATION, "SMIMEA": _ASSOCIATION,
     "OPENPGPKEY": rdata_encoder(rest_encoder=base64_rest), "DHCID": rdata_encoder(rest_encoder=base64_rest),
     "CERT": rdata_encoder(mnemonic_encoder(16, _CERTIFICATES), u16, algorithm, rest_encoder=base64_rest),
     "DS": _DIGEST, "CDS": _DIGEST, "DLV": _DIGEST, "TA": _DIGEST,
     "DNSKEY": _KEY, "CDNSKEY": _KEY, "KEY": _KEY, "RRSIG": _SIGNATURE, "SIG": _SIGNATURE,
-    "NSEC": rdata_encoder(domain, rest_encoder=bitmap, min_rest_fields=0),
-    "NSEC3": rdata_encoder(u8, u8, u16, salt, rest_encoder=next_hash_and_types),
-    "NSEC3PARAM": rdata_encoder(u8, u8, u16, salt),
-    "CSYNC": rdata_encoder(u32, u16, rest_encoder=bitmap, min_rest_fields=0),
+    "NSEC": rdata_encoder(encode_domain_name, rest_encoder=encode_type_bitmap, min_rest_fields=0),
+    "NSEC3": rdata_encoder(u8, u8, u16, encode_nsec3_salt, rest_encoder=next_hash_and_types),
+    "NSEC3PARAM": rdata_encoder(u8, u8, u16, encode_nsec3_salt),
+    "CSYNC": rdata_encoder(u32, u16, rest_encoder=encode_type_bitmap, min_rest_fields=0),
     "ZONEMD": rdata_encoder(u32, u8, u8, rest_encoder=hex_rest),
     "SVCB": encode_svcb, "HTTPS": encode_svcb,
-    "DSYNC": rdata_encoder(rtype, mnemonic_encoder(8, _SCHEMES), u16, domain),
+    "DSYNC": rdata_encoder(encode_record_type, mnemonic_encoder(8, _SCHEMES), u16, encode_domain_name),
     "EUI48": rdata_encoder(eui(6)), "EUI64": rdata_encoder(eui(8)), "NSAP": rdata_encoder(nsap),
-    "NID": rdata_encoder(u16, node_id), "L64": rdata_encoder(u16, node_id), "L32": rdata_encoder(u16, ipv4),
-    "LOC": encode_loc, "APL": encode_apl, "HIP": hip, "IPSECKEY": ipseckey, "AMTRELAY": amtrelay,
+    "NID": rdata_encoder(u16, encode_ilnp_node_id),
+    "L64": rdata_encoder(u16, encode_ilnp_node_id),
+    "L32": rdata_encoder(u16, ipv4),
+    "LOC": encode_loc, "APL": encode_apl, "HIP": encode_hip, "IPSECKEY": ipseckey, "AMTRELAY": amtrelay,
 }  # fmt: skip

@@ -16,17 +16,17 @@ from gtm.dns.rdata.fields import (
     Token,
     base64_rest,
     base64_to_bytes,
-    bitmap,
-    hexadecimal,
+    encode_type_bitmap,
+    hex_to_bytes,
     ipv4,
     ipv6,
     parse_uint,
 )
 
 
-def salt(field: Token, _: bytes) -> bytes:
+def encode_nsec3_salt(field: Token, _: bytes) -> bytes:
     """Encode an NSEC3 salt: hexadecimal, or `-` for none (RFC 5155 section 3.3)."""
-    data = b"" if field.text == "-" else hexadecimal(field.text)
+    data = b"" if field.text == "-" else hex_to_bytes(field.text)
     if len(data) > 255:
         raise RdataError("the salt is longer than 255 bytes")
     return bytes((len(data),)) + data
@@ -41,7 +41,7 @@ def next_hash_and_types(fields: Sequence[Token], origin: bytes) -> bytes:
         raise RdataError(f"{fields[0].text}: is not base 32 with extended hex alphabet") from None
     if not 0 < len(data) < 256:
         raise RdataError("the hash must be 1 to 255 bytes long")
-    return bytes((len(data),)) + data + bitmap(fields[1:], origin)
+    return bytes((len(data),)) + data + encode_type_bitmap(fields[1:], origin)
 
 
 def eui(byte_count: int) -> FieldEncoder:
@@ -51,24 +51,24 @@ def eui(byte_count: int) -> FieldEncoder:
         parts = field.text.split("-")
         if len(parts) != byte_count or any(len(part) != 2 for part in parts):
             raise RdataError(f"{field.text}: is not {byte_count} bytes in the form xx-xx-...")
-        return hexadecimal("".join(parts))
+        return hex_to_bytes("".join(parts))
 
     return encode
 
 
-def node_id(field: Token, _: bytes) -> bytes:
+def encode_ilnp_node_id(field: Token, _: bytes) -> bytes:
     """Encode 64 bits written as four hexadecimal groups (RFC 6742 section 2.1)."""
     groups = field.text.split(":")
     if len(groups) != 4 or not all(1 <= len(group) <= 4 for group in groups):
         raise RdataError(f"{field.text}: is not four groups of 16 bits, such as 14:4fff:ff20:ee64")
-    return b"".join(hexadecimal(group.zfill(4)) for group in groups)
+    return b"".join(hex_to_bytes(group.zfill(4)) for group in groups)
 
 
 def nsap(field: Token, _: bytes) -> bytes:
     """Encode an NSAP address: `0x` and hexadecimal digits, with optional dots (RFC 1706 section 7)."""
     if not field.text.lower().startswith("0x"):
         raise RdataError(f"{field.text}: doesn't begin with 0x")
-    return hexadecimal(field.text[2:].replace(".", ""))
+    return hex_to_bytes(field.text[2:].replace(".", ""))
 
 
 def encode_apl(fields: Sequence[Token], _: bytes) -> bytes:
@@ -89,7 +89,7 @@ def encode_apl(fields: Sequence[Token], _: bytes) -> bytes:
     return data
 
 
-def _gateway(gateway_type: int, field: Token, origin: bytes) -> bytes:
+def _encode_gateway_field(gateway_type: int, field: Token, origin: bytes) -> bytes:
     if gateway_type == 0:
         if field.text != ".":
             raise RdataError("with gateway type 0, the gateway must be a dot")
@@ -107,7 +107,7 @@ def ipseckey(fields: Sequence[Token], origin: bytes) -> bytes:
         raise RdataError(f"has {len(fields)} fields; expected at least 4")
     precedence, gateway_type, algorithm = (parse_uint(field.text, 8) for field in fields[:3])
     header = bytes((precedence, gateway_type, algorithm))
-    return header + _gateway(gateway_type, fields[3], origin) + base64_rest(fields[4:], origin)
+    return header + _encode_gateway_field(gateway_type, fields[3], origin) + base64_rest(fields[4:], origin)
 
 
 def amtrelay(fields: Sequence[Token], origin: bytes) -> bytes:
@@ -116,14 +116,16 @@ def amtrelay(fields: Sequence[Token], origin: bytes) -> bytes:
         raise RdataError(f"has {len(fields)} fields; expected 4")
     precedence, gateway_type = parse_uint(fields[0].text, 8), parse_uint(fields[2].text, 7)
     discovery = parse_uint(fields[1].text, 1)
-    return bytes((precedence, discovery << 7 | gateway_type)) + _gateway(gateway_type, fields[3], origin)
+    return bytes((precedence, discovery << 7 | gateway_type)) + _encode_gateway_field(
+        gateway_type, fields[3], origin
+    )
 
 
-def hip(fields: Sequence[Token], origin: bytes) -> bytes:
+def encode_hip(fields: Sequence[Token], origin: bytes) -> bytes:
     """Encode HIP: algorithm, HIT, public key and rendezvous servers (RFC 8005 section 6)."""
     if len(fields) < 3:
         raise RdataError(f"has {len(fields)} fields; expected at least 3")
-    hit, key = hexadecimal(fields[1].text), base64_to_bytes(fields[2].text)
+    hit, key = hex_to_bytes(fields[1].text), base64_to_bytes(fields[2].text)
     if not 0 < len(hit) < 256 or not key:
         raise RdataError("the host identity tag must be 1 to 255 bytes long, and the key must not be empty")
     servers = b"".join(name_from_text(field.text, origin) for field in fields[3:])

@@ -34,28 +34,28 @@ def encode_svcb(fields: Sequence[Token], origin: bytes) -> bytes:
     params: dict[int, bytes] = {}
     for field in fields[2:]:
         name, _, value = field.text.partition("=")
-        key = _key(name)
+        key = _parse_param_key(name)
         if key in params:
             raise RdataError(f"parameter {name} appears twice")
-        params[key] = _value(key, name, value, "=" in field.text)
+        params[key] = _encode_param_value(key, name, value, "=" in field.text)
     _validate_params(params)
     return priority.to_bytes(2, "big") + target + pack_parameters(params)
 
 
-def _key(name: str) -> int:
+def _parse_param_key(key_name: str) -> int:
     """Parse a SvcParam key, given by name or as keyNNNNN (RFC 9460 section 2.1)."""
-    key = KEYS.get(name.lower())
-    digits = name[3:]
-    if key is None and re.fullmatch("key(0|[1-9][0-9]{0,4})", name, re.IGNORECASE):
+    key = KEYS.get(key_name.lower())
+    digits = key_name[3:]
+    if key is None and re.fullmatch("key(0|[1-9][0-9]{0,4})", key_name, re.IGNORECASE):
         key = int(digits)
     if key is None or key >= _INVALID_KEY:
-        raise RdataError(f"{name}: is not an SVCB parameter; write an unknown one as keyNNNNN")
+        raise RdataError(f"{key_name}: is not an SVCB parameter; write an unknown one as keyNNNNN")
     return key
 
 
-def _value(key_number: int, key_name: str, text: str, has_value: bool) -> bytes:
+def _encode_param_value(key_number: int, key_name: str, text: str, has_value: bool) -> bytes:
     if key_name[:3].lower() == "key":
-        return _opaque(key_number, key_name, unescape_to_bytes(text))
+        return _check_wire_value(key_number, key_name, unescape_to_bytes(text))
     reader = _READERS.get(key_number)
     if key_number in (NO_DEFAULT_ALPN, OHTTP):
         if text:
@@ -71,23 +71,23 @@ def _value(key_number: int, key_name: str, text: str, has_value: bool) -> bytes:
         raise RdataError(f"{key_name}: {error}") from None
 
 
-def _opaque(key_number: int, key_name: str, data: bytes) -> bytes:
+def _check_wire_value(key_number: int, key_name: str, param_value: bytes) -> bytes:
     """Validate the value of a keyNNNNN parameter, which is already in wire format (RFC 9460 section 2.1)."""
     item_size = _ITEM_SIZES.get(key_number)
     if key_number == ALPN:
-        rest = data
+        rest = param_value
         while rest and 0 < rest[0] < len(rest):
             rest = rest[1 + rest[0] :]
-        is_valid = bool(data) and not rest
+        is_valid = bool(param_value) and not rest
     elif key_number == PORT:
-        is_valid = len(data) == 2
+        is_valid = len(param_value) == 2
     elif item_size is not None:
-        is_valid = bool(data) and not len(data) % item_size
+        is_valid = bool(param_value) and not len(param_value) % item_size
     else:
-        is_valid = not data or key_number not in (NO_DEFAULT_ALPN, OHTTP)
+        is_valid = not param_value or key_number not in (NO_DEFAULT_ALPN, OHTTP)
     if not is_valid:
         raise RdataError(f"{key_name}: is not a valid value in wire format; use the parameter's name instead")
-    return data
+    return param_value
 
 
 def _split_list(text: str) -> list[bytes]:
@@ -117,7 +117,7 @@ def _alpn(text: str) -> bytes:
 
 
 def _mandatory(text: str) -> bytes:
-    keys = [_key(name) for name in text.split(",")]
+    keys = [_parse_param_key(name) for name in text.split(",")]
     if len(set(keys)) != len(keys) or MANDATORY in keys:
         raise RdataError("mandatory: must not repeat a key or list itself (RFC 9460 section 8)")
     return b"".join(key.to_bytes(2, "big") for key in sorted(keys))
@@ -143,19 +143,21 @@ _READERS: Mapping[int, Callable[[str], bytes]] = {
 }
 
 
-def _validate_params(params: Mapping[int, bytes]) -> None:
-    if NO_DEFAULT_ALPN in params and ALPN not in params:
+def _validate_params(svc_params: Mapping[int, bytes]) -> None:
+    if NO_DEFAULT_ALPN in svc_params and ALPN not in svc_params:
         raise RdataError("no-default-alpn: requires alpn (RFC 9460 section 7.1.1)")
-    mandatory_keys = params.get(MANDATORY, b"")
+    mandatory_keys = svc_params.get(MANDATORY, b"")
     for offset in range(0, len(mandatory_keys), 2):
         key = int.from_bytes(mandatory_keys[offset : offset + 2], "big")
-        if key not in params:
+        if key not in svc_params:
             raise RdataError(f"mandatory: key{key} is missing")
 
 
-def pack_parameters(params: Mapping[int, bytes]) -> bytes:
+def pack_parameters(svc_params: Mapping[int, bytes]) -> bytes:
     """Encode the parameters in ascending key order (RFC 9460 section 2.2)."""
-    return b"".join(_PARAMETER.pack(key, len(params[key])) + params[key] for key in sorted(params))
+    return b"".join(
+        _PARAMETER.pack(key, len(svc_params[key])) + svc_params[key] for key in sorted(svc_params)
+    )
 
 
 def split_svcb(rdata: bytes) -> tuple[int, bytes, dict[int, bytes]]:

@@ -59,13 +59,13 @@ def lookup(
     name: bytes | None = qname
     seen: set[bytes] = set()
     while name is not None:
-        key = name.lower()
-        if key in seen or len(seen) >= _MAX_CHAIN:
+        lower_name = name.lower()
+        if lower_name in seen or len(seen) >= _MAX_CHAIN:
             result.steps.append(LookupStep(LookupStepKind.LOOP, name))
             break
-        seen.add(key)
-        zone = zone_for(table, key, qtype)
-        if table.is_missing(parent_of(key) if qtype == Type.DS else key, zone):
+        seen.add(lower_name)
+        zone = zone_for(table, lower_name, qtype)
+        if table.is_missing(parent_of(lower_name) if qtype == Type.DS else lower_name, zone):
             result.steps.append(LookupStep(LookupStepKind.MISSING, name))
             if not result.answer:
                 result.rcode, result.authoritative = Rcode.SERVFAIL, False
@@ -77,7 +77,7 @@ def lookup(
             break
         result.zone = zone
         result.steps.append(LookupStep(LookupStepKind.ZONE, name, zone.origin))
-        name = _visit(request, zone, name, key, result)
+        name = _look_up_in_zone(request, zone, name, lower_name, result)
     return result
 
 
@@ -90,7 +90,7 @@ def zone_for(table: AnswerTable, key: bytes, qtype: int) -> ZoneTable | None:
     return table.find_zone(key)
 
 
-def _visit(
+def _look_up_in_zone(
     request: _LookupRequest, zone: ZoneTable, name: bytes, lower_name: bytes, result: LookupResult
 ) -> bytes | None:
     """Look up one name in its zone. Return the next name to follow, if any."""
@@ -136,22 +136,22 @@ def _add_referral(
         result.authority.append(Rrset(zone_cut, Type.DS, node.sets[Type.DS].ttl, node.sets[Type.DS].rdatas))
     for rdata in servers.rdatas:
         section = result.glue if is_within(rdata.lower(), zone_cut) else result.additional
-        section.extend(_addresses(zone, rdata))
+        section.extend(_address_rrsets(zone, rdata))
 
 
 def _apply_dname(
-    request: _LookupRequest, name: bytes, owner: bytes, node: Node, result: LookupResult
+    request: _LookupRequest, name: bytes, dname_owner: bytes, node: Node, result: LookupResult
 ) -> bytes | None:
     """Add a DNAME and its synthesized CNAME (RFC 6672 section 3.1). A CNAME query ends there."""
     dname = node.sets[Type.DNAME]
-    prefix = name[: len(name) - len(owner)]
-    earlier_prefix = result.dname_prefixes.get(owner)
+    prefix = name[: len(name) - len(dname_owner)]
+    earlier_prefix = result.dname_prefixes.get(dname_owner)
     if earlier_prefix is not None and prefix.lower().startswith(earlier_prefix):
         result.steps.append(LookupStep(LookupStepKind.LOOP, name))  # every pass would lengthen the name
         return None
-    result.dname_prefixes[owner] = prefix.lower()
+    result.dname_prefixes[dname_owner] = prefix.lower()
     target = prefix + dname.rdatas[0]
-    result.steps.append(LookupStep(LookupStepKind.DNAME, owner, dname.rdatas[0]))
+    result.steps.append(LookupStep(LookupStepKind.DNAME, dname_owner, dname.rdatas[0]))
     result.is_synthesized = True
     if earlier_prefix is None:
         result.answer.append(Rrset(name[len(prefix) :], Type.DNAME, dname.ttl, dname.rdatas))
@@ -169,13 +169,13 @@ def _answer_node(
     if request.qtype in _DNSSEC_TYPES and result.zone is not None and result.zone.signing is not None:
         # These types exist beside a CNAME (RFC 4035 section 2.5). Signing adds them to the response.
         result.rotation_key = (node_name, request.qtype, request.locality_index)
-        _no_data(request, name, result, node.steered_ttl)
+        _answer_nodata(request, name, result, node.steered_ttl)
         return None
-    alias = node.sets.get(Type.CNAME)
-    if alias is not None:
-        result.answer.append(Rrset(name, Type.CNAME, alias.ttl, alias.rdatas))
-        result.steps.append(LookupStep(LookupStepKind.CNAME, name, alias.rdatas[0]))
-        return None if request.qtype in (Type.CNAME, Type.ANY) else alias.rdatas[0]
+    cname = node.sets.get(Type.CNAME)
+    if cname is not None:
+        result.answer.append(Rrset(name, Type.CNAME, cname.ttl, cname.rdatas))
+        result.steps.append(LookupStep(LookupStepKind.CNAME, name, cname.rdatas[0]))
+        return None if request.qtype in (Type.CNAME, Type.ANY) else cname.rdatas[0]
     steered = request.table.steered(node, request.qtype) if request.qtype != Type.CNAME else None
     cnames = _cnames_in_use(request, node)
     if cnames is not None:
@@ -192,7 +192,7 @@ def _answer_node(
     elif request.qtype in node.sets:
         _answer_static(request, node, name, node_name, result)
     else:
-        _no_data(request, name, result, node.steered_ttl)
+        _answer_nodata(request, name, result, node.steered_ttl)
     return None
 
 
@@ -210,7 +210,7 @@ def _cnames_in_use(request: _LookupRequest, node: Node) -> SteeredSet | None:
 def _answer_with_cnames(
     request: _LookupRequest,
     cname_set: SteeredSet,
-    family_set: SteeredSet | None,
+    address_set: SteeredSet | None,
     name: bytes,
     result: LookupResult,
 ) -> None:
@@ -218,7 +218,7 @@ def _answer_with_cnames(
 
     The CNAME is not followed, because its target may need another ECS scope (RFC 7871 section 7.2.1).
     """
-    steered, shares = with_cnames(cname_set, family_set, request.locality_index)
+    steered, shares = with_cnames(cname_set, address_set, request.locality_index)
     rdatas = _select_addresses(request, steered, shares, name, result)
     assert result.selection is not None
     result.selection = replace(
@@ -232,7 +232,7 @@ def _answer_with_cnames(
     elif request.qtype == Type.ANY:
         _answer_any(name, steered.ttl, result)
     else:
-        _no_data(request, name, result, steered.ttl)
+        _answer_nodata(request, name, result, steered.ttl)
 
 
 def _answer_steered(
@@ -245,7 +245,7 @@ def _answer_steered(
             result.steps.append(LookupStep(LookupStepKind.UNRESOLVED, name))
             result.rcode, result.authoritative = Rcode.SERVFAIL, False
             return
-        _no_data(request, name, result, steered_set.ttl)
+        _answer_nodata(request, name, result, steered_set.ttl)
         return
     rdatas = _select_addresses(request, steered_set, shares, name, result)
     result.answer.append(Rrset(name, request.qtype, steered_set.ttl, rdatas))
@@ -261,18 +261,20 @@ def _select_addresses(
     request: _LookupRequest, steered_set: SteeredSet, shares: Shares, name: bytes, result: LookupResult
 ) -> tuple[bytes, ...]:
     """Select the addresses for this query, or for this client if the service has affinity."""
-    prefix = None
+    affinity_prefixlen = None
     if steered_set.affinity is None or request.client is None:
-        cluster, rdatas = draw_addresses(steered_set, request.table.variants(shares), request.draw)
+        cluster_index, rdatas = draw_addresses(steered_set, request.table.variants(shares), request.draw)
     else:
-        prefix = steered_set.affinity[request.client.version == 6]
-        host_bits = request.client.max_prefixlen - prefix
+        affinity_prefixlen = steered_set.affinity[request.client.version == 6]
+        host_bits = request.client.max_prefixlen - affinity_prefixlen
         client_network = (int(request.client) >> host_bits << host_bits).to_bytes(
             request.client.max_prefixlen // 8, "big"
         )
-        cluster, rdatas = draw_with_affinity(steered_set, shares, client_network)
+        cluster_index, rdatas = draw_with_affinity(steered_set, shares, client_network)
     reasons = steered_set.reasons_of(request.locality_index)
-    result.selection = SteeredSelection(steered_set, shares, steered_set.clusters[cluster], prefix, reasons)
+    result.selection = SteeredSelection(
+        steered_set, shares, steered_set.clusters[cluster_index], affinity_prefixlen, reasons
+    )
     result.caveat = _caveat(request, steered_set)
     result.steps.append(LookupStep(LookupStepKind.STEERED, name, result.selection.cluster.encode()))
     return rdatas
@@ -319,7 +321,7 @@ def _answer_hinted(
             hinted.append(rdata)
             continue
         if target not in hints:
-            hints[target] = _hints(request, node, name, result)
+            hints[target] = _select_address_hints(request, node, name, result)
         hinted.append(with_hints(rdata, *hints[target][1:]))
     if not hints:
         return False
@@ -328,7 +330,7 @@ def _answer_hinted(
     return True
 
 
-def _hints(
+def _select_address_hints(
     request: _LookupRequest, node: Node, name: bytes, result: LookupResult
 ) -> tuple[int, tuple[bytes, ...], tuple[bytes, ...]]:
     """Return the TTL and the IPv4 and IPv6 addresses of one draw, all from the same cluster."""
@@ -350,7 +352,7 @@ def _hints(
 
 
 def _additional_for_targets(
-    zone: ZoneTable, name: bytes, rtype: int, rdatas: tuple[bytes, ...]
+    zone: ZoneTable, owner_name: bytes, rtype: int, rdatas: tuple[bytes, ...]
 ) -> list[Rrset]:
     """Return the addresses of the RDATA's target hosts (RFC 1035 section 3.3, RFC 2782). For SVCB and HTTPS,
     add the targets' records of that type; `.` means the owner (RFC 9460 sections 2.5.2 and 4.1).
@@ -361,39 +363,39 @@ def _additional_for_targets(
     for rdata in rdatas:
         target = rdata[offset : name_end(rdata, offset)]
         if is_svcb and target == ROOT and rdata[:2] != b"\0\0":
-            target = name
+            target = owner_name
         targets.setdefault(target.lower(), target)
-    rrsets = [rrset for target in targets.values() for rrset in _addresses(zone, target)]
+    rrsets = [rrset for target in targets.values() for rrset in _address_rrsets(zone, target)]
     if is_svcb:
         for key, target in targets.items():
             records = zone.nodes[key].sets.get(rtype) if key in zone.nodes else None
-            if records is not None and key != name.lower():
+            if records is not None and key != owner_name.lower():
                 rrsets.append(Rrset(target, rtype, records.ttl, records.rdatas))
     return rrsets
 
 
-def _addresses(zone: ZoneTable, target: bytes) -> list[Rrset]:
+def _address_rrsets(zone: ZoneTable, target_name: bytes) -> list[Rrset]:
     """Return a name's static address records for the additional section. Wildcards apply (RFC 1034 section
     4.3.2 step 6), and so do records below a delegation, which are glue.
     """
-    key = target.lower()
-    node = zone.nodes.get(key)
+    lower_name = target_name.lower()
+    node = zone.nodes.get(lower_name)
     if node is None:
         apex = zone.origin.lower()
-        if not is_within(key, apex):
+        if not is_within(lower_name, apex):
             return []
-        encloser = next(ancestor for ancestor in ancestors(key, apex) if ancestor in zone.nodes)
+        encloser = next(ancestor for ancestor in ancestors(lower_name, apex) if ancestor in zone.nodes)
         node = zone.nodes.get(WILDCARD + encloser)
         if node is None:
             return []
     return [
-        Rrset(target, rtype, node.sets[rtype].ttl, node.sets[rtype].rdatas)
+        Rrset(target_name, rtype, node.sets[rtype].ttl, node.sets[rtype].rdatas)
         for rtype in (Type.A, Type.AAAA)
         if rtype in node.sets
     ]
 
 
-def _no_data(request: _LookupRequest, name: bytes, result: LookupResult, ttl_limit: int | None) -> None:
+def _answer_nodata(request: _LookupRequest, name: bytes, result: LookupResult, ttl_limit: int | None) -> None:
     result.steps.append(LookupStep(LookupStepKind.NODATA, name))
     assert result.zone is not None
     result.authority.append(negative_soa(request.table, result.zone, ttl_limit))

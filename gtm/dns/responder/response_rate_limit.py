@@ -72,7 +72,7 @@ class RateLimits(msgspec.Struct, frozen=True, kw_only=True):
         }
 
 
-class _Account:
+class _RateLimitAccount:
     __slots__ = ("balance", "limited_count", "updated_at")
 
     def __init__(self, updated_at: int, balance: int) -> None:
@@ -91,11 +91,11 @@ class RateLimiter:
         self.limits = limits
         self.counts: dict[tuple[ResponseKind, RateLimitAction], int] = {}
         self._rates = limits.rates()
-        self._young: dict[_Key, _Account] = {}
-        self._old: dict[_Key, _Account] = {}
+        self._recent_accounts: dict[_Key, _RateLimitAccount] = {}
+        self._older_accounts: dict[_Key, _RateLimitAccount] = {}
 
     def __len__(self) -> int:
-        return len(self._young) + len(self._old)
+        return len(self._recent_accounts) + len(self._older_accounts)
 
     def charge(self, client_network: bytes, kind: ResponseKind, name: bytes, now: float) -> RateLimitAction:
         """Decide whether to send, slip or drop a response about `name` to `client_network`.
@@ -123,16 +123,16 @@ class RateLimiter:
         slip = self.limits.slip
         return RateLimitAction.SLIP if slip and account.limited_count % slip == 0 else RateLimitAction.DROP
 
-    def _account(self, key: _Key, rate_per_s: int, now_s: int) -> _Account:
+    def _account(self, key: _Key, rate_per_s: int, now_s: int) -> _RateLimitAccount:
         """Return the account, credited for the time since its last use."""
-        account = self._young.get(key)
+        account = self._recent_accounts.get(key)
         if account is None:
-            account = self._old.pop(key, None)
+            account = self._older_accounts.pop(key, None)
             if account is None:
-                account = _Account(now_s, rate_per_s)
-            if len(self._young) >= _MAX_ACCOUNTS:
-                self._old, self._young = self._young, {}
-            self._young[key] = account
+                account = _RateLimitAccount(now_s, rate_per_s)
+            if len(self._recent_accounts) >= _MAX_ACCOUNTS:
+                self._older_accounts, self._recent_accounts = self._recent_accounts, {}
+            self._recent_accounts[key] = account
         if now_s > account.updated_at:
             account.balance = min(rate_per_s, account.balance + rate_per_s * (now_s - account.updated_at))
             account.updated_at = now_s

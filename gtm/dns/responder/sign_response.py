@@ -32,7 +32,7 @@ def sign_lookup_result(
         answer.append(rrset)
         # A synthesized CNAME is unsigned (RFC 6672 section 5.3.1).
         if previous is None or previous.rtype != Type.DNAME or rrset.rtype != Type.CNAME:
-            answer += response_signer.of_answer(rrset)
+            answer += response_signer.sign_answer(rrset)
     result.answer = answer
     zone = result.zone
     if zone is None or zone.signing is None:
@@ -49,18 +49,20 @@ class _ResponseSigner:
         self._signer = signer
         self._charge_budget = charge_budget
 
-    def of_answer(self, rrset: Rrset) -> list[Rrset]:
+    def sign_answer(self, rrset: Rrset) -> list[Rrset]:
         """Sign an answer RRset with its own zone's keys, because a CNAME chain may cross zones."""
         zone = zone_for(self.table, rrset.owner.lower(), rrset.rtype)
         return self.signatures(zone, rrset) if zone is not None else []
 
-    def signatures(self, zone: ZoneTable, rrset: Rrset, ttl: int | None = None) -> list[Rrset]:
+    def signatures(self, zone: ZoneTable, rrset: Rrset, original_ttl: int | None = None) -> list[Rrset]:
         """Return the RRset's RRSIG records, or none if the zone is unsigned."""
         if zone.signing is None:
             return []
         charge_budget = None if rrset.owner.lower() in zone.nodes else self._charge_budget
         return [
-            self._signer.sign(rrset, zone.origin, zone.signing, original_ttl=ttl, charge_budget=charge_budget)
+            self._signer.sign(
+                rrset, zone.origin, zone.signing, original_ttl=original_ttl, charge_budget=charge_budget
+            )
         ]
 
 
@@ -80,7 +82,7 @@ def _sign_authority(
             last_step.name,
             NSEC,
             negative_ttl,
-            (nsec_rdata(last_step.name, _types(table, cut, 0), is_zone_cut=True),),
+            (nsec_rdata(last_step.name, _nsec_types(table, cut, 0), is_zone_cut=True),),
         )
         result.authority += [nsec, *response_signer.signatures(zone, nsec)]
         return
@@ -88,7 +90,7 @@ def _sign_authority(
         last_step.name,
         NSEC,
         result.authority[0].ttl,
-        (_denial_data(table, zone, last_step.name, last_step.kind, qtype),),
+        (_denial_nsec_rdata(table, zone, last_step.name, last_step.kind, qtype),),
     )
     proof = [nsec, *response_signer.signatures(zone, nsec, negative_ttl)]
     if qtype in (NSEC, RRSIG):  # these types exist at every name, so the proof is the answer
@@ -98,7 +100,9 @@ def _sign_authority(
     result.authority += [*response_signer.signatures(zone, result.authority[0], soa.ttl), *proof]
 
 
-def _denial_data(table: AnswerTable, zone: ZoneTable, name: bytes, kind: LookupStepKind, qtype: int) -> bytes:
+def _denial_nsec_rdata(
+    table: AnswerTable, zone: ZoneTable, name: bytes, kind: LookupStepKind, qtype: int
+) -> bytes:
     if kind is LookupStepKind.NXDOMAIN:
         return nsec_rdata(name, frozenset((RRSIG, NSEC, NXNAME)))
     key = name.lower()
@@ -108,10 +112,10 @@ def _denial_data(table: AnswerTable, zone: ZoneTable, name: bytes, kind: LookupS
             ancestor for ancestor in ancestors(key, zone.origin.lower()) if ancestor in zone.nodes
         )
         node = zone.nodes[b"\1*" + encloser]
-    return nsec_rdata(name, _types(table, node, qtype), is_zone_cut=node.cut)
+    return nsec_rdata(name, _nsec_types(table, node, qtype), is_zone_cut=node.cut)
 
 
-def _types(table: AnswerTable, node: Node, qtype: int) -> frozenset[int]:
+def _nsec_types(table: AnswerTable, node: Node, qtype: int) -> frozenset[int]:
     """Return the NSEC types at a name, without the queried type. At a zone cut, list only the parent's."""
     if node.cut:
         return frozenset((RRSIG, NSEC, *(rtype for rtype in node.sets if rtype in (Type.NS, Type.DS))))

@@ -10,7 +10,7 @@ from gtm.dns.cache.response_cache import ResponseCache
 from gtm.dns.native.loop import MAX_QUERIES_PER_CALL, CompiledLoop
 from gtm.dns.protocol.message import MalformedMessageError
 from gtm.dns.protocol.proxy_protocol import TrustedProxies, read_proxy_header
-from gtm.dns.transport.udp import Datagrams, Peer
+from gtm.dns.transport.udp import DatagramSocket, Peer
 
 BATCH_SIZE = 128
 _MAX_QUERY_BYTES = 4096
@@ -31,13 +31,13 @@ class UdpResponder:
         self._rate_limited_responder = rate_limited_responder
         self._trusted_proxies = trusted_proxies
 
-    def select_drain(self) -> Callable[[Datagrams, int], None]:
+    def select_drain(self) -> Callable[[DatagramSocket, int], None]:
         """Return the function that answers up to a given number of queries on a socket."""
         if self._compiled_loop is not None:
             return self._drain_compiled
         return self._drain if self._rate_limited_responder is None else self._drain_limited
 
-    def _drain(self, sock: Datagrams, max_queries: int) -> None:
+    def _drain(self, sock: DatagramSocket, max_queries: int) -> None:
         """Answer up to `max_queries` queries waiting on a UDP socket. This loop is performance-critical."""
         receive, send, response_cache = sock.recvfrom, sock.sendto, self._cache
         single_cache = response_cache.single_locality_cache()
@@ -72,7 +72,7 @@ class UdpResponder:
         except OSError:
             return  # an ICMP error for an earlier response; the socket is still usable
 
-    def _drain_compiled(self, sock: Datagrams, max_queries: int) -> None:
+    def _drain_compiled(self, sock: DatagramSocket, max_queries: int) -> None:
         """Like `_drain`, but use the compiled loop and answer only its misses in Python."""
         assert self._compiled_loop is not None
         now = int(self._cache.now)
@@ -83,7 +83,7 @@ class UdpResponder:
             max_queries -= len(misses) or MAX_QUERIES_PER_CALL
             self.answer_misses(sock, misses)
 
-    def _drain_limited(self, sock: Datagrams, max_queries: int) -> None:
+    def _drain_limited(self, sock: DatagramSocket, max_queries: int) -> None:
         """Like `_drain`, but apply response rate limiting."""
         assert self._rate_limited_responder is not None
         now = time.monotonic()
@@ -97,7 +97,7 @@ class UdpResponder:
                     except OSError:
                         self._cache.dropped += 1
 
-    def answer_misses(self, sock: Datagrams, unanswered_queries: list[tuple[bytes, Peer]]) -> None:
+    def answer_misses(self, sock: DatagramSocket, unanswered_queries: list[tuple[bytes, Peer]]) -> None:
         """Answer the queries that the compiled loop could not answer."""
         response_cache, rate_limited, now = self._cache, self._rate_limited_responder, time.monotonic()
         for query, peer in unanswered_queries:
@@ -113,7 +113,7 @@ class UdpResponder:
                 except OSError:
                     response_cache.dropped += 1
 
-    def answer_proxied(self, sock: Datagrams) -> None:
+    def answer_proxied(self, sock: DatagramSocket) -> None:
         """Answer UDP queries that load balancers forward with a PROXY protocol header."""
         rate_limited, now = self._rate_limited_responder, time.monotonic()
         with contextlib.suppress(OSError):  # no more queries, or an ICMP error for an earlier response

@@ -25,7 +25,7 @@ _log = structlog.get_logger()
 
 
 @dataclass(slots=True)
-class _Target:
+class _AliasTarget:
     due_at: float = 0.0
     addresses: Outside | None = None
     error: str = ""
@@ -38,7 +38,7 @@ class AliasResolver:
     def __init__(self, resolvers: Sequence[tuple[str, int]], timeout_s: float = 3.0) -> None:
         self._resolvers = tuple(resolvers)
         self._timeout_s = timeout_s
-        self._targets: dict[bytes, _Target] = {}
+        self._targets: dict[bytes, _AliasTarget] = {}
         self._wakeup = asyncio.Event()
         self.addresses: Mapping[bytes, Outside] = {}
 
@@ -56,7 +56,7 @@ class AliasResolver:
         target_names = frozenset(names) if self._resolvers else frozenset[bytes]()
         if target_names == self._targets.keys():
             return
-        self._targets = {name: self._targets.get(name) or _Target() for name in target_names}
+        self._targets = {name: self._targets.get(name) or _AliasTarget() for name in target_names}
         self._wakeup.set()
 
     async def run(self, on_change: Callable[[], None]) -> None:
@@ -76,7 +76,7 @@ class AliasResolver:
             next_due = min((target.due_at for target in self._targets.values()), default=None)
             await wait_for_event(self._wakeup, None if next_due is None else next_due - loop.time())
 
-    async def _resolve(self, name: bytes, target: _Target) -> None:
+    async def _resolve(self, name: bytes, target: _AliasTarget) -> None:
         """Resolve A and AAAA. Keep the previous result unless both lookups succeed."""
         loop = asyncio.get_running_loop()
         try:
@@ -90,7 +90,7 @@ class AliasResolver:
         ttls = [record.ttl_s for reply in (v4, v6) for record in (*reply.answer, *reply.authority)]
         ttl_s = min(max(float(min(ttls, default=0)), MIN_REFRESH_S), MAX_REFRESH_S)
         addresses = Outside(int(ttl_s), _addresses(v4, "A"), _addresses(v6, "AAAA"))
-        if target.addresses is None or _differ(target.addresses, addresses):
+        if target.addresses is None or _has_resolution_changed(target.addresses, addresses):
             target.addresses = addresses
         target.due_at = loop.time() + ttl_s
         target.error = ""
@@ -113,9 +113,12 @@ class AliasResolver:
         raise QueryFailed("; ".join(reasons))
 
 
-def _differ(before: Outside, after: Outside) -> bool:
+def _has_resolution_changed(old_addresses: Outside, new_addresses: Outside) -> bool:
     """Return whether the addresses changed, or the TTL changed by more than a factor of two."""
-    return before[1:] != after[1:] or not before.ttl / 2 <= after.ttl <= before.ttl * 2
+    return (
+        old_addresses[1:] != new_addresses[1:]
+        or not old_addresses.ttl / 2 <= new_addresses.ttl <= old_addresses.ttl * 2
+    )
 
 
 def _addresses(reply: Reply, rtype: str) -> tuple[bytes, ...]:

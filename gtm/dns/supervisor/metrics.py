@@ -32,12 +32,12 @@ class WorkerCounters:
             ["kind", "verdict"],
             registry=registry,
         )
-        self._compiled = Gauge(
+        self._compiled_loop_workers = Gauge(
             "gtm_dns_compiled_loop", "Workers that answer through the compiled loop.", registry=registry
         )
         self._connections = Gauge("gtm_dns_tcp_connections", "Open TCP connections.", registry=registry)
         self._accepted = Counter("gtm_dns_tcp_accepted", "TCP connections accepted.", registry=registry)
-        self._ended = Counter(
+        self._closed_connections = Counter(
             "gtm_dns_tcp_ended", "TCP connections closed by the server.", ["reason"], registry=registry
         )
         self._signing = SigningCounters(registry)
@@ -52,7 +52,7 @@ class WorkerCounters:
         self._last_status[worker_index] = status
         self._dropped.inc(status.dropped - previous.dropped)
         self._accepted.inc(status.accepted - previous.accepted)
-        self._compiled.set(sum(worker.loop == COMPILED for worker in self._last_status.values()))
+        self._compiled_loop_workers.set(sum(worker.loop == COMPILED for worker in self._last_status.values()))
         self._signing.add(previous, status)
         self._signing.workers_missing_keys.set(
             sum(bool(worker.signing_fault) for worker in self._last_status.values())
@@ -67,7 +67,7 @@ class WorkerCounters:
         for labels, increase in _increases(_rate_limited_counts(previous), _rate_limited_counts(status)):
             self._limited.labels(*labels).inc(increase)
         for reason, increase in _increases(dict(previous.ended), dict(status.ended)):
-            self._ended.labels(reason).inc(increase)
+            self._closed_connections.labels(reason).inc(increase)
 
 
 class SigningCounters:
@@ -80,8 +80,10 @@ class SigningCounters:
             ["source"],
             registry=registry,
         )
-        self._seconds = Counter("gtm_dns_signing_seconds", "Time spent on signatures.", registry=registry)
-        self._unsigned = Counter(
+        self._signing_seconds = Counter(
+            "gtm_dns_signing_seconds", "Time spent on signatures.", registry=registry
+        )
+        self._limited_denials = Counter(
             "gtm_dns_denials_limited",
             "Queries for nonexistent names rejected by the signing rate limit.",
             registry=registry,
@@ -95,8 +97,8 @@ class SigningCounters:
             ("made", "used"), previous.signatures, status.signatures, strict=True
         ):
             self._signatures.labels(source).inc(count - previous_count)
-        self._seconds.inc(status.signing_s - previous.signing_s)
-        self._unsigned.inc(status.unsigned - previous.unsigned)
+        self._signing_seconds.inc(status.signing_s - previous.signing_s)
+        self._limited_denials.inc(status.unsigned - previous.unsigned)
 
 
 Key = TypeVar("Key", bound=Hashable)

@@ -154,12 +154,12 @@ class WorkerPool:
         """
         async with self._publish_lock:
             changed = self._published is None or self._is_stale or table.digest != self._published.digest
-            current_at = time.monotonic() - age_s
+            up_to_date_at = time.monotonic() - age_s
             if changed:
                 self._share_table(table)
             if changed or self.disk_error:
-                self._confirmed_at = current_at
-                self._saver.save(table, current_at)
+                self._confirmed_at = up_to_date_at
+                self._saver.save(table, up_to_date_at)
             self._is_stale = False
             self._published = table
             async with asyncio.timeout(_PUBLISH_TIMEOUT_S):
@@ -167,11 +167,11 @@ class WorkerPool:
                     *(self._sync_worker(slot, table, should_load=changed) for slot in self._slots)
                 )
             self._publishes.inc()
-            if current_at - self._confirmed_at > self._max_state_age_s / _CONFIRMS_PER_MAX_AGE:
-                self._confirmed_at = current_at
-                self._saver.confirm(current_at)
+            if up_to_date_at - self._confirmed_at > self._max_state_age_s / _CONFIRMS_PER_MAX_AGE:
+                self._confirmed_at = up_to_date_at
+                self._saver.confirm(up_to_date_at)
             await self._saver.written()
-            await self.notifier.on_table_published(table, self._keys())
+            await self.notifier.on_table_published(table, self._load_tsig_keys())
 
     async def sync_removed_names(self) -> None:
         """Make the workers count the queries for `removed_names` now, instead of after their next check."""
@@ -186,7 +186,7 @@ class WorkerPool:
         if previous_fd is not None:
             os.close(previous_fd)
 
-    def _keys(self) -> TsigKeys:
+    def _load_tsig_keys(self) -> TsigKeys:
         """Load the current TSIG keys. Return none if a key file is unreadable."""
         try:
             return load_tsig_keys([Path(file) for file in self._options.key_files])

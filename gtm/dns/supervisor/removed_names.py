@@ -52,7 +52,7 @@ class RemovedNames:
     """The names that were removed in the last hour, in lowercase wire format."""
 
     def __init__(self) -> None:
-        self._answered: dict[bytes, bool] = {}
+        self._is_steered_by_name: dict[bytes, bool] = {}
         self._removals: dict[bytes, _Removal] = {}
 
     @property
@@ -82,7 +82,7 @@ class RemovedNames:
 
         `last_answered_names` are the services' names that the last process answered.
         """
-        self._answered = dict.fromkeys(last_answered_names, True)
+        self._is_steered_by_name = dict.fromkeys(last_answered_names, True)
         self._removals = {
             removal.name: _Removal(
                 removal.removed_at - unix_offset_s, removal.query_count, removal.queried_at - unix_offset_s
@@ -93,15 +93,18 @@ class RemovedNames:
     def compare(self, is_steered_by_name: dict[bytes, bool], now: float) -> None:
         """Take the next result of `names_with_addresses`. Names in use, and then hosts, have priority."""
         newly_removed = sorted(
-            self._answered.keys() - is_steered_by_name.keys(),
-            key=lambda name: (not self._answered[name], name),
+            self._is_steered_by_name.keys() - is_steered_by_name.keys(),
+            key=lambda name: (not self._is_steered_by_name[name], name),
         )
         still_removed = {
             name: removal for name, removal in self._removals.items() if name not in is_steered_by_name
         }
         in_use = {name: removal for name, removal in still_removed.items() if removal.query_count}
         removals = in_use | {name: _Removal(now) for name in newly_removed[:MAX_NAMES]} | still_removed
-        self._answered, self._removals = is_steered_by_name, dict(list(removals.items())[:MAX_NAMES])
+        self._is_steered_by_name, self._removals = (
+            is_steered_by_name,
+            dict(list(removals.items())[:MAX_NAMES]),
+        )
 
     def add_queries(self, query_counts: Iterable[tuple[bytes, int]], now: float) -> None:
         """Add the queries that a worker has counted since its last report."""

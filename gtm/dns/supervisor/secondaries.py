@@ -35,7 +35,7 @@ Server = tuple[str, int]
 
 
 @dataclass(slots=True)
-class _Watch:
+class _SecondaryZoneWatch:
     """One zone on one secondary."""
 
     due_at: float
@@ -52,17 +52,17 @@ class Secondaries:
         pool: WorkerPool,
         registry: CollectorRegistry,
         *,
-        state_age_s: Callable[[], float],
+        get_state_age_s: Callable[[], float],
         on_alerts: Callable[[Mapping[str, str]], None],
     ) -> None:
         self._pool = pool
-        self._state_age_s = state_age_s
+        self._get_state_age_s = get_state_age_s
         self._on_alerts = on_alerts
         self._serials: ZoneSerials | None = None
         self._min_serials: dict[bytes, int] = {}
         self._table: AnswerTable | None = None
         self._versions: Mapping[bytes, ZoneVersion] = {}
-        self._watches: dict[Server, dict[bytes, _Watch]] = {}
+        self._watches: dict[Server, dict[bytes, _SecondaryZoneWatch]] = {}
         self._has_new_table = asyncio.Event()
         self.alerts: Mapping[str, str] = {}
         self._failing_gauge = Gauge(
@@ -73,7 +73,7 @@ class Secondaries:
         )
 
     async def assign_serials(self, table: AnswerTable) -> AnswerTable:
-        """Return the table to serve. Call `published` once the workers have it."""
+        """Return the table to serve. Call `on_table_published` once the workers have it."""
         if not self._versions and all(zone.transfer is None for zone in table.zones.values()):
             return table
         if self._serials is None:
@@ -84,16 +84,18 @@ class Secondaries:
         )
         return await asyncio.to_thread(assign)
 
-    def published(self, table: AnswerTable, zones: Sequence[Zone]) -> None:
+    def on_table_published(self, table: AnswerTable, zones: Sequence[Zone]) -> None:
         """Watch the secondaries of `zones`, and soon poll those whose serial has changed."""
         versions = self._serials.versions if self._serials else {}
         first_poll_at = time.monotonic() + _AFTER_CHANGE_S
-        watches = defaultdict[Server, dict[bytes, _Watch]](dict)
+        watches = defaultdict[Server, dict[bytes, _SecondaryZoneWatch]](dict)
         for zone in zones:
             if zone.transfer is None:
                 continue
             for target in zone.transfer.notify:
-                watch = self._watches.get(target.host_and_port, {}).get(zone.key) or _Watch(first_poll_at)
+                watch = self._watches.get(target.host_and_port, {}).get(zone.key) or _SecondaryZoneWatch(
+                    first_poll_at
+                )
                 watch.is_polled = target.poll is not False
                 if versions[zone.key] != self._versions.get(zone.key):
                     watch.due_at = min(watch.due_at, first_poll_at)
@@ -122,7 +124,7 @@ class Secondaries:
                 self._report()
 
     def _is_outdated(self) -> bool:
-        return self._state_age_s() > _OUTDATED_AFTER_S
+        return self._get_state_age_s() > _OUTDATED_AFTER_S
 
     async def _poll_due_zones(self, server: Server) -> None:
         """Poll one zone at a time. After a timeout, the remaining zones fail without a query."""
@@ -149,12 +151,12 @@ class Secondaries:
         self,
         server: Server,
         zone_origin: bytes,
-        watch: _Watch,
+        watch: _SecondaryZoneWatch,
         poll: SecondaryPollResult,
-        version: ZoneVersion,
+        local_version: ZoneVersion,
     ) -> None:
         min_serial = watch.state.observe(
-            poll, version, time.monotonic(), is_local_state_outdated=self._is_outdated()
+            poll, local_version, time.monotonic(), is_local_state_outdated=self._is_outdated()
         )
         if not poll.differing_name:
             watch.sample_index += 1
@@ -187,7 +189,7 @@ class Secondaries:
             self._on_alerts(alerts)
 
 
-def _polled_problem(watch: _Watch) -> str:
+def _polled_problem(watch: _SecondaryZoneWatch) -> str:
     return watch.state.alert_text if watch.is_polled else ""
 
 

@@ -94,7 +94,7 @@ async def serve_zones(
     pool = WorkerPool(
         listen, worker_count, _private_directory(directory), registry, options=options, initial_table=table
     )
-    node = _ZoneNode(read, loaded_zones, pool, AliasResolver(alias_resolvers), key_store)
+    node = _ZoneFileServer(read, loaded_zones, pool, AliasResolver(alias_resolvers), key_store)
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGHUP, node.request_reload)
     for signal_number in (signal.SIGTERM, signal.SIGINT):
@@ -113,18 +113,18 @@ async def serve_zones(
             loop.remove_signal_handler(signal_number)
 
 
-class _ZoneNode:
+class _ZoneFileServer:
     """Holds the loaded zones, and rebuilds the table on a signal or when an ALIAS target changes."""
 
     def __init__(
         self,
-        read: Callable[[], list[Zone]],
+        read_zone_files: Callable[[], list[Zone]],
         zones: list[Zone],
         pool: WorkerPool,
         alias_resolver: AliasResolver,
         key_store: ZoneKeyStore,
     ) -> None:
-        self._read_zones = read
+        self._read_zones = read_zone_files
         self._zones = zones
         self._pool = pool
         self._alias_resolver = alias_resolver

@@ -27,8 +27,8 @@ class TableSaver:
 
     def __init__(self, state_dir: Path) -> None:
         self._state_dir = state_dir
-        self._table: AnswerTable | None = None
-        self._current_at = 0.0
+        self._unsaved_table: AnswerTable | None = None
+        self._up_to_date_at = 0.0
         self._is_hung = False
         self._due, self._written, self._unflushed = asyncio.Event(), asyncio.Event(), asyncio.Event()
         self._written.set()
@@ -37,12 +37,12 @@ class TableSaver:
         """The reason why the latest table is not saved, or ""."""
 
     def save(self, table: AnswerTable, up_to_date_at: float) -> None:
-        self._table = table
+        self._unsaved_table = table
         self.confirm(up_to_date_at)
 
     def confirm(self, up_to_date_at: float) -> None:
         """Queue an update of the file's timestamp."""
-        self._current_at = up_to_date_at
+        self._up_to_date_at = up_to_date_at
         self._written.clear()
         self._due.set()
 
@@ -62,7 +62,7 @@ class TableSaver:
 
     async def finish(self) -> None:
         """Write the queued table while `run` is not running, unless the disk is hung."""
-        if self._table is not None and not self._is_hung:
+        if self._unsaved_table is not None and not self._is_hung:
             with suppress(TimeoutError):
                 async with asyncio.timeout(WRITE_TIMEOUT_S):
                     await self._write_one()
@@ -77,10 +77,10 @@ class TableSaver:
             self._unflushed.set()
 
     async def _write_one(self) -> None:
-        table, loop = self._table, asyncio.get_running_loop()
-        error = await loop.run_in_executor(self._thread, self._write, table, self._current_at)
-        if self._table is table:
-            self._table = None
+        table, loop = self._unsaved_table, asyncio.get_running_loop()
+        error = await loop.run_in_executor(self._thread, self._write, table, self._up_to_date_at)
+        if self._unsaved_table is table:
+            self._unsaved_table = None
         self._is_hung = False
         self._set_error(error)
 

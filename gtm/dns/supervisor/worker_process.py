@@ -58,8 +58,8 @@ class WorkerSlot:
         self._state_dir = state_dir
         self._listen = listen
         self._on_status = on_status
-        self._arguments = get_arguments
-        self._options = options_json
+        self._get_arguments = get_arguments
+        self._options_json = options_json
         self._child_pid: int | None = None
         self._sock: socket.socket | None = None
         self._lock = asyncio.Lock()
@@ -192,7 +192,7 @@ class WorkerSlot:
         except WorkerUnresponsive:
             return False
         listen = tuple(f"{host} {port}" for host, port in self._listen)
-        if (status.protocol, status.listen, status.options) != (PROTOCOL, listen, self._options):
+        if (status.protocol, status.listen, status.options) != (PROTOCOL, listen, self._options_json):
             await self.quit()
             return False
         _log.info("dns_worker_adopted", slot=self.index, pid=status.pid)
@@ -221,7 +221,7 @@ class WorkerSlot:
         Raises WorkerUnresponsive if the process cannot be created.
         """
         argv = [sys.executable, "-m", "gtm.dns.worker", "--state-dir", str(self._state_dir)]
-        argv += ["--slot", str(self.index), *self._arguments()]
+        argv += ["--slot", str(self.index), *self._get_arguments()]
         stdin_from_null = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
         try:
             return os.posix_spawn(sys.executable, argv, os.environ, file_actions=stdin_from_null, setsid=True)
@@ -254,9 +254,12 @@ class WorkerSlot:
 
 
 async def receive(
-    sock: socket.socket, timeout_s: float, pid: int, cpu_clock: Callable[[int], float | None] | None = None
+    sock: socket.socket,
+    timeout_s: float,
+    worker_pid: int,
+    cpu_clock: Callable[[int], float | None] | None = None,
 ) -> bytes:
-    """Receive the next datagram from process `pid`. Raises TimeoutError.
+    """Receive the next datagram from process `worker_pid`. Raises TimeoutError.
 
     Time that the worker spends waiting for a CPU does not count, because a replacement would be starved too.
     If this process was itself stalled, the timeout restarts, up to a few times. `cpu_clock` replaces the CPU
@@ -273,7 +276,7 @@ async def receive(
             await asyncio.wait({received}, timeout=timeout_s)
             if received.done():
                 return received.result()
-            late_s, cpu_s = loop.time() - deadline, cpu_clock(pid)
+            late_s, cpu_s = loop.time() - deadline, cpu_clock(worker_pid)
             initial_cpu_s = cpu_s if initial_cpu_s is None else initial_cpu_s
             if cpu_s is not None and initial_cpu_s is not None and cpu_s - initial_cpu_s < timeout_s:
                 continue

@@ -28,7 +28,7 @@ _READ_SIZE = 65536
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BenchPlan:
+class BenchOptions:
     """Benchmark settings.
 
     Queries cycle through `questions` (name, type) and `subnet_count` /24 client subnets. `max_rate_per_s`
@@ -82,17 +82,17 @@ class BenchResult:
     max_s: float | None
 
 
-def run_bench(plan: BenchPlan) -> BenchResult:
+def run_bench(options: BenchOptions) -> BenchResult:
     """Run a benchmark. Raises ConfigError for bad settings, QueryFailed for an unreachable server."""
-    errors = plan.errors()
+    errors = options.errors()
     if errors:
         raise ConfigError(errors)
-    run = _Run(plan)
+    run = _Run(options)
     try:
         run.open()
         run.drive()
     except OSError as error:
-        raise QueryFailed(f"{plan.server[0]}:{plan.server[1]}: {error}") from error
+        raise QueryFailed(f"{options.server[0]}:{options.server[1]}: {error}") from error
     finally:
         run.close()
     return run.result()
@@ -111,25 +111,25 @@ class _Client:
 class _Run:
     """The sockets and counters of one run."""
 
-    def __init__(self, plan: BenchPlan) -> None:
-        self._plan = plan
+    def __init__(self, options: BenchOptions) -> None:
+        self._options = options
         self._poller = select.epoll()
         self._clients: dict[int, _Client] = {}
-        self._queries = _query_cycle(plan)
-        self._window_per_client = plan.max_outstanding // plan.client_count
+        self._queries = _query_cycle(options)
+        self._window_per_client = options.max_outstanding // options.client_count
         self._histogram: Counter[int] = Counter()
         self._rcodes: Counter[int] = Counter()
         self._sent = self._lost = self._truncated = 0
         self._elapsed_s = self._slowest_s = 0.0
 
     def open(self) -> None:
-        host, port = self._plan.server
+        host, port = self._options.server
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        kind = socket.SOCK_DGRAM if self._plan.transport == "udp" else socket.SOCK_STREAM
-        for _ in range(self._plan.client_count):
+        kind = socket.SOCK_DGRAM if self._options.transport == "udp" else socket.SOCK_STREAM
+        for _ in range(self._options.client_count):
             sock = socket.socket(family, kind)
             self._clients[sock.fileno()] = _Client(sock)
-            sock.settimeout(self._plan.timeout_s)
+            sock.settimeout(self._options.timeout_s)
             sock.connect((host, port))
             sock.setblocking(False)
             self._poller.register(sock.fileno(), select.EPOLLIN)
@@ -142,37 +142,37 @@ class _Run:
     def drive(self) -> None:
         """Keep the query window full until time is up, then wait for the remaining responses."""
         started_at = now = time.perf_counter()
-        end = started_at + self._plan.duration_s
-        expire_at = started_at + self._plan.timeout_s
-        while now < end or (self._outstanding() and now < end + self._plan.timeout_s):
+        end = started_at + self._options.duration_s
+        expire_at = started_at + self._options.timeout_s
+        while now < end or (self._outstanding() and now < end + self._options.timeout_s):
             if now < end:
-                allowed = self._allowed(now - started_at)
+                allowed = self._allowed_query_count(now - started_at)
                 for client in self._clients.values():
-                    allowed -= self._fill(
+                    allowed -= self._send_queries(
                         client, min(allowed, self._window_per_client - len(client.sent_at_by_id))
                     )
             for fd, _ in self._poller.poll(0.005):
                 self._drain(self._clients[fd])
             now = time.perf_counter()
             if now >= expire_at:
-                expire_at = now + self._plan.timeout_s / 4
+                expire_at = now + self._options.timeout_s / 4
                 self._expire(now)
             if now < end:
                 self._elapsed_s = now - started_at
-        self._expire(now + self._plan.timeout_s)
+        self._expire(now + self._options.timeout_s)
 
     def _outstanding(self) -> int:
         return sum(len(client.sent_at_by_id) for client in self._clients.values())
 
-    def _allowed(self, elapsed_s: float) -> int:
+    def _allowed_query_count(self, elapsed_s: float) -> int:
         """Return how many queries the rate limit allows now."""
-        if self._plan.max_rate_per_s is None:
-            return self._plan.max_outstanding
-        return max(0, int(elapsed_s * self._plan.max_rate_per_s) + 1 - self._sent)
+        if self._options.max_rate_per_s is None:
+            return self._options.max_outstanding
+        return max(0, int(elapsed_s * self._options.max_rate_per_s) + 1 - self._sent)
 
-    def _fill(self, client: _Client, query_count: int) -> int:
+    def _send_queries(self, client: _Client, query_count: int) -> int:
         sent = 0
-        over_tcp = self._plan.transport == "tcp"
+        over_tcp = self._options.transport == "tcp"
         for _ in range(max(0, query_count)):
             client.message_id = (client.message_id + 1) & 0xFFFF
             wire = client.message_id.to_bytes(2, "big") + next(self._queries)
@@ -197,7 +197,7 @@ class _Run:
             while True:
                 data = client.sock.recv(_READ_SIZE)
                 now = time.perf_counter()
-                if self._plan.transport == "udp":
+                if self._options.transport == "udp":
                     self._record_response(client, data, now)
                 elif data:
                     client.receive_buffer += data
@@ -234,7 +234,7 @@ class _Run:
             expired_ids = [
                 message_id
                 for message_id, sent_at in client.sent_at_by_id.items()
-                if now - sent_at > self._plan.timeout_s
+                if now - sent_at > self._options.timeout_s
             ]
             for message_id in expired_ids:
                 del client.sent_at_by_id[message_id]
@@ -273,13 +273,13 @@ def _bucket(latency_s: float) -> int:
     return round(math.log10(max(latency_s, _MIN_LATENCY_S) / _MIN_LATENCY_S) * _BUCKETS_PER_DECADE)
 
 
-def _query_cycle(plan: BenchPlan) -> Iterator[bytes]:
+def _query_cycle(options: BenchOptions) -> Iterator[bytes]:
     """Return an endless cycle of queries without their ID field."""
-    if not plan.subnet_count:
-        return cycle([build_query(name, rtype, message_id=0)[2:] for name, rtype in plan.questions])
-    count = max(plan.subnet_count, len(plan.questions))
-    questions = [plan.questions[number % len(plan.questions)] for number in range(count)]
-    subnets = [IPv4Address(0x0A000000 + ((number % plan.subnet_count) << 8)) for number in range(count)]
+    if not options.subnet_count:
+        return cycle([build_query(name, rtype, message_id=0)[2:] for name, rtype in options.questions])
+    count = max(options.subnet_count, len(options.questions))
+    questions = [options.questions[number % len(options.questions)] for number in range(count)]
+    subnets = [IPv4Address(0x0A000000 + ((number % options.subnet_count) << 8)) for number in range(count)]
     return cycle(
         [
             build_query(name, rtype, message_id=0, client_subnet=subnet)[2:]

@@ -33,7 +33,7 @@ ReportFinding = Callable[[Level, str], None]
 
 
 @dataclass(slots=True)
-class _Chain:
+class _DnssecValidator:
     """One server's zone, its DNSKEY RRset and the earliest signature expiry."""
 
     server: Server
@@ -42,7 +42,7 @@ class _Chain:
     report_finding: ReportFinding
     earliest_expiration: int
 
-    def validate_message(self, message: dns.message.Message, subject: str) -> None:
+    def validate_message(self, message: dns.message.Message, finding_prefix: str) -> None:
         """Validate every RRset in the answer and authority sections."""
         for section in (message.answer, message.authority):
             for rrset in section:
@@ -51,7 +51,7 @@ class _Chain:
                 signatures = message.get_rrset(
                     section, rrset.name, rrset.rdclass, dns.rdatatype.RRSIG, rrset.rdtype
                 )
-                rrset_label = f"{subject}: {rrset.name} {dns.rdatatype.to_text(rrset.rdtype)}"
+                rrset_label = f"{finding_prefix}: {rrset.name} {dns.rdatatype.to_text(rrset.rdtype)}"
                 if signatures is None:
                     self.report_finding(Level.FAULT, f"{rrset_label} has no signature; validators reject it")
                 else:
@@ -71,15 +71,17 @@ class _Chain:
     async def check_denial(self, name: dns.name.Name, rtype: dns.rdatatype.RdataType) -> None:
         """Check that nonexistent data has a signed and consistent denial of existence."""
         reply = await query_with_dnssec(self.server, name, rtype)
-        subject = f"denial of {name} {dns.rdatatype.to_text(rtype)}"
+        finding_prefix = f"denial of {name} {dns.rdatatype.to_text(rtype)}"
         proofs = [rrset for rrset in reply.authority if rrset.rdtype in _DENIALS]
         if not proofs:
-            self.report_finding(Level.FAULT, f"{subject} has no NSEC or NSEC3 record; validators reject it")
+            self.report_finding(
+                Level.FAULT, f"{finding_prefix} has no NSEC or NSEC3 record; validators reject it"
+            )
         if any(rrset.name == name and _bitmap_has_type(rrset, rtype) for rrset in proofs):
             self.report_finding(
-                Level.FAULT, f"{subject}: its NSEC record lists the type; validators reject it"
+                Level.FAULT, f"{finding_prefix}: its NSEC record lists the type; validators reject it"
             )
-        self.validate_message(reply, subject)
+        self.validate_message(reply, finding_prefix)
 
 
 def _bitmap_has_type(rrset: dns.rrset.RRset, rtype: dns.rdatatype.RdataType) -> bool:
@@ -88,9 +90,9 @@ def _bitmap_has_type(rrset: dns.rrset.RRset, rtype: dns.rdatatype.RdataType) -> 
 
 
 async def check_signed(
-    server: Server, zone: str, parent: ParentDsRecords | None, report_finding: ReportFinding
+    server: Server, zone: str, parent_ds: ParentDsRecords | None, report_finding: ReportFinding
 ) -> None:
-    """Validate one server's zone. If `parent` is None, trust the zone's own keys.
+    """Validate one server's zone. If `parent_ds` is None, trust the zone's own keys.
 
     Raises QueryFailed if the server does not respond.
     """
@@ -98,7 +100,7 @@ async def check_signed(
     reply = await query_with_dnssec(server, origin, dns.rdatatype.DNSKEY)
     keys = answer_rrset(reply, origin, dns.rdatatype.DNSKEY)
     ds_records = (
-        frozenset[bytes]().union(*parent.ds_by_server.values()) if parent is not None else frozenset()
+        frozenset[bytes]().union(*parent_ds.ds_by_server.values()) if parent_ds is not None else frozenset()
     )
     if keys is None:
         if ds_records:
@@ -112,9 +114,9 @@ async def check_signed(
     if signatures is None:
         report_finding(Level.FAULT, "the DNSKEY RRset has no signature; validators reject the zone")
         return
-    chain = _Chain(server, origin, keys, report_finding, 1 << 62)
+    validator = _DnssecValidator(server, origin, keys, report_finding, 1 << 62)
     trusted_keys = _keys_matching_ds(origin, keys, ds_records)
-    if parent is not None and not ds_records:
+    if parent_ds is not None and not ds_records:
         report_finding(
             Level.NOTE,
             "is signed, but its parent has no DS, so resolvers do not validate it: "
@@ -125,12 +127,14 @@ async def check_signed(
             Level.FAULT, "no DS of the parent matches a key of the zone; validators reject the zone"
         )
         return
-    chain.validate(keys, signatures, trusted_keys or keys, "DNSKEY")
+    validator.validate(keys, signatures, trusted_keys or keys, "DNSKEY")
     for rtype in (dns.rdatatype.SOA, dns.rdatatype.NS):
-        chain.validate_message(await query_with_dnssec(server, origin, rtype), dns.rdatatype.to_text(rtype))
-    await chain.check_denial(dns.name.from_text(_NONEXISTENT_LABEL, origin), dns.rdatatype.A)
-    await chain.check_denial(origin, dns.rdatatype.RdataType(1000))
-    remaining_s = chain.earliest_expiration - time.time()
+        validator.validate_message(
+            await query_with_dnssec(server, origin, rtype), dns.rdatatype.to_text(rtype)
+        )
+    await validator.check_denial(dns.name.from_text(_NONEXISTENT_LABEL, origin), dns.rdatatype.A)
+    await validator.check_denial(origin, dns.rdatatype.RdataType(1000))
+    remaining_s = validator.earliest_expiration - time.time()
     if 0 < remaining_s < EXPIRY_WARNING_S:
         report_finding(
             Level.WARNING,

@@ -18,7 +18,7 @@ _NONEXISTENT_LABEL = "gtm-check-does-not-exist"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ServerView:
+class ServerCheckResult:
     """One server's results for one zone. `soa` and `ns_targets` are empty if it gave no answer."""
 
     server: str
@@ -29,7 +29,7 @@ class ServerView:
 
 
 @dataclass(slots=True)
-class _Check:
+class _ServerCheck:
     """Queries one server about one zone and collects findings."""
 
     server: tuple[str, int]
@@ -62,7 +62,7 @@ class _Check:
     async def check_apex(self) -> tuple[str, ...]:
         """Return the SOA records, and check that UDP and TCP agree."""
         over_udp = await self.send_query("SOA")
-        soa = _texts(over_udp, "SOA")
+        soa = _answer_values(over_udp, "SOA")
         if over_udp is not None and not soa:
             self.report(Level.FAULT, f"isn't served: {over_udp.rcode}")
         if over_udp is None or not soa:
@@ -72,7 +72,7 @@ class _Check:
         if "ra" in over_udp.flags:
             self.report(Level.WARNING, "offers recursion (RA); an authoritative server shouldn't")
         over_tcp = await self.send_query("SOA", transport="tcp")
-        if over_tcp is not None and _texts(over_tcp, "SOA") != soa:
+        if over_tcp is not None and _answer_values(over_tcp, "SOA") != soa:
             self.report(Level.WARNING, "TCP and UDP give different SOA records (RFC 7766 section 5)")
         return soa
 
@@ -94,29 +94,29 @@ class _Check:
             self.report(Level.WARNING, f"the SOA's scope is {with_ecs.scope}, not 0 (RFC 7871 section 7.4)")
 
 
-def _texts(reply: Reply | None, rtype: str) -> tuple[str, ...]:
+def _answer_values(reply: Reply | None, rtype: str) -> tuple[str, ...]:
     return tuple(sorted(record.data for record in reply.answer if record.type == rtype)) if reply else ()
 
 
 async def check_server(
-    server: tuple[str, int], origin: str, timeout_s: float = 2.0, parent: ParentDsRecords | None = None
-) -> ServerView:
+    server: tuple[str, int], origin: str, timeout_s: float = 2.0, parent_ds: ParentDsRecords | None = None
+) -> ServerCheckResult:
     """Check one zone on one server. No response or failed validation is a fault, and an unusual response is a
-    warning. `parent` holds the parent's DS records, if known.
+    warning. `parent_ds` holds the parent's DS records, if known.
     """
-    check = _Check(server, origin, timeout_s)
+    check = _ServerCheck(server, origin, timeout_s)
     soa = await check.check_apex()
     name_servers: tuple[str, ...] = ()
     if soa:
-        name_servers = _texts(await check.send_query("NS"), "NS")
+        name_servers = _answer_values(await check.send_query("NS"), "NS")
         if not name_servers:
             check.report(Level.WARNING, "has no NS records")
         await check.check_denials()
         try:
-            await check_signed(server, origin, parent, check.report)
+            await check_signed(server, origin, parent_ds, check.report)
         except QueryFailed as error:
             check.report(Level.FAULT, str(error))
-    return ServerView(
+    return ServerCheckResult(
         server=check.address,
         soa=soa[0] if soa else "",
         ns_targets=name_servers,
@@ -124,23 +124,23 @@ async def check_server(
     )
 
 
-def check_servers_agree(origin: str, views: Sequence[ServerView]) -> tuple[ZoneFinding, ...]:
+def check_servers_agree(origin: str, server_results: Sequence[ServerCheckResult]) -> tuple[ZoneFinding, ...]:
     """Check that all servers of a zone return the same SOA and NS records (RFC 2182).
 
     Different serials are only a note, because independent nodes count their changes separately.
     """
     findings = []
-    views = [view for view in views if view.soa]
+    server_results = [view for view in server_results if view.soa]
     for rtype, values in (
-        ("SOA", {view.server: _without_serial(view.soa) for view in views}),
-        ("NS", {view.server: " ".join(view.ns_targets) for view in views}),
+        ("SOA", {view.server: _without_serial(view.soa) for view in server_results}),
+        ("NS", {view.server: " ".join(view.ns_targets) for view in server_results}),
     ):
         if len(set(values.values())) > 1:
             details = "; ".join(f"{server} has {value}" for server, value in values.items())
             message = f"{origin}: servers differ in {rtype}: {details}"
             findings.append(ZoneFinding(level=Level.WARNING, where="all servers", message=message))
-    if not findings and len({view.soa for view in views}) > 1:
-        serials = "; ".join(f"{view.server} has {view.soa.split()[2]}" for view in views)
+    if not findings and len({view.soa for view in server_results}) > 1:
+        serials = "; ".join(f"{view.server} has {view.soa.split()[2]}" for view in server_results)
         message = f"{origin}: serials differ, which is normal for independent nodes: {serials}"
         findings.append(ZoneFinding(level=Level.NOTE, where="all servers", message=message))
     return tuple(findings)

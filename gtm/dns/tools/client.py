@@ -53,6 +53,7 @@ class Reply:
     extended_errors: tuple[int, ...] = ()
     nsid: str | None = None
     size: int
+    """The size of the response, in bytes."""
     elapsed_s: float
     transport: str
 
@@ -86,12 +87,14 @@ def build_query(
     return header + wire + struct.pack("!HH", qtype, CLASS_IN) + (opt if use_edns else b"")
 
 
-def _subnet_option(client: Subnet) -> bytes:
-    if isinstance(client, IPv4Address | IPv6Address):
-        length = 24 if client.version == 4 else 56
-        client = (IPv4Network if client.version == 4 else IPv6Network)((int(client), length), strict=False)
-    address = client.network_address.packed[: (client.prefixlen + 7) // 8]
-    data = struct.pack("!HBB", 1 if client.version == 4 else 2, client.prefixlen, 0) + address
+def _subnet_option(client_subnet: Subnet) -> bytes:
+    if isinstance(client_subnet, IPv4Address | IPv6Address):
+        length = 24 if client_subnet.version == 4 else 56
+        client_subnet = (IPv4Network if client_subnet.version == 4 else IPv6Network)(
+            (int(client_subnet), length), strict=False
+        )
+    address = client_subnet.network_address.packed[: (client_subnet.prefixlen + 7) // 8]
+    data = struct.pack("!HBB", 1 if client_subnet.version == 4 else 2, client_subnet.prefixlen, 0) + address
     return struct.pack("!HH", ECS, len(data)) + data
 
 

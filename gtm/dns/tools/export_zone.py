@@ -44,6 +44,7 @@ class ZoneText:
 
     origin: str
     locality: str
+    """The client locality whose answers the steered names show."""
     records: tuple[TextRecord, ...]
     left_out: tuple[str, ...]
     unresolved: tuple[str, ...] = ()
@@ -107,15 +108,15 @@ def zone_text(
     )
 
 
-def _records(snapshot: SnapshotRrset) -> Iterator[TextRecord]:
-    rrset = snapshot.rrset
+def _records(snapshot_rrset: SnapshotRrset) -> Iterator[TextRecord]:
+    rrset = snapshot_rrset.rrset
     for rdata in rrset.rdatas:
         yield TextRecord(
             name=name_to_text(rrset.owner),
             ttl_s=rrset.ttl,
             type=type_name(rrset.rtype),
             data=rdata_text(rrset.rtype, rdata),
-            steered=snapshot.routing_note,
+            steered=snapshot_rrset.routing_note,
         )
 
 

@@ -84,6 +84,7 @@ class Trace:
     variants: int
     caveat: str
     steps: tuple[str, ...]
+    """One sentence for each step of the lookup."""
     shares: tuple[TracedShare, ...]
 
 
@@ -123,7 +124,7 @@ def trace(
         service=service,
         variants=len(result.cycle(table).order),
         caveat="" if result.caveat is Caveat.NONE else CAVEATS[result.caveat][1],
-        steps=(*intro, *_sentences(table, result, rtype)),
+        steps=(*intro, *_describe_steps(table, result, rtype)),
         shares=_shares(result, _route(service_plan, table.locate(client))),
     )
 
@@ -157,14 +158,14 @@ def _route(service_plan: ServicePlan | None, locality: str) -> Route | None:
     return exact or min(routes, key=lambda route: route.source, default=None)
 
 
-def _sentences(table: AnswerTable, result: LookupResult, qtype: int) -> list[str]:
+def _describe_steps(table: AnswerTable, result: LookupResult, qtype: int) -> list[str]:
     steps = result.steps
     if result.selection is not None:  # later steps hold only for one of the variants
         steps = [step for step in steps if step.kind not in (LookupStepKind.NODATA, LookupStepKind.ANY)]
     unresolved = table.unresolved_targets.get(result.rotation_key[0], ())
     if unresolved:
         steps = [step for step in steps if step.kind is not LookupStepKind.UNRESOLVED]
-    sentences = [_sentence(step, qtype) for step in steps]
+    sentences = [_describe_step(step, qtype) for step in steps]
     if table.inputs and table.inputs.layout and qtype in (Type.A, Type.AAAA):
         for service, names in table.inputs.layout.names_by_service.items():
             if service and result.rotation_key[0] in names:
@@ -175,7 +176,7 @@ def _sentences(table: AnswerTable, result: LookupResult, qtype: int) -> list[str
     ]
 
 
-def _sentence(step: LookupStep, qtype: int) -> str:
+def _describe_step(step: LookupStep, qtype: int) -> str:
     detail = name_to_text(step.detail) if step.detail and step.kind != LookupStepKind.STEERED else ""
     return _SENTENCES[step.kind].format(name=f"{name_to_text(step.name)}", detail=detail) + (
         f" ({type_name(qtype)})" if step.kind in (LookupStepKind.STATIC, LookupStepKind.NODATA) else ""

@@ -60,11 +60,11 @@ class Journal:
 
     def __init__(self) -> None:
         self._table: AnswerTable | None = None
-        self._states: dict[bytes, deque[_JournalVersion]] = {}
+        self._versions_by_zone: dict[bytes, deque[_JournalVersion]] = {}
 
     def has_zones(self) -> bool:
         """Return whether the journal tracks a zone."""
-        return bool(self._states)
+        return bool(self._versions_by_zone)
 
     def record_table(self, table: AnswerTable) -> frozenset[bytes]:
         """Record the table now being served, and return the zones whose records changed."""
@@ -72,49 +72,49 @@ class Journal:
             return frozenset()
         previous, self._table = self._table, table
         changed_zones = set()
-        for zone_key in self._states.keys() - table.zones.keys():
-            del self._states[zone_key]
+        for zone_key in self._versions_by_zone.keys() - table.zones.keys():
+            del self._versions_by_zone[zone_key]
         for zone_key, zone in table.zones.items():
             if zone.transfer is None or table.not_ready:
-                self._states.pop(zone_key, None)
+                self._versions_by_zone.pop(zone_key, None)
                 continue
             delta = zone_delta(zone_key, table, previous)
-            states = self._states.get(zone_key)
-            is_known_serial = states is not None and any(
-                serial_of(table.soas[zone_key]) in state.soa_by_serial for state in states
+            versions = self._versions_by_zone.get(zone_key)
+            is_known_serial = versions is not None and any(
+                serial_of(table.soas[zone_key]) in state.soa_by_serial for state in versions
             )
-            if states is None or delta is None or (is_known_serial and delta.size):
+            if versions is None or delta is None or (is_known_serial and delta.size):
                 # A serial with two contents is ambiguous, so the history starts again.
-                states = self._states[zone_key] = deque([_JournalVersion()])
+                versions = self._versions_by_zone[zone_key] = deque([_JournalVersion()])
                 changed_zones.add(zone_key)
             elif delta.size:
-                states[-1].delta_to_next = delta
-                states.append(_JournalVersion())
+                versions[-1].delta_to_next = delta
+                versions.append(_JournalVersion())
                 changed_zones.add(zone_key)
-            states[-1].add_soa(table.soas[zone_key])
-            while len(states) > _MAX_VERSIONS or _size(states) > _MAX_RECORDS:
-                states.popleft()
+            versions[-1].add_soa(table.soas[zone_key])
+            while len(versions) > _MAX_VERSIONS or _delta_record_count(versions) > _MAX_RECORDS:
+                versions.popleft()
         return frozenset(changed_zones)
 
     def record_transfer(self, zone_origin: bytes, serial: int, client: IPAddress) -> None:
         """Record that this process sent a version to `client`."""
-        for state in self._states.get(zone_origin, ()):
-            if serial in state.soa_by_serial and len(state.transferred_client_serials) < _MAX_TRANSFERS:
-                state.transferred_client_serials.add((client, serial))
+        for version in self._versions_by_zone.get(zone_origin, ()):
+            if serial in version.soa_by_serial and len(version.transferred_client_serials) < _MAX_TRANSFERS:
+                version.transferred_client_serials.add((client, serial))
 
     def has_transferred(self, zone_origin: bytes, serial: int, client: IPAddress) -> bool:
         """Return whether `client` got the version with this serial from this process."""
         return any(
             (client, serial) in state.transferred_client_serials
-            for state in self._states.get(zone_origin, ())
+            for state in self._versions_by_zone.get(zone_origin, ())
         )
 
     def changes_since(self, zone_origin: bytes, serial: int) -> tuple[Rrset, ...] | None:
         """Return the difference sequences since `serial` (RFC 1995 section 4), or None if it is unknown."""
-        states = list(self._states.get(zone_origin, ()))
-        for index, state in enumerate(states):
-            if serial in state.soa_by_serial:
-                return tuple(_difference_sequences(states[index:], state.soa_by_serial[serial]))
+        versions = list(self._versions_by_zone.get(zone_origin, ()))
+        for index, version in enumerate(versions):
+            if serial in version.soa_by_serial:
+                return tuple(_difference_sequences(versions[index:], version.soa_by_serial[serial]))
         return None
 
 
@@ -122,16 +122,21 @@ def serial_of(soa: Rrset) -> int:
     return int.from_bytes(soa.rdatas[0][-20:-16], "big")
 
 
-def _difference_sequences(versions: Sequence[_JournalVersion], soa: Rrset) -> Iterator[Rrset]:
-    if len(versions) == 1 and versions[0].latest_soa != soa:
-        yield from (soa, versions[0].latest_soa)  # the same records under a later serial
-    for state, following in pairwise(versions):
-        assert state.delta_to_next is not None
-        yield from (soa, *state.delta_to_next.removed, following.latest_soa, *state.delta_to_next.added)
-        soa = following.latest_soa
+def _difference_sequences(versions: Sequence[_JournalVersion], start_soa: Rrset) -> Iterator[Rrset]:
+    if len(versions) == 1 and versions[0].latest_soa != start_soa:
+        yield from (start_soa, versions[0].latest_soa)  # the same records under a later serial
+    for version, following in pairwise(versions):
+        assert version.delta_to_next is not None
+        yield from (
+            start_soa,
+            *version.delta_to_next.removed,
+            following.latest_soa,
+            *version.delta_to_next.added,
+        )
+        start_soa = following.latest_soa
 
 
-def _size(versions: deque[_JournalVersion]) -> int:
+def _delta_record_count(versions: deque[_JournalVersion]) -> int:
     return sum(state.delta_to_next.size for state in versions if state.delta_to_next is not None)
 
 

@@ -54,10 +54,10 @@ class SecondaryState:
             if poll.serial == self._awaited_serial or is_after(poll.serial, self._awaited_serial):
                 self._unsynced_at = None  # it follows a zone that keeps changing
         elif is_local_state_outdated:
-            problem = _ahead(poll) if poll.differing_name else ""
+            problem = _describe_ahead(poll) if poll.differing_name else ""
         else:
-            min_serial = self._resolve(poll, local_version, now)
-            problem = _ahead(poll) if min_serial not in (None, poll.serial) else ""
+            min_serial = self._choose_min_serial(poll, local_version, now)
+            problem = _describe_ahead(poll) if min_serial not in (None, poll.serial) else ""
         self.is_synced = not problem
         if not problem:
             self._unsynced_at = None
@@ -71,7 +71,9 @@ class SecondaryState:
             self.alert_text = problem if is_overdue else ""
         return min_serial
 
-    def _resolve(self, poll: SecondaryPollResult, local_version: ZoneVersion, now: float) -> int | None:
+    def _choose_min_serial(
+        self, poll: SecondaryPollResult, local_version: ZoneVersion, now: float
+    ) -> int | None:
         """Choose a serial for a secondary that is level with this node or ahead of it."""
         is_ahead = poll.serial != local_version.serial
         has_local_changes = self._compared_change_count != local_version.change_count
@@ -85,6 +87,6 @@ class SecondaryState:
         return poll.serial if is_ahead else None
 
 
-def _ahead(poll: SecondaryPollResult) -> str:
+def _describe_ahead(poll: SecondaryPollResult) -> str:
     records = f" and other records for {poll.differing_name}" if poll.differing_name else ""
     return f"is ahead: it has serial {poll.serial}{records}, which did not come from this node"

@@ -56,8 +56,8 @@ class ZoneSerials:
     """
 
     def __init__(self, saved_table: AnswerTable | None = None) -> None:
-        self._source = saved_table
-        self._served: AnswerTable | None = None
+        self._last_input_table = saved_table
+        self._served_table: AnswerTable | None = None
         self.versions: Mapping[bytes, ZoneVersion] = {
             key: ZoneVersion(serial_of(soa), None, 0)
             for key, soa in (saved_table.soas if saved_table else {}).items()
@@ -67,13 +67,13 @@ class ZoneSerials:
         self,
         table: AnswerTable,
         now: float,
-        min_serials: Mapping[bytes, int],
+        min_serial_by_zone: Mapping[bytes, int],
         *,
         is_local_state_outdated: bool = False,
     ) -> AnswerTable:
         """Return `table` with a serial for each zone that allows transfers.
 
-        `min_serials` holds the serials that zones must reach. With `is_local_state_outdated`, the node
+        `min_serial_by_zone` holds the serials that zones must reach. With `is_local_state_outdated`, the node
         stays an hour behind the clock, so that secondaries prefer the other nodes.
         """
         versions, zones = {}, {}
@@ -81,11 +81,11 @@ class ZoneSerials:
             if zone.transfer is None:
                 continue
             version = self._advance(key, table, now, is_local_state_outdated=is_local_state_outdated)
-            serial = later_serial(version.serial, min_serials.get(key, version.serial))
+            serial = later_serial(version.serial, min_serial_by_zone.get(key, version.serial))
             versions[key] = ZoneVersion(serial, version.last_checked_hour, version.change_count)
             zones[key] = self._reuse(key, zone, serial) or _with_serial(zone, serial)
-        served = table.with_zones(zones, self._served) if zones else table
-        self._source, self._served, self.versions = table, served, versions
+        served = table.with_zones(zones, self._served_table) if zones else table
+        self._last_input_table, self._served_table, self.versions = table, served, versions
         return served
 
     def _advance(
@@ -114,7 +114,7 @@ class ZoneSerials:
 
     def _has_changed(self, zone_key: bytes, table: AnswerTable) -> bool:
         """Return whether a transfer would differ from the last one in more than its serial and signatures."""
-        source = self._source
+        source = self._last_input_table
         delta = zone_delta(zone_key, table, source)
         return (
             source is None
@@ -126,9 +126,13 @@ class ZoneSerials:
 
     def _reuse(self, zone_key: bytes, zone: ZoneTable, serial: int) -> ZoneTable | None:
         """Return the served zone if it is still correct, so that it is not encoded again."""
-        if self._source is None or self._served is None or self._source.zones.get(zone_key) is not zone:
+        if (
+            self._last_input_table is None
+            or self._served_table is None
+            or self._last_input_table.zones.get(zone_key) is not zone
+        ):
             return None
-        return self._served.zones[zone_key] if self.versions[zone_key].serial == serial else None
+        return self._served_table.zones[zone_key] if self.versions[zone_key].serial == serial else None
 
 
 def _without_serial(soa: Rrset) -> tuple[int, bytes]:

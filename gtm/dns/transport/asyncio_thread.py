@@ -40,11 +40,11 @@ class AsyncioTransportThread:
         self,
         quic_sockets: Sequence[socket.socket],
         https_sockets: Sequence[socket.socket],
-        certificate_and_key: tuple[str, str],
+        cert_and_key_paths: tuple[str, str],
         limits: TcpLimits,
     ) -> None:
         self._quic, self._https = quic_sockets, https_sockets
-        self._paths = (Path(certificate_and_key[0]), Path(certificate_and_key[1]))
+        self._paths = (Path(cert_and_key_paths[0]), Path(cert_and_key_paths[1]))
         self._limiter = ConnectionLimiter(limits.per_client, limits.connections)
         self._files = WatchedFiles(*self._paths)
         self._files.needs_reload()
@@ -54,7 +54,7 @@ class AsyncioTransportThread:
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._context.set_alpn_protocols(["h2"])
         self._load()
-        self._state: tuple[AnswerTable, Secrets] | None = None
+        self._table_and_secrets: tuple[AnswerTable, Secrets] | None = None
         self._draws = itertools.count(random.SystemRandom().randrange(1 << 20))
         self._query_counts: Counter[QueryLabels] = Counter()
         self._loop = asyncio.new_event_loop()
@@ -67,7 +67,7 @@ class AsyncioTransportThread:
 
     def set_table(self, table: AnswerTable, secrets: Secrets) -> None:
         """Switch to this table, and reload a changed certificate for new connections."""
-        self._state = (table, secrets)
+        self._table_and_secrets = (table, secrets)
         if self._files.needs_reload():
             self._loop.call_soon_threadsafe(self._load)
 
@@ -79,12 +79,12 @@ class AsyncioTransportThread:
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(5)
 
-    def answer(self, query: bytes, host: str) -> bytes | None:
+    def answer(self, query: bytes, client_ip: str) -> bytes | None:
         """Return the response, padded if the query was. Return None if the message is not a query."""
-        if self._state is None:
+        if self._table_and_secrets is None:
             return None
-        table, secrets = self._state
-        client = ip_address(host.partition("%")[0])
+        table, secrets = self._table_and_secrets
+        client = ip_address(client_ip.partition("%")[0])
         draw = next(self._draws)
         response = respond(query, client, table, transport="tcp", now=time.time(), draw=draw, secrets=secrets)
         if response is None:

@@ -45,8 +45,8 @@ class _Request:
 class HttpsConnection(asyncio.Protocol):
     """One client connection. Reading pauses while the client does not read its responses."""
 
-    def __init__(self, answer: QueryHandler, limiter: ConnectionLimiter) -> None:
-        self._answer = answer
+    def __init__(self, answer_query: QueryHandler, limiter: ConnectionLimiter) -> None:
+        self._answer_query = answer_query
         self._limiter = limiter
         self._is_counted = False
         self._http = H2Connection(H2Configuration(client_side=False, header_encoding="utf-8"))
@@ -57,8 +57,8 @@ class HttpsConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Apply the connection limits and send the HTTP/2 preface."""
         self._transport = cast("asyncio.Transport", transport)
-        self._host = str((transport.get_extra_info("peername") or ("",))[0])
-        self._is_counted = bool(self._host) and self._limiter.acquire(self._host)
+        self._client_ip = str((transport.get_extra_info("peername") or ("",))[0])
+        self._is_counted = bool(self._client_ip) and self._limiter.acquire(self._client_ip)
         if not self._is_counted:
             self._transport.abort()
             return
@@ -69,7 +69,7 @@ class HttpsConnection(asyncio.Protocol):
         if self._idle_timer is not None:
             self._idle_timer.cancel()
         if self._is_counted:
-            self._limiter.release(self._host)
+            self._limiter.release(self._client_ip)
 
     def pause_writing(self) -> None:
         """Stop reading while the write buffer is full."""
@@ -118,7 +118,7 @@ class HttpsConnection(asyncio.Protocol):
 
     def _reply(self, stream_id: int, request: _Request) -> None:
         query = _query_of(request.headers, bytes(request.body))
-        response = self._answer(query, self._host) if isinstance(query, bytes) else None
+        response = self._answer_query(query, self._client_ip) if isinstance(query, bytes) else None
         if response is None:
             status = query if isinstance(query, int) else 400
             self._http.send_headers(stream_id, [(":status", str(status))], end_stream=True)

@@ -30,14 +30,17 @@ IDLE_S = 30.0
 
 
 async def quic_server(
-    answer: QueryHandler, configuration: QuicConfiguration, sock: socket.socket, limiter: ConnectionLimiter
+    answer_query: QueryHandler,
+    configuration: QuicConfiguration,
+    sock: socket.socket,
+    limiter: ConnectionLimiter,
 ) -> None:
     """Serve on `sock` until the event loop stops. Client addresses are validated with a Retry packet before
     the handshake (RFC 9000 section 8.1.2).
     """
 
     def connection(quic: QuicConnection, stream_handler: QuicStreamHandler | None = None) -> _Connection:
-        return _Connection(answer, limiter, quic, stream_handler)
+        return _Connection(answer_query, limiter, quic, stream_handler)
 
     await asyncio.get_running_loop().create_datagram_endpoint(
         lambda: QuicServer(configuration=configuration, create_protocol=connection, retry=True), sock=sock
@@ -49,21 +52,21 @@ class _Connection(QuicConnectionProtocol):
 
     def __init__(
         self,
-        answer: QueryHandler,
+        answer_query: QueryHandler,
         limiter: ConnectionLimiter,
         quic: QuicConnection,
         stream_handler: QuicStreamHandler | None,
     ) -> None:
         super().__init__(quic, stream_handler)
-        self._answer_query = answer
+        self._answer_query = answer_query
         self._limiter = limiter
-        self._counted_host = ""
+        self._counted_client_ip = ""
         self._stream_buffers: dict[int, bytearray] = {}
-        self._host = ""
+        self._client_ip = ""
 
     def datagram_received(self, data: bytes | str, addr: tuple[str, int]) -> None:
         """Record the client's address, which can change through connection migration."""
-        self._host = addr[0]
+        self._client_ip = addr[0]
         super().datagram_received(data, addr)
 
     def quic_event_received(self, event: QuicEvent) -> None:
@@ -73,13 +76,13 @@ class _Connection(QuicConnectionProtocol):
         elif isinstance(event, StreamReset):
             self._stream_buffers.pop(event.stream_id, None)
         elif isinstance(event, HandshakeCompleted):
-            if self._limiter.acquire(self._host):
-                self._counted_host = self._host
+            if self._limiter.acquire(self._client_ip):
+                self._counted_client_ip = self._client_ip
             else:
                 self._close_with_error(_EXCESSIVE_LOAD)
-        elif isinstance(event, ConnectionTerminated) and self._counted_host:
-            self._limiter.release(self._counted_host)
-            self._counted_host = ""
+        elif isinstance(event, ConnectionTerminated) and self._counted_client_ip:
+            self._limiter.release(self._counted_client_ip)
+            self._counted_client_ip = ""
 
     def _buffer_stream_data(self, event: StreamDataReceived) -> None:
         received = self._stream_buffers.setdefault(event.stream_id, bytearray())
@@ -99,7 +102,7 @@ class _Connection(QuicConnectionProtocol):
         is_invalid = (
             stream_id & 3 or not is_complete or (query[4:6] == b"\0\1" and has_option(query, KEEPALIVE))
         )
-        reply = None if is_invalid else self._answer_query(query, self._host)
+        reply = None if is_invalid else self._answer_query(query, self._client_ip)
         if reply is None:
             self._close_with_error(_PROTOCOL_ERROR)
             return

@@ -63,17 +63,17 @@ class ConnectionLimiter:
         self._remaining = max_total
         self._counts: Counter[str] = Counter()
 
-    def acquire(self, host: str) -> bool:
+    def acquire(self, client_ip: str) -> bool:
         """Count a new connection. Return False if a limit is reached."""
-        client = _client_limit_key(host)
+        client = _client_limit_key(client_ip)
         if not self._remaining or self._counts.get(client, 0) >= self._max_per_client:
             return False
         self._remaining -= 1
         self._counts[client] += 1
         return True
 
-    def release(self, host: str) -> None:
-        client = _client_limit_key(host)
+    def release(self, client_ip: str) -> None:
+        client = _client_limit_key(client_ip)
         self._remaining += 1
         self._counts[client] -= 1
         if not self._counts[client]:
@@ -141,11 +141,15 @@ class TcpConnections:
     """A worker's TCP connections. At the limit, the longest idle one is closed (RFC 9210 section 4)."""
 
     def __init__(
-        self, poller: select.epoll, answer: QueryHandler, limits: TcpLimits, offload: TcpOffload | None = None
+        self,
+        poller: select.epoll,
+        answer_query: QueryHandler,
+        limits: TcpLimits,
+        offload: TcpOffload | None = None,
     ) -> None:
         self._poller = poller
         self._offload = offload
-        self._answer = answer
+        self._answer_query = answer_query
         self._limits = limits
         self._connections: dict[int, _Connection] = {}
         """Ordered by last use, least recent first."""
@@ -317,7 +321,7 @@ class TcpConnections:
             length = (received[position] << 8) | received[position + 1]
             if len(received) - position - 2 < length:
                 break
-            reply = self._answer(bytes(received[position + 2 : position + 2 + length]), connection.host)
+            reply = self._answer_query(bytes(received[position + 2 : position + 2 + length]), connection.host)
             position += 2 + length
             served += 1
             if reply is None:  # not a DNS query, so the rest of the stream is unusable

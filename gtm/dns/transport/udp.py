@@ -19,7 +19,7 @@ Peer = tuple[str, int, *tuple[int | bytes, ...]]
 """A socket address. On a wildcard socket, the query's destination address is appended."""
 
 
-class Datagrams(Protocol):
+class DatagramSocket(Protocol):
     """The UDP socket interface that a worker uses."""
 
     def fileno(self) -> int:
@@ -73,9 +73,9 @@ class WildcardSocket:
         return self._sock.sendmsg([data], [ancillary], 0, tuple(address))
 
 
-def datagrams(sock: socket.socket, host: str) -> Datagrams:
+def wrap_if_wildcard(sock: socket.socket, bound_host: str) -> DatagramSocket:
     """Return the socket, wrapped if it is bound to a wildcard address."""
-    return WildcardSocket(sock) if ip_address(host.partition("%")[0]).is_unspecified else sock
+    return WildcardSocket(sock) if ip_address(bound_host.partition("%")[0]).is_unspecified else sock
 
 
 # Listening sockets that several workers share through SO_REUSEPORT.

@@ -18,7 +18,7 @@ class GenerateError(ValueError):
     """An invalid $GENERATE directive."""
 
 
-def expand(arguments: Sequence[Token]) -> Iterator[tuple[Token, ...]]:
+def expand_generate(arguments: Sequence[Token]) -> Iterator[tuple[Token, ...]]:
     """Yield the lines that `START-STOP[/STEP] OWNER [TTL] [CLASS] TYPE DATA` expands to.
 
     In the owner and data, `$` is the counter and `${OFFSET[,WIDTH[,BASE]]}` formats it in base d, o, x, X, n
@@ -32,7 +32,10 @@ def expand(arguments: Sequence[Token]) -> Iterator[tuple[Token, ...]]:
 
 
 def expanded_size(arguments: Sequence[Token]) -> tuple[int, int]:
-    """Return the number of lines that `expand` yields and their approximate size. Raises GenerateError."""
+    """Return the number of lines that `expand_generate` yields and their approximate size.
+
+    Raises GenerateError.
+    """
     if len(arguments) < 4:
         return 0, 0
     numbers = _parse_range(arguments[0].text)

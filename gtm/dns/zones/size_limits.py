@@ -18,25 +18,26 @@ MAX_APPLY_CHARACTERS = 64 * 1024 * 1024
 def check_zone_sizes(resources: Iterable[Document]) -> None:
     """Raises ConfigError if a DnsZone, or all of them together, would expand beyond the limits."""
     errors = []
-    records = characters = 0
+    total_records = total_characters = 0
     for zone in (resource for resource in resources if isinstance(resource, DnsZone)):
         size = measure_zone_file(zone.spec.zone_file)
         count = size.record_count + sum(len(record.values) for record in zone.spec.records)
-        records += count
-        characters += size.character_count
+        total_records += count
+        total_characters += size.character_count
         if count > MAX_ZONE_RECORDS:
             errors.append(
                 f"{zone.key}: the zone has {count} records, counting $GENERATE; the limit is "
                 f"{MAX_ZONE_RECORDS}. Delegate a part of it to another zone"
             )
-    if not errors and records > MAX_APPLY_RECORDS:
+    if not errors and total_records > MAX_APPLY_RECORDS:
         errors.append(
-            f"the zones have {records} records together; the limit for one apply is {MAX_APPLY_RECORDS}. "
+            f"the zones have {total_records} records together; "
+            f"the limit for one apply is {MAX_APPLY_RECORDS}. "
             "Apply them separately"
         )
-    if not errors and characters > MAX_APPLY_CHARACTERS:
+    if not errors and total_characters > MAX_APPLY_CHARACTERS:
         errors.append(
-            f"the zone files expand to {characters} characters; the limit for one apply is "
+            f"the zone files expand to {total_characters} characters; the limit for one apply is "
             f"{MAX_APPLY_CHARACTERS}. Generate fewer or shorter records"
         )
     if errors:

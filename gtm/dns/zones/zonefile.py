@@ -14,7 +14,7 @@ from functools import cache
 from gtm.dns.protocol.message import CLASS_IN
 from gtm.dns.protocol.name import InvalidNameError, name_from_text, name_to_text
 from gtm.dns.rdata.parser import RdataError, Token, encode_rdata, parse_ttl, type_number
-from gtm.dns.zones.generate import GenerateError, expand, expanded_size
+from gtm.dns.zones.generate import GenerateError, expand_generate, expanded_size
 
 _CLASSES = {"IN": 1, "CS": 2, "CH": 3, "HS": 4}
 _GENERIC_CLASS = re.compile("CLASS([0-9]{1,5})")
@@ -63,7 +63,7 @@ class ZoneRecord:
 
 
 @dataclass(frozen=True, slots=True)
-class _Entry:
+class _LogicalLine:
     """A logical line. If it cannot be parsed, `error` says why and `tokens` is empty."""
 
     line_number: int
@@ -88,7 +88,7 @@ class ZoneFileSize:
 @dataclass(slots=True)
 class _ParserState:
     origin: bytes
-    include: Include | None
+    read_include: Include | None
     file_name: str = ""
     include_depth: int = 0
     default_ttl: int | None = None
@@ -181,7 +181,7 @@ def _scan(text: str) -> tuple[ZoneFileSize, list[str]]:
         if line[:1] == "$":
             entry = next(
                 _logical_lines(lines[index : index + _MAX_DIRECTIVE_LINES], 0, stop_at_owner=False),
-                _Entry(index),
+                _LogicalLine(index),
             )
             name = entry.tokens[0].text.upper() if entry.tokens else ""
             if name == "$INCLUDE":
@@ -219,35 +219,35 @@ def split_fields(text: str) -> tuple[Token, ...]:
     return tuple(token for entry in entries for token in entry.tokens)
 
 
-def _entries(text: str) -> Iterator[_Entry]:
+def _entries(text: str) -> Iterator[_LogicalLine]:
     """Yield logical lines, joining the lines within parentheses. An invalid line carries its error."""
     lines = text.split("\n")
     unclosed_index = yield from _logical_lines(lines, 0, stop_at_owner=False)
     if unclosed_index is None:
         return
-    yield _Entry(unclosed_index + 1, error=_UNCLOSED)
+    yield _LogicalLine(unclosed_index + 1, error=_UNCLOSED)
     # The intended end of the record is unknown, so resume at the next line that has an owner name.
     owner_lines = (
         index for index in range(unclosed_index + 1, len(lines)) if _starts_with_owner(lines[index])
     )
     last = yield from _logical_lines(lines, next(owner_lines, len(lines)), stop_at_owner=True)
     if last is not None:
-        yield _Entry(last + 1, error=_UNCLOSED)
+        yield _LogicalLine(last + 1, error=_UNCLOSED)
 
 
 def _logical_lines(
     lines: Sequence[str], start_index: int, *, stop_at_owner: bool
-) -> Generator[_Entry, None, int | None]:
+) -> Generator[_LogicalLine, None, int | None]:
     """Yield logical lines from index `start_index`. Return the index of the line left unclosed, if any.
 
     With `stop_at_owner`, a line that has an owner name ends an open parenthesis with an error.
     """
     tokens: list[Token] = []
     depth, first_index = 0, start_index
-    invalid_entry: _Entry | None = None
+    invalid_entry: _LogicalLine | None = None
     for index in range(start_index, len(lines)):
         if depth and stop_at_owner and _starts_with_owner(lines[index]):
-            yield _Entry(first_index + 1, error=_UNCLOSED)
+            yield _LogicalLine(first_index + 1, error=_UNCLOSED)
             depth = 0
         if not depth:
             tokens, first_index, invalid_entry = [], index, None
@@ -261,10 +261,10 @@ def _logical_lines(
                     raise _ZoneSyntaxError("a closing parenthesis without an opening one")
         except _ZoneSyntaxError as error:
             depth = max(depth, 0)
-            invalid_entry = invalid_entry or _Entry(index + 1, error=str(error))
+            invalid_entry = invalid_entry or _LogicalLine(index + 1, error=str(error))
         if not depth and (invalid_entry or tokens):
             comment = _COMMENT.match(lines[index]) if ";" in lines[index] else None
-            yield invalid_entry or _Entry(
+            yield invalid_entry or _LogicalLine(
                 first_index + 1,
                 lines[first_index][:1] in _BLANK,
                 tuple(tokens),
@@ -313,10 +313,10 @@ def _find_end(line: str, position: int, stop_chars: str) -> int:
     return min(position, len(line))
 
 
-def _parse_entry(entry: _Entry, context: _ParserState, *, is_generated: bool = False) -> None:
+def _parse_entry(entry: _LogicalLine, context: _ParserState, *, is_generated: bool = False) -> None:
     first_token = entry.tokens[0].text
     if first_token.startswith("$") and not entry.tokens[0].quoted and not entry.has_blank_owner:
-        _directive(first_token.upper(), entry, context)
+        _parse_directive(first_token.upper(), entry, context)
         return
     tokens = list(entry.tokens)
     if not entry.has_blank_owner:
@@ -363,13 +363,13 @@ def _unquote(rtype: int, rdata_tokens: Sequence[Token]) -> Sequence[Token]:
     return split_fields(rdata_tokens[0].text.replace('\\"', '"'))
 
 
-def _directive(name: str, entry: _Entry, context: _ParserState) -> None:
+def _parse_directive(name: str, entry: _LogicalLine, context: _ParserState) -> None:
     arguments = entry.tokens[1:]
     if name == "$INCLUDE":
-        _include(arguments, context)
+        _parse_include(arguments, context)
     elif name == "$GENERATE":
-        for tokens in expand(arguments):
-            _parse_entry(_Entry(entry.line_number, False, tokens), context, is_generated=True)
+        for tokens in expand_generate(arguments):
+            _parse_entry(_LogicalLine(entry.line_number, False, tokens), context, is_generated=True)
     elif name not in ("$ORIGIN", "$TTL"):
         raise _ZoneSyntaxError(f"{name} is not a directive; use $ORIGIN, $TTL, $INCLUDE or $GENERATE")
     elif len(arguments) != 1:
@@ -380,13 +380,13 @@ def _directive(name: str, entry: _Entry, context: _ParserState) -> None:
         context.default_ttl = parse_ttl(arguments[0].text, _MAX_SECONDS)
 
 
-def _include(arguments: tuple[Token, ...], context: _ParserState) -> None:
+def _parse_include(arguments: tuple[Token, ...], context: _ParserState) -> None:
     """Parse an included file. The including file keeps its origin and owner (RFC 1035 section 5.1)."""
     if not 1 <= len(arguments) <= 2:
         raise _ZoneSyntaxError("$INCLUDE takes a file name and an optional origin")
     file = arguments[0].text
     origin = name_from_text(arguments[1].text, context.origin) if len(arguments) > 1 else context.origin
-    if context.include is None:
+    if context.read_include is None:
         raise _ZoneSyntaxError("$INCLUDE is only for zones that are read from a file")
     if context.include_depth >= _MAX_INCLUDE_DEPTH:
         raise _ZoneSyntaxError(f"$INCLUDE {file}: includes are nested more than {_MAX_INCLUDE_DEPTH} deep")
@@ -394,7 +394,7 @@ def _include(arguments: tuple[Token, ...], context: _ParserState) -> None:
         raise _ZoneSyntaxError(f"$INCLUDE {file}: the zone includes more than {_MAX_INCLUDES} files")
     context.included_files.append(file)
     _read(
-        context.include(file),
+        context.read_include(file),
         replace(context, origin=origin, file_name=file, include_depth=context.include_depth + 1),
     )
 

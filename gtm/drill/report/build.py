@@ -56,7 +56,7 @@ def build_drill_report(observations: DrillRunObservations, outcome: Outcome, out
         sample for sample in samples_since_fault if settled_at <= sample.at < observations.fault_ended_at
     ]
     error = measurements.forecast_error(settled_samples, forecast)
-    requests = measurements.count(samples_since_fault)
+    requests = measurements.count_requests(samples_since_fault)
     expectations = (
         evaluate_expectations(spec.expect, times, requests, error, _counts_after_shift(observations, times))
         if outcome is Outcome.PASSED
@@ -141,7 +141,7 @@ def _affected_samples(observations: DrillRunObservations) -> list[Sample]:
 def _counts_after_shift(observations: DrillRunObservations, times: Times) -> measurements.Counts | None:
     if times.shifted is None:
         return None
-    return measurements.count(
+    return measurements.count_requests(
         sample
         for sample in _affected_samples(observations)
         if sample.at >= observations.fault_at + times.shifted

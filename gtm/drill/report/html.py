@@ -99,23 +99,29 @@ def _cell(text: str) -> str:
 
 
 def _charts(report: Report) -> str:
-    seconds = report.seconds
-    if len(seconds) < 2:
+    intervals = report.seconds
+    if len(intervals) < 2:
         return ""
     marks = phase_marks(report.events)
-    end = max(report.lasted_s, seconds[-1].offset_s + 1)
+    end = max(report.lasted_s, intervals[-1].offset_s + 1)
     charts = []
     if report.clusters:
         scope = f" for {', '.join(report.services)}" if report.services else ""
         title = f"Requests{scope} served by {', '.join(report.clusters)} (%)"
         charts.append(
             step_chart(
-                title, [(second.offset_s, second.on_target) for second in seconds], marks, end, "var(--mark)"
+                title,
+                [(second.offset_s, second.on_target) for second in intervals],
+                marks,
+                end,
+                "var(--mark)",
             )
         )
-    title = f"Lost or failed requests (count per interval of about {end / len(seconds):.0f} s)"
+    title = f"Lost or failed requests (count per interval of about {end / len(intervals):.0f} s)"
     charts.append(
-        step_chart(title, [(second.offset_s, second.failed) for second in seconds], marks, end, "var(--bad)")
+        step_chart(
+            title, [(second.offset_s, second.failed) for second in intervals], marks, end, "var(--bad)"
+        )
     )
     return f"<h2>Over time</h2><p>Dashed lines mark each phase and the rollback.</p>{''.join(charts)}"
 
@@ -158,6 +164,6 @@ def step_chart(
     )
 
 
-def _mark_label(mark: Event) -> str:
+def _mark_label(phase_mark: Event) -> str:
     """Return a mark's label: the phase's number, or `restoring`."""
-    return mark.what.removeprefix("phase ").partition(" ")[0]
+    return phase_mark.what.removeprefix("phase ").partition(" ")[0]

@@ -67,10 +67,10 @@ def phase_rows(report: Report) -> list[tuple[str, str, str, str, str]]:
     rows = []
     marks = [Event(0.0, "before the fault"), *phase_marks(report.events), Event(inf, "")]
     for mark, following in pairwise(marks):
-        seconds = [second for second in report.seconds if mark.at_s <= second.offset_s < following.at_s]
-        if total := sum(second.total for second in seconds):
-            failed = sum(second.failed for second in seconds)
-            on_target = sum(second.on_target * second.total for second in seconds) / total
+        intervals = [second for second in report.seconds if mark.at_s <= second.offset_s < following.at_s]
+        if total := sum(second.total for second in intervals):
+            failed = sum(second.failed for second in intervals)
+            on_target = sum(second.on_target * second.total for second in intervals) / total
             served = f"{on_target:.0f} %" if report.clusters else "-"
             rows.append((mark.what, f"{mark.at_s:.1f} s", str(total), str(failed), served))
     return rows
@@ -140,9 +140,9 @@ def junit(report: Report) -> str:
         time=f"{report.lasted_s:.1f}",
         timestamp=dt.datetime.fromtimestamp(report.wall_time_s, dt.UTC).strftime("%Y-%m-%dT%H:%M:%S"),
     )
-    for name, holds, message in cases:
+    for name, has_passed, message in cases:
         case = ET.SubElement(suite, "testcase", name=_xml_safe(name), classname=f"gtm.drill.{report.id}")
-        if not holds:
+        if not has_passed:
             ET.SubElement(case, "failure", message=_xml_safe(message))
     ET.indent(suite)
     return '<?xml version="1.0" encoding="UTF-8"?>\n' + ET.tostring(suite, encoding="unicode") + "\n"

@@ -32,6 +32,7 @@ class Sample(msgspec.Struct, frozen=True, kw_only=True):
     at: float
     """The monotonic time of the request, in seconds."""
     kind: str
+    """`call` (in-cluster caller), `visit` (client routed by DNS), `probe` or `dns`."""
     label: str
     ok: bool
     answered: bool = True
@@ -68,7 +69,9 @@ class Second(msgspec.Struct, frozen=True, kw_only=True):
 
     at_s: int
     total: int
+    """The number of requests in the interval."""
     failed: int
+    """The number of requests that were lost or failed."""
     on_target: float
     start_s: float | None = None
 
@@ -78,7 +81,7 @@ class Second(msgspec.Struct, frozen=True, kw_only=True):
         return self.at_s if self.start_s is None else self.start_s
 
 
-def count(samples: Iterable[Sample]) -> Counts:
+def count_requests(samples: Iterable[Sample]) -> Counts:
     """Count the requests, excluding DNS queries."""
     requests = [sample for sample in samples if sample.kind != "dns"]
     return Counts(
@@ -106,7 +109,7 @@ def moved_after(
     )
     before = [sample for sample in served if sample.at < fault_at]
     after = [sample for sample in served if sample.at >= fault_at]
-    usual_share = _share(before, affected_clusters)
+    usual_share = _fraction_served_by(before, affected_clusters)
     if len(before) < MIN_SAMPLES or len(after) < MIN_SAMPLES or not usual_share:
         return None
     still_on_clusters = sum(_is_served_by(sample, affected_clusters) for sample in after)
@@ -244,7 +247,7 @@ def by_second(
                 start_s=begin,
                 total=len(interval_requests),
                 failed=sum(not request.ok for request in interval_requests),
-                on_target=round(100 * _share(served_requests, affected_clusters), 1),
+                on_target=round(100 * _fraction_served_by(served_requests, affected_clusters), 1),
             )
         )
     return tuple(intervals)
@@ -255,7 +258,7 @@ def samples_of_services(samples: Iterable[Sample], services: Collection[str]) ->
     return [sample for sample in samples if not services or sample.label.partition(" from ")[0] in services]
 
 
-def _share(samples: Sequence[Sample], clusters: Collection[str]) -> float:
+def _fraction_served_by(samples: Sequence[Sample], clusters: Collection[str]) -> float:
     return sum(_is_served_by(sample, clusters) for sample in samples) / len(samples) if samples else 0.0
 
 

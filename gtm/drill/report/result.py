@@ -84,6 +84,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     owner: str
     reason: str
     wall_time_s: float
+    """The Unix time at which the drill began."""
     lasted_s: float
     outcome: Outcome
     why: str = ""
@@ -91,6 +92,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     approved_by: str = ""
     overruled: tuple[str, ...] = ()
     clusters: tuple[str, ...] = ()
+    """The clusters that the drill moved traffic away from."""
     services: tuple[str, ...] = ()
     """If set, `times` and each `on_target` cover only these services."""
     forecast: Impact | None = None
@@ -98,7 +100,9 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     requests: Counts = Counts()
     envoy: dict[str, GatewayCounts] = {}
     shares: dict[str, dict[str, float]] = {}
+    """The measured percentage of calls, by `service from source` and cluster."""
     calls: dict[str, int] = {}
+    """The number of answered calls, by `service from source`."""
     forecast_shares: dict[str, dict[str, int]] = {}
     forecast_error: float | None = None
     expectations: tuple[Expectation, ...] = ()
@@ -120,8 +124,8 @@ def phase_marks(events: Iterable[Event]) -> list[Event]:
 def evaluate_expectations(
     expect: "ExpectPart",
     times: Times,
-    requests: Counts,
-    forecast_error: float | None,
+    request_counts: Counts,
+    forecast_error_points: float | None,
     counts_after_shift: Counts | None = None,
 ) -> tuple[Expectation, ...]:
     """Evaluate the scenario's expectations. A missing measurement fails its expectation."""
@@ -130,18 +134,18 @@ def evaluate_expectations(
         _expect_within("99 % of the traffic moved", expect.moved, times.moved_99),
         _expect_within("90 % of requests and DNS answers moved", expect.shifted, times.shifted),
         _expect_within("restored", expect.restored, times.restored),
-        _expect_few_failures("failed requests", expect.failed_share, requests),
+        _expect_few_failures("failed requests", expect.failed_share, request_counts),
         _expect_few_failures(
             "failed requests after the shift", expect.failed_share_after_shift, counts_after_shift
         ),
     ]
-    if forecast_error is not None:
+    if forecast_error_points is not None:
         expectations.append(
             Expectation(
                 what="shares as forecast",
                 wanted=f"within {100 * expect.forecast_within:g} points",
-                measured=f"{forecast_error:g} points off, beyond sampling error",
-                holds=forecast_error <= 100 * expect.forecast_within,
+                measured=f"{forecast_error_points:g} points off, beyond sampling error",
+                holds=forecast_error_points <= 100 * expect.forecast_within,
             )
         )
     return tuple(expectation for expectation in expectations if expectation is not None)
@@ -158,12 +162,16 @@ def _expect_within(label: str, limit_s: float | None, measured_s: float | None) 
     )
 
 
-def _expect_few_failures(label: str, max_share: float | None, requests: Counts | None) -> Expectation | None:
-    if max_share is None:
+def _expect_few_failures(
+    label: str, max_failed_share: float | None, request_counts: Counts | None
+) -> Expectation | None:
+    if max_failed_share is None:
         return None
-    wanted = f"at most {100 * max_share:g} %"
-    if requests is None or not requests.total:
-        measured = "no shift was seen" if requests is None else "none was sent"
+    wanted = f"at most {100 * max_failed_share:g} %"
+    if request_counts is None or not request_counts.total:
+        measured = "no shift was seen" if request_counts is None else "none was sent"
         return Expectation(what=label, wanted=wanted, measured=measured, holds=False)
-    measured = f"{100 * requests.failed_share:.3g} % of {requests.total}"
-    return Expectation(what=label, wanted=wanted, measured=measured, holds=requests.failed_share <= max_share)
+    measured = f"{100 * request_counts.failed_share:.3g} % of {request_counts.total}"
+    return Expectation(
+        what=label, wanted=wanted, measured=measured, holds=request_counts.failed_share <= max_failed_share
+    )

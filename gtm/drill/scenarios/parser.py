@@ -42,14 +42,14 @@ def read_scenario(text: str, source_name: str = "scenario") -> ParsedScenario:
     if "kind" in value or "apiVersion" in value:
         return _read_document(text, source_name)
     if chaos_toolkit.is_experiment(value):
-        converted, left_out = chaos_toolkit.read_experiment(value)
+        converted, ignored_parts = chaos_toolkit.read_experiment(value)
         try:
             spec = _validate(TextDocument(value=converted), source_name)
         except ConfigError as error:  # the ignored parts may explain why the rest is invalid
             raise ConfigError(
-                [*error.faults, *(f"{source_name}: ignored: {description}" for description in left_out)]
+                [*error.faults, *(f"{source_name}: ignored: {description}" for description in ignored_parts)]
             ) from error
-        return ParsedScenario(spec=spec, ignored_parts=tuple(left_out))
+        return ParsedScenario(spec=spec, ignored_parts=tuple(ignored_parts))
     return ParsedScenario(spec=_validate(documents[0], source_name))
 
 

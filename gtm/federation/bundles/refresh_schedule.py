@@ -26,7 +26,7 @@ MAX_RETRY_AFTER_S = 300.0
 class BundleRefreshResult:
     """The bundle to store and an alert for the operator (empty if there is none)."""
 
-    stored: StoredBundle
+    bundle_to_store: StoredBundle
     alert: str = ""
 
 
@@ -94,11 +94,11 @@ def apply_fetched_bundle(
             f"sequence {fetched.sequence} is older than {stored.bundle.sequence}, which is kept; "
             "if the publisher reset its sequence, put the new bundle in `spec.bundle`"
         )
-        return BundleRefreshResult(stored=stored, alert=alert)
+        return BundleRefreshResult(bundle_to_store=stored, alert=alert)
     seed = stored.seed_digest if stored else ""
     record = StoredBundle(bundle=fetched, source=source_url, fetched_at=now, seed_digest=seed)
     if update is BundleUpdate.REPLACE_AND_ALARM:
         return BundleRefreshResult(
-            stored=record, alert=f"the bundle changed but still has sequence {fetched.sequence}"
+            bundle_to_store=record, alert=f"the bundle changed but still has sequence {fetched.sequence}"
         )
-    return BundleRefreshResult(stored=record)
+    return BundleRefreshResult(bundle_to_store=record)

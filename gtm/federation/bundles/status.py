@@ -46,6 +46,7 @@ class TrustBundleStatus:
     state: TrustBundleState
     federation: str = ""
     source: str = ""
+    """The bundle's origin: a URL, `document` for `spec.bundle`, or `published here`."""
     age_s: float | None = None
     authorities: int = 0
     """The number of CA certificates in the bundle."""
@@ -122,7 +123,7 @@ def trust_bundle_status(
     trust_domain: str,
     bundle: Bundle,
     now: datetime,
-    federation: str = "",
+    federation_name: str = "",
     source: str = "",
     age_s: float | None = None,
     *,
@@ -141,7 +142,7 @@ def trust_bundle_status(
     return TrustBundleStatus(
         trust_domain=trust_domain,
         state=state,
-        federation=federation,
+        federation=federation_name,
         source=source,
         age_s=age_s,
         authorities=len(periods),

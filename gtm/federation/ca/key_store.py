@@ -59,8 +59,8 @@ class CaKeyStore:
         except OSError as error:
             raise ConfigError([f"{directory}: can't be created: {error}"]) from error
         require_private(directory, 0o700)
-        _write_signer(directory, "root", root)
-        _write_signer(directory, "intermediate", intermediate)
+        _write_key_pair(directory, "root", root)
+        _write_key_pair(directory, "intermediate", intermediate)
         store = cls(directory, state, root, intermediate)
         store.save(state)
         return store
@@ -89,7 +89,9 @@ class CaKeyStore:
             raise ConfigError([f"{path}: missing; create the trust domain with `gtm ca init`"]) from error
         except (OSError, msgspec.DecodeError) as error:
             raise ConfigError([f"{path}: can't be read: {error}; restore it from a backup"]) from error
-        return cls(directory, state, _read_signer(directory, "root"), _read_signer(directory, "intermediate"))
+        return cls(
+            directory, state, _read_key_pair(directory, "root"), _read_key_pair(directory, "intermediate")
+        )
 
     @contextmanager
     def locked(self) -> Iterator[None]:
@@ -116,21 +118,21 @@ class CaKeyStore:
         self.bundle = self._build_bundle()
         self._state_stamp = file_change_stamp(self.directory / _STATE)
 
-    def put_intermediate(self, signer: CertificateKeyPair) -> None:
-        _write_signer(self.directory, "intermediate", signer)
-        self.intermediate = signer
+    def put_intermediate(self, intermediate: CertificateKeyPair) -> None:
+        _write_key_pair(self.directory, "intermediate", intermediate)
+        self.intermediate = intermediate
 
-    def prepare_root(self, signer: CertificateKeyPair) -> None:
+    def prepare_root(self, next_root: CertificateKeyPair) -> None:
         """Store the next root alongside the current one."""
-        _write_signer(self.directory, "next-root", signer)
+        _write_key_pair(self.directory, "next-root", next_root)
 
     def promote_next_root(self) -> None:
         """Promote the next root, keeping only the old root's certificate. Idempotent."""
-        next_root = _read_signer(self.directory, "next-root")
+        next_root = _read_key_pair(self.directory, "next-root")
         if self.root.certificate != next_root.certificate:
             former = self.root.certificate.public_bytes(Encoding.PEM)
             replace_file(self.directory / _FORMER_ROOT_FILE, former, 0o644)
-            _write_signer(self.directory, "root", next_root)
+            _write_key_pair(self.directory, "root", next_root)
             self.root = next_root
 
     def delete_rotation_files(self, *, delete_next_root: bool) -> None:
@@ -155,17 +157,17 @@ class CaKeyStore:
         return bundle_from_pem(pem, state.trust_domain, state.sequence, state.refresh_hint_s)
 
 
-def _write_signer(directory: Path, file_stem: str, signer: CertificateKeyPair) -> None:
-    certificate = signer.certificate.public_bytes(Encoding.PEM)
+def _write_key_pair(directory: Path, file_stem: str, key_pair: CertificateKeyPair) -> None:
+    certificate = key_pair.certificate.public_bytes(Encoding.PEM)
     replace_files(
         [
-            (directory / f"{file_stem}.key", signer.key_pem(), 0o600),
+            (directory / f"{file_stem}.key", key_pair.key_pem(), 0o600),
             (directory / f"{file_stem}.pem", certificate, 0o644),
         ]
     )
 
 
-def _read_signer(directory: Path, file_stem: str) -> CertificateKeyPair:
+def _read_key_pair(directory: Path, file_stem: str) -> CertificateKeyPair:
     certificate_path, key_path = directory / f"{file_stem}.pem", directory / f"{file_stem}.key"
     require_private(key_path, 0o600)
     try:

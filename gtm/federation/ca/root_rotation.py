@@ -29,8 +29,10 @@ class AuthorityState(msgspec.Struct, frozen=True, kw_only=True):
 
     trust_domain: str
     sequence: int = 1
+    """The sequence number of the trust bundle. It increases when a root is added or removed."""
     refresh_hint_s: int = DEFAULT_REFRESH_HINT_S
     longest_ttl_s: float = _UNKNOWN_TTL_S
+    """The longest SVID lifetime that a root rotation must wait for, in seconds."""
     turn: RootRotation | None = None
     """The root rotation in progress, if any."""
 

@@ -30,7 +30,7 @@ MAX_RETRY_S = 60.0
 class RenewalResult:
     """The result of one renewal pass: issued SVIDs, errors, and seconds until the next renewal."""
 
-    issued: tuple[IdentityRequest, ...]
+    renewed_requests: tuple[IdentityRequest, ...]
     errors: tuple[str, ...]
     next_due_in_s: float
 
@@ -70,7 +70,7 @@ async def renew_identities(
     backoff = Backoff(RETRY_S, MAX_RETRY_S)
     while True:
         renewed = await asyncio.to_thread(renew_due, ca_directory, requests)
-        for request in renewed.issued:
+        for request in renewed.renewed_requests:
             log.info("identity_renewed", spiffe_id=str(request.spiffe_id), folder=str(request.directory))
             on_renewed(request)
         wait_s = renewed.next_due_in_s

@@ -91,7 +91,7 @@ class WorkloadSource:
         self._timeout_s = timeout_s
         self._written: dict[Path, WorkloadSvid] = {}
         self._complete = asyncio.Event()
-        self._reason = "no response"
+        self._failure_reason = "no response"
 
     async def wait_for_svids(self) -> None:
         """Wait until every directory has a valid SVID, from an earlier run or from the socket.
@@ -105,7 +105,7 @@ class WorkloadSource:
             async with asyncio.timeout(self._timeout_s):
                 await self._complete.wait()
         except TimeoutError as error:
-            message = f"{self._socket}: no identity within {self._timeout_s:g} s: {self._reason}"
+            message = f"{self._socket}: no identity within {self._timeout_s:g} s: {self._failure_reason}"
             raise ConfigError([message]) from error
         finally:
             await cancel_and_wait(stream_task)
@@ -118,12 +118,12 @@ class WorkloadSource:
                 async for svids in fetch_svids(self._socket):
                     backoff.reset()
                     self._write_svids(svids)
-                self._reason = "the server closed the stream"
+                self._failure_reason = "the server closed the stream"
             except grpc.aio.AioRpcError as error:
-                self._reason = f"{error.code().name}: {error.details()}"
+                self._failure_reason = f"{error.code().name}: {error.details()}"
             except WireError as error:
-                self._reason = str(error)
-            log.warning("workload_api_lost", socket=str(self._socket), reason=self._reason)
+                self._failure_reason = str(error)
+            log.warning("workload_api_lost", socket=str(self._socket), reason=self._failure_reason)
             await backoff.wait()
 
     def _write_svids(self, svids: Sequence[WorkloadSvid]) -> None:
@@ -131,13 +131,15 @@ class WorkloadSource:
             chosen = next((svid for svid in svids if matches(svid.spiffe_id)), None)
             if chosen is None:
                 received = ", ".join(str(svid.spiffe_id) for svid in svids) or "none"
-                self._reason = f"no identity for {directory.name} among the SVIDs received ({received})"
+                self._failure_reason = (
+                    f"no identity for {directory.name} among the SVIDs received ({received})"
+                )
                 log.error("workload_identity_missing", folder=str(directory), given=received)
             elif chosen != self._written.get(directory):
                 try:
                     write_identity(directory, chosen)
                 except ConfigError as error:
-                    self._reason = "; ".join(error.faults)
+                    self._failure_reason = "; ".join(error.faults)
                     log.warning("workload_identity_not_written", faults=error.faults)
                     continue
                 self._written[directory] = chosen
@@ -173,10 +175,10 @@ async def fetch_svids(socket: Path) -> AsyncIterator[list[WorkloadSvid]]:
     async with grpc.aio.insecure_channel(f"unix:{socket}") as channel:
         call = channel.unary_stream(METHOD, request_serializer=bytes, response_deserializer=_PARSE)
         async for response in call(b"", metadata=HEADER):
-            yield [_read(svid) for svid in response.svids]
+            yield [_convert_svid(svid) for svid in response.svids]
 
 
-def _read(svid: _Svid) -> WorkloadSvid:
+def _convert_svid(svid: _Svid) -> WorkloadSvid:
     try:
         key = load_der_private_key(svid.x509_svid_key, password=None)
     except (ValueError, TypeError) as error:

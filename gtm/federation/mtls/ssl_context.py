@@ -68,7 +68,10 @@ def server_ssl_context(
     """
     verify = ssl.CERT_REQUIRED if require_client_certificate else ssl.CERT_OPTIONAL
     return _RotatingContext(
-        files, lambda identity: _context(identity, _new_server_context(), identity.bundle, authorizer, verify)
+        files,
+        lambda identity: _configure_context(
+            identity, _new_server_context(), identity.bundle, authorizer, verify
+        ),
     )
 
 
@@ -79,7 +82,7 @@ def client_ssl_context(files: IdentityFiles, *, authorizer: PeerAuthorizer | Non
     """
     return _RotatingContext(
         files,
-        lambda identity: _context(
+        lambda identity: _configure_context(
             identity, _new_client_context(), identity.bundle, authorizer, ssl.CERT_REQUIRED
         ),
     )
@@ -115,17 +118,19 @@ def gateway_probe_context(files: IdentityFiles, bundle: Bundle, cluster: str) ->
     authorizer = allow_exactly(gateway_id(bundle.trust_domain, cluster))
     return _RotatingContext(
         files,
-        lambda identity: _context(identity, _new_client_context(), bundle, authorizer, ssl.CERT_REQUIRED),
+        lambda identity: _configure_context(
+            identity, _new_client_context(), bundle, authorizer, ssl.CERT_REQUIRED
+        ),
     )
 
 
-def bundle_endpoint_context(bundle: Bundle, spiffe_id: SpiffeId) -> ssl.SSLContext:
-    """Return an https_spiffe client context that accepts only `spiffe_id` and sends no certificate.
+def bundle_endpoint_context(bundle: Bundle, server_id: SpiffeId) -> ssl.SSLContext:
+    """Return an https_spiffe client context that accepts only `server_id` and sends no certificate.
 
     `bundle` belongs to the endpoint's trust domain, and an empty bundle rejects every peer.
     """
     context = _new_client_context()
-    _configure_verification(context, bundle, allow_exactly(spiffe_id), ssl.CERT_REQUIRED)
+    _configure_verification(context, bundle, allow_exactly(server_id), ssl.CERT_REQUIRED)
     return context
 
 
@@ -136,7 +141,9 @@ def public_server_context(files: IdentityFiles) -> ssl.SSLContext:
     """
     return _RotatingContext(
         files,
-        lambda identity: _context(identity, _new_server_context(), identity.bundle, None, ssl.CERT_NONE),
+        lambda identity: _configure_context(
+            identity, _new_server_context(), identity.bundle, None, ssl.CERT_NONE
+        ),
     )
 
 
@@ -212,7 +219,7 @@ def _new_client_context() -> _CheckedContext:
     return context
 
 
-def _context(
+def _configure_context(
     identity: Identity,
     context: _CheckedContext,
     bundle: Bundle,

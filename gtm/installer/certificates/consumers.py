@@ -38,9 +38,9 @@ class KubernetesConsumers:
     timeout_s: float
 
     async def find_outdated(self, ca_by_secret: Mapping[SecretRef, CaSecret]) -> str:
-        pods = await in_parallel(self.clusters, partial(_find_outdated_pod, ca_by_secret))
-        if any(pods.values()):
-            return "; ".join(filter(None, pods.values()))
+        problem_by_cluster = await in_parallel(self.clusters, partial(_find_outdated_pod, ca_by_secret))
+        if any(problem_by_cluster.values()):
+            return "; ".join(filter(None, problem_by_cluster.values()))
         try:
             async with self.open_api() as api:
                 return await find_outdated_gateway(api, ca_by_secret.values())
@@ -64,9 +64,9 @@ class KubernetesConsumers:
             await in_parallel(members, wait)
 
 
-async def find_outdated_gateway(api: ApiClient, cas: Iterable[CaSecret]) -> str:
+async def find_outdated_gateway(api: ApiClient, ca_secrets: Iterable[CaSecret]) -> str:
     """Describe a trust bundle that has not reached all gateways, or return ''. Raises GtmError."""
-    for domain, roots in {ca.trust_domain: ca.roots for ca in cas}.items():
+    for domain, roots in {ca.trust_domain: ca.roots for ca in ca_secrets}.items():
         published = parse_bundle((await api.get(f"bundles/{domain}"))["bundle"], domain)
         if set(map(load_certificate, published.x509_authorities)) != set(roots):
             return f"the managers do not have the new trust bundle of {domain} yet"

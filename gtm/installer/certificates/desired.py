@@ -98,14 +98,14 @@ def check_ca(domain: TrustDomain, ca: CaSecret) -> None:
 
 
 def desired_secrets(
-    domain: TrustDomain, authority: VersionedCa, stored_secrets: FleetSecrets, now: datetime
+    domain: TrustDomain, versioned_ca: VersionedCa, stored_secrets: FleetSecrets, now: datetime
 ) -> dict[SecretRef, SecretData]:
     """Return all Secrets of the trust domain. An identity that needs no change keeps its key.
 
     Raises ConfigError for an identity that is unreadable or from another CA, because it may be in use.
     """
-    ca = authority.ca
-    desired = dict.fromkeys(domain.ca_secrets, authority.to_data())
+    ca = versioned_ca.ca
+    desired = dict.fromkeys(domain.ca_secrets, versioned_ca.to_data())
     desired |= dict.fromkeys(domain.bundle_secrets, ca.without_keys().to_data())
     for secret in (*domain.identities, *domain.extra_identities):
         with _invalid_secret(secret):
@@ -126,8 +126,8 @@ def desired_secrets(
     return desired
 
 
-def _renew(domain: TrustDomain, ca: CaSecret, data: SecretData, now: datetime) -> IdentitySecret:
-    identity = IdentitySecret.from_data(data)
+def _renew(domain: TrustDomain, ca: CaSecret, identity_data: SecretData, now: datetime) -> IdentitySecret:
+    identity = IdentitySecret.from_data(identity_data)
     if not chains_to_anchor(identity.chain, ca.roots):
         raise WireError(
             f"another CA of {identity.spiffe_id.trust_domain} issued this identity; check the directory of "

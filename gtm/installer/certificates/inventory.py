@@ -202,8 +202,10 @@ def _cluster_domain(cluster: str, agent_helm_values: HelmValues) -> TrustDomain:
     )
 
 
-def _agent_secret(cluster: str, agent_helm_values: HelmValues, role: str) -> SecretRef:
-    return SecretRef(cluster, agent_helm_values["identity"]["secrets"][role] or f"{AGENT.name}-{role}")
+def _agent_secret(cluster: str, agent_helm_values: HelmValues, identity_role: str) -> SecretRef:
+    return SecretRef(
+        cluster, agent_helm_values["identity"]["secrets"][identity_role] or f"{AGENT.name}-{identity_role}"
+    )
 
 
 def _lifetime(values: HelmValues) -> timedelta:

@@ -53,9 +53,11 @@ def describe_roots(domains: Sequence[TrustDomain], stored_secrets: FleetSecrets)
     """Return one line for each trust domain. Raises ConfigError if a CA cannot be rotated."""
     lines = []
     for domain in domains:
-        authority = _require_ca(domain, stored_secrets)
-        stage = _STAGE_TITLES.get(authority.version.stage, "no rotation in progress")
-        lines.append(f"{domain.name}: the signing root expires on {authority.ca.not_after:%Y-%m-%d}; {stage}")
+        versioned_ca = _require_ca(domain, stored_secrets)
+        stage = _STAGE_TITLES.get(versioned_ca.version.stage, "no rotation in progress")
+        lines.append(
+            f"{domain.name}: the signing root expires on {versioned_ca.ca.not_after:%Y-%m-%d}; {stage}"
+        )
     return lines
 
 
@@ -97,7 +99,7 @@ async def _run_stage(
     await write_secrets()
     stored = await secrets.read()
     cas = {domain.cluster_or_control: _require_ca(domain, stored).ca for domain in domains}
-    issuers = {
+    ca_by_secret = {
         secret: cas[domain.cluster_or_control]
         for domain in domains
         for secret in (*domain.identities, *domain.extra_identities)
@@ -106,7 +108,7 @@ async def _run_stage(
     async def find_obstacle() -> str:
         # A renewal job that read the CA before this stage can write the previous bundle back.
         await write_secrets()
-        return await consumers.find_outdated(issuers)
+        return await consumers.find_outdated(ca_by_secret)
 
     await wait_until_clear(find_obstacle, timeout_s, progress, _FIX)
     if CONTROL in cas:
@@ -121,18 +123,20 @@ def _secrets_at_version(
     now = datetime.now(UTC)
     desired: dict[SecretRef, SecretData] = {}
     for domain in domains:
-        authority = _require_ca(domain, stored_secrets)
-        if authority.version < target_version:
-            ca = authority.ca if target_version.stage is Stage.COMPLETE else authority.ca.next_stage(now)
-            authority = VersionedCa(ca, target_version)
-        desired |= desired_secrets(domain, authority, stored_secrets, now)
+        versioned_ca = _require_ca(domain, stored_secrets)
+        if versioned_ca.version < target_version:
+            ca = (
+                versioned_ca.ca if target_version.stage is Stage.COMPLETE else versioned_ca.ca.next_stage(now)
+            )
+            versioned_ca = VersionedCa(ca, target_version)
+        desired |= desired_secrets(domain, versioned_ca, stored_secrets, now)
     return desired
 
 
 def _require_ca(domain: TrustDomain, stored_secrets: FleetSecrets) -> VersionedCa:
-    authority = stored_ca(domain, stored_secrets)
-    if authority is None:
+    versioned_ca = stored_ca(domain, stored_secrets)
+    if versioned_ca is None:
         raise ConfigError([f"{domain.ca_secrets[0]} is missing; run `gtm fleet apply` first"])
-    if authority.version.stage is Stage.COMPLETE and authority.ca.stage is not RotationStage.STABLE:
+    if versioned_ca.version.stage is Stage.COMPLETE and versioned_ca.ca.stage is not RotationStage.STABLE:
         raise ConfigError([f"{domain.ca_secrets[0]} has several roots; finish the manual rotation first"])
-    return authority
+    return versioned_ca

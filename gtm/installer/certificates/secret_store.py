@@ -87,11 +87,11 @@ def _decode(manifests: dict[SecretRef, Manifest]) -> FleetSecrets:
     }
 
 
-def _build_manifest(name: str, data: SecretData, previous: Manifest) -> Manifest:
-    metadata = previous.get("metadata", {}) | {"name": name}
+def _build_manifest(secret_name: str, data: SecretData, stored_manifest: Manifest) -> Manifest:
+    metadata = stored_manifest.get("metadata", {}) | {"name": secret_name}
     metadata["labels"] = metadata.get("labels", {}) | MANAGED_BY_LABEL
     if annotations := metadata.get("annotations"):
         # `kubectl apply` leaves a copy of the private key in this annotation.
         metadata["annotations"] = {key: text for key, text in annotations.items() if key != _LAST_APPLIED}
     encoded = {key: base64.b64encode(value).decode() for key, value in data.items()}
-    return previous | {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": encoded}
+    return stored_manifest | {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": encoded}

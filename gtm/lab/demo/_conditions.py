@@ -14,47 +14,51 @@ from gtm.model.ledger import ClusterLedger
 RECENT_REQUESTS = 100
 
 
-def none_served_by_us(records: Sequence[Request]) -> bool:
-    recent = [request.cluster for request in records if request.kind != "dns"][-RECENT_REQUESTS:]
+def is_us_cluster_idle(requests: Sequence[Request]) -> bool:
+    recent = [request.cluster for request in requests if request.kind != "dns"][-RECENT_REQUESTS:]
     return len(recent) == RECENT_REQUESTS and "us" not in recent
 
 
-def gateway_addresses(stage: DemoRunner, cluster: str) -> set[str]:
-    return {gateway.address for gateway in stage.lab.topology.cluster(cluster).gateways}
+def gateway_addresses(runner: DemoRunner, cluster: str) -> set[str]:
+    return {gateway.address for gateway in runner.lab.topology.cluster(cluster).gateways}
 
 
-def withdraws_public_listener(change: ObservedEvent) -> bool:
-    ledger = msgspec.json.decode(change.value, type=ClusterLedger) if change.value else ClusterLedger()
+def withdraws_public_listener(ledger_change: ObservedEvent) -> bool:
+    ledger = (
+        msgspec.json.decode(ledger_change.payload, type=ClusterLedger)
+        if ledger_change.payload
+        else ClusterLedger()
+    )
     return ledger.lost is not None or "public" in ledger.sides
 
 
-async def eu_share_matches(stage: DemoRunner, accepts_share: Callable[[int], bool]) -> bool:
-    return accepts_share((await stage.weights("shop/web", "cluster:eu")).get("eu", 0))
+async def eu_share_matches(runner: DemoRunner, accepts_share: Callable[[int], bool]) -> bool:
+    return accepts_share((await runner.weights("shop/web", "cluster:eu")).get("eu", 0))
 
 
 async def watch_share(
-    stage: DemoRunner, service: str, source: str, cluster: str, is_final: Callable[[int], bool]
+    runner: DemoRunner, service: str, route_source: str, cluster: str, is_final: Callable[[int], bool]
 ) -> list[int]:
     """Poll until `is_final` accepts the share, and return the sequence of distinct shares."""
     shares: list[int] = []
 
     async def poll() -> bool:
-        share = (await stage.weights(service, source)).get(cluster, 0)
+        share = (await runner.weights(service, route_source)).get(cluster, 0)
         if not shares or shares[-1] != share:
             shares.append(share)
         return is_final(share) and len(shares) > 1
 
-    await stage.until(f"{cluster}'s share reaches its target", poll)
+    await runner.until(f"{cluster}'s share reaches its target", poll)
     return shares
 
 
-async def has_liveness(stage: DemoRunner, cluster: str, expected_liveness: str) -> bool:
-    rows = await stage.api_get("clusters")
+async def has_liveness(runner: DemoRunner, cluster: str, expected_liveness: str) -> bool:
+    rows = await runner.api_get("clusters")
     return any(row["name"] == cluster and row["liveness"] == expected_liveness for row in rows)
 
 
-async def etcd_connected(stage: DemoRunner, *, expect_connected: bool) -> bool:
-    return all(status["etcd_connected"] is expect_connected for status in await stage.statuses())
+async def etcd_connected(runner: DemoRunner, *, expect_connected: bool) -> bool:
+    return all(status["etcd_connected"] is expect_connected for status in await runner.statuses())
 
 
 def is_successful_web_call(request: Request, source_cluster: str) -> bool:
@@ -66,20 +70,20 @@ def is_successful_web_call(request: Request, source_cluster: str) -> bool:
     )
 
 
-async def served_by(stage: DemoRunner, endpoint_addresses: set[str]) -> bool:
+async def served_by(runner: DemoRunner, endpoint_addresses: set[str]) -> bool:
     now = time.monotonic()
     served = {
         request.endpoint
-        for request in stage.observations.between(now - 0.5, now)
+        for request in runner.observations.between(now - 0.5, now)
         if is_successful_web_call(request, "eu")
     }
     return bool(served) and served <= endpoint_addresses
 
 
-async def answered_by(stage: DemoRunner, gateway_address: str, since: float) -> bool:
+async def answered_by(runner: DemoRunner, gateway_address: str, since: float) -> bool:
     """Whether the gateway itself has answered a caller since then."""
     return any(
         request.ok and request.hops and f"//{gateway_address}:" in request.hops[-1]
-        for request in stage.observations.between(since, time.monotonic())
+        for request in runner.observations.between(since, time.monotonic())
         if request.kind == "egress"
     )

@@ -60,7 +60,7 @@ class GrayFailureResult:
     during_fault: CallerTrafficSummary
 
 
-def caller_view(
+def summarize_caller_traffic(
     records: Sequence[Request], cluster: str, gateway_addresses: Collection[str]
 ) -> CallerTrafficSummary:
     """Summarize the traffic from `cluster`, whose gateways have the addresses `gateway_addresses`."""
@@ -69,8 +69,10 @@ def caller_view(
     ]
     requests = [record for record in cluster_records if record.kind != "dns"]
 
-    def share(flags: Sequence[bool]) -> float:
-        return statistics.fmean(flags) if flags else 1.0  # No traffic must not pass as a good result.
+    def share(request_matches: Sequence[bool]) -> float:
+        return (
+            statistics.fmean(request_matches) if request_matches else 1.0
+        )  # No traffic must not pass as a good result.
 
     return CallerTrafficSummary(
         request_count=len(requests),
@@ -90,7 +92,7 @@ def caller_view(
 
 
 async def measure_gray_failure(
-    stage: DemoRunner,
+    runner: DemoRunner,
     cluster: str,
     symptom: Symptom,
     action: Literal["shift", "alert"] = "shift",
@@ -98,17 +100,17 @@ async def measure_gray_failure(
     await_failback: bool = True,
 ) -> GrayFailureResult:
     """Impair the web service in one cluster, measure its traffic, end the fault and wait for the return."""
-    gateways = [gateway.address for gateway in stage.lab.topology.cluster(cluster).gateways]
+    gateways = [gateway.address for gateway in runner.lab.topology.cluster(cluster).gateways]
 
     async def is_impaired() -> bool:
-        return cluster in (await stage.api_get("plan"))["services"][WEB].get("impaired", {})
+        return cluster in (await runner.api_get("plan"))["services"][WEB].get("impaired", {})
 
     async def shares() -> list[int]:
         sources = (f"cluster:{cluster}", f"clients:{cluster}")
-        return [(await stage.weights(WEB, source)).get(cluster, 0) for source in sources]
+        return [(await runner.weights(WEB, source)).get(cluster, 0) for source in sources]
 
     async def is_trickle() -> bool:
-        record = (await stage.api_get("plan"))["services"][WEB].get("impaired", {}).get(cluster, {})
+        record = (await runner.api_get("plan"))["services"][WEB].get("impaired", {}).get(cluster, {})
         # At a low request rate, gtm raises the trickle.
         trickle: int = max(TRICKLE_PERCENT, record.get("trickle", 0))
         return max(await shares()) <= trickle
@@ -116,22 +118,26 @@ async def measure_gray_failure(
     async def is_back() -> bool:
         return min(await shares()) == 100 and not await is_impaired()
 
-    async with _gray_failure_action(stage, action), _backend_fault(stage, "", _NORMAL_BEHAVIOR):
-        await stage.hold(_WARM_UP_S)
-        async with _backend_fault(stage, cluster, _FAULTS[symptom]):
-            detected_s = await stage.until(f"{cluster} is impaired", is_impaired, timeout_s=_WAIT_S)
+    async with _gray_failure_action(runner, action), _backend_fault(runner, "", _NORMAL_BEHAVIOR):
+        await runner.collect_samples(_WARM_UP_S)
+        async with _backend_fault(runner, cluster, _FAULTS[symptom]):
+            detected_s = await runner.until(f"{cluster} is impaired", is_impaired, timeout_s=_WAIT_S)
             shifted_s = None
             if action == "shift":
                 description = f"{cluster} is down to a trickle"
-                shifted_s = detected_s + await stage.until(description, is_trickle, timeout_s=_WAIT_S)
+                shifted_s = detected_s + await runner.until(description, is_trickle, timeout_s=_WAIT_S)
             else:
-                await stage.hold(max(0.0, SHIFT_WITHIN_S - detected_s))
+                await runner.collect_samples(max(0.0, SHIFT_WITHIN_S - detected_s))
             start = time.monotonic() + _TTL_S
-            await stage.hold(_TTL_S + _SAMPLE_S + 1)  # The last requests need time to complete.
-            during = caller_view(stage.observations.between(start, start + _SAMPLE_S), cluster, gateways)
+            await runner.collect_samples(_TTL_S + _SAMPLE_S + 1)  # The last requests need time to complete.
+            during = summarize_caller_traffic(
+                runner.observations.between(start, start + _SAMPLE_S), cluster, gateways
+            )
         returned_s = None
         if await_failback:
-            returned_s = await stage.until(f"{cluster} has its whole share again", is_back, timeout_s=_WAIT_S)
+            returned_s = await runner.until(
+                f"{cluster} has its whole share again", is_back, timeout_s=_WAIT_S
+            )
     return GrayFailureResult(
         detected_after_s=detected_s,
         shifted_after_s=shifted_s,
@@ -140,12 +146,12 @@ async def measure_gray_failure(
     )
 
 
-def evaluate_shift(result: StepResult, measurement: GrayFailureResult) -> None:
+def evaluate_shift(step_result: StepResult, measurement: GrayFailureResult) -> None:
     """Check that both DNS and the gateways shifted in time, and that few requests failed afterwards."""
     during = measurement.during_fault
     shifted_s = measurement.shifted_after_s or 0.0
-    result.detect_ms = round(measurement.detected_after_s * 1000, 1)
-    result.notes += [
+    step_result.detect_ms = round(measurement.detected_after_s * 1000, 1)
+    step_result.notes += [
         f"down to a trickle after {shifted_s:.1f} s",
         (
             f"then in {during.gateway_share:.1%} of gateway requests and {during.dns_share:.1%} of DNS "
@@ -154,23 +160,25 @@ def evaluate_shift(result: StepResult, measurement: GrayFailureResult) -> None:
         ),
     ]
     if measurement.failback_after_s is not None:
-        result.notes.append(f"the return took {measurement.failback_after_s:.1f} s from the end of the fault")
-    result.expect(shifted_s <= SHIFT_WITHIN_S, f"the shift took more than {SHIFT_WITHIN_S:.0f} s")
-    result.expect(during.gateway_share <= MAX_SHARE, "gateways still sent more than a trickle")
-    result.expect(during.dns_share <= MAX_SHARE, "DNS still sent more than a trickle")
-    result.expect(
+        step_result.notes.append(
+            f"the return took {measurement.failback_after_s:.1f} s from the end of the fault"
+        )
+    step_result.expect(shifted_s <= SHIFT_WITHIN_S, f"the shift took more than {SHIFT_WITHIN_S:.0f} s")
+    step_result.expect(during.gateway_share <= MAX_SHARE, "gateways still sent more than a trickle")
+    step_result.expect(during.dns_share <= MAX_SHARE, "DNS still sent more than a trickle")
+    step_result.expect(
         during.failed_fraction < MAX_FAILED_SHARE,
         f"{MAX_FAILED_SHARE:.0%} or more of the requests still failed",
     )
 
 
-async def gray_errors(stage: DemoRunner, *, await_failback: bool = True) -> StepResult:
+async def gray_errors(runner: DemoRunner, *, await_failback: bool = True) -> StepResult:
     """ap fails 35 % of its requests. Only the requests that it serves may fail."""
-    step = await stage.begin(
+    step = await runner.begin(
         "ap passes its health checks but fails 35 % of its requests, so gtm shifts its traffic away."
     )
-    measured = await measure_gray_failure(stage, "ap", "errors", await_failback=await_failback)
-    result = stage.finish(step, may_fail=lambda request: request.cluster == "ap" and request.status == 500)
+    measured = await measure_gray_failure(runner, "ap", "errors", await_failback=await_failback)
+    result = runner.finish(step, may_fail=lambda request: request.cluster == "ap" and request.status == 500)
     result.notes.append("only the errors that ap's backends return may fail a request")
     evaluate_shift(result, measured)
     if measured.failback_after_s is not None:
@@ -180,25 +188,25 @@ async def gray_errors(stage: DemoRunner, *, await_failback: bool = True) -> Step
     return result
 
 
-async def gray_latency(stage: DemoRunner) -> StepResult:
+async def gray_latency(runner: DemoRunner) -> StepResult:
     """us becomes ten times slower. No request may fail."""
-    step = await stage.begin(
+    step = await runner.begin(
         "us passes its health checks but becomes ten times slower, so gtm shifts its traffic away."
     )
-    measured = await measure_gray_failure(stage, "us", "latency")
-    result = stage.finish(step)
+    measured = await measure_gray_failure(runner, "us", "latency")
+    result = runner.finish(step)
     evaluate_shift(result, measured)
     return result
 
 
 @asynccontextmanager
-async def _gray_failure_action(stage: DemoRunner, action: str) -> AsyncIterator[None]:
+async def _gray_failure_action(runner: DemoRunner, action: str) -> AsyncIterator[None]:
     """Set the web service's `grayFailure.action` for the duration of the block."""
-    documents = yaml.safe_load_all(stage.lab.paths.documents.read_text())
+    documents = yaml.safe_load_all(runner.lab.paths.documents.read_text())
     web: dict[str, Any] = next(document for document in documents if document["metadata"]["name"] == "web")
     original = yaml.safe_dump(web)
     web["spec"]["routing"]["grayFailure"] = {"action": action}
-    async with stage.api() as api:
+    async with runner.api() as api:
         await api.post("documents", {"text": yaml.safe_dump(web), "reason": "demo"})
         try:
             yield
@@ -208,10 +216,10 @@ async def _gray_failure_action(stage: DemoRunner, action: str) -> AsyncIterator[
 
 @asynccontextmanager
 async def _backend_fault(
-    stage: DemoRunner, cluster: str, fault_fields: Mapping[str, object]
+    runner: DemoRunner, cluster: str, fault_fields: Mapping[str, object]
 ) -> AsyncIterator[None]:
     """Apply a fault to the web service in one cluster, or in all, for the duration of the block."""
-    faults = LabFaults(stage.lab.paths.faults)
+    faults = LabFaults(runner.lab.paths.fault_socket)
     fault = {"fault": "backend", "service": WEB, "cluster": cluster or None, **fault_fields}
     try:
         await faults.inject(BackendFault.model_validate(fault))

@@ -41,7 +41,7 @@ class ObservedEvent:
 
     observed_at: float
     etcd_key_or_manager: str
-    value: Any = None
+    payload: Any = None
 
 
 @dataclass(slots=True)
@@ -54,9 +54,9 @@ class Observations:
     worst_event_loop_lag_s: float = 0.0
     worst_etcd_commit_s: float = 0.0
 
-    def between(self, start: float, end: float) -> list[Request]:
+    def between(self, start_time: float, end_time: float) -> list[Request]:
         """Requests that began in [start, end)."""
-        return [request for request in self.requests if start <= request.at < end]
+        return [request for request in self.requests if start_time <= request.at < end_time]
 
     def reset_meters(self) -> None:
         """Reset the worst lag and commit latency for a new step."""
@@ -91,16 +91,16 @@ class Observer:
         store = EtcdStore(self._options, CollectorRegistry())
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._follow_lines(self._paths.records))
+                group.create_task(self._follow_request_log(self._paths.request_log))
                 group.create_task(self._follow_store(store))
-                group.create_task(self._meter_store(store))
-                group.create_task(self._meter_loop())
+                group.create_task(self._measure_commit_latency(store))
+                group.create_task(self._measure_event_loop_lag())
                 for manager in self._topology.managers:
                     group.create_task(self._follow_plans(manager.name, manager.api_address))
         finally:
             await store.close()
 
-    async def _follow_lines(self, path: Path) -> None:
+    async def _follow_request_log(self, path: Path) -> None:
         with path.open("rb") as file:
             partial_line = b""
             while True:
@@ -129,7 +129,7 @@ class Observer:
                 pass  # the manager is down, which may be the point of the step
             await asyncio.sleep(_METER_EVERY_S)
 
-    async def _meter_store(self, store: EtcdStore) -> None:
+    async def _measure_commit_latency(self, store: EtcdStore) -> None:
         while True:
             started = time.monotonic()
             with suppress(GtmError):
@@ -139,7 +139,7 @@ class Observer:
             )
             await asyncio.sleep(_METER_EVERY_S)
 
-    async def _meter_loop(self) -> None:
+    async def _measure_event_loop_lag(self) -> None:
         while True:
             started = time.monotonic()
             await asyncio.sleep(_LAG_EVERY_S)

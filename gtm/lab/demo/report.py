@@ -59,15 +59,15 @@ def table_rows(result: DemoResult) -> list[list[str]]:
     return rows
 
 
-def text_chart(timeline: Timeline, width: int, bar_characters: str = BLOCKS) -> list[str]:
+def text_chart(timeline: Timeline, width_columns: int, bar_characters: str = BLOCKS) -> list[str]:
     """Draw a bar chart for each cluster on one scale, a row of failures, and the steps' numbers."""
-    rates = timeline.rates(width - _LABEL_WIDTH)
+    rates = timeline.rates(width_columns - _LABEL_WIDTH)
     failures = rates.pop(FAILED)
-    top = max(1.0, *(max(values) for values in rates.values()))
+    max_rate = max(1.0, *(max(values) for values in rates.values()))
     lines = [f"Requests/s served by each cluster over {timeline.duration_s:.0f} s"]
     for cluster, values in rates.items():
-        labels = [f"{cluster:<6}{top:>4.0f}", *[""] * (_BAR_ROWS - 2), "0"]
-        for label, bars in zip(labels, _bars(values, top, _BAR_ROWS, bar_characters), strict=True):
+        labels = [f"{cluster:<6}{max_rate:>4.0f}", *[""] * (_BAR_ROWS - 2), "0"]
+        for label, bars in zip(labels, _bars(values, max_rate, _BAR_ROWS, bar_characters), strict=True):
             lines.append(f"{label:>10} |{bars}")
     max_failed = max(failures)
     lines.append(

@@ -28,6 +28,7 @@ class StepResult(msgspec.Struct, kw_only=True):
     xds_ms: float | None = None
     requests: int = 0
     failed: int = 0
+    """The number of HTTP requests that failed."""
     first_hop_failed: int = 0
     dns_queries: int = 0
     dns_failed: int = 0
@@ -54,42 +55,43 @@ class DemoResult(msgspec.Struct, kw_only=True):
     ok: bool
     steps: list[StepResult]
     versions: dict[str, str]
+    """The version of each program, by its name."""
 
 
 def count_requests(
-    result: StepResult, requests: Sequence[Request], killed_addresses: Collection[str]
+    step_result: StepResult, requests: Sequence[Request], killed_addresses: Collection[str]
 ) -> None:
     """Fill in the counters. `killed_addresses` are addresses (host) of processes killed in this step."""
-    web = [request for request in requests if request.kind != "dns"]
-    dns = [request for request in requests if request.kind == "dns"]
-    result.requests = len(web)
-    result.failed = sum(not request.ok for request in web)
-    result.first_hop_failed = sum(
+    http_requests = [request for request in requests if request.kind != "dns"]
+    dns_queries = [request for request in requests if request.kind == "dns"]
+    step_result.requests = len(http_requests)
+    step_result.failed = sum(not request.ok for request in http_requests)
+    step_result.first_hop_failed = sum(
         1
-        for request in web
+        for request in http_requests
         if request.hops
         and urlsplit(request.hops[0]).hostname in killed_addresses
         and (len(request.hops) > 1 or not request.ok)
     )
-    result.dns_queries = len(dns)
-    result.dns_failed = sum(not _is_resolved(query) for query in dns)
+    step_result.dns_queries = len(dns_queries)
+    step_result.dns_failed = sum(not _is_resolved(query) for query in dns_queries)
 
 
 def check_requests(
-    result: StepResult, requests: Sequence[Request], may_fail: Callable[[Request], bool] | None = None
+    step_result: StepResult, requests: Sequence[Request], may_fail: Callable[[Request], bool] | None = None
 ) -> None:
     """Fail the step if it saw no traffic, a failed DNS query, or a failed request that `may_fail` rejects."""
     calls = [request for request in requests if request.kind != "dns"]
     queries = [request for request in requests if request.kind == "dns"]
-    result.expect(bool(calls), "no request was recorded")
-    result.expect(bool(queries), "no DNS query was recorded")
+    step_result.expect(bool(calls), "no request was recorded")
+    step_result.expect(bool(queries), "no DNS query was recorded")
     failed_calls = [call for call in calls if not call.ok and not (may_fail and may_fail(call))]
-    result.expect(
+    step_result.expect(
         not failed_calls, f"{len(failed_calls)} requests failed: {'; '.join(failures_sample(failed_calls))}"
     )
     failed_queries = [query for query in queries if not _is_resolved(query)]
     examples = "; ".join(map(_describe_failure, failed_queries[:3]))
-    result.expect(not failed_queries, f"{len(failed_queries)} DNS queries failed: {examples}")
+    step_result.expect(not failed_queries, f"{len(failed_queries)} DNS queries failed: {examples}")
 
 
 def _is_resolved(query: Request) -> bool:
@@ -168,8 +170,8 @@ def _is_predicted(request: Request, predicted_shares: Shares) -> bool:
     )
 
 
-def _label(authority: str, source_cluster: str) -> str:
-    name, namespace, _ = authority.split(".", 2)
+def _label(host_header: str, source_cluster: str) -> str:
+    name, namespace, _ = host_header.split(".", 2)
     return f"{namespace}/{name} from {source_cluster}"
 
 

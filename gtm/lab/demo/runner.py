@@ -26,7 +26,7 @@ from gtm.lab.lab import Lab
 from gtm.lab.load import Request
 from gtm.lab.setup.manifests import CHECKOUT, CHECKOUT_HOST, WEB, WEB_HOST
 from gtm.lab.stub_resolver import StubResolver
-from gtm.lab.topology import ClusterSite
+from gtm.lab.topology import ClusterLayout
 from gtm.model.errors import GtmError
 
 STALL_S = 1.0
@@ -109,7 +109,7 @@ class DemoRunner:
         now = time.monotonic()
         self.on_progress(step_name)
         plan_digest = (
-            _digest(self.observations.manager_events[-1]) if self.observations.manager_events else ""
+            _plan_digest(self.observations.manager_events[-1]) if self.observations.manager_events else ""
         )
         self.current_step = MeasuredStep(
             result=StepResult(name=step_name),
@@ -128,7 +128,7 @@ class DemoRunner:
     def finish(
         self,
         step: MeasuredStep,
-        moves: ExpectedFaultEffects | None = None,
+        expected_effects: ExpectedFaultEffects | None = None,
         *,
         may_fail: Callable[[Request], bool] | None = None,
     ) -> StepResult:
@@ -141,8 +141,8 @@ class DemoRunner:
         self._checked_count += len(requests)
         result = step.result
         count_requests(result, requests, step.killed_addresses)
-        if moves is not None:
-            self._measure_times(step, moves)
+        if expected_effects is not None:
+            self._measure_times(step, expected_effects)
         check_requests(result, requests, may_fail)
         result.measured = measured_shares(requests)
         return result
@@ -159,57 +159,66 @@ class DemoRunner:
         result.expect(False, reason)
         return result
 
-    def _measure_times(self, step: MeasuredStep, moves: ExpectedFaultEffects) -> None:
+    def _measure_times(self, step: MeasuredStep, expected_effects: ExpectedFaultEffects) -> None:
         """Time the first etcd report, new plan, new DNS answer and rerouted request."""
         observations = self.observations
         result = step.result
-        detected = first_after(
+        detected_at = first_after(
             observations.etcd_changes,
             step.fault_at,
             lambda change: (
-                change.etcd_key_or_manager.startswith(moves.etcd_key_prefixes) and moves.reports_fault(change)
+                change.etcd_key_or_manager.startswith(expected_effects.etcd_key_prefixes)
+                and expected_effects.reports_fault(change)
             ),
         )
         new_plans = [
             plan.observed_at
             for plan in observations.manager_events
-            if plan.observed_at >= step.fault_at and _digest(plan) != step.plan_digest_before
+            if plan.observed_at >= step.fault_at and _plan_digest(plan) != step.plan_digest_before
         ]
         # A manager's plan can reach the observer before the report that caused it.
-        decided = next((at for at in new_plans if at >= (detected or 0.0)), max(new_plans, default=None))
+        decided_at = next(
+            (at for at in new_plans if at >= (detected_at or 0.0)), max(new_plans, default=None)
+        )
         from_source = [
             record
             for record in observations.requests
-            if record.at >= step.fault_at and record.source == moves.source_cluster
+            if record.at >= step.fault_at and record.source == expected_effects.source_cluster
         ]
         web = [record for record in from_source if record.ok and "web." in record.target]
         # Each sample holds a time, and whether the DNS answer was new or the request was rerouted.
         answers = [
             (
                 record.at + record.took_ms / 1000,
-                bool(record.answers) and not {*record.answers} & {*moves.removed_addresses},
+                bool(record.answers) and not {*record.answers} & {*expected_effects.removed_addresses},
             )
             for record in web
             if record.kind == "dns"
         ]
         served = [
-            (record.at, record.cluster not in (moves.vacated_clusters or ()))
+            (record.at, record.cluster not in (expected_effects.vacated_clusters or ()))
             for record in web
             if record.kind == "egress"
         ]
-        answered = _first_new_sample(moves, step.fault_at, answers)
-        moved = None if moves.vacated_clusters is None else _first_new_sample(moves, step.fault_at, served)
+        dns_changed_at = _first_new_sample(expected_effects, step.fault_at, answers)
+        rerouted_at = (
+            None
+            if expected_effects.vacated_clusters is None
+            else _first_new_sample(expected_effects, step.fault_at, served)
+        )
         for name, at in (
-            ("detect_ms", detected),
-            ("decide_ms", decided),
-            ("dns_ms", answered),
-            ("xds_ms", moved),
+            ("detect_ms", detected_at),
+            ("decide_ms", decided_at),
+            ("dns_ms", dns_changed_at),
+            ("xds_ms", rerouted_at),
         ):
             setattr(result, name, None if at is None else round((at - step.fault_at) * 1000, 1))
         result.expect(result.detect_ms is not None, "detect_ms: the fault was never reported in etcd")
         result.expect(result.decide_ms is not None, "decide_ms: the plan never changed")
-        limit_ms = FOLLOW_WITHIN_MS * self._slack_factor + (SAMPLING_MS if moves.moves_gradually else 0.0)
-        timed_fields = ("dns_ms", "xds_ms") if moves.vacated_clusters is not None else ("dns_ms",)
+        limit_ms = FOLLOW_WITHIN_MS * self._slack_factor + (
+            SAMPLING_MS if expected_effects.moves_gradually else 0.0
+        )
+        timed_fields = ("dns_ms", "xds_ms") if expected_effects.vacated_clusters is not None else ("dns_ms",)
         for name in timed_fields:
             value = getattr(result, name)
             result.expect(value is not None, f"{name}: traffic never moved")
@@ -218,7 +227,11 @@ class DemoRunner:
                 result.expect(
                     late_ms <= limit_ms, f"{name}: {late_ms:.0f} ms after the report, over {limit_ms:.0f}"
                 )
-        if result.dns_ms is not None and result.detect_ms is not None and not moves.may_lose_quorum:
+        if (
+            result.dns_ms is not None
+            and result.detect_ms is not None
+            and not expected_effects.may_lose_quorum
+        ):
             # Gateways may fail over on their own, but DNS changes only after a report.
             early_ms = result.detect_ms - result.dns_ms
             result.expect(
@@ -237,7 +250,7 @@ class DemoRunner:
         return self.lab.client()
 
     async def until(
-        self, description: str, condition: Callable[[], Awaitable[bool]], *, timeout_s: float = WAIT_S
+        self, waiting_for: str, condition: Callable[[], Awaitable[bool]], *, timeout_s: float = WAIT_S
     ) -> float:
         """Poll until `condition` is true and return the elapsed seconds.
 
@@ -253,16 +266,16 @@ class DemoRunner:
                 reason = f" ({error})"
             await asyncio.sleep(POLL_S)
         await self.lab.explain()  # before the step undoes its fault
-        raise StepFailed(f"timed out after {timeout_s:.0f} s waiting for: {description}{reason}")
+        raise StepFailed(f"timed out after {timeout_s:.0f} s waiting for: {waiting_for}{reason}")
 
-    async def until_recorded(self, description: str, condition: Callable[[Sequence[Request]], bool]) -> None:
+    async def until_recorded(self, waiting_for: str, condition: Callable[[Sequence[Request]], bool]) -> None:
         """Wait until `condition` accepts the records of the requests and queries sent from now on."""
         start = time.monotonic()
 
         async def check() -> bool:
             return condition(self.observations.between(start, time.monotonic()))
 
-        await self.until(description, check)
+        await self.until(waiting_for, check)
 
     async def until_dns_omits(self, source_cluster: str, addresses: Collection[str]) -> None:
         """Wait until the latest web answers for a cluster's clients have none of the addresses."""
@@ -278,14 +291,14 @@ class DemoRunner:
 
         await self.until_recorded(f"DNS answers omit {', '.join(sorted(addresses))}", omitted)
 
-    async def hold(self, seconds: float) -> None:
+    async def collect_samples(self, seconds: float) -> None:
         """Wait while the load generator collects samples."""
         await asyncio.sleep(seconds)
 
-    async def weights(self, service: str, source: str) -> dict[str, int]:
-        """The plan's weights now; `source` as `cluster:eu` or `clients:eu`."""
+    async def weights(self, service: str, route_source: str) -> dict[str, int]:
+        """The plan's weights now; `route_source` as `cluster:eu` or `clients:eu`."""
         plan: JsonObject = await self.api_get("plan")
-        return weights_for(plan["services"][service]["routes"], source)
+        return weights_for(plan["services"][service]["routes"], route_source)
 
     async def settled(self) -> bool:
         """Every manager that runs is settled, and their digests are equal."""
@@ -345,12 +358,14 @@ class DemoRunner:
 
         await self.until(f"{MIN_GATEWAY_REQUESTS} successful gateway requests", enough)
         requests = self.observations.between(since, time.monotonic())
-        counted, worst = share_error(requests, predicted)
+        counted, max_error_points = share_error(requests, predicted)
         for mismatch in share_mismatches(requests, predicted):
             step.result.expect(False, mismatch)
         step.result.predicted = predicted
-        step.result.notes.append(f"shares within {worst} points over {counted} gateway requests")
-        step.result.expect(worst <= SHARE_TOLERANCE, f"measured shares are {worst} points off the plan")
+        step.result.notes.append(f"shares within {max_error_points} points over {counted} gateway requests")
+        step.result.expect(
+            max_error_points <= SHARE_TOLERANCE, f"measured shares are {max_error_points} points off the plan"
+        )
 
     async def expect_dns_shares(self, step: MeasuredStep) -> None:
         """Compare the plan's weights with a run of answers from every DNS node to every locality."""
@@ -360,7 +375,7 @@ class DemoRunner:
         cluster_by_address = {
             gateway.address: cluster.name for cluster in topology.clusters for gateway in cluster.gateways
         }
-        worst = 0.0
+        max_error_points = 0.0
         query_count = 0
         failed = 0
         for node in topology.dns_nodes:
@@ -371,12 +386,18 @@ class DemoRunner:
                 failed = failed + len(answers) - counts.total()
                 weights = weights_for(routes, f"clients:{cluster.name}")
                 for name in {*counts, *weights}:
-                    worst = max(worst, abs(100 * counts[name] / len(answers) - weights.get(name, 0)))
-        step.result.notes.append(f"DNS shares within {worst:.1f} points over {query_count} queries")
+                    max_error_points = max(
+                        max_error_points, abs(100 * counts[name] / len(answers) - weights.get(name, 0))
+                    )
+        step.result.notes.append(
+            f"DNS shares within {max_error_points:.1f} points over {query_count} queries"
+        )
         step.result.expect(not failed, f"{failed} of the {query_count} queries for DNS shares failed")
-        step.result.expect(worst <= SHARE_TOLERANCE, f"DNS shares are {worst:.1f} points off the plan")
+        step.result.expect(
+            max_error_points <= SHARE_TOLERANCE, f"DNS shares are {max_error_points:.1f} points off the plan"
+        )
 
-    async def _consecutive_answers(self, nameserver: str, cluster: ClusterSite) -> list[list[str]]:
+    async def _consecutive_answers(self, nameserver: str, cluster: ClusterLayout) -> list[list[str]]:
         """Return consecutive answers of a DNS node. The load's queries take turns in the same rotation."""
         resolver = StubResolver(cluster.client_address, [nameserver])
         start = time.monotonic()
@@ -398,24 +419,24 @@ class DemoRunner:
         self.lab.processes.signal(process_name, signal.SIGCONT)
 
 
-def weights_for(routes: list[JsonObject], source: str) -> dict[str, int]:
+def weights_for(routes: list[JsonObject], route_source: str) -> dict[str, int]:
     for route in routes:
-        if f"{route['source']['kind']}:{route['source']['name']}" == source:
+        if f"{route['source']['kind']}:{route['source']['name']}" == route_source:
             return {target["cluster"]: target["weight"] for target in route.get("targets", ())}
     return {}
 
 
-def _digest(event: ObservedEvent) -> str:
-    return str(event.value["digests"]["plan"])
+def _plan_digest(event: ObservedEvent) -> str:
+    return str(event.payload["digests"]["plan"])
 
 
 def _first_new_sample(
-    moves: ExpectedFaultEffects, fault_at: float, time_is_new_pairs: Sequence[tuple[float, bool]]
+    expected_effects: ExpectedFaultEffects, fault_at: float, time_is_new_pairs: Sequence[tuple[float, bool]]
 ) -> float | None:
     """Return the time of the first new sample; with `had_partly_moved`, the first after the last old one."""
     since = (
         max((at for at, is_new in time_is_new_pairs if not is_new), default=fault_at)
-        if moves.had_partly_moved
+        if expected_effects.had_partly_moved
         else fault_at
     )
     return min((at for at, is_new in time_is_new_pairs if is_new and at >= since), default=None)

@@ -19,7 +19,7 @@ from gtm.lab.demo._conditions import (
     gateway_addresses,
     has_liveness,
     is_successful_web_call,
-    none_served_by_us,
+    is_us_cluster_idle,
     served_by,
     watch_share,
     withdraws_public_listener,
@@ -28,14 +28,14 @@ from gtm.lab.demo.gray_failure import gray_errors, gray_latency
 from gtm.lab.demo.results import StepResult
 from gtm.lab.demo.runner import DemoRunner, ExpectedFaultEffects, StepFailed
 from gtm.lab.faults.surge import surge
-from gtm.lab.topology import RAMP_STEP, ClusterSite
+from gtm.lab.topology import RAMP_STEP, ClusterLayout
 
 StepFunction = Callable[[DemoRunner], Awaitable[StepResult]]
 _DNS_CACHE_S = 4.0
 """How long a client can keep using an old DNS answer: the lab's longest TTL, and a second."""
 
 
-async def _no_undo(_stage: DemoRunner) -> None:
+async def _no_undo(_runner: DemoRunner) -> None:
     return None
 
 
@@ -54,88 +54,88 @@ class DemoStep:
     """False if the step has no undo action, or if flap damping would change a second run."""
 
 
-def _eu(stage: DemoRunner) -> ClusterSite:
-    return stage.lab.topology.cluster("eu")
+def _eu(runner: DemoRunner) -> ClusterLayout:
+    return runner.lab.topology.cluster("eu")
 
 
-async def steady_state(stage: DemoRunner) -> StepResult:
+async def steady_state(runner: DemoRunner) -> StepResult:
     """Local first: each caller is served by its own cluster; the weighted service splits 60/40."""
-    step = await stage.begin(
+    step = await runner.begin(
         "The nearest cluster serves shop/web, and shop/checkout is split 60:40 between eu and us."
     )
-    await stage.until("steady state", stage.steady)
-    stage.skip_start()
+    await runner.until("steady state", runner.steady)
+    runner.skip_start()
     steady_at = time.monotonic()
-    await stage.expect_dns_shares(step)
-    await stage.expect_shares(step, steady_at)
-    return stage.finish(step)
+    await runner.expect_dns_shares(step)
+    await runner.expect_shares(step, steady_at)
+    return runner.finish(step)
 
 
 _EU_REPORT_KEYS = ("clusters/eu/services/shop/web",)
 
 
-async def zone_killed(stage: DemoRunner) -> StepResult:
+async def zone_killed(runner: DemoRunner) -> StepResult:
     """Kill half of eu's endpoints. Traffic beyond eu's capacity spills over to the next cluster."""
-    step = await stage.begin("Half of eu's backends are killed, and part of its traffic spills over to us.")
-    stage.mark_fault(step)
-    await stage.lab.processes.kill(_eu(stage).backends[0].name)
-    await stage.until("eu spills", lambda: eu_share_matches(stage, lambda share: 0 < share < 100))
-    await stage.hold(4)
-    return stage.finish(
+    step = await runner.begin("Half of eu's backends are killed, and part of its traffic spills over to us.")
+    runner.mark_fault(step)
+    await runner.lab.processes.kill(_eu(runner).backends[0].name)
+    await runner.until("eu spills", lambda: eu_share_matches(runner, lambda share: 0 < share < 100))
+    await runner.collect_samples(4)
+    return runner.finish(
         step,
         ExpectedFaultEffects(
             etcd_key_prefixes=_EU_REPORT_KEYS,
-            removed_addresses=gateway_addresses(stage, "eu"),
+            removed_addresses=gateway_addresses(runner, "eu"),
             moves_gradually=True,
         ),
     )
 
 
-async def zone_restored(stage: DemoRunner) -> None:
+async def zone_restored(runner: DemoRunner) -> None:
     """Undo `zone_killed`."""
-    await stage.lab.start_backend(_eu(stage), _eu(stage).backends[0])
-    await stage.until("steady state", stage.steady)
+    await runner.lab.start_backend(_eu(runner), _eu(runner).backends[0])
+    await runner.until("steady state", runner.steady)
 
 
-async def all_backends_killed(stage: DemoRunner) -> StepResult:
+async def all_backends_killed(runner: DemoRunner) -> StepResult:
     """Kill eu's remaining backends. Its callers and clients fail over."""
-    step = await stage.begin(
+    step = await runner.begin(
         "All of eu's backends are killed, and its traffic fails over without a failed request."
     )
-    stage.mark_fault(step)
-    await stage.lab.processes.kill(*stage.lab.names(site="eu", role="backend"))
-    await stage.until("eu is out of rotation", lambda: eu_share_matches(stage, lambda share: share == 0))
-    await stage.until_dns_omits("eu", gateway_addresses(stage, "eu"))
-    await stage.hold(_DNS_CACHE_S)
-    return stage.finish(
+    runner.mark_fault(step)
+    await runner.lab.processes.kill(*runner.lab.names(site="eu", role="backend"))
+    await runner.until("eu is out of rotation", lambda: eu_share_matches(runner, lambda share: share == 0))
+    await runner.until_dns_omits("eu", gateway_addresses(runner, "eu"))
+    await runner.collect_samples(_DNS_CACHE_S)
+    return runner.finish(
         step,
         ExpectedFaultEffects(
             etcd_key_prefixes=_EU_REPORT_KEYS,
-            removed_addresses=gateway_addresses(stage, "eu"),
+            removed_addresses=gateway_addresses(runner, "eu"),
             had_partly_moved=True,
         ),
     )
 
 
-async def one_zone_back(stage: DemoRunner) -> None:
+async def one_zone_back(runner: DemoRunner) -> None:
     """Undo `all_backends_killed`: back to one dead zone."""
-    await stage.lab.start_backend(_eu(stage), _eu(stage).backends[1])
-    await stage.until(
-        "eu is partly back in rotation", lambda: eu_share_matches(stage, lambda share: 60 <= share < 100)
+    await runner.lab.start_backend(_eu(runner), _eu(runner).backends[1])
+    await runner.until(
+        "eu is partly back in rotation", lambda: eu_share_matches(runner, lambda share: 60 <= share < 100)
     )
 
 
-async def backends_back(stage: DemoRunner) -> StepResult:
+async def backends_back(runner: DemoRunner) -> StepResult:
     """Restart both zones. Traffic ramps up in steps, without a thundering herd."""
-    step = await stage.begin("eu's backends restart, and its traffic returns in steps.")
-    if stage.lab.names(site="eu", role="backend"):
+    step = await runner.begin("eu's backends restart, and its traffic returns in steps.")
+    if runner.lab.names(site="eu", role="backend"):
         raise StepFailed("eu's backends are running; run backends-killed before this step")
-    stage.mark_fault(step)
-    for backend in _eu(stage).backends:
-        await stage.lab.start_backend(_eu(stage), backend)
-    shares = await watch_share(stage, "shop/web", "cluster:eu", "eu", lambda share: share == 100)
-    await stage.until("steady state", stage.steady)
-    result = stage.finish(step)
+    runner.mark_fault(step)
+    for backend in _eu(runner).backends:
+        await runner.lab.start_backend(_eu(runner), backend)
+    shares = await watch_share(runner, "shop/web", "cluster:eu", "eu", lambda share: share == 100)
+    await runner.until("steady state", runner.steady)
+    result = runner.finish(step)
     first = next((share for share in shares if share > 0), 0)
     result.notes.append("eu's share rose " + " -> ".join(f"{share} %" for share in shares))
     result.expect(0 < first <= RAMP_STEP * 100 + 1, f"the first share after the return was {first} %")
@@ -143,42 +143,42 @@ async def backends_back(stage: DemoRunner) -> StepResult:
     return result
 
 
-async def gateway_killed(stage: DemoRunner) -> StepResult:
+async def gateway_killed(runner: DemoRunner) -> StepResult:
     """Kill eu-gw-1 but not its agent. Callers use the other gateway, and DNS and peers remove it."""
     return await _run_gateway_loss_step(
-        stage, "One of eu's two gateways is killed, and the other takes over.", should_freeze=False
+        runner, "One of eu's two gateways is killed, and the other takes over.", should_freeze=False
     )
 
 
-async def gateway_frozen(stage: DemoRunner) -> StepResult:
+async def gateway_frozen(runner: DemoRunner) -> StepResult:
     """Freeze eu-gw-1. It must be removed even though no connection closes."""
     return await _run_gateway_loss_step(
-        stage, "One of eu's two gateways freezes, and the other takes over.", should_freeze=True
+        runner, "One of eu's two gateways freezes, and the other takes over.", should_freeze=True
     )
 
 
-async def _run_gateway_loss_step(stage: DemoRunner, step_name: str, *, should_freeze: bool) -> StepResult:
-    gateway = _eu(stage).gateways[0]
-    step = await stage.begin(step_name)
-    stage.mark_fault(step, gateway.address)
+async def _run_gateway_loss_step(runner: DemoRunner, step_name: str, *, should_freeze: bool) -> StepResult:
+    gateway = _eu(runner).gateways[0]
+    step = await runner.begin(step_name)
+    runner.mark_fault(step, gateway.address)
     if should_freeze:
-        stage.freeze(gateway.name)
+        runner.freeze(gateway.name)
     else:
-        await stage.lab.processes.kill(gateway.name)
+        await runner.lab.processes.kill(gateway.name)
 
     async def has_left_plan() -> bool:
-        plan: dict[str, Any] = await stage.api_get("plan")
+        plan: dict[str, Any] = await runner.api_get("plan")
         cluster_plan = plan["services"]["shop/web"]["clusters"]["eu"]
         return gateway.name not in (
             *cluster_plan.get("public_gateways", ()),
             *cluster_plan.get("ingress_gateways", ()),
         )
 
-    await stage.until("eu-gw-1 leaves the plan", has_left_plan)
-    await stage.hold(3)
-    await gateway_restored(stage)
+    await runner.until("eu-gw-1 leaves the plan", has_left_plan)
+    await runner.collect_samples(3)
+    await gateway_restored(runner)
     keys = ("clusters/eu/services/shop/web", "ledger/eu")
-    return stage.finish(
+    return runner.finish(
         step,
         ExpectedFaultEffects(
             etcd_key_prefixes=keys, removed_addresses={gateway.address}, vacated_clusters=None
@@ -186,28 +186,28 @@ async def _run_gateway_loss_step(stage: DemoRunner, step_name: str, *, should_fr
     )
 
 
-async def gateway_restored(stage: DemoRunner) -> None:
+async def gateway_restored(runner: DemoRunner) -> None:
     """Restart or resume eu-gw-1."""
-    gateway = _eu(stage).gateways[0]
-    if stage.lab.processes.pid(gateway.name) is None:
-        await stage.lab.start_gateway(_eu(stage), gateway)
-    stage.thaw(gateway.name)
-    await stage.until("steady state", stage.steady)
+    gateway = _eu(runner).gateways[0]
+    if runner.lab.processes.pid(gateway.name) is None:
+        await runner.lab.start_gateway(_eu(runner), gateway)
+    runner.thaw(gateway.name)
+    await runner.until("steady state", runner.steady)
 
 
-async def agent_stopped(stage: DemoRunner) -> StepResult:
+async def agent_stopped(runner: DemoRunner) -> StepResult:
     """Kill eu's agent. Its last report stays in effect, traffic stays put, and the status explains why."""
-    step = await stage.begin("eu's agent is killed, and a lost heartbeat alone moves no traffic.")
-    before = await stage.weights("shop/web", "cluster:eu")
-    stage.mark_fault(step)
-    await stage.lab.processes.kill("agent-eu")
-    await stage.until("eu is STALE", lambda: has_liveness(stage, "eu", "STALE"))
+    step = await runner.begin("eu's agent is killed, and a lost heartbeat alone moves no traffic.")
+    before = await runner.weights("shop/web", "cluster:eu")
+    runner.mark_fault(step)
+    await runner.lab.processes.kill("agent-eu")
+    await runner.until("eu is STALE", lambda: has_liveness(runner, "eu", "STALE"))
     step.result.detect_ms = round((time.monotonic() - step.fault_at) * 1000, 1)
-    await stage.hold(4)
-    after = await stage.weights("shop/web", "cluster:eu")
-    row = next(row for row in (await stage.api_get("status"))["clusters"] if row["name"] == "eu")
-    await agent_restarted(stage)
-    result = stage.finish(step)
+    await runner.collect_samples(4)
+    after = await runner.weights("shop/web", "cluster:eu")
+    row = next(row for row in (await runner.api_get("status"))["clusters"] if row["name"] == "eu")
+    await agent_restarted(runner)
+    result = runner.finish(step)
     result.notes.append(f"status: eu {row['liveness']}: {row['why']}")
     result.expect(
         before == after == {"eu": 100}, f"a lost heartbeat alone moved traffic: {before} to {after}"
@@ -216,57 +216,57 @@ async def agent_stopped(stage: DemoRunner) -> StepResult:
     return result
 
 
-async def agent_restarted(stage: DemoRunner) -> None:
-    if stage.lab.processes.pid("agent-eu") is None:
-        await stage.lab.start_agent(_eu(stage))
-    await stage.until("steady state", stage.steady)
+async def agent_restarted(runner: DemoRunner) -> None:
+    if runner.lab.processes.pid("agent-eu") is None:
+        await runner.lab.start_agent(_eu(runner))
+    await runner.until("steady state", runner.steady)
 
 
-async def etcd_leader_killed(stage: DemoRunner) -> StepResult:
+async def etcd_leader_killed(runner: DemoRunner) -> StepResult:
     """etcd elects a new leader, and routing does not change."""
-    step = await stage.begin("etcd's leader is killed, and routing does not change.")
-    leader = await stage.lab.etcd_leader()
-    plan_digest = (await stage.api_get("status"))["digests"]["plan"]
-    stage.mark_fault(step)
-    await stage.lab.processes.kill(leader)
-    await stage.hold(6)
-    await stage.lab.start_etcd(leader)
-    await stage.until("steady state", stage.steady)
+    step = await runner.begin("etcd's leader is killed, and routing does not change.")
+    leader = await runner.lab.etcd_leader()
+    plan_digest = (await runner.api_get("status"))["digests"]["plan"]
+    runner.mark_fault(step)
+    await runner.lab.processes.kill(leader)
+    await runner.collect_samples(6)
+    await runner.lab.start_etcd(leader)
+    await runner.until("steady state", runner.steady)
     plan_digests = {
-        event.value["digests"]["plan"]
-        for event in stage.observations.manager_events
+        event.payload["digests"]["plan"]
+        for event in runner.observations.manager_events
         if event.observed_at >= step.fault_at
     }
-    result = stage.finish(step)
+    result = runner.finish(step)
     result.notes.append(f"{leader} was the leader")
     result.expect(plan_digests <= {plan_digest}, f"the plan changed: {plan_digests}")
     return result
 
 
-async def etcd_stopped(stage: DemoRunner) -> StepResult:
+async def etcd_stopped(runner: DemoRunner) -> StepResult:
     """All of etcd is down. Meanwhile eu's backends move to new addresses and its gateways restart in turn."""
-    step = await stage.begin(
+    step = await runner.begin(
         "All of etcd is killed, and eu keeps serving while its backends move and its gateways restart."
     )
-    eu = _eu(stage)
-    stage.mark_fault(step, *(gateway.address for gateway in eu.gateways))
-    await stage.lab.processes.kill(*(member.name for member in stage.lab.topology.etcd_members))
-    await stage.until("managers notice", lambda: etcd_connected(stage, expect_connected=False))
-    await stage.lab.replace_backends(eu, use_replacement_backends=True)
+    eu = _eu(runner)
+    runner.mark_fault(step, *(gateway.address for gateway in eu.gateways))
+    await runner.lab.processes.kill(*(member.name for member in runner.lab.topology.etcd_members))
+    await runner.until("managers notice", lambda: etcd_connected(runner, expect_connected=False))
+    await runner.lab.replace_backends(eu, use_replacement_backends=True)
     new_addresses = {address for backend in eu.replacement_backends for address in backend.addresses}
-    await stage.until("eu serves from the new addresses", lambda: served_by(stage, new_addresses))
-    await stage.lab.processes.kill(*(backend.name for backend in eu.backends))
+    await runner.until("eu serves from the new addresses", lambda: served_by(runner, new_addresses))
+    await runner.lab.processes.kill(*(backend.name for backend in eu.backends))
     for gateway in eu.gateways:
-        await stage.lab.processes.stop(gateway.name)
+        await runner.lab.processes.stop(gateway.name)
         since = time.monotonic()
-        await stage.lab.start_gateway(eu, gateway)
-        has_responded = partial(answered_by, stage, gateway.address, since)
-        await stage.until(f"{gateway.name} serves again", has_responded)
-    await stage.hold(2)
-    result = stage.finish(step)
+        await runner.lab.start_gateway(eu, gateway)
+        has_responded = partial(answered_by, runner, gateway.address, since)
+        await runner.until(f"{gateway.name} serves again", has_responded)
+    await runner.collect_samples(2)
+    result = runner.finish(step)
     served = {
         request.endpoint
-        for request in stage.observations.between(time.monotonic() - 2, time.monotonic())
+        for request in runner.observations.between(time.monotonic() - 2, time.monotonic())
         if is_successful_web_call(request, "eu")
     }
     result.expect(
@@ -275,42 +275,42 @@ async def etcd_stopped(stage: DemoRunner) -> StepResult:
     return result
 
 
-async def etcd_back(stage: DemoRunner) -> StepResult:
+async def etcd_back(runner: DemoRunner) -> StepResult:
     """Restart etcd. No data is lost, and agents report the changes made during the outage."""
-    before: dict[str, Any] = await stage.api_get("documents")
-    step = await stage.begin("etcd restarts, and no data is lost.")
-    if stage.lab.names(role="etcd"):
+    before: dict[str, Any] = await runner.api_get("documents")
+    step = await runner.begin("etcd restarts, and no data is lost.")
+    if runner.lab.names(role="etcd"):
         raise StepFailed("etcd is running; run etcd-stopped before this step")
-    stage.mark_fault(step)
-    for member in stage.lab.topology.etcd_members:
-        await stage.lab.start_etcd(member.name)
-    steady_s = await stage.until("steady state", stage.steady)
-    await stage.hold(3)
-    result = stage.finish(step)
+    runner.mark_fault(step)
+    for member in runner.lab.topology.etcd_members:
+        await runner.lab.start_etcd(member.name)
+    steady_s = await runner.until("steady state", runner.steady)
+    await runner.collect_samples(3)
+    result = runner.finish(step)
     result.notes.append(f"steady after {steady_s:.1f} s")
     result.expect(
-        before == await stage.api_get("documents"), "the resources differ from those before the outage"
+        before == await runner.api_get("documents"), "the resources differ from those before the outage"
     )
-    result.expect(not (await stage.api_get("status"))["held"], "a bulk deletion is pending")
+    result.expect(not (await runner.api_get("status"))["held"], "a bulk deletion is pending")
     return result
 
 
-async def managers_killed(stage: DemoRunner) -> StepResult:
+async def managers_killed(runner: DemoRunner) -> StepResult:
     """Kill one manager, then both. Gateways and DNS keep serving, and both restart with the same plan."""
-    step = await stage.begin(
+    step = await runner.begin(
         "Both managers are killed, and the gateways and DNS keep serving until they restart."
     )
-    first, second = (manager.name for manager in stage.lab.topology.managers)
-    stage.mark_fault(step)
-    await stage.lab.processes.kill(first)
-    await stage.hold(2)
-    await stage.lab.processes.kill(second)
-    await stage.hold(4)
+    first, second = (manager.name for manager in runner.lab.topology.managers)
+    runner.mark_fault(step)
+    await runner.lab.processes.kill(first)
+    await runner.collect_samples(2)
+    await runner.lab.processes.kill(second)
+    await runner.collect_samples(4)
     for name in (first, second):
-        await stage.lab.start_manager(name)
-    await stage.until("steady state", stage.steady)
-    result = stage.finish(step)
-    statuses = await stage.statuses()
+        await runner.lab.start_manager(name)
+    await runner.until("steady state", runner.steady)
+    result = runner.finish(step)
+    statuses = await runner.statuses()
     plan_digests = {status["digests"]["plan"] for status in statuses}
     result.notes.append(
         f"plan digest on {len(statuses)} managers and DNS nodes: {', '.join(sorted(plan_digests))}"
@@ -319,24 +319,24 @@ async def managers_killed(stage: DemoRunner) -> StepResult:
     return result
 
 
-async def cluster_killed(stage: DemoRunner) -> StepResult:
+async def cluster_killed(runner: DemoRunner) -> StepResult:
     """Kill every process in eu. A witness quorum removes it from DNS and the gateways."""
-    step = await stage.begin("Every process in eu is killed, and the other sites vote it out of rotation.")
-    stage.lab.pause_callers("eu", paused=True)  # They would die with their cluster.
-    stage.mark_fault(step, *gateway_addresses(stage, "eu"))
-    stage.lost_processes = await stage.lab.kill_site("eu")
-    await stage.until("eu is LOST", lambda: has_liveness(stage, "eu", "LOST"))
+    step = await runner.begin("Every process in eu is killed, and the other sites vote it out of rotation.")
+    runner.lab.pause_callers("eu", paused=True)  # They would die with their cluster.
+    runner.mark_fault(step, *gateway_addresses(runner, "eu"))
+    runner.lost_processes = await runner.lab.kill_site("eu")
+    await runner.until("eu is LOST", lambda: has_liveness(runner, "eu", "LOST"))
     removed_at = time.monotonic()
-    await stage.until_dns_omits("eu", gateway_addresses(stage, "eu"))
-    await stage.hold(max(0.0, removed_at + _DNS_CACHE_S - time.monotonic()))
-    await stage.until_recorded(
+    await runner.until_dns_omits("eu", gateway_addresses(runner, "eu"))
+    await runner.collect_samples(max(0.0, removed_at + _DNS_CACHE_S - time.monotonic()))
+    await runner.until_recorded(
         "requests after the failover", lambda records: len(records) >= 2 * RECENT_REQUESTS
     )
-    result = stage.finish(
+    result = runner.finish(
         step,
         ExpectedFaultEffects(
             etcd_key_prefixes=("ledger/eu",),
-            removed_addresses=gateway_addresses(stage, "eu"),
+            removed_addresses=gateway_addresses(runner, "eu"),
             vacated_clusters=None,
             reports_fault=withdraws_public_listener,
             may_lose_quorum=True,
@@ -350,72 +350,72 @@ async def cluster_killed(stage: DemoRunner) -> StepResult:
     return result
 
 
-async def cluster_back(stage: DemoRunner) -> StepResult:
+async def cluster_back(runner: DemoRunner) -> StepResult:
     """Restart every process in eu and wait for its traffic to ramp up."""
-    step = await stage.begin("eu restarts, passes its health checks and gets its traffic back.")
-    if not stage.lost_processes:
+    step = await runner.begin("eu restarts, passes its health checks and gets its traffic back.")
+    if not runner.lost_processes:
         raise StepFailed("eu is running; run cluster-killed before this step")
-    eu = _eu(stage)
-    processes = stage.lab.processes
-    stage.mark_fault(step, *gateway_addresses(stage, "eu"))
-    lost = stage.lost_processes
-    stage.lost_processes = []
+    eu = _eu(runner)
+    processes = runner.lab.processes
+    runner.mark_fault(step, *gateway_addresses(runner, "eu"))
+    lost = runner.lost_processes
+    runner.lost_processes = []
     backends = [name for name in lost if processes.specs[name].role == "backend"]
     for name in backends:
         await processes.restart(name)
     # An agent that finds no backend yet would report another failure, and flap damping would count it.
     for name in backends:
-        await stage.until(f"{name} listens", partial(stage.lab.backend_listens, name))
+        await runner.until(f"{name} listens", partial(runner.lab.backend_listens, name))
     for name in lost:
         if name not in backends:
             await processes.restart(name)
     for gateway in eu.gateways:
-        await stage.until(f"{gateway.name} serves", partial(stage.lab.gateway_serves, gateway))
-    stage.lab.pause_callers("eu", paused=False)
-    await stage.until("steady state", stage.steady)
+        await runner.until(f"{gateway.name} serves", partial(runner.lab.gateway_serves, gateway))
+    runner.lab.pause_callers("eu", paused=False)
+    await runner.until("steady state", runner.steady)
     steady_s = time.monotonic() - step.fault_at
-    await stage.until_recorded(
+    await runner.until_recorded(
         "eu serves its callers",
         lambda records: any(
             request.cluster == "eu" and is_successful_web_call(request, "eu") for request in records
         ),
     )
     # Clients that were sent to eu before its removal may still be waiting when this step begins.
-    result = stage.finish(step, may_fail=lambda request: request.at < step.started_at)
+    result = runner.finish(step, may_fail=lambda request: request.at < step.started_at)
     result.notes.append(f"steady after {steady_s:.1f} s")
     return result
 
 
-async def drained(stage: DemoRunner) -> StepResult:
+async def drained(runner: DemoRunner) -> StepResult:
     """Drain us gradually. Requests from a client with a stale DNS answer are forwarded."""
-    step = await stage.begin(
+    step = await runner.begin(
         "An operator drains us, and its traffic leaves in steps without a failed request."
     )
-    stage.mark_fault(step)
-    async with stage.api() as api:
+    runner.mark_fault(step)
+    async with runner.api() as api:
         body = {"cluster": "us", "action": "drain", "reason": "demo", "step": RAMP_STEP, "every_s": 2.0}
         await api.post("overrides", body)
-    shares = await watch_share(stage, "shop/web", "cluster:us", "us", lambda share: share == 0)
-    await stage.until("every manager and DNS node has the plan", stage.settled)
-    await stage.until_recorded("us serves no request", none_served_by_us)
+    shares = await watch_share(runner, "shop/web", "cluster:us", "us", lambda share: share == 0)
+    await runner.until("every manager and DNS node has the plan", runner.settled)
+    await runner.until_recorded("us serves no request", is_us_cluster_idle)
     drained_at = time.monotonic()
-    await stage.expect_dns_shares(step)
-    await stage.expect_shares(step, drained_at)
+    await runner.expect_dns_shares(step)
+    await runner.expect_shares(step, drained_at)
     pinned = [
         request
-        for request in stage.observations.between(drained_at, time.monotonic())
+        for request in runner.observations.between(drained_at, time.monotonic())
         if request.kind == "pinned"
     ]
     forwarded = [request for request in pinned if request.cluster not in ("us", "")]
-    await undrained(stage)
-    moves = ExpectedFaultEffects(
+    await undrained(runner)
+    expected_effects = ExpectedFaultEffects(
         etcd_key_prefixes=("overrides/",),
-        removed_addresses=gateway_addresses(stage, "us"),
+        removed_addresses=gateway_addresses(runner, "us"),
         source_cluster="us",
         vacated_clusters=("us",),
         moves_gradually=True,
     )
-    result = stage.finish(step, moves)
+    result = runner.finish(step, expected_effects)
     result.notes.append("us's share fell " + " -> ".join(f"{share} %" for share in shares))
     result.notes.append(
         f"client with a stale DNS answer: {len(forwarded)} of {len(pinned)} requests forwarded"
@@ -426,12 +426,12 @@ async def drained(stage: DemoRunner) -> StepResult:
     return result
 
 
-async def undrained(stage: DemoRunner) -> None:
+async def undrained(runner: DemoRunner) -> None:
     """Remove the drain and wait until us is back."""
-    async with stage.api() as api:
+    async with runner.api() as api:
         if any(row["cluster"] == "us" for row in await api.get("overrides")):
             await api.delete("overrides", {"cluster": "us", "reason": "demo"})
-    await stage.until("steady state", stage.steady)
+    await runner.until("steady state", runner.steady)
 
 
 CHAPTERS: tuple[DemoStep, ...] = (

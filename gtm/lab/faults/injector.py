@@ -92,9 +92,9 @@ class LabFaultResponse(msgspec.Struct):
 class FaultServer:
     """Serves fault requests on a Unix socket in the lab's directory."""
 
-    def __init__(self, host: FaultableLab) -> None:
-        self._host = host
-        self._backends = BackendControl(host.paths, host.processes, host.topology)
+    def __init__(self, lab: FaultableLab) -> None:
+        self._lab = lab
+        self._backends = BackendControl(lab.paths, lab.processes, lab.topology)
         self._server: asyncio.Server | None = None
         self._connection_tasks: set[asyncio.Task[None]] = set()
         self._is_closing = False
@@ -167,10 +167,10 @@ class FaultServer:
             raise LabError("a lab's backends serve all services: leave `service` out")
         names = self._selected_processes(fault)
         if fault.count == "leader":
-            names = [name for name in names if name == await self._host.etcd_leader()]
+            names = [name for name in names if name == await self._lab.etcd_leader()]
         if dry_run:
             return ""
-        processes = self._host.processes
+        processes = self._lab.processes
 
         async def restart() -> None:
             for name in names:
@@ -191,7 +191,7 @@ class FaultServer:
         return f"froze {', '.join(names)}"
 
     async def _degrade_backends(self, fault: BackendFault, undo_steps: list[Undo], *, dry_run: bool) -> str:
-        names = self._host.names(site=fault.cluster or "", role="backend")
+        names = self._lab.names(site=fault.cluster or "", role="backend")
         if not names:
             raise LabError(f"no backend runs{f' in {fault.cluster}' if fault.cluster else ''}")
         if dry_run:
@@ -211,7 +211,7 @@ class FaultServer:
 
     def _describe_load(self, fault: LoadFault) -> str:
         """The drill sends the load itself, so the lab only validates the source."""
-        sources = [site.name for site in self._host.topology.clusters if fault.source in {None, site.name}]
+        sources = [site.name for site in self._lab.topology.clusters if fault.source in {None, site.name}]
         if not sources:
             raise LabError(f"this lab has no site named {fault.source}")
         return (
@@ -222,16 +222,16 @@ class FaultServer:
 
     def _selected_processes(self, fault: ProcessFault | ClockFault) -> list[str]:
         """Return the processes that the fault selects. Raise LabError if there are none."""
-        names = self._host.names(site=fault.cluster or "", role=fault.process)
+        names = self._lab.names(site=fault.cluster or "", role=fault.process)
         if not names:
             raise LabError(f"no {fault.process} runs{f' in {fault.cluster}' if fault.cluster else ''}")
         return names[:1] if fault.count == "one" else names
 
     async def _skew_clocks(self, fault: ClockFault, undo_steps: list[Undo], *, dry_run: bool) -> str:
-        if missing := clock_skew_unsupported_reason():
-            raise LabError(missing)
+        if unsupported_reason := clock_skew_unsupported_reason():
+            raise LabError(unsupported_reason)
         names = self._selected_processes(fault)
-        processes = self._host.processes
+        processes = self._lab.processes
         if dry_run:
             return ""
         original_specs = [processes.specs[name] for name in names]
@@ -253,7 +253,7 @@ class FaultServer:
 
     async def _wait_until_ready(self, process_name: str) -> None:
         """Wait up to `_READY_TIMEOUT_S` for an agent, manager or DNS node to become ready."""
-        topology = self._host.topology
+        topology = self._lab.topology
         health_addresses = {
             node.name: node.health_address for node in (*topology.managers, *topology.dns_nodes)
         }
@@ -268,12 +268,12 @@ class FaultServer:
                 await asyncio.sleep(0.1)
 
     async def _replace_trust_bundle(self, fault: TrustFault, undo_steps: list[Undo], *, dry_run: bool) -> str:
-        sites = {site.name: site for site in self._host.topology.clusters}
+        sites = {site.name: site for site in self._lab.topology.clusters}
         if fault.cluster not in sites:
             raise LabError(f"this lab has no site named {fault.cluster}")
         if dry_run:
             return ""
-        paths = self._host.paths
+        paths = self._lab.paths
         domain = sites[fault.cluster].trust_domain
         identity_dir = paths.identity(f"agent-{fault.cluster}") / "cluster"
         identity = IdentityFiles(identity_dir).load()
@@ -282,26 +282,26 @@ class FaultServer:
             await asyncio.to_thread(replace_trust_bundle, identity_dir, identity, bundle_pem)
 
         undo_steps.append(partial(write_bundle, identity.bundle_pem))
-        await write_bundle(stale_trust_bundle(paths.authority(domain), fault.anchors))
+        await write_bundle(stale_trust_bundle(paths.ca_dir(domain), fault.anchors))
         return f"the agent of {fault.cluster} now has an {fault.anchors} trust bundle"
 
     async def _cut_links(self, fault: CutFault, undo_steps: list[Undo], *, dry_run: bool) -> str:
-        if self._host.links.unsupported_reason:
-            raise LabError(self._host.links.unsupported_reason)
-        sites = [site.name for site in self._host.topology.clusters]
+        if self._lab.links.unsupported_reason:
+            raise LabError(self._lab.links.unsupported_reason)
+        sites = [site.name for site in self._lab.topology.clusters]
         peers = [fault.peer] if fault.peer else [name for name in sites if name != fault.cluster]
         unknown = {fault.cluster, *peers} - set(sites)
         if unknown:
             raise LabError(f"this lab has no site named {', '.join(sorted(unknown))}")
         if dry_run:
             return ""
-        undo_steps.append(await self._host.links.cut(fault.cluster, peers))
+        undo_steps.append(await self._lab.links.cut(fault.cluster, peers))
         return f"cut {fault.cluster} off from {', '.join(peers)}"
 
     async def _gateway_counts(self) -> dict[str, GatewayCounts]:
         """Return the counters of each gateway that responds."""
-        all_gateways = (gateway for site in self._host.topology.clusters for gateway in site.gateways)
-        gateways = [gateway for gateway in all_gateways if self._host.processes.pid(gateway.name) is not None]
+        all_gateways = (gateway for site in self._lab.topology.clusters for gateway in site.gateways)
+        gateways = [gateway for gateway in all_gateways if self._lab.processes.pid(gateway.name) is not None]
         results = await asyncio.gather(
             *(count_requests(f"{gateway.address}:{gateway.admin_port}") for gateway in gateways),
             return_exceptions=True,
@@ -334,7 +334,7 @@ class LabFaults:
         self._socket_path = socket_path
         self._traffic = traffic
         self._connection: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
-        self._unanswered = 0
+        self._pending_response_count = 0
 
     async def check(self, faults: Sequence[FaultPart]) -> None:
         """Raise GuardRefused, listing each fault that cannot be injected."""
@@ -380,7 +380,7 @@ class LabFaults:
             lines = (await reader.read()).splitlines()
         writer.close()
         self._connection = None
-        self._unanswered = 0
+        self._pending_response_count = 0
         # Responses to abandoned requests may come first.
         for response in (msgspec.json.decode(line, type=LabFaultResponse) for line in lines):
             if response.left:
@@ -394,13 +394,13 @@ class LabFaults:
             self._connection = await asyncio.open_unix_connection(self._socket_path)
         reader, writer = self._connection
         writer.write(msgspec.json.encode(request) + b"\n")
-        self._unanswered += 1
+        self._pending_response_count += 1
         await writer.drain()
         line = b""
-        while self._unanswered:  # skip responses to abandoned requests
+        while self._pending_response_count:  # skip responses to abandoned requests
             async with asyncio.timeout(_RESPONSE_TIMEOUT_S):
                 line = await reader.readline()
             if not line:
                 raise LabError("the lab closed the connection")
-            self._unanswered -= 1
+            self._pending_response_count -= 1
         return msgspec.json.decode(line, type=LabFaultResponse)

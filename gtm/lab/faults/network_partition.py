@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 
 from gtm.lab.process import LabError
-from gtm.lab.topology import ClusterSite, Topology
+from gtm.lab.topology import ClusterLayout, Topology
 
 _NET_ADMIN, _SETGID = 12, 6
 """Numbers of capabilities, from capabilities(7)."""
@@ -46,15 +46,15 @@ class ClusterLinks:
 
     def __init__(self, topology: Topology, lab_id: str) -> None:
         self._sites = {site.name: site for site in topology.clusters}
-        self._token = lab_id
+        self._lab_id = lab_id
         self._cut_count = 0
         first_group_id = _FIRST_GROUP_ID + (int(lab_id[:6], 16) << 4)
-        self._groups = {name: first_group_id + number for number, name in enumerate(self._sites)}
+        self._group_id_by_site = {name: first_group_id + number for number, name in enumerate(self._sites)}
         self.unsupported_reason = partition_unsupported_reason()
 
-    def group(self, site: str) -> int | None:
+    def unix_group_id(self, site: str) -> int | None:
         """Return the group ID for a site's processes, or None if they keep the lab's group."""
-        return None if self.unsupported_reason else self._groups.get(site)
+        return None if self.unsupported_reason else self._group_id_by_site.get(site)
 
     async def cut(self, cluster: str, peer_clusters: Collection[str]) -> Callable[[], Awaitable[None]]:
         """Cut a cluster's links to `peer_clusters` and return a function that restores them.
@@ -62,7 +62,7 @@ class ClusterLinks:
         Raise LabError.
         """
         self._cut_count += 1
-        table = f"gtm_lab_{self._token}_{self._cut_count}"
+        table = f"gtm_lab_{self._lab_id}_{self._cut_count}"
         process = await asyncio.create_subprocess_exec(
             *("nft", "--interactive"),
             stdin=asyncio.subprocess.PIPE,
@@ -84,11 +84,11 @@ class ClusterLinks:
             raise
         return heal
 
-    def _rules(self, nft_table: str, site: ClusterSite, peer_clusters: Collection[str]) -> str:
+    def _rules(self, nft_table: str, site: ClusterLayout, peer_clusters: Collection[str]) -> str:
         """Return the rules on one line. A set tracks flows, as a reply's address names no site."""
         nets = ", ".join(f"127.0.{self._sites[peer].subnet_octet}.0/24" for peer in peer_clusters)
-        groups = ", ".join(str(self._groups[peer]) for peer in peer_clusters)
-        site_group = self._groups[site.name]
+        groups = ", ".join(str(self._group_id_by_site[peer]) for peer in peer_clusters)
+        site_group = self._group_id_by_site[site.name]
         drop_flow = "update @asked { ip saddr . th sport . ip daddr . th dport } drop"
         flow_type = "type ipv4_addr . inet_service . ipv4_addr . inet_service"
         return (
@@ -103,13 +103,13 @@ class ClusterLinks:
         )
 
 
-async def _load_rules(process: asyncio.subprocess.Process, nft_table: str, rules: str) -> None:
+async def _load_rules(nft_process: asyncio.subprocess.Process, nft_table: str, rules: str) -> None:
     """Load the rules, then list the table to confirm it, because `nft` is silent on success."""
-    assert process.stdin is not None
-    assert process.stdout is not None
-    process.stdin.write(f"{rules}\nlist table inet {nft_table}\n".encode())
-    await process.stdin.drain()
-    while line := (await process.stdout.readline()).decode(errors="replace"):
+    assert nft_process.stdin is not None
+    assert nft_process.stdout is not None
+    nft_process.stdin.write(f"{rules}\nlist table inet {nft_table}\n".encode())
+    await nft_process.stdin.drain()
+    while line := (await nft_process.stdout.readline()).decode(errors="replace"):
         if "Error" in line:
             raise LabError(f"nft rejected the partition rules: {line.strip()}")
         if line.startswith("}"):

@@ -55,7 +55,9 @@ class BackendControl:
                 error_rate=fault.error_rate,
                 error_status=fault.status,
                 path=fault.path or "",
-                endpoint=self._topology.backend(backend_name).versions[fault.subset] if fault.subset else "",
+                endpoint=self._topology.backend(backend_name).address_by_version[fault.subset]
+                if fault.subset
+                else "",
                 # The internal and the public host name of a lab service both start with `name.namespace`.
                 host_prefix=".".join(reversed(fault.service.split("/"))),
             )

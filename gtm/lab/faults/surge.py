@@ -30,10 +30,10 @@ _LOADS = [
 ]
 
 
-async def surge(stage: DemoRunner) -> StepResult:
+async def surge(runner: DemoRunner) -> StepResult:
     """Requests queue during the surge, none fails, and latency returns to normal afterwards."""
-    step = await stage.begin("The load surges to 150 % of capacity, and the gateways add no retries to it.")
-    lab = stage.lab
+    step = await runner.begin("The load surges to 150 % of capacity, and the gateways add no retries to it.")
+    lab = runner.lab
     control = BackendControl(lab.paths, lab.processes, lab.topology)
     backends = lab.names(role="backend")
     lab_load = msgspec.json.decode(lab.paths.load_config.read_bytes(), type=LoadConfig)
@@ -41,12 +41,12 @@ async def surge(stage: DemoRunner) -> StepResult:
     async def count_received() -> int:
         return sum([(await control.counters(name)).by_path.get(PATH, 0) for name in backends])
 
-    before = await count_received()
+    received_before = await count_received()
     for name in backends:
         await control.add(name, _CAPACITY)
-    stage.mark_fault(step)
-    with lab.paths.records.open("a") as records:
-        loads = [ExtraLoad(fault, lab_load, records) for fault in _LOADS]
+    runner.mark_fault(step)
+    with lab.paths.request_log.open("a") as request_log:
+        loads = [ExtraLoad(fault, lab_load, request_log) for fault in _LOADS]
         try:
             await asyncio.gather(*(load.wait() for load in loads))
         finally:
@@ -55,27 +55,31 @@ async def surge(stage: DemoRunner) -> StepResult:
             await asyncio.gather(*(load.wait() for load in loads))
     for name in backends:
         await control.remove(name, _CAPACITY)
-    await stage.hold(0.5)  # The observer reads the last records.
-    requests = stage.observations.between(step.started_at, time.monotonic())
+    await runner.collect_samples(0.5)  # The observer reads the last records.
+    requests = runner.observations.between(step.started_at, time.monotonic())
     sent = [request for request in requests if request.hops and request.hops[0].endswith(PATH)]
-    result = stage.finish(step)
-    evaluate_surge(result, sent, await count_received() - before)
+    result = runner.finish(step)
+    evaluate_surge(result, sent, await count_received() - received_before)
     return result
 
 
-def evaluate_surge(result: StepResult, sent_requests: Sequence[Request], received_count: int) -> None:
+def evaluate_surge(step_result: StepResult, sent_requests: Sequence[Request], received_count: int) -> None:
     """Check the requests that callers sent against the number that backends received."""
-    result.expect(bool(sent_requests), "no request was sent")
+    step_result.expect(bool(sent_requests), "no request was sent")
     if not sent_requests:
         return
     amplification = received_count / len(sent_requests)
     end = max(request.at for request in sent_requests)
     peak_s = max(request.took_ms for request in sent_requests) / 1000
     last_s = max(request.took_ms for request in sent_requests if request.at >= end - _FINAL_WINDOW_S) / 1000
-    result.notes.append(
+    step_result.notes.append(
         f"callers sent {len(sent_requests)} requests, backends saw {received_count} ({amplification:.2f}x)"
     )
-    result.notes.append(f"the slowest response took {peak_s:.1f} s in the surge, {last_s:.1f} s at the end")
-    result.expect(amplification <= MAX_AMPLIFICATION, f"gateways multiplied the load by {amplification:.2f}")
-    result.expect(peak_s >= MIN_QUEUEING_S, "the surge did not overload the backends")
-    result.expect(last_s <= RECOVERED_S, f"responses still took {last_s:.1f} s after the surge")
+    step_result.notes.append(
+        f"the slowest response took {peak_s:.1f} s in the surge, {last_s:.1f} s at the end"
+    )
+    step_result.expect(
+        amplification <= MAX_AMPLIFICATION, f"gateways multiplied the load by {amplification:.2f}"
+    )
+    step_result.expect(peak_s >= MIN_QUEUEING_S, "the surge did not overload the backends")
+    step_result.expect(last_s <= RECOVERED_S, f"responses still took {last_s:.1f} s after the surge")

@@ -25,11 +25,11 @@ def replace_trust_bundle(identity_dir: Path, identity: Identity, bundle_pem: byt
     write_identity(identity_dir, replace(identity, bundle_pem=bundle_pem))
 
 
-def stale_trust_bundle(ca_dir: Path, state: Literal["expired", "older"]) -> bytes:
+def stale_trust_bundle(ca_dir: Path, staleness: Literal["expired", "older"]) -> bytes:
     """Return the PEM of an expired copy of the CA's root, or of a root from before a rotation."""
     key_store = CaKeyStore.open(ca_dir)
     now = datetime.now(UTC)
-    if state == "older":
+    if staleness == "older":
         root = new_root(SpiffeId(key_store.state.trust_domain), now, now + timedelta(days=1)).certificate
     else:
         root = _expired_copy(key_store.root, now)

@@ -23,10 +23,10 @@ from gtm.lab.topology import (
     HEARTBEAT_S,
     LEASE_S,
     PROBE_INTERVAL_S,
-    ClusterSite,
-    EtcdSite,
-    GatewaySite,
-    ManagerSite,
+    ClusterLayout,
+    EtcdMemberLayout,
+    GatewayLayout,
+    ManagerLayout,
     Topology,
 )
 from gtm.model.syntax.quantity import render_duration
@@ -71,12 +71,12 @@ class LabPaths:
         return self.root / "wasm"
 
     @property
-    def records(self) -> Path:
+    def request_log(self) -> Path:
         """The load generator's request log."""
         return self.data_dir / "requests.jsonl"
 
     @property
-    def faults(self) -> Path:
+    def fault_socket(self) -> Path:
         """The socket where drills ask for faults; its path must stay short."""
         return self.data_dir / "faults.sock"
 
@@ -92,7 +92,7 @@ class LabPaths:
     def identity(self, process_name: str) -> Path:
         return self.root / "identities" / process_name
 
-    def authority(self, trust_domain: str) -> Path:
+    def ca_dir(self, trust_domain: str) -> Path:
         """A trust domain's CA."""
         return self.root / "authorities" / trust_domain
 
@@ -105,7 +105,7 @@ class LabPaths:
     def state(self, process_name: str) -> Path:
         return self.data_dir / "state" / process_name
 
-    def paused(self, site: str) -> Path:
+    def pause_marker(self, site: str) -> Path:
         """A marker file that pauses the cluster's callers."""
         return self.data_dir / f"paused-{site}"
 
@@ -146,7 +146,7 @@ def write_lab(paths: LabPaths, topology: Topology, *, with_capacity: bool = Fals
     documents = manifests.render_documents(topology, with_capacity=with_capacity)
     if any(cluster.sidecars for cluster in topology.clusters):
         domain = sidecars.WORKLOAD_DOMAIN
-        documents += sidecars.render_manifests(topology, Authority.create(paths.authority(domain), domain))
+        documents += sidecars.render_manifests(topology, Authority.create(paths.ca_dir(domain), domain))
     paths.documents.write_text(documents)
     for cluster in topology.clusters:
         paths.services(cluster.name).write_text(manifests.render_services(cluster))
@@ -157,7 +157,7 @@ def write_lab(paths: LabPaths, topology: Topology, *, with_capacity: bool = Fals
     paths.load_config.write_bytes(msgspec.json.encode(_load_generator_config(paths, topology)))
 
 
-def replace_services(paths: LabPaths, cluster: ClusterSite, *, use_replacement_backends: bool) -> None:
+def replace_services(paths: LabPaths, cluster: ClusterLayout, *, use_replacement_backends: bool) -> None:
     """Swap a cluster's services.yaml atomically for its other set of backends."""
     with replacing(paths.services(cluster.name), "services.new") as temporary:
         temporary.write_text(
@@ -165,7 +165,7 @@ def replace_services(paths: LabPaths, cluster: ClusterSite, *, use_replacement_b
         )
 
 
-def etcd_command(paths: LabPaths, topology: Topology, member: EtcdSite) -> list[str]:
+def etcd_command(paths: LabPaths, topology: Topology, member: EtcdMemberLayout) -> list[str]:
     """Return an etcd member's command line, with mutual TLS and timings for one machine."""
     identity = paths.identity(member.name)
     tls = [
@@ -204,7 +204,7 @@ def etcd_command(paths: LabPaths, topology: Topology, member: EtcdSite) -> list[
 
 
 def _write_identities(paths: LabPaths, topology: Topology) -> None:
-    control_ca = Authority.create(paths.authority(CONTROL_DOMAIN), CONTROL_DOMAIN)
+    control_ca = Authority.create(paths.ca_dir(CONTROL_DOMAIN), CONTROL_DOMAIN)
     for member in topology.etcd_members:
         _issue(
             control_ca,
@@ -238,7 +238,7 @@ def _write_identities(paths: LabPaths, topology: Topology) -> None:
     for cluster in topology.clusters:
         agent_dir = paths.identity(f"agent-{cluster.name}")
         _issue(control_ca, agent_dir / "control", AGENT, cluster.name, common_name=f"agent-{cluster.name}")
-        cluster_ca = Authority.create(paths.authority(cluster.trust_domain), cluster.trust_domain)
+        cluster_ca = Authority.create(paths.ca_dir(cluster.trust_domain), cluster.trust_domain)
         _issue(cluster_ca, agent_dir / "cluster", AGENT, cluster.name, dns_names=["agent.gtm.internal"])
         _issue(cluster_ca, agent_dir / "gateway", GATEWAY, cluster.name)
         hosts = [manifests.WEB_HOST, manifests.CHECKOUT_HOST]
@@ -251,13 +251,13 @@ def _issue(
     ca: Authority,
     directory: Path,
     identity_kind: str,
-    name: str,
+    identity_name: str,
     *,
     common_name: str = "",
     dns_names: Sequence[str] = (),
     ips: Sequence[str] = (),
 ) -> None:
-    spiffe_id = SpiffeId(ca.trust_domain, f"/gtm/{identity_kind}/{name}")
+    spiffe_id = SpiffeId(ca.trust_domain, f"/gtm/{identity_kind}/{identity_name}")
     issued = ca.issue(
         spiffe_id, common_name=common_name, dns_names=dns_names, ip_addresses=ips, ttl_s=IDENTITY_TTL_S
     )
@@ -277,7 +277,7 @@ def _etcd_settings(topology: Topology, identity_dir: Path) -> dict[str, object]:
     }
 
 
-def _manager_settings(paths: LabPaths, topology: Topology, node: ManagerSite) -> dict[str, object]:
+def _manager_settings(paths: LabPaths, topology: Topology, node: ManagerLayout) -> dict[str, object]:
     identity = paths.identity(node.name)
     settings: dict[str, object] = {
         "name": node.name,
@@ -299,7 +299,7 @@ def _manager_settings(paths: LabPaths, topology: Topology, node: ManagerSite) ->
     return settings
 
 
-def _agent_settings(paths: LabPaths, topology: Topology, cluster: ClusterSite) -> dict[str, object]:
+def _agent_settings(paths: LabPaths, topology: Topology, cluster: ClusterLayout) -> dict[str, object]:
     name = f"agent-{cluster.name}"
     identity = paths.identity(name)
     return {
@@ -319,14 +319,14 @@ def _agent_settings(paths: LabPaths, topology: Topology, cluster: ClusterSite) -
     }
 
 
-def _write_sidecars(paths: LabPaths, cluster: ClusterSite) -> dict[str, object]:
+def _write_sidecars(paths: LabPaths, cluster: ClusterLayout) -> dict[str, object]:
     """Write the files of the cluster's sidecars, and return the agent's settings for them."""
     bundle = paths.identity(f"agent-{cluster.name}") / "cluster" / "bundle.pem"
     workloads = [
         sidecars.write_sidecar(paths.identity(sidecar.name), cluster, sidecar, bundle)
         for sidecar in cluster.sidecars
     ]
-    ca = str(paths.authority(sidecars.WORKLOAD_DOMAIN))
+    ca = str(paths.ca_dir(sidecars.WORKLOAD_DOMAIN))
     return (
         {"sidecars": {"listen": cluster.sidecar_xds_address, "ca": ca, "workloads": workloads}}
         if workloads
@@ -334,7 +334,7 @@ def _write_sidecars(paths: LabPaths, cluster: ClusterSite) -> dict[str, object]:
     )
 
 
-def _gateway_settings(public_identity_dir: Path, gateway: GatewaySite) -> dict[str, object]:
+def _gateway_settings(public_identity_dir: Path, gateway: GatewayLayout) -> dict[str, object]:
     return {
         "name": gateway.name,
         "address": gateway.address,
@@ -380,7 +380,7 @@ def _load_generator_config(paths: LabPaths, topology: Topology) -> LoadConfig:
                 gateways=tuple(f"{gateway.address}:{gateway.egress_port}" for gateway in cluster.gateways),
                 authorities=authorities,
                 per_second=_CALLS_PER_SECOND[cluster.name],
-                paused=str(paths.paused(cluster.name)),
+                paused=str(paths.pause_marker(cluster.name)),
             )
             for cluster in topology.clusters
         ),
@@ -389,6 +389,6 @@ def _load_generator_config(paths: LabPaths, topology: Topology) -> LoadConfig:
         dns_hosts=(manifests.WEB_HOST, manifests.CHECKOUT_HOST),
         dns_per_second=50.0,
         ca_file=str(paths.root / "identities" / "public-anchors.pem"),
-        records=str(paths.records),
+        records=str(paths.request_log),
         max_pending=_MAX_PENDING,
     )

@@ -5,7 +5,7 @@ from typing import Any
 
 import yaml
 
-from gtm.lab.topology import DNS_ORIGIN, RAMP_EVERY_S, RAMP_STEP, ClusterSite, Topology
+from gtm.lab.topology import DNS_ORIGIN, RAMP_EVERY_S, RAMP_STEP, ClusterLayout, Topology
 from gtm.model.document_base import API_VERSION
 from gtm.model.syntax.quantity import render_duration
 
@@ -28,7 +28,7 @@ def render_documents(topology: Topology, *, with_capacity: bool = False) -> str:
     documents = [
         *(_cluster(cluster) for cluster in topology.clusters),
         *(
-            _document(
+            _resource(
                 "Witness", node.name, {"site": node.site, "region": node.site, "ready": node.api_address}
             )
             for node in (*topology.managers, *topology.dns_nodes)
@@ -51,13 +51,13 @@ def render_documents(topology: Topology, *, with_capacity: bool = False) -> str:
     return yaml.safe_dump_all(documents, sort_keys=False)
 
 
-def render_services(cluster: ClusterSite, *, use_replacement_backends: bool = False) -> str:
+def render_services(cluster: ClusterLayout, *, use_replacement_backends: bool = False) -> str:
     """The cluster's services.yaml: both services on the same endpoints."""
     backends = cluster.replacement_backends if use_replacement_backends else cluster.backends
     endpoints = [
         {"address": address, "port": backend.port, "zone": backend.zone, "labels": {"version": version}}
         for backend in backends
-        for version, address in backend.versions.items()
+        for version, address in backend.address_by_version.items()
     ]
     probe = {"http": "/healthz", "interval": "400ms", "timeout": "400ms", "rise": 2, "fall": 2}
     services = [
@@ -77,12 +77,12 @@ def render_services(cluster: ClusterSite, *, use_replacement_backends: bool = Fa
     return yaml.safe_dump({"services": services}, sort_keys=False)
 
 
-def _document(kind: str, name: str, spec: _Raw, namespace: str | None = None) -> _Raw:
+def _resource(kind: str, name: str, spec: _Raw, namespace: str | None = None) -> _Raw:
     metadata = {"namespace": namespace, "name": name} if namespace else {"name": name}
     return {"apiVersion": API_VERSION, "kind": kind, "metadata": metadata, "spec": spec}
 
 
-def _cluster(cluster: ClusterSite) -> _Raw:
+def _cluster(cluster: ClusterLayout) -> _Raw:
     coordinates = {"latitude": cluster.coordinates.latitude, "longitude": cluster.coordinates.longitude}
     spec = {
         "locality": {"region": cluster.name},
@@ -90,7 +90,7 @@ def _cluster(cluster: ClusterSite) -> _Raw:
         "trustDomain": cluster.trust_domain,
         "state": "active",
     }
-    return _document("Cluster", cluster.name, spec)
+    return _resource("Cluster", cluster.name, spec)
 
 
 def _zone(topology: Topology) -> _Raw:
@@ -106,7 +106,7 @@ def _zone(topology: Topology) -> _Raw:
         "records": [*glue, {"name": "@", "type": "TXT", "ttl": "5m", "values": ['"the lab of gtm"']}],
         "namespaces": ["shop"],
     }
-    return _document("DnsZone", "shop", spec)
+    return _resource("DnsZone", "shop", spec)
 
 
 def _client_map(topology: Topology) -> _Raw:
@@ -124,7 +124,7 @@ def _client_map(topology: Topology) -> _Raw:
             topology.clusters, ("192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"), strict=True
         )
     ]
-    return _document("ClientMap", "clients", {"localities": localities, "default": topology.clusters[0].name})
+    return _resource("ClientMap", "clients", {"localities": localities, "default": topology.clusters[0].name})
 
 
 def _service(name: str, host: str, routing: _Raw, limit_fields: _Raw) -> _Raw:
@@ -136,4 +136,4 @@ def _service(name: str, host: str, routing: _Raw, limit_fields: _Raw) -> _Raw:
         "dns": {"ttl": {"min": "1s", "max": "3s"}},
         **limit_fields,
     }
-    return _document("GlobalService", name, spec, namespace="shop")
+    return _resource("GlobalService", name, spec, namespace="shop")

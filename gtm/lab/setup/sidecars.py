@@ -6,7 +6,7 @@ import secrets
 from pathlib import Path
 
 from gtm.federation.ca.authority import Authority
-from gtm.lab.topology import ClusterSite, SidecarSite, Topology
+from gtm.lab.topology import ClusterLayout, SidecarLayout, Topology
 from gtm.xds.sidecar.bootstrap import render_sidecar_bootstrap, render_sidecar_secrets
 from gtm.xds.sidecar.node import SidecarOptions
 
@@ -48,18 +48,18 @@ spec:
 """
 
 
-def render_manifests(topology: Topology, authority: Authority) -> str:
+def render_manifests(topology: Topology, workload_ca: Authority) -> str:
     """Return the manifests of a service behind a sidecar, which only the workload `orders` may call."""
     sidecars = [sidecar for cluster in topology.clusters for sidecar in cluster.sidecars]
     (server,) = [sidecar for sidecar in sidecars if sidecar.inbound_port]
-    bundle = authority.bundle().pem().decode().replace("\n", "\\n")
+    bundle = workload_ca.bundle().pem().decode().replace("\n", "\\n")
     return _MANIFESTS.format(
         domain=WORKLOAD_DOMAIN, bundle=bundle, port=server.inbound_port, application=server.application_port
     )
 
 
 def write_sidecar(
-    directory: Path, cluster: ClusterSite, sidecar: SidecarSite, bundle_file: Path
+    directory: Path, cluster: ClusterLayout, sidecar: SidecarLayout, bundle_file: Path
 ) -> dict[str, str]:
     """Write a sidecar's token and `bootstrap.json` to `directory`, and return its entry for `agent.yaml`."""
     directory.mkdir(mode=0o700)

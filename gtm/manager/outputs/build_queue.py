@@ -70,7 +70,7 @@ class BuildQueue:
                 if cluster in queue:
                     queue[cluster] = queue.pop(cluster)
 
-    def prefer(self, clusters: Collection[str]) -> None:
+    def move_to_front(self, clusters: Collection[str]) -> None:
         """Move clusters to the front of their queues."""
         for queue in (self._updates, self._background):
             ordered = {name: None for name in queue if name in clusters} | queue
@@ -90,7 +90,9 @@ class BuildQueue:
         """Return the time until the background builds are due, or None if there are none."""
         return self._background_at_s - now_s if self._background else None
 
-    def charge(self, kind: BuildKind, duration_s: float, now_s: float, *, were_rebuilds: bool) -> None:
+    def record_build_time(
+        self, kind: BuildKind, duration_s: float, now_s: float, *, were_rebuilds: bool
+    ) -> None:
         """Account for finished builds, so that their kind stays within its share of the time."""
         if kind is BuildKind.FIRST:
             self._first_builds_at_s = now_s + min(duration_s, BACKGROUND_MAX_PAUSE_S)

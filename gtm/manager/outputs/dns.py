@@ -71,13 +71,13 @@ class AnswerOutput:
         self._pool = pool
         self._secondaries = secondaries
         self._local_answers = local_answers
-        self._differences: tuple[LocalAnswer, ...] = ()
+        self._plan_deviations: tuple[LocalAnswer, ...] = ()
         self._state_age_s = state_age_s
         self._cycle: Cycle | None = None
         self._compiled_resources: object = None
         self._zones: list[Zone] = []
         self._zone_findings: tuple[str, ...] = ()
-        self._created: object = None
+        self._creation_revisions: object = None
         self._parsed_zones: ParsedZones = {}
         self._alias_targets = frozenset[bytes]()
         self._table: AnswerTable | None = None
@@ -96,7 +96,7 @@ class AnswerOutput:
         self.published_digest = ""
         self.error = ""
         """The error that keeps the latest table from reaching all workers, or empty."""
-        self._seconds = Histogram(
+        self._compile_seconds = Histogram(
             "gtm_answer_table_compile_seconds", "Time to compile the answer table", registry=registry
         )
         self._failures = Counter(
@@ -123,16 +123,16 @@ class AnswerOutput:
 
     def publish(self, cycle: Cycle) -> None:
         """Schedule a recompile if the plan, resources or endpoints have changed."""
-        before = self._cycle
+        previous_cycle = self._cycle
         self._cycle = cycle
         if self._local_answers:
             self._local_answers.observe(cycle.world)
         if (
-            before is not None
-            and before.plan_digest == cycle.plan_digest
-            and before.world.documents is cycle.world.documents
-            and before.world.created is cycle.world.created
-            and before.world.endpoints is cycle.world.endpoints
+            previous_cycle is not None
+            and previous_cycle.plan_digest == cycle.plan_digest
+            and previous_cycle.world.documents is cycle.world.documents
+            and previous_cycle.world.created is cycle.world.created
+            and previous_cycle.world.endpoints is cycle.world.endpoints
         ):
             return
         self._request_compile()
@@ -196,7 +196,7 @@ class AnswerOutput:
         is_outdated = table is not None and (table.stale != self._is_stale() or self._keys.is_due())
         if table is None or not self._is_idle or self._geography is not None or is_outdated:
             own_results = self._local_answers.results if self._local_answers else NO_FAILURES
-            follows_shared_plan = own_results == NO_FAILURES and not self._differences
+            follows_shared_plan = own_results == NO_FAILURES and not self._plan_deviations
             table = await self._offloader.run(
                 partial(self._compile, cycle, self._aliases.addresses, own_results),
                 may_run_inline=follows_shared_plan
@@ -211,10 +211,10 @@ class AnswerOutput:
         served_table = await self._secondaries.assign_serials(table) if self._secondaries else table
         await self._pool.publish(served_table, age_s=self._state_age_s())
         if self._secondaries:
-            self._secondaries.published(served_table, self._zones)
+            self._secondaries.on_table_published(served_table, self._zones)
         self.published_digest = table.digest
         if self._local_answers:
-            self._local_answers.report(self._differences)
+            self._local_answers.report(self._plan_deviations)
 
     def _is_stale(self) -> bool:
         return self._state_age_s() > STALE_AFTER_S
@@ -223,18 +223,18 @@ class AnswerOutput:
         self, cycle: Cycle, alias_results: Mapping[bytes, Outside], own_results: LocalCheckResults
     ) -> AnswerTable:
         world = cycle.world
-        if self._compiled_resources is not world.documents or self._created is not world.created:
+        if self._compiled_resources is not world.documents or self._creation_revisions is not world.created:
             self._zones, self._zone_findings = compile_zones(world, self._zones, self._parsed_zones)
             self._compiled_resources = world.documents
-            self._created = world.created
+            self._creation_revisions = world.created
             self._alias_targets = external_alias_targets(self._zones)
         zones = self._keys.sign(self._zones)
         loaded_origins = {zone.key for zone in zones}
         origins = (document.spec.origin for document in world.dns_zones())
         client_map = world.client_map()
         spec = client_map.spec if client_map else None
-        with self._seconds.time():
-            plan, self._differences = narrow_plan(cycle, own_results)
+        with self._compile_seconds.time():
+            plan, self._plan_deviations = narrow_plan(cycle, own_results)
             return compile_table(
                 zones,
                 plan,
@@ -318,8 +318,8 @@ def compile_zones(
     return list(zones.values()), tuple(findings)
 
 
-def _parse_changed(documents: Sequence[DnsZone], parsed_zones: ParsedZones) -> None:
-    current = {document.metadata.name: document for document in documents}
+def _parse_changed(zone_resources: Sequence[DnsZone], parsed_zones: ParsedZones) -> None:
+    current = {document.metadata.name: document for document in zone_resources}
     for name in [name for name, (document, _) in parsed_zones.items() if current.get(name) is not document]:
         del parsed_zones[name]
     for name in current.keys() - parsed_zones.keys():

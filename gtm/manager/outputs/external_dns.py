@@ -62,7 +62,7 @@ class PublicationTarget(Protocol):
         ...
 
 
-def open_target(publication: DnsPublication, leases: LeaseState | None = None) -> PublicationTarget:
+def open_target(publication: DnsPublication, zone_leases: LeaseState | None = None) -> PublicationTarget:
     spec = publication.spec
     if spec.dns_endpoint is not None:
         from gtm.dns.publish.kubernetes import KubernetesPublication
@@ -71,20 +71,20 @@ def open_target(publication: DnsPublication, leases: LeaseState | None = None) -
         return target_class(publication.metadata.name, spec, spec.dns_endpoint)
     # dnspython takes 0.1 s to import; most managers never need it.
     if spec.hosted_provider is not None:
-        return _open_hosted(spec, leases or LeaseState())
+        return _open_hosted(spec, zone_leases or LeaseState())
     target: PublicationTarget = import_module("gtm.dns.publish.rfc2136").ServerPublication(spec, spec.rfc2136)
     return target
 
 
-def _open_hosted(spec: DnsPublicationSpec, leases: LeaseState) -> PublicationTarget:
+def _open_hosted(spec: DnsPublicationSpec, zone_leases: LeaseState) -> PublicationTarget:
     from gtm.dns.publish.cloudflare import Cloudflare
     from gtm.dns.publish.hosted import HostedPublication
     from gtm.dns.publish.route53 import Route53
 
     if spec.route53 is not None:
-        return HostedPublication(spec, Route53(spec, spec.route53), leases)
+        return HostedPublication(spec, Route53(spec, spec.route53), zone_leases)
     assert spec.cloudflare is not None
-    return HostedPublication(spec, Cloudflare(spec, spec.cloudflare), leases)
+    return HostedPublication(spec, Cloudflare(spec, spec.cloudflare), zone_leases)
 
 
 def publication_inputs(world: World, plan: RoutingPlan, publication: DnsPublication) -> PublicationInputs:
@@ -120,8 +120,8 @@ def publications_by_age(world: World) -> list[DnsPublication]:
 class PublicationOutput:
     """A planner output that runs all publications. `election` is the leader election for ROLE.
 
-    Nothing is written while `is_synced` is false, such as after a start from the saved state. `node`
-    identifies this writer in the lease of a hosted zone.
+    Nothing is written while `is_synced` is false, such as after a start from the saved state.
+    `publisher_identity` identifies this writer in the lease of a hosted zone.
     """
 
     def __init__(
@@ -129,14 +129,14 @@ class PublicationOutput:
         election: Election,
         registry: CollectorRegistry,
         is_synced: Callable[[], bool] = lambda: True,
-        node: NodeIdentity = FLEET,
+        publisher_identity: NodeIdentity = FLEET,
     ) -> None:
         self.election = election
-        self._leases = LeaseState(node)
+        self._zone_leases = LeaseState(publisher_identity)
         self._is_synced = is_synced
         self._metrics = _Metrics(registry)
         self._cycle: Cycle | None = None
-        self._runners: dict[str, _Runner] = {}
+        self._runners: dict[str, _PublicationRunner] = {}
         self._conflicts: dict[str, str] = {}
         self._documents: object = None
         self._has_new_cycle = asyncio.Event()
@@ -144,13 +144,13 @@ class PublicationOutput:
 
     def publish(self, cycle: Cycle) -> None:
         """Schedule a write if the plan or the resources have changed."""
-        before = self._cycle
+        previous_cycle = self._cycle
         self._cycle = cycle
         self._has_new_cycle.set()
         if (
-            before is None
-            or before.plan_digest != cycle.plan_digest
-            or before.world.documents is not cycle.world.documents
+            previous_cycle is None
+            or previous_cycle.plan_digest != cycle.plan_digest
+            or previous_cycle.world.documents is not cycle.world.documents
         ):
             self._wake.set()
 
@@ -178,7 +178,7 @@ class PublicationOutput:
                     campaign.cancel()
                     campaign = None
 
-    async def _run_after_first_checks(self, runner: "_Runner") -> None:
+    async def _run_after_first_checks(self, runner: "_PublicationRunner") -> None:
         """Wait a while for the first health checks, so that a start does not publish a dead target."""
         with suppress(TimeoutError):
             async with asyncio.timeout(FIRST_CHECKS_TIMEOUT_S):
@@ -222,7 +222,11 @@ class PublicationOutput:
         for publication in cycle.world.dns_publications():
             if publication.metadata.name == publication_name:
                 return _OneShotPublication(
-                    publication, cycle, self._conflicts.get(publication_name), self._is_synced(), self._leases
+                    publication,
+                    cycle,
+                    self._conflicts.get(publication_name),
+                    self._is_synced(),
+                    self._zone_leases,
                 )
         return None
 
@@ -239,18 +243,18 @@ class PublicationOutput:
         for name in self._conflicts:
             del publications[name]
         for name, runner in list(self._runners.items()):
-            if publications.get(name) != runner.document:
+            if publications.get(name) != runner.publication:
                 self._runners.pop(name).stop()
                 self._metrics.forget(name)
         for name, publication in publications.items():
             if name not in self._runners:
-                runner = _Runner(
+                runner = _PublicationRunner(
                     publication,
                     self.election,
                     self._metrics,
                     self._report_alerts,
                     self._is_synced,
-                    self._leases,
+                    self._zone_leases,
                 )
                 self._runners[name] = runner
                 runner.task = group.create_task(self._run_after_first_checks(runner))
@@ -275,9 +279,9 @@ class _OneShotPublication:
         cycle: Cycle,
         older_publication: str | None,
         is_synced: bool,
-        leases: LeaseState | None = None,
+        zone_leases: LeaseState | None = None,
     ) -> None:
-        self._leases = leases
+        self._zone_leases = zone_leases
         self._publication = publication
         self._cycle = cycle
         self._older_publication = older_publication
@@ -294,28 +298,28 @@ class _OneShotPublication:
         world = self._cycle.world
         plan = self._cycle.plan
         inputs = await asyncio.to_thread(publication_inputs, world, plan, self._publication)
-        target = open_target(self._publication, self._leases)
+        target = open_target(self._publication, self._zone_leases)
         proposal = await target.publish(inputs, dry_run=dry_run, force=force, may_write=lambda: True)
         if proposal.active_node:
             raise ConfigError([f"node {proposal.active_node} publishes this zone; run the command there"])
         return proposal
 
 
-class _Runner:
+class _PublicationRunner:
     """Keeps one publication up to date. It is replaced when its resource changes."""
 
     def __init__(
         self,
-        document: DnsPublication,
+        publication: DnsPublication,
         election: Election,
         metrics: "_Metrics",
         report_alerts: Callable[[], None],
         is_synced: Callable[[], bool] = lambda: True,
-        leases: LeaseState | None = None,
+        zone_leases: LeaseState | None = None,
     ) -> None:
-        self.document = document
-        self._leases = leases
-        self.name = document.metadata.name
+        self.publication = publication
+        self._zone_leases = zone_leases
+        self.name = publication.metadata.name
         self.proposal = Proposal()
         self.error = ""
         self.task: asyncio.Task[None] | None = None
@@ -328,7 +332,7 @@ class _Runner:
         self._wake = asyncio.Event()
         self._recheck = True
         self._published_at_s: float | None = None
-        self._failures = 0
+        self._consecutive_failures = 0
         self._not_before_s = 0.0
         self._backoff = Backoff(RETRY_FIRST_S, RETRY_LAST_S)
 
@@ -351,7 +355,7 @@ class _Runner:
         while True:
             if await wait_for_event(self._wake, self._pause_s()):
                 await asyncio.sleep(DEBOUNCE_S)  # batch changes that arrive together
-            elif self.document.spec.hosted_provider is None:
+            elif self.publication.spec.hosted_provider is None:
                 # A hosted target wakes more often, and schedules its own rechecks.
                 self._recheck = True
             if (throttled_s := self._not_before_s - asyncio.get_running_loop().time()) > 0:
@@ -363,7 +367,7 @@ class _Runner:
         if not self._election.leading or self._cycle is None:
             self._target = None
             self._recheck = True
-            self._failures = 0
+            self._consecutive_failures = 0
             self.proposal = Proposal()
             self.error = ""
             self._published_at_s = None
@@ -376,13 +380,13 @@ class _Runner:
             outcome.error = await self._publish(self._cycle, recheck=recheck)
         self.error = outcome.error
         if self.error:
-            self._failures += 1
+            self._consecutive_failures += 1
             self._recheck = True
             self._metrics.failures.labels(self.name).inc()
             if self.error != previous_error:
                 _log.warning("not_published", publication=self.name, reason=self.error)
         else:
-            self._failures = 0
+            self._consecutive_failures = 0
             self._published_at_s = time.monotonic()
         self._metrics.record(self.name, self.proposal)
         self._report_alerts()
@@ -392,8 +396,8 @@ class _Runner:
         if not self._is_synced():
             return _NOT_SYNCED
         if self._target is None:
-            self._target = open_target(self.document, self._leases)
-        inputs = await asyncio.to_thread(publication_inputs, cycle.world, cycle.plan, self.document)
+            self._target = open_target(self.publication, self._zone_leases)
+        inputs = await asyncio.to_thread(publication_inputs, cycle.world, cycle.plan, self.publication)
         try:
             self.proposal = await self._target.publish(
                 inputs, recheck=recheck, may_write=lambda: self._election.leading
@@ -408,8 +412,12 @@ class _Runner:
         return ""
 
     def _pause_s(self) -> float:
-        spec = self.document.spec
-        pause_s = self._backoff.delay_s(self._failures - 1) if self._failures else float(spec.recheck)
+        spec = self.publication.spec
+        pause_s = (
+            self._backoff.delay_s(self._consecutive_failures - 1)
+            if self._consecutive_failures
+            else float(spec.recheck)
+        )
         return min(pause_s, spec.hosted_provider.renewal_interval_s) if spec.hosted_provider else pause_s
 
     def faults(self) -> list[str]:
@@ -434,14 +442,14 @@ class _Runner:
         elif self.error:
             state = "failing"
         elif self.proposal.active_node:
-            return publication_view(self.document, self.proposal.active_node, state="elsewhere", error="")
+            return publication_view(self.publication, self.proposal.active_node, state="elsewhere", error="")
         elif self._published_at_s is None:
             state = "waiting"
         else:
             state = "held" if self.proposal.held else "published"
         age_s = None if self._published_at_s is None else round(time.monotonic() - self._published_at_s, 3)
         return publication_view(
-            self.document, leader_name, state=state, error=self.error, age_s=age_s, proposal=self.proposal
+            self.publication, leader_name, state=state, error=self.error, age_s=age_s, proposal=self.proposal
         )
 
 

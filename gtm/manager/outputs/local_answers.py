@@ -65,13 +65,13 @@ def narrow_plan(cycle: Cycle, own_results: LocalCheckResults) -> tuple[RoutingPl
         if name not in own_results.votes and failed_gateways.keys().isdisjoint(shared_plan.clusters):
             continue
         local_results = LocalResults(
-            votes=own_results.votes.get(name, TargetVotes()),
+            target_check_results=own_results.votes.get(name, TargetVotes()),
             failed_gateways_by_cluster=failed_gateways,
             passed_gateways_by_cluster=passed_gateways,
             is_store_reachable=own_results.connected,
         )
         narrowed = plan_with_local_results(cycle.memory.fleet, ServiceKey.parse(name), local_results)
-        if narrowed is not None and (dropped := list(_differences(plan, name, narrowed, own_results))):
+        if narrowed is not None and (dropped := list(_dropped_answers(plan, name, narrowed, own_results))):
             narrowed_plans[name] = narrowed
             differences += dropped
     if not narrowed_plans:
@@ -79,11 +79,11 @@ def narrow_plan(cycle: Cycle, own_results: LocalCheckResults) -> tuple[RoutingPl
     return msgspec.structs.replace(plan, services=plan.services | narrowed_plans), tuple(differences)
 
 
-def _differences(
+def _dropped_answers(
     plan: RoutingPlan, service_name: str, narrowed_plan: ServicePlan, own_results: LocalCheckResults
 ) -> Iterator[LocalAnswer]:
-    after = _answers(plan, narrowed_plan)
-    for cluster, values in sorted(_answers(plan, plan.services[service_name]).items()):
+    after = _dns_answers_by_cluster(plan, narrowed_plan)
+    for cluster, values in sorted(_dns_answers_by_cluster(plan, plan.services[service_name]).items()):
         dropped = tuple(value for value in values if value not in after.get(cluster, ()))
         if not dropped:
             continue
@@ -97,7 +97,7 @@ def _differences(
         yield LocalAnswer(service=service_name, cluster=cluster, addresses=dropped, reason=reason)
 
 
-def _answers(plan: RoutingPlan, service: ServicePlan) -> dict[str, tuple[str, ...]]:
+def _dns_answers_by_cluster(plan: RoutingPlan, service: ServicePlan) -> dict[str, tuple[str, ...]]:
     """Return the addresses and CNAMEs that DNS can return for a service, by cluster."""
     routes = (route for route in service.routes if route.source.kind is SourceKind.CLIENTS)
     answers = {}
@@ -155,15 +155,15 @@ class LocalAnswers:
         self._name = node_name
         self._witness = witness
         self._settings = settings
-        self._connected = is_etcd_connected
+        self._is_etcd_connected = is_etcd_connected
         self._path = state_dir / "local-checks.json"
-        self.results = self._saved = _load(self._path)
+        self.results = self._saved_results = _load(self._path)
         witness.checker.saved_votes = {
             ServiceKey.parse(key): vote for key, vote in self.results.votes.items()
         }
-        self._gateways = LocalGatewayProbes(node_name, settings, self.results.gateways)
+        self._gateway_probes = LocalGatewayProbes(node_name, settings, self.results.gateways)
         self._store_outage = QuorumOutage(2 * settings.heartbeat_interval_s)
-        self._outages = {
+        self._outage_by_cluster = {
             cluster: QuorumOutage(self._store_outage.max_extension_s) for cluster in self.results.gateways
         }
         self._world: World | None = None
@@ -210,18 +210,21 @@ class LocalAnswers:
     def _may_narrow(self) -> bool:
         """Return False if no loss of quorum can change the answers before the next check result does."""
         checker = self._witness.checker
-        if self._outages or checker.saved_votes or self.results != NO_FAILURES:
+        if self._outage_by_cluster or checker.saved_votes or self.results != NO_FAILURES:
             return True
         return any(map(_has_failure, checker.votes().values()))
 
     def _reaches_store(self) -> bool:
-        return self._connected() and not self._witness.write_failing
+        return self._is_etcd_connected() and not self._witness.write_failing
 
     def _refresh(self, world: World) -> bool:
         """Update `results`, and return whether they or the other witnesses' votes have changed."""
         offline = self._store_outage.update(time.monotonic(), has_quorum=self._reaches_store())
         voters = target_voters(world)
-        gateways = {cluster: dict(self._gateways.results.get(cluster, {})) for cluster in self._outages}
+        gateways = {
+            cluster: dict(self._gateway_probes.results.get(cluster, {}))
+            for cluster in self._outage_by_cluster
+        }
         has_failed_gateway = any(
             not health.healthy for gateway_votes in gateways.values() for health in gateway_votes.values()
         )
@@ -246,26 +249,29 @@ class LocalAnswers:
         while True:
             began_s = time.monotonic()
             world = self._world
-            if world is not None and (world.profiles or self._outages):
+            if world is not None and (world.profiles or self._outage_by_cluster):
                 active = {
                     name for name, cluster in world.clusters().items() if cluster.spec.state == "active"
                 }
                 active &= set(world.profiles)
                 without_quorum = clusters_without_quorum(world) if self._reaches_store() else active
                 outages = {
-                    name: self._outages.get(name) or QuorumOutage(self._store_outage.max_extension_s)
+                    name: self._outage_by_cluster.get(name)
+                    or QuorumOutage(self._store_outage.max_extension_s)
                     for name in active
                 }
-                self._outages = {
+                self._outage_by_cluster = {
                     name: outage
                     for name, outage in outages.items()
                     if outage.update(began_s, has_quorum=name not in without_quorum)
                 }
-                await self._gateways.probe(world, self._outages)
+                await self._gateway_probes.probe(world, self._outage_by_cluster)
             self._wake.set()
             interval_s = self._settings.probe_interval_s
             await asyncio.sleep(
-                began_s + interval_s - time.monotonic() if self._outages else until_tick_s(interval_s)
+                began_s + interval_s - time.monotonic()
+                if self._outage_by_cluster
+                else until_tick_s(interval_s)
             )
 
     async def _save_results(self) -> None:
@@ -273,9 +279,9 @@ class LocalAnswers:
             await self._has_new_results.wait()
             await asyncio.sleep(_POLL_S)
             self._has_new_results.clear()
-            if self.results != self._saved:
-                self._saved = self.results
-                await asyncio.to_thread(_save, self._path, self._saved)
+            if self.results != self._saved_results:
+                self._saved_results = self.results
+                await asyncio.to_thread(_save, self._path, self._saved_results)
 
 
 def _has_failure(vote: TargetVotes) -> bool:

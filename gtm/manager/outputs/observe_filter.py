@@ -38,7 +38,7 @@ class ObserveFilter:
         self._observe_by_default = observe_by_default
         self._documents: tuple[object, Map[DocumentKey, Document]] = (None, Map())
         self._services: tuple[object, Map[ServiceKey, Map[str, ServiceReport]]] = (None, Map())
-        self._hidden: frozenset[ServiceKey] = frozenset()
+        self._observed_services: frozenset[ServiceKey] = frozenset()
 
     def __repr__(self) -> str:
         return repr(self._output)
@@ -51,8 +51,8 @@ class ObserveFilter:
         world = cycle.world
         if self._documents[0] is not world.documents:
             hidden = observed_services(world, observe_by_default=self._observe_by_default)
-            if hidden != self._hidden:
-                self._hidden = hidden
+            if hidden != self._observed_services:
+                self._observed_services = hidden
                 self._services = (None, Map())
             served_documents = {
                 key: document
@@ -60,14 +60,14 @@ class ObserveFilter:
                 if key.kind != "GlobalService" or ServiceKey(key.namespace, key.name) not in hidden
             }
             self._documents = world.documents, Map(served_documents) if hidden else world.documents
-        if not self._hidden:
+        if not self._observed_services:
             return cycle
         if self._services[0] is not world.services:
             served_reports = {
-                key: reports for key, reports in world.services.items() if key not in self._hidden
+                key: reports for key, reports in world.services.items() if key not in self._observed_services
             }
             self._services = world.services, Map(served_reports)
-        hidden_names = {str(key) for key in self._hidden}
+        hidden_names = {str(key) for key in self._observed_services}
         plans = {
             name: service_plan
             for name, service_plan in cycle.plan.services.items()

@@ -47,7 +47,11 @@ def withheld_assignment_messages(world: World, local_clusters: Collection[str]) 
 
 
 @lru_cache(maxsize=2)
-def _shard_clusters(shard: Shard, managers: frozenset[str], clusters: tuple[str, ...]) -> frozenset[str]:
-    ranked = sorted((rank_by_affinity(managers, name).index(shard.manager_name), name) for name in clusters)
+def _shard_clusters(
+    shard: Shard, managers: frozenset[str], declared_clusters: tuple[str, ...]
+) -> frozenset[str]:
+    ranked = sorted(
+        (rank_by_affinity(managers, name).index(shard.manager_name), name) for name in declared_clusters
+    )
     own_count = sum(rank == 0 for rank, _ in ranked)
     return frozenset(name for _, name in ranked[: own_count + shard.max_standby_clusters])

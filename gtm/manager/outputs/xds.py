@@ -80,13 +80,16 @@ class ClientMapCache:
             return None
         if previous_spec != spec or previous_geography is not geography:
             compiled = compile_client_map(spec, geography)
-            spans = {4: _spans(compiled.v4, compiled.names), 6: _spans(compiled.v6, compiled.names)}
+            spans = {
+                4: _locality_ranges(compiled.v4, compiled.names),
+                6: _locality_ranges(compiled.v6, compiled.names),
+            }
             self._client_ranges = ClientAddressRanges(by_ip_version=spans)
             self._compiled_from = (spec, geography)
         return self._client_ranges
 
 
-def _spans(intervals: Intervals, locality_names: tuple[str, ...]) -> list[LocalityRange]:
+def _locality_ranges(intervals: Intervals, locality_names: tuple[str, ...]) -> list[LocalityRange]:
     ends = [start - 1 for start in (*intervals.starts[1:], 1 << intervals.address_bits)]
     return [
         (low, high, locality_names[owner])
@@ -127,8 +130,8 @@ class AssignmentOutput:
         self._snapshots = snapshots
         self._cycle: Cycle | None = None
         self._shard = shard
-        self._declared: dict[str, None] = {}
-        self._maintained: dict[str, None] = {}
+        self._declared_clusters: dict[str, None] = {}
+        self._maintained_clusters: dict[str, None] = {}
         self._connected_at_s: dict[str, float] = {}
         self._queue = BuildQueue()
         self._change_count = self._input_change_count = 0
@@ -137,14 +140,14 @@ class AssignmentOutput:
         self._built_positions: dict[str, Position] = {}
         self._translation_input: TranslationInput | None = None
         self._input_cycle: Cycle | None = None
-        self._urgent: set[str] = set()
-        self._assemblies: dict[str, AssembledAssignment] = {}
+        self._urgent_clusters: set[str] = set()
+        self._assignments: dict[str, AssembledAssignment] = {}
         self._wake = asyncio.Event()
         self._offloader = Offloader[dict[str, _BuildResult]]("assignments")
         self.digests: dict[str, str] = {}
         self.faults: dict[str, tuple[str, ...]] = {}
         self.findings: dict[str, tuple[str, ...]] = {}
-        self._seconds = Histogram(
+        self._build_seconds = Histogram(
             "gtm_assignment_build_seconds", "Time to build one assignment", registry=registry
         )
         self._withheld_counter = Counter(
@@ -178,21 +181,21 @@ class AssignmentOutput:
         before = self._cycle
         self._cycle = cycle
         if before is None or before.world.documents is not cycle.world.documents:
-            self._declared = dict.fromkeys(cycle.world.clusters())  # other clusters have no agent
-        connected = {name: None for name in self._declared if self._is_watched(name)}
-        maintained_before = self._maintained
-        self._maintained = self._clusters_to_keep(cycle, connected)
-        for cluster in maintained_before.keys() - self._maintained.keys():
+            self._declared_clusters = dict.fromkeys(cycle.world.clusters())  # other clusters have no agent
+        connected = {name: None for name in self._declared_clusters if self._is_watched(name)}
+        maintained_before = self._maintained_clusters
+        self._maintained_clusters = self._clusters_to_keep(cycle, connected)
+        for cluster in maintained_before.keys() - self._maintained_clusters.keys():
             self._forget(cluster)
         if before is not None and _same_for_agents(before, cycle):
             for cluster in self._built_positions:
                 if cluster not in self._queue and not self.faults.get(cluster):
                     self._built_positions[cluster] = cycle.world.position
             self._snapshots.wake_pending()
-            outdated = [name for name in self._maintained if name not in maintained_before]
+            outdated = [name for name in self._maintained_clusters if name not in maintained_before]
         else:
             self._change_count += 1
-            outdated = list(self._maintained)
+            outdated = list(self._maintained_clusters)
         if outdated:
             self._enqueue([name for name in outdated if name in connected])
             disconnected = (name for name in outdated if name not in connected)
@@ -205,31 +208,43 @@ class AssignmentOutput:
             for name, at_s in self._connected_at_s.items()
             if now_s < at_s + KEEP_AFTER_DISCONNECT_S
         } | dict.fromkeys(connected_clusters, now_s)
-        shard = self._shard.clusters(cycle.world, self._declared) if self._shard else self._declared
-        return {name: None for name in self._declared if name in shard or name in self._connected_at_s}
+        shard = (
+            self._shard.clusters(cycle.world, self._declared_clusters)
+            if self._shard
+            else self._declared_clusters
+        )
+        return {
+            name: None for name in self._declared_clusters if name in shard or name in self._connected_at_s
+        }
 
     def _forget(self, cluster: str) -> None:
         self._snapshots.withdraw(assignment_view(cluster))
         self._queue.remove([cluster])
-        for by_cluster in (self.digests, self.faults, self.findings, self._built_positions, self._assemblies):
+        for by_cluster in (
+            self.digests,
+            self.faults,
+            self.findings,
+            self._built_positions,
+            self._assignments,
+        ):
             by_cluster.pop(cluster, None)
 
     def _on_watch(self, snapshot_view: str) -> None:
         """Build for an agent that has just connected, unless its assignment is up to date."""
         cluster = snapshot_view.removeprefix(assignment_view(""))
-        if cluster in self._declared:
+        if cluster in self._declared_clusters:
             self._connected_at_s[cluster] = self._clock()
-            if cluster in self._queue or cluster not in self._maintained:
-                self._maintained[cluster] = None
+            if cluster in self._queue or cluster not in self._maintained_clusters:
+                self._maintained_clusters[cluster] = None
                 self._enqueue([cluster])
 
     def _enqueue(self, connected_clusters: Sequence[str]) -> None:
         now_s = self._clock()
         self._queue.add(
-            (name for name in connected_clusters if name in self._assemblies), BuildKind.UPDATE, now_s
+            (name for name in connected_clusters if name in self._assignments), BuildKind.UPDATE, now_s
         )
         self._queue.add(
-            (name for name in connected_clusters if name not in self._assemblies), BuildKind.FIRST, now_s
+            (name for name in connected_clusters if name not in self._assignments), BuildKind.FIRST, now_s
         )
         self._wake.set()
 
@@ -247,14 +262,16 @@ class AssignmentOutput:
             # A new cycle may make any of the clusters urgent.
             is_new = self._input_change_count != change_count
             batch = list(due if is_new else islice(due, _MAX_BATCH))
-            were_rebuilds = all(name in self._assemblies for name in batch)
+            were_rebuilds = all(name in self._assignments for name in batch)
             built = await self._offloader.run(
                 partial(self._build_batch, cycle, change_count, batch),
                 may_run_inline=were_rebuilds and (not is_new or is_small_step(self._input_cycle, cycle)),
             )
-            self._queue.charge(kind, self._clock() - began_s, self._clock(), were_rebuilds=were_rebuilds)
+            self._queue.record_build_time(
+                kind, self._clock() - began_s, self._clock(), were_rebuilds=were_rebuilds
+            )
             if is_new:
-                self._queue.prefer(self._urgent)
+                self._queue.move_to_front(self._urgent_clusters)
             if change_count == self._change_count:
                 self._queue.remove(built)
             else:
@@ -278,11 +295,11 @@ class AssignmentOutput:
         if outcome.error:
             return {clusters[0]: (None, (outcome.error,))}
         built: dict[str, _BuildResult] = {}
-        for cluster in sorted(clusters, key=lambda name: name not in self._urgent):
+        for cluster in sorted(clusters, key=lambda name: name not in self._urgent_clusters):
             built[cluster] = self._build(translation_input, cluster)
             if self._clock() > deadline_s:
                 break
-        self._urgent.difference_update(built)
+        self._urgent_clusters.difference_update(built)
         return built
 
     def _prepare_input(self, cycle: Cycle, change_count: int) -> TranslationInput:
@@ -292,7 +309,7 @@ class AssignmentOutput:
             client_ranges = self._client_map_cache.read(client_map.spec if client_map is not None else None)
             translation_input = prepare_translation(cycle.world, cycle.plan, before, client_ranges)
             if before is not None:
-                self._urgent |= clusters_that_lost_a_target(before, translation_input)
+                self._urgent_clusters |= clusters_that_lost_a_target(before, translation_input)
             self._translation_input = translation_input
             self._input_cycle = cycle
             self._input_change_count = change_count
@@ -303,30 +320,30 @@ class AssignmentOutput:
         result: _BuildResult = (None, ())
         began_s = time.perf_counter()
         with log_and_suppress("assignment_not_built", cluster=cluster) as outcome:
-            result = self._build_assignment(translation_input, cluster, self._assemblies.get(cluster))
-        self._seconds.observe(time.perf_counter() - began_s)
+            result = self._build_assignment(translation_input, cluster, self._assignments.get(cluster))
+        self._build_seconds.observe(time.perf_counter() - began_s)
         return (None, (outcome.error,)) if outcome.error else result
 
     def _publish_result(
-        self, cluster: str, assembly: AssembledAssignment | None, validation_errors: tuple[str, ...]
+        self, cluster: str, assignment: AssembledAssignment | None, validation_errors: tuple[str, ...]
     ) -> None:
-        if cluster not in self._maintained:
+        if cluster not in self._maintained_clusters:
             return  # withdrawn meanwhile
         self.faults[cluster] = tuple(
             f"assignment of {cluster} is withheld; the last good one stays in effect: {error}"
             for error in validation_errors
         )
-        self.findings[cluster] = assembly.problem_messages if assembly else ()
-        if validation_errors or assembly is None:
+        self.findings[cluster] = assignment.problem_messages if assignment else ()
+        if validation_errors or assignment is None:
             # Never send an invalid assignment.
             self._withheld_counter.inc()
             _log.error("assignment_held", cluster=cluster, faults=validation_errors[:5])
             self._snapshots.wake_pending(assignment_view(cluster))
             return
-        self._assemblies[cluster] = assembly
-        self.digests[cluster] = assembly.snapshot.of(ASSIGNMENT)[MARKER].version
-        self._built_positions[cluster] = assembly.snapshot.position
-        self._snapshots.publish(assignment_view(cluster), assembly.snapshot, wake_others=False)
+        self._assignments[cluster] = assignment
+        self.digests[cluster] = assignment.snapshot.of(ASSIGNMENT)[MARKER].version
+        self._built_positions[cluster] = assignment.snapshot.position
+        self._snapshots.publish(assignment_view(cluster), assignment.snapshot, wake_others=False)
 
 
 def build_assignment(
@@ -336,8 +353,8 @@ def build_assignment(
 
     `previous` is the last valid assignment.
     """
-    assembly = assemble_assignment(translation_input, cluster, previous)
-    return assembly, tuple(check_snapshot(assembly.snapshot, previous.snapshot if previous else None))
+    assignment = assemble_assignment(translation_input, cluster, previous)
+    return assignment, tuple(check_snapshot(assignment.snapshot, previous.snapshot if previous else None))
 
 
 def _same_for_agents(before: Cycle, after: Cycle) -> bool:

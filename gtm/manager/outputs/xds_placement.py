@@ -37,7 +37,7 @@ class PlacementService:
         self._name = manager_name
         self._snapshots = snapshots
         self._cluster_of = cluster_of
-        self._managers = live_managers
+        self._live_managers = live_managers
         self._is_healthy = is_healthy
         self._position_to_serve = position_to_serve
 
@@ -47,14 +47,14 @@ class PlacementService:
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, handlers),))
 
     async def _locate(self, _request: bytes, context: _Context) -> bytes:
-        ranking = rank_by_affinity(self._managers(), await self._cluster(context))
+        ranking = rank_by_affinity(self._live_managers(), await self._peer_cluster(context))
         return msgspec.json.encode(Placement(manager=self._name, ranking=ranking))
 
-    async def _prepare(self, request: bytes, context: _Context) -> bytes:
+    async def _prepare(self, encoded_position: bytes, context: _Context) -> bytes:
         """Wait until the agent can be served, or until its deadline cancels the call."""
-        cluster = await self._cluster(context)
+        cluster = await self._peer_cluster(context)
         try:
-            agent_position = Position.parse(request.decode()) if request else None
+            agent_position = Position.parse(encoded_position.decode()) if encoded_position else None
         except ValueError:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the position is not epoch.revision")
         watch = self._snapshots.watch(assignment_view(cluster))
@@ -70,7 +70,7 @@ class PlacementService:
             await context.abort(grpc.StatusCode.UNAVAILABLE, "this manager cannot serve the cluster now")
         return b""
 
-    async def _cluster(self, context: _Context) -> str:
+    async def _peer_cluster(self, context: _Context) -> str:
         try:
             return self._cluster_of(peer_spiffe_ids_from_grpc(context))
         except PermissionError as error:

@@ -17,7 +17,7 @@ from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.report import ServiceReport
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import ImplicitServices, add_implicit_services
-from gtm.routing.compute import PlanMemory, replan
+from gtm.routing.compute import PlanCache, replan
 
 SMALL_CHANGE_LIMIT = 10
 """Maximum number of services in a small change."""
@@ -38,7 +38,7 @@ class Cycle:
     plan: RoutingPlan = field(default_factory=lambda: RoutingPlan(position=Position(0, 0), plan_time=0.0))
     writes: tuple[LedgerWrite, ...] = ()
     plan_digest: str = ""
-    memory: PlanMemory | None = None
+    memory: PlanCache | None = None
     is_partial: bool = False
     """Whether some service's plan has only its removals. The next cycle for the same state completes it."""
 
@@ -73,8 +73,8 @@ def next_cycle(previous: Cycle, world: World, *, max_rebalanced: int | None = No
         implicit_services=implied,
         plan=result.plan,
         writes=result.writes,
-        plan_digest=previous.plan_digest if is_same_plan else result.memory.digest(),
-        memory=result.memory,
+        plan_digest=previous.plan_digest if is_same_plan else result.plan_cache.digest(),
+        memory=result.plan_cache,
         is_partial=bool(result.incomplete_services),
     )
 
@@ -175,10 +175,10 @@ def _routing_of(plan: ServicePlan) -> tuple[object, ...]:
 
 
 def _with_implied_services(world: World, implicit_services: ImplicitServices, previous: World) -> World:
-    if implicit_services.documents is world.documents:
+    if implicit_services.all_documents is world.documents:
         return world
     full_world = world.evolve(
-        documents=implicit_services.documents, created=implicit_services.create_revisions
+        documents=implicit_services.all_documents, created=implicit_services.create_revisions
     )
     previous.share_caches(full_world)
     return full_world

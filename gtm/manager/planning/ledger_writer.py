@@ -48,11 +48,11 @@ class LedgerWriter:
             elif in_flight != write:
                 self._queued[write.key] = write
 
-    def advance(self, advance: ClockAdvance) -> None:
+    def advance_plan_time(self, advance: ClockAdvance) -> None:
         """Advance plan time, unless an advance is in flight."""
         if keys.CLOCK not in self._in_flight:
             self._in_flight[keys.CLOCK] = advance
-            self._track(asyncio.create_task(self._advance(advance)))
+            self._track(asyncio.create_task(self._write_plan_time(advance)))
 
     async def close(self) -> None:
         """Cancel the writes in flight. A write that was already sent may still be committed."""
@@ -96,7 +96,7 @@ class LedgerWriter:
         _log.info("fact_recorded", key=write.key, reason=write.reason)
         return "recorded"
 
-    async def _advance(self, advance: ClockAdvance) -> None:
+    async def _write_plan_time(self, advance: ClockAdvance) -> None:
         compare = Compare(advance.store_key, advance.mod_revision)
         try:
             with log_and_suppress("clock_not_advanced"), suppress(StaleWrite, StoreUnavailable):

@@ -78,7 +78,7 @@ class Planner:
         self._follower = follower
         self._outputs = tuple(outputs)
         self._ledger_writer = LedgerWriter(store, registry)
-        self._silence_watch = HeartbeatLossWatch(heartbeat_timeout_s)
+        self._heartbeat_loss_watch = HeartbeatLossWatch(heartbeat_timeout_s)
         self._clock_watch = ClockWatch(CLOCK_INTERVAL_S - TICK_S / 2)  # a tick may come slightly early
         self._has_advanced_clock = False
         self._offline_expiry = OfflineExpiry()
@@ -92,7 +92,7 @@ class Planner:
         self._changed_keys: frozenset[str] = frozenset()
         self._offloader = Offloader[Cycle]("plan")
         self._published_cycle = Cycle()
-        self._listeners: set[Callable[[Cycle], None]] = set()
+        self._subscribers: set[Callable[[Cycle], None]] = set()
         self.cycle = Cycle()
         self.error = ""
         """The error from planning the current state, or empty."""
@@ -108,8 +108,8 @@ class Planner:
 
     def subscribe(self, listener: Callable[[Cycle], None]) -> Callable[[], None]:
         """Call `listener` after each cycle. Returns a function that unsubscribes it."""
-        self._listeners.add(listener)
-        return lambda: self._listeners.discard(listener)
+        self._subscribers.add(listener)
+        return lambda: self._subscribers.discard(listener)
 
     async def publish(self, world: World) -> None:
         """Plan and publish `world` immediately. Used for the saved state before etcd responds."""
@@ -126,10 +126,10 @@ class Planner:
         finally:
             while self._timers:
                 self._timers.popitem()[1].cancel()
-            self._send(PlannerEvent.STOP)
+            self._handle_event(PlannerEvent.STOP)
             await self._ledger_writer.close()
 
-    def _send(self, event: PlannerEvent) -> None:
+    def _handle_event(self, event: PlannerEvent) -> None:
         """Apply one transition. Its actions run first, so listeners see the planner as busy."""
         backlog, phase, actions = transition(self._backlog, self._phase, event)
         for action in actions:
@@ -151,11 +151,11 @@ class Planner:
         self._latest_world = world
         self._changed_keys |= changed_keys
         if changed_keys and all(_key_kind(key) in _MINOR_KINDS for key in changed_keys):
-            self._send(PlannerEvent.MINOR_CHANGE)
+            self._handle_event(PlannerEvent.MINOR_CHANGE)
             self._has_minor_change.set()
         else:
             self._backlog_received_ns = self._backlog_received_ns or time.time_ns()
-            self._send(PlannerEvent.URGENT_CHANGE)
+            self._handle_event(PlannerEvent.URGENT_CHANGE)
 
     async def _plan_loop(self) -> None:
         while True:
@@ -163,13 +163,15 @@ class Planner:
             if not (self._phase is Phase.WITHHELD and self.received_ns):
                 self.received_ns = self._backlog_received_ns
             self._backlog_received_ns = 0
-            self._send(PlannerEvent.START)
-            self._send(await self._plan_backlog())
+            self._handle_event(PlannerEvent.START)
+            self._handle_event(await self._plan_backlog())
             if self.cycle.is_rebalancing and not self.error:
-                self._send(PlannerEvent.URGENT_CHANGE)
+                self._handle_event(PlannerEvent.URGENT_CHANGE)
             if self._phase is Phase.HOLDING:
                 await wait_for_event(self._due, HOLD_S)
-                self._send(PlannerEvent.SUPERSEDED if self._due.is_set() else PlannerEvent.HOLD_EXPIRED)
+                self._handle_event(
+                    PlannerEvent.SUPERSEDED if self._due.is_set() else PlannerEvent.HOLD_EXPIRED
+                )
 
     async def _plan_backlog(self) -> PlannerEvent:
         """Plan the latest state and classify the result."""
@@ -251,7 +253,7 @@ class Planner:
     def _publish_cycle(self) -> None:
         """Send the cycle to every output and listener. A failure in one does not affect the others."""
         self._published_cycle = self.cycle
-        for receiver in (*(output.publish for output in self._outputs), *self._listeners):
+        for receiver in (*(output.publish for output in self._outputs), *self._subscribers):
             with log_and_suppress("plan_not_handed_out", to=repr(receiver)) as outcome:
                 receiver(self.cycle)
             if outcome.error:
@@ -271,11 +273,11 @@ class Planner:
         """Drive the time-based checks. They propose writes, and the store decides which planner wins."""
         while True:
             await self._next_tick()
-            self._send(PlannerEvent.TICK)
+            self._handle_event(PlannerEvent.TICK)
             world = self._follower.world
             now = time.monotonic()
             connected = self._follower.connected
-            self._ledger_writer.offer(self._silence_watch.observe(world, now, connected))
+            self._ledger_writer.offer(self._heartbeat_loss_watch.observe(world, now, connected))
             world_after_expiry = self._offline_expiry.observe(self._latest_world or world, now, connected)
             if world_after_expiry is not None:
                 self._on_world(world_after_expiry, frozenset({keys.OVERRIDES_REVISION}))
@@ -284,7 +286,7 @@ class Planner:
                 world, now, connected, extra_delay_s=0.0 if is_preferred else BACKUP_CLOCK_DELAY_S
             )
             if advance is not None:
-                self._ledger_writer.advance(advance)
+                self._ledger_writer.advance_plan_time(advance)
                 self._has_advanced_clock = True
 
 

@@ -35,10 +35,10 @@ _log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
-class _Record:
+class _AuditRecordSummary:
     mod_revision: int
     size_bytes: int
-    link: audit_log.Link
+    chain_link: audit_log.Link
 
 
 class AuditWatch:
@@ -62,7 +62,7 @@ class AuditWatch:
     def _reset(self) -> None:
         self._epoch = self._follower.world.position.epoch
         self._drill_retention = DrillRetention(self._store, self._retention)
-        self._records: dict[str, _Record] = {}
+        self._records: dict[str, _AuditRecordSummary] = {}
         self._newest_sequence: int | None = None
         self._cursor = 0
         """The next slice ends before this record; 0 starts a new pass."""
@@ -109,7 +109,7 @@ class AuditWatch:
             for key, record in self._records.items()
             if not 0 < audit_log.sequence_of(key) < first_sequence
         }
-        links = {key: record.link for key, record in self._records.items()}
+        links = {key: record.chain_link for key, record in self._records.items()}
         checkpoint_value = checkpoint.value if checkpoint else None
         errors = audit_log.check_start(
             checkpoint_value, first_sequence, links.get(audit_log.key_of(first_sequence))
@@ -215,5 +215,5 @@ class AuditWatch:
         return True
 
 
-def _summarize(entry: Entry) -> _Record:
-    return _Record(entry.mod_revision, len(entry.value), audit_log.link_of(entry.value))
+def _summarize(entry: Entry) -> _AuditRecordSummary:
+    return _AuditRecordSummary(entry.mod_revision, len(entry.value), audit_log.link_of(entry.value))

@@ -51,7 +51,7 @@ _log = structlog.get_logger()
 
 @dataclass(slots=True)
 class _PollState:
-    document: Federation
+    federation: Federation
     next_poll_at: float
     """The event loop time of the next poll."""
     failure_count: int = 0
@@ -159,7 +159,7 @@ class BundleRefresh:
         }
         for name in list(self._poll_states):
             current = federations.get(name)
-            if current is None or current.spec != self._poll_states[name].document.spec:
+            if current is None or current.spec != self._poll_states[name].federation.spec:
                 del self._poll_states[name]
         for name, federation in federations.items():
             if name not in self._poll_states:
@@ -167,8 +167,8 @@ class BundleRefresh:
                 self._poll_states[name] = _PollState(federation, _now())
 
     async def _poll(self, poll_state: _PollState) -> None:
-        name = poll_state.document.metadata.name
-        federation = poll_state.document
+        name = poll_state.federation.metadata.name
+        federation = poll_state.federation
         async with poll_state.lock, self._fetch_slots:
             previous_error = poll_state.error
             retry_after_s = None
@@ -223,7 +223,7 @@ class BundleRefresh:
             try:
                 fetched = await fetch_bundle(endpoint, self._verifying_bundle(endpoint, stored))
                 outcome = apply_fetched_bundle(stored, fetched, endpoint.url, now)
-                stored = outcome.stored
+                stored = outcome.bundle_to_store
                 alert = outcome.alert
             except FetchFailed as error:
                 alert = str(error)

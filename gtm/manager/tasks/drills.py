@@ -14,7 +14,7 @@ from contextlib import suppress
 import structlog
 
 from gtm.control.drills.kill_switch import decode_entry
-from gtm.control.drills.local_runner import LocalControl
+from gtm.control.drills.local_runner import LocalDrillControl
 from gtm.control.drills.repository import DrillRepository
 from gtm.control.manager_protocol import Manager, wait_for_state
 from gtm.control.writes.transactions import Actor
@@ -102,11 +102,11 @@ class DrillSchedule:
             schedule = plan.spec.schedule
             if schedule is None or not is_due(schedule, now, None):
                 continue
-            attempts_today = await self._attempts(name, now.date())
+            attempts_today = await self._drills_on_day(name, now.date())
             if any(state.phase for state in attempts_today):
                 continue
             actor = Actor(name=self._manager.name, reason=f"scheduled by DrillPlan/{name}")
-            control = LocalControl(self._manager, plan.spec, actor, name)
+            control = LocalDrillControl(self._manager, plan.spec, actor, name)
             runner = Runner(control, NoLabFaultInjector(), None, lambda text: _log.info("drill", what=text))
             try:
                 report = await runner.run(plan.spec)
@@ -118,7 +118,7 @@ class DrillSchedule:
                 if not attempts_today:
                     await DrillRepository(self._manager).record_rejection(plan.spec, name, actor, str(error))
 
-    async def _attempts(self, plan_name: str, day: dt.date) -> list[State]:
+    async def _drills_on_day(self, plan_name: str, day: dt.date) -> list[State]:
         """The plan's drills on one day, including rejected ones. A drill's id starts with its UTC date."""
         entries = (await self._manager.store.list(keys.drill(f"{DRILL_PREFIX}{day:%Y%m%d}"))).entries
         states = (decode_entry(entry, State) for entry in entries if entry.key.endswith("/state"))

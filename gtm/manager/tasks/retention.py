@@ -69,7 +69,7 @@ class DrillRetention:
             key for drill in drills for key in (state_key(drill), report_key(drill)) if key in summaries
         ]
         operations: list[Put | Delete] = [*map(Delete, deleted_keys)]
-        if reports := [(link, drill) for drill in drills if (link := _link(summaries, drill))]:
+        if reports := [(link, drill) for drill in drills if (link := _report_chain_link(summaries, drill))]:
             link, drill = reports[-1]
             checkpoint = ReportChainHead(link.sequence, drill, link.digest)
             operations.append(Put(keys.DRILLS_CHECKPOINT, msgspec.json.encode(checkpoint)))
@@ -96,21 +96,27 @@ class DrillRetention:
             drill
             for drill in list(sizes)[keep_count:]
             if drill != locked_drill_id
-            and not self._marks_schedule(summary_by_store_key.get(state_key(drill)))
+            and not self._is_needed_by_scheduler(summary_by_store_key.get(state_key(drill)))
         }
         # Reports leave only from the start of their chain, and a drill can end after one that began later.
-        order = {drill: link.sequence for drill in sizes if (link := _link(summary_by_store_key, drill))}
+        order = {
+            drill: link.sequence
+            for drill in sizes
+            if (link := _report_chain_link(summary_by_store_key, drill))
+        }
         first_kept = min((order[drill] for drill in order.keys() - old), default=math.inf)
         prunable = (drill for drill in old if order.get(drill, 0) < first_kept)
         return sorted(prunable, key=lambda drill: (order.get(drill, 0), drill))
 
-    def _marks_schedule(self, state_summary: DrillRecordSummary | None) -> bool:
+    def _is_needed_by_scheduler(self, state_summary: DrillRecordSummary | None) -> bool:
         """Whether the scheduler needs this drill to know that its plan has already run today."""
         columns = state_summary.list_columns if state_summary else {}
         return bool(columns.get("plan")) and self._clock() - columns["wall_time_s"] < _DAY_S
 
 
-def _link(summary_by_store_key: Mapping[str, DrillRecordSummary], drill_id: str) -> ReportChainLink | None:
+def _report_chain_link(
+    summary_by_store_key: Mapping[str, DrillRecordSummary], drill_id: str
+) -> ReportChainLink | None:
     report = summary_by_store_key.get(report_key(drill_id))
     return report.chain_link if report and isinstance(report.chain_link, ReportChainLink) else None
 
@@ -127,7 +133,7 @@ async def remove_expired_overrides(store: Store, world: World, retention: Retent
         and override.expires_at < cutoff
         and keys.override(name) in world.revisions
     )[: DELETES_PER_TRANSACTION // 2]
-    if not expired or await transactions.locked(store):
+    if not expired or await transactions.overrides_lock_text(store):
         return
     compares, bump = transactions.overrides_guard(world)
     compares.append(Compare(keys.OVERRIDES_LOCK, 0))

@@ -49,17 +49,17 @@ class TracedChange:
     published_ns: int = 0
     acknowledged_ns_by_gateway: dict[str, int] = field(default_factory=dict)
 
-    def record_acknowledgements(self, gateways: _GatewayDigests, now_ns: int) -> None:
+    def record_acknowledgements(self, digests_by_gateway: _GatewayDigests, now_ns: int) -> None:
         """Record the gateways that have applied a new config and are up to date."""
-        for name, (applied, wanted) in gateways.items():
+        for name, (applied, wanted) in digests_by_gateway.items():
             if applied == wanted != self.previous_digest_by_gateway.get(name, ""):
                 self.acknowledged_ns_by_gateway.setdefault(name, now_ns)
 
-    def is_over(self, gateways: _GatewayDigests, now_ns: int) -> bool:
+    def is_over(self, digests_by_gateway: _GatewayDigests, now_ns: int) -> bool:
         """Return whether every gateway has acknowledged the change, or the wait has timed out."""
         has_timed_out = now_ns > self.planned_ns + ACKNOWLEDGED_WITHIN_S * 1e9
         return has_timed_out or (
-            self.published_ns > 0 and gateways.keys() <= self.acknowledged_ns_by_gateway.keys()
+            self.published_ns > 0 and digests_by_gateway.keys() <= self.acknowledged_ns_by_gateway.keys()
         )
 
 
@@ -75,7 +75,7 @@ class ChangeTraces:
         self._planner = planner
         self._is_served = is_plan_served
         self._exporter = exporter
-        self._gateways: _GatewayDigests = {}
+        self._digests_by_gateway: _GatewayDigests = {}
         self._queued_cycles: deque[tuple[int, int, Cycle]] = deque(maxlen=MAX_OPEN_TRACES)
         self._open_changes: list[TracedChange] = []
         self._previous_cycle = Cycle()
@@ -100,7 +100,7 @@ class ChangeTraces:
         """Process the queued cycles and return the changes that have finished."""
         while self._queued_cycles:
             planned_ns, received_ns, cycle = self._queued_cycles.popleft()
-            self._gateways = _gateways(cycle.world)
+            self._digests_by_gateway = _gateway_digests(cycle.world)
             if cycle.plan_digest != self._previous_cycle.plan_digest and self._previous_cycle.plan_digest:
                 self._open_changes.append(
                     TracedChange(
@@ -109,19 +109,21 @@ class ChangeTraces:
                         received_ns=min(received_ns or planned_ns, planned_ns),
                         planned_ns=planned_ns,
                         previous_digest_by_gateway={
-                            name: applied for name, (applied, _) in self._gateways.items()
+                            name: applied for name, (applied, _) in self._digests_by_gateway.items()
                         },
                     )
                 )
             for change in self._open_changes:
-                change.record_acknowledgements(self._gateways, planned_ns)
+                change.record_acknowledgements(self._digests_by_gateway, planned_ns)
             self._previous_cycle = cycle
         now_ns = time.time_ns()
         is_served = self._is_served()
         for change in self._open_changes:
             if is_served and not change.published_ns:
                 change.published_ns = now_ns
-        finished = [change for change in self._open_changes if change.is_over(self._gateways, now_ns)]
+        finished = [
+            change for change in self._open_changes if change.is_over(self._digests_by_gateway, now_ns)
+        ]
         if not finished:
             finished = self._open_changes[:-MAX_OPEN_TRACES]
         self._open_changes = [change for change in self._open_changes if change not in finished]
@@ -172,7 +174,7 @@ def make_traces(
     return ChangeTraces(planner, is_plan_served, Exporter(url, instance_name)) if url else None
 
 
-def _gateways(world: World) -> _GatewayDigests:
+def _gateway_digests(world: World) -> _GatewayDigests:
     return {
         f"{cluster}/{name}": (status.applied_digest, status.wanted_digest)
         for cluster, statuses in world.gateways.items()

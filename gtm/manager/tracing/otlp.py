@@ -55,15 +55,15 @@ def render(instance_name: str, spans: Sequence[TraceSpan]) -> dict[str, object]:
             "kind": SPAN_KIND_INTERNAL,
             "startTimeUnixNano": str(span.start_ns),
             "endTimeUnixNano": str(span.end_ns),
-            "attributes": _attributes(span.attributes),
+            "attributes": _otlp_attributes(span.attributes),
         }
         for span in spans
     ]
     scopes = [{"scope": {"name": "gtm"}, "spans": rendered}]
-    return {"resourceSpans": [{"resource": {"attributes": _attributes(resource)}, "scopeSpans": scopes}]}
+    return {"resourceSpans": [{"resource": {"attributes": _otlp_attributes(resource)}, "scopeSpans": scopes}]}
 
 
-def _attributes(values: Mapping[str, str]) -> list[dict[str, object]]:
+def _otlp_attributes(values: Mapping[str, str]) -> list[dict[str, object]]:
     return [{"key": key, "value": {"stringValue": value}} for key, value in values.items()]
 
 

@@ -38,9 +38,9 @@ def require_header_value(text: str) -> str:
     return text
 
 
-def status_range(status: int | str) -> range:
+def status_range(http_status_or_range: int | str) -> range:
     """Return the HTTP statuses that `200`, `200-299` or `2xx` stands for. Raises ValueError."""
-    text = str(status).lower()
+    text = str(http_status_or_range).lower()
     if re.fullmatch(r"[2-5]xx", text):
         return range(int(text[0]) * 100, int(text[0]) * 100 + 100)
     match = re.fullmatch(r"([2-5][0-9]{2})(?: ?- ?([2-5][0-9]{2}))?", text)
@@ -55,9 +55,9 @@ def is_expected_status(status: int, expected_statuses: tuple[int | str, ...]) ->
     return any(status in status_range(entry) for entry in expected_statuses)
 
 
-def _check_status(status: int | str) -> int | str:
-    status_range(status)
-    return status
+def _check_status(http_status_or_range: int | str) -> int | str:
+    status_range(http_status_or_range)
+    return http_status_or_range
 
 
 def pem_certificates(text: str) -> list[bytes]:

@@ -38,7 +38,7 @@ class Index(TrackedTables, Generic[Subject, Item]):
     """Indexes items by the keys that they require of a subject.
 
     `required_keys` gives each item's alternative, non-empty key sets, as a function or by rank. Whenever
-    `matches` is true, the result of `subject_keys` must include every key of one alternative.
+    `is_match` is true, the result of `subject_keys` must include every key of one alternative.
     """
 
     def __init__(
@@ -47,11 +47,11 @@ class Index(TrackedTables, Generic[Subject, Item]):
         *,
         required_keys: Callable[[Item], Iterable[IndexKeys]] | Mapping[Rank, Iterable[IndexKeys]],
         subject_keys: Callable[[Subject], Iterable[Hashable]],
-        matches: Callable[[Subject, Item], bool],
+        is_match: Callable[[Subject, Item], bool],
     ) -> None:
         self._items = key_by_rank(items)
         self._subject_keys = subject_keys
-        self._matches = matches
+        self._is_match = is_match
         if callable(required_keys):
             required_keys = {rank: required_keys(item) for rank, item in self._items.items()}
         requirements = [(rank, keys) for rank, alternatives in required_keys.items() for keys in alternatives]
@@ -66,7 +66,7 @@ class Index(TrackedTables, Generic[Subject, Item]):
         """Return the items that match a subject, in rank order."""
         return tuple(map(self._items.__getitem__, self._ranks(subject))) if self._ranks_by_key else ()
 
-    def among(self, subjects: Iterable[Subject]) -> list[tuple[Item, list[Subject]]]:
+    def subjects_by_item(self, subjects: Iterable[Subject]) -> list[tuple[Item, list[Subject]]]:
         """Return each item with its matching subjects, both in input order."""
         subjects_by_rank: dict[Rank, list[Subject]] = {rank: [] for rank in self._items}
         if self._ranks_by_key:
@@ -77,4 +77,4 @@ class Index(TrackedTables, Generic[Subject, Item]):
 
     def _ranks(self, subject: Subject) -> list[Rank]:
         candidates = {rank for key in self._subject_keys(subject) for rank in self._ranks_by_key.get(key, ())}
-        return [rank for rank in sorted(candidates) if self._matches(subject, self._items[rank])]
+        return [rank for rank in sorted(candidates) if self._is_match(subject, self._items[rank])]

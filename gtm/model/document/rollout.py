@@ -71,10 +71,10 @@ class RolloutStepPart(Part):
     """Wait for `gtm rollout promote` after the step has passed its checks."""
 
 
-def _check_failure_status(status: int | str) -> int | str:
+def _check_failure_status(http_status_or_range: int | str) -> int | str:
     with suppress(ValueError):
-        if status_range(status).start >= 400:
-            return status
+        if status_range(http_status_or_range).start >= 400:
+            return http_status_or_range
     raise ValueError("must be a status from 400 to 599, or a range such as 400-404 or 4xx")
 
 

@@ -69,7 +69,7 @@ class ServiceTargetPart(Part):
         return ":" in self.name or self.name.rpartition(".")[2].isdecimal()
 
 
-def target_errors(targets: Sequence[ServiceTargetPart], hosts: Sequence[str]) -> Iterator[str]:
+def target_errors(targets: Sequence[ServiceTargetPart], service_hosts: Sequence[str]) -> Iterator[str]:
     """Yield the validation errors of a service's targets as a whole."""
     seen: set[tuple[str, str]] = set()
     uses_cnames: dict[str, bool] = {}
@@ -82,5 +82,5 @@ def target_errors(targets: Sequence[ServiceTargetPart], hosts: Sequence[str]) ->
                 f"targets[{index}]: cluster {target.cluster} has both a cname and an address, which cannot "
                 "share a DNS answer; move one of them to another cluster"
             )
-        if target.name in hosts:
+        if target.name in service_hosts:
             yield f"targets[{index}]: {target.name} is one of the service's own hosts, which would be a loop"

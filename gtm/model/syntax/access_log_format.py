@@ -52,11 +52,11 @@ def log_format_error(log_format: str, *, check_size: bool = False) -> str | None
     return None
 
 
-def _operator_error(operator: str, *, check_size: bool) -> str | None:
-    if "\n" in operator or _TIME_IN_LINES.match(operator):
+def _operator_error(command_operator: str, *, check_size: bool) -> str | None:
+    if "\n" in command_operator or _TIME_IN_LINES.match(command_operator):
         return "has a line break within an operator; write it in one line"
-    if operator.startswith("CEL(") and operator.endswith(")"):
-        inner = operator[4:-1]
+    if command_operator.startswith("CEL(") and command_operator.endswith(")"):
+        inner = command_operator[4:-1]
         secret = next((name for name in sorted(SECRET_HEADERS) if name in inner.lower()), None)
         if secret is not None:
             return f"would log {secret}, which carries secrets"
@@ -66,9 +66,9 @@ def _operator_error(operator: str, *, check_size: bool) -> str | None:
             return "would log all headers, some of which carry secrets"
         error = cel.cel_error(inner, check_size=check_size)
         return f"has an expression that {error}" if error is not None else None
-    if header := _HEADER.fullmatch(operator):
+    if header := _HEADER.fullmatch(command_operator):
         secret = next((name for name in header.groups() if name and name.lower() in SECRET_HEADERS), None)
         return f"would log {secret}, which carries secrets" if secret is not None else None
-    if operator in PLAIN or _OTHERS.fullmatch(operator):
+    if command_operator in PLAIN or _OTHERS.fullmatch(command_operator):
         return None
-    return f"has %{operator}%, which not all gateways support"
+    return f"has %{command_operator}%, which not all gateways support"

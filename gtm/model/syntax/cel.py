@@ -165,22 +165,22 @@ class _CelParser:
             self._expect(")")
             return height + 1
         if self._accept("["):
-            return max(self._values("]"), default=0) + 1
+            return max(self._expression_list("]"), default=0) + 1
         kind, text = self._tokens[self._position]
         self._position += 1
         if kind == "name":
-            return self._name(text) + 1
+            return self._identifier(text) + 1
         if kind == "text":
             _parse_string_literal(text)
         elif kind != "number":
             raise ValueError(f"lacks a value before {text!r}" if text else "lacks a value at its end")
         return 1
 
-    def _name(self, name: str) -> int:
+    def _identifier(self, name: str) -> int:
         if name in _CONSTANTS:
             return 0
         if self._accept("("):
-            return self._presence() if name == "has" else self._call(name, _FUNCTIONS)
+            return self._has_argument() if name == "has" else self._call(name, _FUNCTIONS)
         if name not in ROOTS:
             raise ValueError(f"uses the unknown attribute {name}; known: {', '.join(ROOTS)}")
         return 0
@@ -192,7 +192,7 @@ class _CelParser:
         self._position += 1
         return self._call(name, _METHODS) if self._accept("(") else 0
 
-    def _presence(self) -> int:
+    def _has_argument(self) -> int:
         """Parse the argument of `has(a.b)`, which must end in a field name."""
         first = self._position
         height = self._members()
@@ -209,7 +209,7 @@ class _CelParser:
                 f"known: {', '.join(sorted(argument_counts))}"
             )
         first = self._position
-        heights = self._values(")")
+        heights = self._expression_list(")")
         if len(heights) != argument_counts[function_name]:
             raise ValueError(
                 f"calls {function_name}() with {len(heights)} arguments "
@@ -220,10 +220,10 @@ class _CelParser:
                 token for token in self._tokens[first : self._position] if token[1] not in "()"
             )
             if kind == "text" and (not before or before[-1][1] == ","):
-                self._pattern(_parse_string_literal(text))
+                self._check_regex(_parse_string_literal(text))
         return max(heights, default=0)
 
-    def _pattern(self, pattern: str) -> None:
+    def _check_regex(self, pattern: str) -> None:
         error = re2.re2_error(pattern)
         if error is None and self._check_size and (size := re2.estimate_program_size(pattern)) > _MAX_PROGRAM:
             error = (
@@ -233,7 +233,7 @@ class _CelParser:
         if error:
             raise ValueError(f"has an expression in matches() that {error}")
 
-    def _values(self, closing_token: str) -> list[int]:
+    def _expression_list(self, closing_token: str) -> list[int]:
         heights: list[int] = []
         while not self._accept(closing_token):
             if heights:

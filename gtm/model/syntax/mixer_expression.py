@@ -19,14 +19,14 @@ _COMPARED = re.compile(r"(?P<value>.+?)\s*(?P<sign>==|!=)\s*(?P<text>\"[^\"]*\"|
 
 
 @dataclass(frozen=True, slots=True)
-class Attribute:
+class MixerAttribute:
     """An attribute with an optional map key, such as `request.headers["cookie"]`."""
 
     name: str
     map_key: str = ""
 
 
-Value = tuple[Attribute | str, ...]
+Value = tuple[MixerAttribute | str, ...]
 """Alternatives, of which the first that is present applies. A literal is always present."""
 
 
@@ -41,13 +41,13 @@ class AttributeComparison:
 
 def parse_value(text: str) -> Value:
     """Parse `request.headers["x"] | destination.service.name | "unknown"`, or raise ValueError."""
-    alternatives: list[Attribute | str] = []
+    alternatives: list[MixerAttribute | str] = []
     for operand in _split_top_level(_strip_parentheses(text), "|"):
         literal, attribute = _LITERAL.fullmatch(operand), _ATTRIBUTE.fullmatch(operand)
         if literal is not None:
             alternatives.append(literal[1] if literal[1] is not None else literal[2])
         elif attribute is not None:
-            alternatives.append(Attribute(attribute[1], require_single_line(attribute[2] or "").lower()))
+            alternatives.append(MixerAttribute(attribute[1], require_single_line(attribute[2] or "").lower()))
         else:
             raise ValueError(
                 f"{operand!r} is neither an attribute nor a string; write it as a local rate limit"
@@ -70,24 +70,25 @@ def _parse_comparison(text: str, *, should_match: bool) -> AttributeComparison |
         should_match = not should_match
     if text in {"", "true"} and should_match:
         return None
-    called = _MATCH.fullmatch(text) or _METHOD.fullmatch(text)
-    if called is not None:
-        pattern = called["text"][1:-1]
-        method = called.groupdict().get("how")
+    call = _MATCH.fullmatch(text) or _METHOD.fullmatch(text)
+    if call is not None:
+        pattern = call["text"][1:-1]
+        method = call.groupdict().get("how")
         glob = {"startsWith": f"{pattern}*", "endsWith": f"*{pattern}"}.get(method or "", pattern)
-        return AttributeComparison(parse_value(called["value"]), read_glob(glob), should_match)
-    compared = _COMPARED.fullmatch(text)
-    if compared is None:
+        return AttributeComparison(parse_value(call["value"]), read_glob(glob), should_match)
+    comparison = _COMPARED.fullmatch(text)
+    if comparison is None:
         raise ValueError(
             f"{text!r} cannot be evaluated at a gateway; write match(…), startsWith, endsWith, == or !="
         )
-    expects_equal = should_match is (compared["sign"] == "==")
-    if compared["text"] in {"true", "false"}:
+    expects_equal = should_match is (comparison["sign"] == "==")
+    if comparison["text"] in {"true", "false"}:
         return _parse_comparison(
-            _strip_parentheses(compared["value"]), should_match=expects_equal is (compared["text"] == "true")
+            _strip_parentheses(comparison["value"]),
+            should_match=expects_equal is (comparison["text"] == "true"),
         )
     return AttributeComparison(
-        parse_value(compared["value"]), TextMatch("exact", compared["text"][1:-1]), expects_equal
+        parse_value(comparison["value"]), TextMatch("exact", comparison["text"][1:-1]), expects_equal
     )
 
 

@@ -60,7 +60,7 @@ def render_duration(seconds: float) -> str:
         count = milliseconds / _MILLISECONDS[unit]
         if count >= 1 and count == int(count):
             return f"{int(count)}{unit}"
-    return f"{_decimal(milliseconds)}ms"
+    return f"{_format_decimal(milliseconds)}ms"
 
 
 def humanize_duration(seconds: float) -> str:
@@ -68,7 +68,7 @@ def humanize_duration(seconds: float) -> str:
     return f"{max(0.0, seconds):.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
 
 
-def _decimal(number: float) -> str:
+def _format_decimal(number: float) -> str:
     """Format with at most six decimals and no exponent, which hides floating-point noise."""
     return f"{number:.6f}".rstrip("0").rstrip(".")
 
@@ -104,6 +104,6 @@ ShortSeconds = Annotated[float, BeforeValidator(parse_short_seconds), PlainSeria
 """A duration whose unit is optional below 100 seconds, for health checks."""
 
 Fraction = Annotated[
-    float, BeforeValidator(parse_fraction), PlainSerializer(lambda share: f"{_decimal(share * 100)}%")
+    float, BeforeValidator(parse_fraction), PlainSerializer(lambda share: f"{_format_decimal(share * 100)}%")
 ]
 """A fraction, written as a percentage or a decimal."""

@@ -41,7 +41,7 @@ def re2_error(pattern: str) -> str | None:
     if len(pattern) > MAX_LENGTH:
         return f"has {len(pattern)} characters, at most {MAX_LENGTH} are allowed"
     try:
-        _compile(pattern, max_size=1)
+        _compiled_regex_size(pattern, max_size=1)
     except ValueError as error:
         return str(error)
     for escape in _ESCAPE.finditer(pattern):
@@ -55,10 +55,10 @@ def re2_error(pattern: str) -> str | None:
 
 def estimate_program_size(pattern: str) -> int:
     """Return the RE2 program size of a valid pattern, or 65,536 if it is too large to measure."""
-    return _compile(pattern, max_size=_MAX_SIZE)
+    return _compiled_regex_size(pattern, max_size=_MAX_SIZE)
 
 
-def _compile(pattern: str, *, max_size: int) -> int:
+def _compiled_regex_size(pattern: str, *, max_size: int) -> int:
     """Return the program size, or `max_size` if compilation stopped early. Raises ValueError."""
     import re2  # most commands never see a regular expression
 

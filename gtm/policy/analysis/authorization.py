@@ -146,7 +146,7 @@ def _check_rate_limit_bypasses(
     services: Mapping[ServiceKey, GlobalService],
 ) -> Iterator[PolicyBypassFinding]:
     """Report routes from one service's hosts to another service, whose rate limits don't apply there."""
-    limited = {key for key, service in services.items() if _counts_at_entry(service)}
+    limited = {key for key, service in services.items() if _limits_at_first_gateway(service)}
     if not limited:
         return
     for document in documents:
@@ -163,7 +163,7 @@ def _check_rate_limit_bypasses(
                 yield Severity.WARNING, document, path, message, f"also add them to GlobalService/{owner}"
 
 
-def _counts_at_entry(service: GlobalService) -> bool:
+def _limits_at_first_gateway(service: GlobalService) -> bool:
     limits = service.spec.rate_limits
     return limits is not None and set(limits.sides) != {"ingress"}
 

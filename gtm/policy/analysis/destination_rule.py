@@ -34,7 +34,7 @@ def check_traffic_policies(
     has_workload_identity: bool = False,
 ) -> Iterator[DestinationRuleFinding]:
     """Report DestinationRule settings that have no effect or have harmful side effects."""
-    for rule, matched in index_rules_by_host(rules).among(services):
+    for rule, matched in index_rules_by_host(rules).subjects_by_item(services):
         for path, policy in traffic_policies(rule):
             yield from (
                 (rule, f"{path}.{subpath}", message, hint) for subpath, message, hint in _check_policy(policy)
@@ -124,9 +124,9 @@ def _check_connection_pool(pool: ConnectionPoolPart) -> Iterator[tuple[str, str,
 
 
 def _check_ports(
-    rule: DestinationRule, services: Sequence[GlobalService]
+    rule: DestinationRule, matched_services: Sequence[GlobalService]
 ) -> Iterator[DestinationRuleFinding]:
-    ports = {port.port for service in services for port in service.spec.ports}
+    ports = {port.port for service in matched_services for port in service.spec.ports}
     if not ports:
         return
     for path, policy in traffic_policies(rule):
@@ -139,10 +139,10 @@ def _check_ports(
 
 
 def _check_protocols(
-    rule: DestinationRule, services: Sequence[GlobalService]
+    rule: DestinationRule, matched_services: Sequence[GlobalService]
 ) -> Iterator[DestinationRuleFinding]:
     """Report HTTP settings on services without HTTP, and TLS origination on TLS or passthrough services."""
-    for service in services:
+    for service in matched_services:
         protocol = service.spec.ports[0].protocol
         protocols = {port.protocol for port in service.spec.ports}
         for path, policy in traffic_policies(rule):
@@ -171,7 +171,7 @@ def _check_protocols(
 
 
 def _check_http2_keepalive(
-    rule: DestinationRule, services: Sequence[GlobalService]
+    rule: DestinationRule, matched_services: Sequence[GlobalService]
 ) -> Iterator[DestinationRuleFinding]:
     """Report HTTP/2 keepalive settings that apply only to HTTP/1 ports."""
     for path, policy in traffic_policies(rule):
@@ -181,7 +181,7 @@ def _check_http2_keepalive(
         port_selector = getattr(policy, "port", None)
         ports = [
             (service.service, port.protocol)
-            for service in services
+            for service in matched_services
             for port in service.spec.ports
             if port.is_http and (port_selector is None or port_selector.number == port.port)
         ]
@@ -201,7 +201,7 @@ def _check_overridden_rules(
         for service in services
         if (candidates := rules_for(service, rule_index.of(service)))
     }
-    for rule, matched in rule_index.among(services):
+    for rule, matched in rule_index.subjects_by_item(services):
         service_keys = [service.service for service in matched]
         if service_keys and all(winners[key] is not rule for key in service_keys):
             winner = winners[service_keys[0]].key

@@ -63,11 +63,11 @@ def check_records_at_service_hosts(
     services: Sequence[GlobalService], zones: Sequence[DnsZone]
 ) -> Iterator[ZoneFinding]:
     """Report static records at the hosts of services, which DNS answers from the plan."""
-    steered = {host: service for service in reversed(services) for host in service.spec.hosts}
+    service_by_host = {host: service for service in reversed(services) for host in service.spec.hosts}
     for zone in zones:
         for index, record in enumerate(zone.spec.records):
             name = _absolute_name(record.name, zone.spec.origin)
-            service = steered.get(name)
+            service = service_by_host.get(name)
             if service is None or zone_of(name, zones) is not zone:
                 continue
             kind = record.type.upper()
@@ -162,15 +162,15 @@ def _record_errors(spec: DnsZoneSpec) -> Iterator[tuple[str, str, str]]:
 
 
 def check_publication_names(
-    publications: Sequence[DnsPublication], clusters: Collection[str], client_maps: Sequence[ClientMap]
+    publications: Sequence[DnsPublication], known_clusters: Collection[str], client_maps: Sequence[ClientMap]
 ) -> Iterator[ZoneFinding]:
     """Report unknown clusters and client localities in publications."""
     localities = {locality.name for client_map in client_maps for locality in client_map.spec.localities}
     for document in publications:
         spec = document.spec
         for index, name in enumerate(spec.clusters):
-            if name not in clusters:
-                hint = suggest_name(name, list(clusters))
+            if name not in known_clusters:
+                hint = suggest_name(name, list(known_clusters))
                 message = f"there is no Cluster named {name}"
                 yield Severity.WARNING, document, f"spec.clusters[{index}]", message, hint
         if spec.client_locality is not None and spec.client_locality not in localities:

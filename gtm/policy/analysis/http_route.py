@@ -94,7 +94,7 @@ def _check_shadowed_rules(
     documents: Sequence[RouteDocument], host_index: HostIndex, owners: HostOwners
 ) -> Iterator[HttpRouteFinding]:
     """Report rules that are shadowed, for every host, by rules with higher Gateway API precedence."""
-    hosts: dict[str, dict[int, RouteScope]] = {}
+    scopes_by_host: dict[str, dict[int, RouteScope]] = {}
     for number, document in enumerate(documents):
         for _, host, scope in route_attachments(document, host_index):
             if (
@@ -105,13 +105,13 @@ def _check_shadowed_rules(
                 )
                 is None
             ):
-                hosts.setdefault(host, {})[number] = scope
+                scopes_by_host.setdefault(host, {})[number] = scope
     reachable: set[_MatchIndex] = set()
     shadowed: dict[_MatchIndex, str] = {}
-    for group in dict.fromkeys(tuple(scopes.items()) for scopes in hosts.values()):
+    for group in dict.fromkeys(tuple(scopes.items()) for scopes in scopes_by_host.values()):
         rules = []
         for number, scope in group:
-            for index, single_rule_route in enumerate(_rule_by_rule(documents[number])):
+            for index, single_rule_route in enumerate(_single_rule_routes(documents[number])):
                 for match, rule in enumerate(translate_route(single_rule_route, scope, host_index)):
                     rules.append((scope.host_breadth, rule, (number, index, match)))
         seen = MatchIndex()
@@ -129,7 +129,7 @@ def _check_shadowed_rules(
             yield Severity.WARNING, documents[position[0]], path, message, "remove one of them"
 
 
-def _rule_by_rule(document: RouteDocument) -> Iterator[RouteDocument]:
+def _single_rule_routes(document: RouteDocument) -> Iterator[RouteDocument]:
     """Yield one copy of the route for each of its rules."""
     for rule in document.spec.rules:
         yield document.model_copy(update={"spec": document.spec.model_copy(update={"rules": (rule,)})})

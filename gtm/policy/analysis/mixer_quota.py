@@ -19,7 +19,7 @@ from gtm.model.document.istio.mixer_quota import (
     RedisQuota,
 )
 from gtm.model.rate_limit import ADDRESS, RateLimitRule
-from gtm.model.syntax.mixer_expression import Attribute, parse_condition, parse_value
+from gtm.model.syntax.mixer_expression import MixerAttribute, parse_condition, parse_value
 from gtm.model.syntax.quantity import render_duration
 from gtm.policy.translate.mixer_quota import (
     MixerResources,
@@ -40,7 +40,7 @@ _RETIRED = "Mixer is retired (Istio 1.5): "
 
 def check_mixer_quotas(services: Sequence[GlobalService], mixer: MixerResources) -> Iterator[MixerFinding]:
     """Yield a deprecation warning for each Mixer resource, and a warning for each part without effect."""
-    for binding, bound_services in mixer.bindings_by_service.among(services):
+    for binding, bound_services in mixer.bindings_by_service.subjects_by_item(services):
         yield from _check_binding(binding, bound_services, mixer)
     for spec in mixer.specs:
         yield from _check_spec(spec, mixer)
@@ -160,7 +160,7 @@ def _check_rule(rule: MixerRule, mixer: MixerResources) -> Iterator[MixerFinding
     namespace = rule.metadata.namespace or ""
     for comparison in parse_condition(rule.spec.match):
         for alternative in comparison.value:
-            if isinstance(alternative, Attribute) and not is_supported_attribute(alternative):
+            if isinstance(alternative, MixerAttribute) and not is_supported_attribute(alternative):
                 yield (
                     rule,
                     "spec.match",

@@ -58,7 +58,7 @@ def _check_load_shedding(resources: DocumentSet) -> Iterator[Finding]:
             yield _warning(service, "spec.adaptiveConcurrency", message, hint)
     if not limited:
         return
-    for rule, services in index_rules_by_host(resources.destination_rules).among(limited):
+    for rule, services in index_rules_by_host(resources.destination_rules).subjects_by_item(limited):
         if not services:
             continue
         for path, policy in traffic_policies(rule):

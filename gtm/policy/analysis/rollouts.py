@@ -29,7 +29,7 @@ def check_rollout(
     rollout: Rollout,
     service: GlobalService | None,
     rules: Iterable[DestinationRule],
-    clusters: Collection[str],
+    known_clusters: Collection[str],
 ) -> Iterator[Finding]:
     """Check one Rollout against its service, which is None if unknown, and the fleet's clusters."""
     spec = rollout.spec
@@ -38,8 +38,8 @@ def check_rollout(
         clusters_by_path = {"clusters.from": spec.clusters.old, "clusters.to": spec.clusters.new}
     for path, names in clusters_by_path.items():
         for name in names:
-            if name not in clusters:
-                hint = suggest_name(name, sorted(clusters)) if clusters else ""
+            if name not in known_clusters:
+                hint = suggest_name(name, sorted(known_clusters)) if known_clusters else ""
                 yield _finding(rollout, path, f"there is no Cluster {name}", hint)
     if service is None:
         hint = "a Rollout must be in its service's namespace"

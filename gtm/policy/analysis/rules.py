@@ -77,8 +77,10 @@ def analyze(
     """
     revisions = create_revisions or {}
     ordered = sorted(documents, key=lambda document: (revisions.get(document.key, 1 << 62), document.key))
-    fleet = build_document_set(ordered)
-    return sort_by_severity(replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(fleet))
+    resources = build_document_set(ordered)
+    return sort_by_severity(
+        replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(resources)
+    )
 
 
 def hosts_claimed_twice(resources: DocumentSet) -> Iterator[Finding]:
@@ -386,9 +388,11 @@ def regions_too_few(resources: DocumentSet) -> Iterator[Finding]:
         for cluster in resources.clusters_with_agents
         if cluster.spec.state == "active"
     )
-    witnessed = regions.keys() | {witness.spec.region for witness in resources.witnesses.values()}
+    regions_with_witnesses = regions.keys() | {
+        witness.spec.region for witness in resources.witnesses.values()
+    }
     for region, count in sorted(regions.items()):
-        other_regions = len(witnessed - {region})
+        other_regions = len(regions_with_witnesses - {region})
         if other_regions < 2:
             message = f"no automatic failover if region {region} goes down ({count} active)"
             hint = f"it needs witnesses in 2 other regions and has {other_regions}"

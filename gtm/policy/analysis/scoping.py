@@ -95,7 +95,9 @@ def _check_ineffective_scoping(resources: DocumentSet, *, knows_callers: bool) -
             yield _finding(Severity.WARNING, sidecar, "spec.egress", message, hint)
 
 
-def _sidecars_without_egress(resources: DocumentSet, scopes: Sequence[ClusterScope]) -> Iterator[Finding]:
+def _sidecars_without_egress(
+    resources: DocumentSet, restricted_scopes: Sequence[ClusterScope]
+) -> Iterator[Finding]:
     """Report each workload's Sidecar that cancels a default Sidecar's hosts by listing none of its own."""
     defaults = {
         sidecar.metadata.namespace: sidecar for sidecar in resources.sidecars if not sidecar.spec.labels
@@ -105,7 +107,10 @@ def _sidecars_without_egress(resources: DocumentSet, scopes: Sequence[ClusterSco
         default = defaults.get(namespace) or defaults.get(ROOT_NAMESPACE)
         if sidecar.spec.egress or not sidecar.spec.labels or default is None or not default.spec.egress:
             continue
-        if any(scope.caller_namespaces is None or namespace in scope.caller_namespaces for scope in scopes):
+        if any(
+            scope.caller_namespaces is None or namespace in scope.caller_namespaces
+            for scope in restricted_scopes
+        ):
             message = f"is missing, so the gateways receive every service despite {default.key}"
             yield _finding(Severity.WARNING, sidecar, "spec.egress", message, "list the workload's hosts")
 

@@ -38,7 +38,7 @@ def check_telemetry(
     labels = (*LABELS, *ISTIO_LABELS) if uses_istio else LABELS
     yield from _check_duplicate_providers(provider_documents)
     yield from _check_overridden(documents, services)
-    for document, matched in by_target(documents).among(services):
+    for document, matched in by_target(documents).subjects_by_item(services):
         if scope_level(document) and not matched:
             yield document, "spec", "matches no GlobalService", "select one by its labels or name"
         if scope_level(document):

@@ -285,13 +285,13 @@ def _matches(merged: MergedVirtualService, port: int) -> Iterator[tuple[Match, V
 
 
 def _check_merged_matches(
-    group: Sequence[MergedVirtualService], host_index: HostIndex
+    same_host_resources: Sequence[MergedVirtualService], host_index: HostIndex
 ) -> Iterator[VirtualServiceFinding]:
     """Report matches for public clients that another VirtualService for the same host shadows."""
-    port = host_index.ports[min(matched_services(group[0].document, host_index))][0]
+    port = host_index.ports[min(matched_services(same_host_resources[0].document, host_index))][0]
     public_matches = [
         (merged, *entry)
-        for merged in group
+        for merged in same_host_resources
         for entry in _matches(merged, port)
         if entry[0].on_public_listener
     ]

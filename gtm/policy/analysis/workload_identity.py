@@ -35,8 +35,8 @@ def _identity_policies(
     peer_index = by_target(peer_authentications)
     for service in services:
         selected = policy_index.of(service)
-        modes = peer_index.of(service)
-        if not selected and not modes:
+        peer_policies = peer_index.of(service)
+        if not selected and not peer_policies:
             continue
         for single_port in service.by_port():
             port = single_port.spec.ports[0]
@@ -48,7 +48,9 @@ def _identity_policies(
                 )
                 if needs_workload_identity(security):
                     yield policy, service, port
-            if (mtls := effective_mtls(service, port.port, modes)) is not None and mtls.mode == "STRICT":
+            if (
+                mtls := effective_mtls(service, port.port, peer_policies)
+            ) is not None and mtls.mode == "STRICT":
                 yield mtls.document, service, port
 
 
@@ -101,9 +103,9 @@ def check_workload_identity(resources: DocumentSet) -> Iterator[tuple[Document, 
 
 
 def _check_meshes(
-    settings: WorkloadIdentity, clusters: Collection[str]
+    settings: WorkloadIdentity, known_clusters: Collection[str]
 ) -> Iterator[tuple[Document, str, str, str]]:
     for index, mesh in enumerate(settings.spec.meshes):
         for name in mesh.clusters:
-            if clusters and name not in clusters:
+            if known_clusters and name not in known_clusters:
                 yield settings, f"spec.meshes[{index}].clusters", f"there is no Cluster {name}", ""

@@ -139,8 +139,8 @@ def _parse_into_any(
         return  # A route enables a filter with an empty but present value.
     url = value.get("@type") if isinstance(value, Mapping) else None
     if not isinstance(value, Mapping) or not isinstance(url, str):
-        remedy = "add @type: type.googleapis.com/envoy.…"
-        errors.append(FieldError(path=(*path, "@type"), reason="is missing", fix_hint=remedy))
+        fix_hint = "add @type: type.googleapis.com/envoy.…"
+        errors.append(FieldError(path=(*path, "@type"), reason="is missing", fix_hint=fix_hint))
         return
     body: JsonValue | Mapping[str, JsonValue] = {key: item for key, item in value.items() if key != "@type"}
     type_path, name = (*path, "@type"), v3_type_name(type_name_from_url(url))
@@ -150,9 +150,9 @@ def _parse_into_any(
         body, path = value.get("value") or {}, (*path, "value")
     message_class = message_type(name)
     if message_class is None:
-        remedy = "gateways run plain Envoy, without Istio's extensions"
+        fix_hint = "gateways run plain Envoy, without Istio's extensions"
         reason = f"{type_name_from_url(str(url))!r} is not an Envoy type"
-        errors.append(FieldError(path=type_path, reason=reason, fix_hint=remedy))
+        errors.append(FieldError(path=type_path, reason=reason, fix_hint=fix_hint))
         return
     inner = message_class()
     if _is_well_known_type(descriptor_of(inner)):

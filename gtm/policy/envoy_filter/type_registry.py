@@ -100,11 +100,11 @@ def type_name_from_url(url: str) -> str:
     return url.rpartition("/")[2]
 
 
-def import_named_types(value: object) -> None:
+def import_named_types(json_value: object) -> None:
     """Import every type that a JSON value names in `@type`, so that its typed configs can be parsed."""
-    if isinstance(value, dict):
-        message_type(type_name_from_url(str(value.get("@type", ""))))
-        value = list(value.values())
-    if isinstance(value, list):
-        for item in value:
+    if isinstance(json_value, dict):
+        message_type(type_name_from_url(str(json_value.get("@type", ""))))
+        json_value = list(json_value.values())
+    if isinstance(json_value, list):
+        for item in json_value:
             import_named_types(item)

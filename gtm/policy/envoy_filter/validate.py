@@ -81,22 +81,27 @@ def parse_patch_value(patch: ConfigPatchPart) -> tuple["Message | None", list[Fi
     return message, errors
 
 
-def manifest_path(value: object, path: Path) -> Path:
+def manifest_path(patch_value: object, proto_field_path: Path) -> Path:
     """Convert a path of proto field names to the spelling used in the manifest."""
     segments: list[str | int] = []
-    for index, segment in enumerate(path):
-        if isinstance(value, Mapping) and "@type" in value and "value" in value and segment not in value:
+    for index, segment in enumerate(proto_field_path):
+        if (
+            isinstance(patch_value, Mapping)
+            and "@type" in patch_value
+            and "value" in patch_value
+            and segment not in patch_value
+        ):
             segments.append("value")
-            value = value["value"]
-        if isinstance(value, Mapping):
+            patch_value = patch_value["value"]
+        if isinstance(patch_value, Mapping):
             words = str(segment).split("_")
             camel = words[0] + "".join(word.title() for word in words[1:])
-            segment = camel if segment not in value and camel in value else segment
-            value = value.get(str(segment))
-        elif isinstance(value, list) and isinstance(segment, int) and segment < len(value):
-            value = value[segment]
+            segment = camel if segment not in patch_value and camel in patch_value else segment
+            patch_value = patch_value.get(str(segment))
+        elif isinstance(patch_value, list) and isinstance(segment, int) and segment < len(patch_value):
+            patch_value = patch_value[segment]
         else:
-            return (*segments, *path[index:])
+            return (*segments, *proto_field_path[index:])
         segments.append(segment)
     return tuple(segments)
 
@@ -113,9 +118,9 @@ def validate_envoy_filter(document: EnvoyFilter) -> list[FieldError]:
         ]
         if patch.apply_to == "BOOTSTRAP":
             reason = "BOOTSTRAP can't be patched, because a gateway reads it only at startup"
-            remedy = "edit the output of `gtm xds bootstrap`"
+            fix_hint = "edit the output of `gtm xds bootstrap`"
             errors.append(
-                FieldError(path=("spec", "configPatches", index, "applyTo"), reason=reason, fix_hint=remedy)
+                FieldError(path=("spec", "configPatches", index, "applyTo"), reason=reason, fix_hint=fix_hint)
             )
     return errors
 
@@ -128,9 +133,9 @@ def find_ineffective_patches(document: EnvoyFilter) -> Iterator[FieldError]:
         context = patch.match.context
         proxy = patch.match.proxy
         if operation not in OPERATIONS[patch.apply_to] and patch.apply_to != "BOOTSTRAP":
-            remedy = f"supported: {', '.join(sorted(OPERATIONS[patch.apply_to]))}"
+            fix_hint = f"supported: {', '.join(sorted(OPERATIONS[patch.apply_to]))}"
             reason = f"{operation} has no effect on {patch.apply_to}, as in Istio"
-            yield FieldError(path=(*patch_path, "patch", "operation"), reason=reason, fix_hint=remedy)
+            yield FieldError(path=(*patch_path, "patch", "operation"), reason=reason, fix_hint=fix_hint)
         if context == "WAYPOINT" or patch.match.waypoint is not None:
             reason = "there are no waypoints, so the patch has no effect"
             yield FieldError(path=(*patch_path, "match", "context"), reason=reason, fix_hint="use GATEWAY")
@@ -144,8 +149,8 @@ def find_ineffective_patches(document: EnvoyFilter) -> Iterator[FieldError]:
                 "applies only to requests from other clusters, because local requests skip the "
                 "ingress listener"
             )
-            remedy = "to cover local requests, add patches for GATEWAY and SIDECAR_OUTBOUND"
-            yield FieldError(path=(*patch_path, "match", "context"), reason=reason, fix_hint=remedy)
+            fix_hint = "to cover local requests, add patches for GATEWAY and SIDECAR_OUTBOUND"
+            yield FieldError(path=(*patch_path, "match", "context"), reason=reason, fix_hint=fix_hint)
 
 
 def patch_has_effect(patch: ConfigPatchPart) -> bool:

@@ -83,7 +83,7 @@ class Memo:
             (function, cache_name), (flat_arguments, _MapState({}, {}, {}))
         )
         before = cast("_MapState", previous_state)
-        stale = self._changed(before.input_items, table) | self._invalidated_items(
+        stale = self._changed_keys(before.input_items, table) | self._invalidated_items(
             before, previous_arguments, flat_arguments
         )
         state = before._replace(input_items=table)
@@ -104,7 +104,7 @@ class Memo:
         _, cached = self._previous_calls.get((function, Memo.map_grouped), ((), ({}, {})))
         old, before = cast("tuple[Mapping[Hashable, Table], Mapping[Hashable, Table]]", cached)
         touched: dict[Hashable, dict[Hashable, object]] = {}
-        for key in self._changed(old, new):
+        for key in self._changed_keys(old, new):
             for group, value in {**dict.fromkeys(old.get(key, ()), _ABSENT), **new.get(key, {})}.items():
                 if group not in touched:
                     touched[group] = dict(before.get(group, ()))
@@ -120,23 +120,28 @@ class Memo:
         return cast("Mapping[Group, Mapping[Key, Result]]", groups)
 
     def _invalidated_items(
-        self, before: _MapState, previous_arguments: Sequence[object], arguments: Sequence[object]
+        self,
+        previous_state: _MapState,
+        previous_arguments: Sequence[object],
+        current_arguments: Sequence[object],
     ) -> set[Hashable]:
         """Return the items whose results depend on an argument or table entry that has changed."""
         invalidated: set[Hashable] = set()
-        if before.input_items:
-            for number, (old, new) in enumerate(zip(previous_arguments, arguments, strict=True)):
+        if previous_state.input_items:
+            for number, (old, new) in enumerate(zip(previous_arguments, current_arguments, strict=True)):
                 if isinstance(old, dict) and isinstance(new, dict):
-                    invalidated.update(invalidated_lookups(number, old, new, self._changed(old, new)))
+                    invalidated.update(invalidated_lookups(number, old, new, self._changed_keys(old, new)))
                 elif not _is_same_argument(old, new):
-                    return set(before.input_items)
+                    return set(previous_state.input_items)
         if invalidated:
             return {
-                key for key, lookups in before.lookups_by_item.items() if not invalidated.isdisjoint(lookups)
+                key
+                for key, lookups in previous_state.lookups_by_item.items()
+                if not invalidated.isdisjoint(lookups)
             }
         return invalidated
 
-    def _changed(self, old: Table, new: Table) -> set[Hashable]:
+    def _changed_keys(self, old: Table, new: Table) -> set[Hashable]:
         """Return the keys that were added, removed or changed. Each pair of tables is compared once."""
         if old is new:
             return set()
@@ -155,15 +160,18 @@ class Memo:
 
 
 def _recompute(
-    before: _MapState, stale_keys: set[Hashable], function: Callable[..., object], arguments: Sequence[object]
+    cached_state: _MapState,
+    stale_keys: set[Hashable],
+    function: Callable[..., object],
+    arguments: Sequence[object],
 ) -> tuple[_MapState, set[Hashable]]:
     """Recompute the stale items. Return the new state and the items whose results changed."""
     item_lookups: list[Hashable] = []
     table_numbers = count()
-    lookups = _copy(before.lookups_by_item)
+    lookups = _copy(cached_state.lookups_by_item)
     new_results: dict[Hashable, object] = {}
     proxies = [track_lookups(argument, item_lookups, table_numbers) for argument in arguments]
-    items = before.input_items
+    items = cached_state.input_items
     # A full pass keeps the item order, so that its result can't depend on the process's hash seed.
     ordered_keys = items if stale_keys == items.keys() else stale_keys
     for key in ordered_keys:
@@ -172,8 +180,8 @@ def _recompute(
         if item_lookups:
             lookups[key] = frozenset(item_lookups)
             item_lookups.clear()
-    results, changed = _apply_updates(before.result_by_item, new_results)
-    return _MapState(before.input_items, results, lookups), changed
+    results, changed = _apply_updates(cached_state.result_by_item, new_results)
+    return _MapState(cached_state.input_items, results, lookups), changed
 
 
 def _apply_updates(table: Table, updates: Table) -> tuple[Table, set[Hashable]]:

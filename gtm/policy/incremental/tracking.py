@@ -14,7 +14,7 @@ class _TableDependency(NamedTuple):
     """A dependency on a whole table: on all of its entries, or on whether it is empty."""
 
     table_number: int
-    aspect: str
+    all_or_any: str
 
 
 def flatten_arguments(arguments: Iterable[object]) -> Iterator[object]:
@@ -26,7 +26,7 @@ def flatten_arguments(arguments: Iterable[object]) -> Iterator[object]:
             yield argument
 
 
-def track_lookups(argument: object, lookups: list[Hashable], table_numbers: Iterator[int]) -> object:
+def track_lookups(argument: object, recorded_lookups: list[Hashable], table_numbers: Iterator[int]) -> object:
     """Wrap the dicts in an argument so that they record their lookups.
 
     `table_numbers` yields the position of each value in the result of `flatten_arguments`.
@@ -34,11 +34,14 @@ def track_lookups(argument: object, lookups: list[Hashable], table_numbers: Iter
     if isinstance(argument, TrackedTables):
         proxy = copy(argument)
         vars(proxy).update(
-            {name: track_lookups(value, lookups, table_numbers) for name, value in vars(argument).items()}
+            {
+                name: track_lookups(value, recorded_lookups, table_numbers)
+                for name, value in vars(argument).items()
+            }
         )
         return proxy
     number = next(table_numbers)
-    return _TrackingMapping(argument, lookups, number) if isinstance(argument, dict) else argument
+    return _TrackingMapping(argument, recorded_lookups, number) if isinstance(argument, dict) else argument
 
 
 def invalidated_lookups(
@@ -55,11 +58,11 @@ def invalidated_lookups(
 class _TrackingMapping(Table):
     """Records keys without their table. That is cheap, and at worst causes extra recomputation."""
 
-    def __init__(self, table: Table, lookups: list[Hashable], table_number: int) -> None:
+    def __init__(self, table: Table, recorded_lookups: list[Hashable], table_number: int) -> None:
         self._table = table
-        self._record_lookup = lookups.append
-        self._all = _TableDependency(table_number, "all")
-        self._any = _TableDependency(table_number, "any")
+        self._record_lookup = recorded_lookups.append
+        self._contents_dependency = _TableDependency(table_number, "all")
+        self._emptiness_dependency = _TableDependency(table_number, "any")
 
     def __getitem__(self, key: Hashable) -> object:
         self._record_lookup(key)
@@ -74,17 +77,17 @@ class _TrackingMapping(Table):
         return self._table.get(key, default)
 
     def items(self) -> ItemsView[Hashable, object]:
-        self._record_lookup(self._all)
+        self._record_lookup(self._contents_dependency)
         return self._table.items()
 
     def __iter__(self) -> Iterator[Hashable]:
-        self._record_lookup(self._all)
+        self._record_lookup(self._contents_dependency)
         return iter(self._table)
 
     def __len__(self) -> int:
-        self._record_lookup(self._all)
+        self._record_lookup(self._contents_dependency)
         return len(self._table)
 
     def __bool__(self) -> bool:
-        self._record_lookup(self._any)
+        self._record_lookup(self._emptiness_dependency)
         return bool(self._table)

@@ -31,8 +31,8 @@ class DocumentsByKind:
     def by_age(self, *kinds: type[Kind]) -> Mapping[Rank, Kind]:
         """Return the resources of the given kinds, keyed by a rank of age and key."""
         documents = self._world.documents_of(*kinds)
-        ages = self._memo.call(kinds, _create_revisions_of, list(documents), self._world.created)
-        return cast("Mapping[Rank, Kind]", self._ranked((kinds, "age"), documents, ages))
+        create_revisions = self._memo.call(kinds, _create_revisions_of, list(documents), self._world.created)
+        return cast("Mapping[Rank, Kind]", self._ranked((kinds, "age"), documents, create_revisions))
 
     def by_key(self, kind: type[Kind]) -> Mapping[Rank, Kind]:
         """Return the resources of one kind, keyed by a rank that ignores age."""

@@ -203,7 +203,7 @@ class HostIndex(TrackedTables):
                 attached[AttachedListener(listener.host, tuple(narrower), listener.port)] = None
         return list(attached)
 
-    def proxies_of(self, document: RouteResource) -> frozenset[str]:
+    def gateway_selectors_of(self, document: RouteResource) -> frozenset[str]:
         """Return the proxies that the resource's Gateways select."""
         return frozenset(self.selector_by_gateway.get(name, name) for name, _ in _listeners_of(document))
 
@@ -267,7 +267,9 @@ def index_service_hosts(
         authorities_by_service=names,
         ports=memo.map_items(_ports, services),
         subsets=subsets,
-        service_by_host=memo.map_items(_name_owner, memo.map_grouped(_is_authority_by_name, services, names)),
+        service_by_host=memo.map_items(
+            _name_owner, memo.map_grouped(_authority_flags_by_name, services, names)
+        ),
         internal_hosts=memo.map_items(_internal_hosts, services),
         grants=frozenset(grant for document in grants for grant in document.grants),
         non_http_ports=memo.map_items(_non_http_ports, services),
@@ -309,7 +311,7 @@ def _gateway_listeners(gateway: Gateway) -> tuple[AcceptedHost, ...]:
     return tuple(gateway.accepted_hosts)
 
 
-def _is_authority_by_name(
+def _authority_flags_by_name(
     service: GlobalService, authorities: Mapping[ServiceKey, frozenset[str]]
 ) -> dict[str, bool]:
     """Map every name of a service to whether that name is one of its authorities."""

@@ -123,7 +123,10 @@ class ClusterScope:
             return f"imports.namespaces of Cluster {self.cluster_name} does not list {declaration.namespace}"
         if not self._is_exported_here(declaration.export_namespaces):
             return f"its exportTo lists no namespace that has callers in {self.cluster_name}"
-        if not any(self._is_listed(caller, declaration) for caller in self._callers_of(declaration)):
+        if not any(
+            self._is_in_egress_hosts(caller, declaration)
+            for caller in self._caller_namespaces_of(declaration)
+        ):
             return f"no Sidecar of its possible callers in {self.cluster_name} lists it in egress.hosts"
         return ""
 
@@ -141,7 +144,7 @@ class ClusterScope:
             else export_namespaces & self.caller_namespaces
         )
 
-    def _callers_of(self, declaration: HostDeclaration) -> Iterator[str]:
+    def _caller_namespaces_of(self, declaration: HostDeclaration) -> Iterator[str]:
         if self.caller_namespaces is not None:
             yield from (
                 self.caller_namespaces
@@ -154,7 +157,7 @@ class ClusterScope:
             yield declaration.namespace
             yield from self.egress_by_namespace
 
-    def _is_listed(self, caller_namespace: str, declaration: HostDeclaration) -> bool:
+    def _is_in_egress_hosts(self, caller_namespace: str, declaration: HostDeclaration) -> bool:
         hosts = self.egress_by_namespace.get(caller_namespace, self.egress_by_namespace[_ANY_OTHER])
         namespaces = (
             "*",

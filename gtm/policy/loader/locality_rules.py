@@ -66,9 +66,9 @@ def _strip_fields(value: Raw, path: Path, warnings: list[FieldError]) -> Raw:
         if key in unsupported and item is None:
             continue
         if key in unsupported:
-            remedy = _HINTS.get(key, "the service works without it")
+            fix_hint = _HINTS.get(key, "the service works without it")
             warnings.append(
-                FieldError(path=(*path, key), reason="isn't supported yet and is ignored", fix_hint=remedy)
+                FieldError(path=(*path, key), reason="isn't supported yet and is ignored", fix_hint=fix_hint)
             )
         else:
             child_path = (*path, key)
@@ -87,12 +87,14 @@ def _without_indexes(path: Path) -> Path:
 _PARENT_PATHS = {path[:depth] for path in UNSUPPORTED_RULE_FIELDS for depth in range(1, len(path) + 1)}
 
 
-def _unmatched_rule_finding(rule: DestinationRule, candidates: Sequence[GlobalService]) -> UnusedRuleFinding:
+def _unmatched_rule_finding(
+    rule: DestinationRule, services_with_host: Sequence[GlobalService]
+) -> UnusedRuleFinding:
     if rule.spec.callers:
         labels = ", ".join(f"{key}={value}" for key, value in sorted(rule.spec.callers.items()))
         message = f"has no effect: it applies only to callers with {labels}, which gateways can't identify"
         return rule, "spec.workloadSelector", message, "remove it to apply the rule to all callers"
-    service_key = next((service.service for service in candidates), None)
+    service_key = next((service.service for service in services_with_host), None)
     if service_key is None:
         return rule, "spec.host", f"{rule.spec.host} names no GlobalService", "create the GlobalService"
     message = (
@@ -107,20 +109,24 @@ def find_unused_rules(
     rules: Sequence[DestinationRule], services: Sequence[GlobalService]
 ) -> Iterator[UnusedRuleFinding]:
     """Report rules that match no service, or whose locality setting no service uses."""
-    by_locality = index_rules_by_host(rule for rule in rules if rule.locality_setting is not None)
-    by_service = {id(document): rule_for(document, by_locality.of(document)) for document in services}
-    for rule, candidates in index_rules_by_host(rules, include_caller_scoped=True).among(services):
-        matched = [service for service in candidates if rule_for(service, [rule]) is not None]
-        governed = [service for service in matched if by_service[id(service)] is rule]
+    locality_rule_index = index_rules_by_host(rule for rule in rules if rule.locality_setting is not None)
+    rule_by_service_id = {
+        id(document): rule_for(document, locality_rule_index.of(document)) for document in services
+    }
+    for rule, services_with_host in index_rules_by_host(rules, include_caller_scoped=True).subjects_by_item(
+        services
+    ):
+        matched = [service for service in services_with_host if rule_for(service, [rule]) is not None]
+        governed = [service for service in matched if rule_by_service_id[id(service)] is rule]
         if not matched and is_egress_gateway(rule.spec.host):
             message = "has no effect, because the egress listener replaces Istio's egress gateway"
             yield rule, "spec.host", message, "remove the rule"
         elif not matched:
-            yield _unmatched_rule_finding(rule, candidates)
+            yield _unmatched_rule_finding(rule, services_with_host)
         elif rule.locality_setting is None:
             continue
         elif not governed:
-            winner = by_service[id(matched[0])]
+            winner = rule_by_service_id[id(matched[0])]
             winner_key = winner.key if winner is not None else rule.key
             yield rule, "spec.host", f"{winner_key} takes precedence for the same services", "keep only one"
         else:

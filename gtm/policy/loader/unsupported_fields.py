@@ -167,7 +167,7 @@ def strip_unsupported_fields(
     return supported, warnings, errors
 
 
-def _is_export_list(value: Raw) -> bool:
+def _is_valid_export_to(value: Raw) -> bool:
     try:
         _EXPORT_TO.validate_python(value)
     except ValidationError:
@@ -176,26 +176,31 @@ def _is_export_list(value: Raw) -> bool:
 
 
 def _strip_fields(
-    value: Raw, path: Path, pattern: Path, kind: str, warnings: list[FieldError], errors: list[FieldError]
+    value: Raw,
+    path: Path,
+    wildcard_path: Path,
+    resource_kind: str,
+    warnings: list[FieldError],
+    errors: list[FieldError],
 ) -> Raw:
     if isinstance(value, list):
         return [
-            _strip_fields(item, (*path, index), (*pattern, _ANY_ITEM), kind, warnings, errors)
+            _strip_fields(item, (*path, index), (*wildcard_path, _ANY_ITEM), resource_kind, warnings, errors)
             for index, item in enumerate(value)
         ]
     if not isinstance(value, dict):
         return value
     supported: dict[str, Raw] = {}
-    ignored = IGNORED_FIELDS.get(kind, {})
-    rejected = REJECTED_FIELDS.get(kind, {})
+    ignored = IGNORED_FIELDS.get(resource_kind, {})
+    rejected = REJECTED_FIELDS.get(resource_kind, {})
     for key, item in value.items():
-        field_path, field_pattern = (*path, key), (*pattern, key)
+        field_path, field_pattern = (*path, key), (*wildcard_path, key)
         if item is None and (field_pattern in ignored or field_pattern in rejected):
             continue
         if (
             field_pattern == ("spec", "exportTo")
-            and kind in _ISTIO_EXPORT_KINDS
-            and not _is_export_list(item)
+            and resource_kind in _ISTIO_EXPORT_KINDS
+            and not _is_valid_export_to(item)
         ):
             reason = "is not a list of namespaces, so it is ignored"
             warnings.append(FieldError(path=field_path, reason=reason, fix_hint='write it like [".", shop]'))
@@ -210,12 +215,14 @@ def _strip_fields(
                 FieldError(path=field_path, reason="isn't supported", fix_hint=rejected[field_pattern])
             )
         else:
-            if item and field_pattern in UNMATCHABLE_FIELDS.get(kind, {}):
+            if item and field_pattern in UNMATCHABLE_FIELDS.get(resource_kind, {}):
                 reason = "can't be evaluated, so this never matches"
                 warnings.append(
                     FieldError(
-                        path=field_path, reason=reason, fix_hint=UNMATCHABLE_FIELDS[kind][field_pattern]
+                        path=field_path,
+                        reason=reason,
+                        fix_hint=UNMATCHABLE_FIELDS[resource_kind][field_pattern],
                     )
                 )
-            supported[key] = _strip_fields(item, field_path, field_pattern, kind, warnings, errors)
+            supported[key] = _strip_fields(item, field_path, field_pattern, resource_kind, warnings, errors)
     return supported

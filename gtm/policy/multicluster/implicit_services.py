@@ -46,7 +46,7 @@ class _ExportedService:
 class _ImplicitService:
     """An implicit GlobalService, and the inputs that it was built from."""
 
-    inputs: object
+    cache_key: object
     document: GlobalService
 
 
@@ -59,7 +59,7 @@ class ImplicitServices:
     reports_by_service: Map[ServiceKey, Reports] = field(default_factory=Map)
     exported: Mapping[ServiceKey, _ExportedService] = field(default_factory=dict)
     implicit: Mapping[DocumentKey, _ImplicitService] = field(default_factory=dict)
-    documents: Map[DocumentKey, Document] = field(default_factory=Map)
+    all_documents: Map[DocumentKey, Document] = field(default_factory=Map)
     create_revisions: Map[DocumentKey, int] = field(default_factory=Map)
 
 
@@ -81,10 +81,10 @@ def add_implicit_services(world: World, previous: ImplicitServices) -> ImplicitS
     exported.update(_exported_services(world, changed, previous.exported))
     if has_same_documents and exported == previous.exported:
         implicit = previous.implicit
-        documents = previous.documents
+        documents = previous.all_documents
         created = previous.create_revisions
     else:
-        implicit = dict(_documents(world, exported, previous.implicit))
+        implicit = dict(_build_implicit_services(world, exported, previous.implicit))
         implied = {key: service.document for key, service in implicit.items()}
         documents = world.documents.update(implied) if implicit else world.documents
         ages = {
@@ -98,7 +98,7 @@ def add_implicit_services(world: World, previous: ImplicitServices) -> ImplicitS
         reports_by_service=world.services,
         exported=exported,
         implicit=implicit,
-        documents=documents,
+        all_documents=documents,
         create_revisions=created,
     )
 
@@ -172,7 +172,7 @@ def _timestamp_sort_key(timestamp: str) -> int:
     return int(re.sub(r"\D", "", timestamp)[:14] or 0)
 
 
-def _documents(
+def _build_implicit_services(
     world: World,
     exported: Mapping[ServiceKey, _ExportedService],
     previous_services: Mapping[DocumentKey, _ImplicitService],
@@ -190,17 +190,19 @@ def _documents(
             for port in service.ports
         )
         document_key = DocumentKey("GlobalService", key.namespace, key.name)
-        inputs = (service.clusters, service.headless, ports)
+        cache_key = (service.clusters, service.headless, ports)
         previous = previous_services.get(document_key)
-        if previous is not None and previous.inputs == inputs:
+        if previous is not None and previous.cache_key == cache_key:
             yield document_key, previous
             continue
         with suppress(ValidationError):  # An invalid agent report must not block planning for other services.
-            yield document_key, _ImplicitService(inputs, _document(key, service, ports))
+            yield document_key, _ImplicitService(cache_key, _build_global_service(key, service, ports))
 
 
-def _document(
-    key: ServiceKey, service: _ExportedService, ports: Iterable[tuple[ServicePort, int | None]]
+def _build_global_service(
+    key: ServiceKey,
+    service: _ExportedService,
+    port_and_gateway_ports: Iterable[tuple[ServicePort, int | None]],
 ) -> GlobalService:
     metadata = {
         "namespace": key.namespace,
@@ -209,7 +211,7 @@ def _document(
     }
     port_specs = [
         {"name": port.name, "port": port.port, "protocol": port.protocol, "gatewayPort": gateway_port}
-        for port, gateway_port in ports
+        for port, gateway_port in port_and_gateway_ports
     ]
     return GlobalService.model_validate(
         {"metadata": metadata, "spec": {"ports": port_specs, "headless": service.headless}}

@@ -84,10 +84,11 @@ def _merge_ports(exports_by_age: Exports) -> tuple[tuple[ExportedPort, ...], tup
     return tuple(port for _, port in merged), conflicts
 
 
-def _has_equivalent_port(export: Export, reference: ExportedPort) -> bool:
+def _has_equivalent_port(export: Export, wanted_port: ExportedPort) -> bool:
     """Return whether an export has a port with the same name, or the same protocol and number."""
     return any(
-        port.name == reference.name or (port.transport, port.port) == (reference.transport, reference.port)
+        port.name == wanted_port.name
+        or (port.transport, port.port) == (wanted_port.transport, wanted_port.port)
         for port in export.ports
     )
 

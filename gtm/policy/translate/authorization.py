@@ -117,7 +117,7 @@ def _build_security(
 def selects_ingress_gateway(document: SelectingDocument) -> bool:
     """Return whether a resource selects Istio's ingress gateway, which the public listener replaces."""
     spec = document.spec
-    refs = _targets(spec) if isinstance(spec, TargetedSpec) else ()
+    refs = _target_refs(spec) if isinstance(spec, TargetedSpec) else ()
     if refs:
         return any(ref.kind in GATEWAY_KINDS for ref in refs)
     return spec.selector is not None and listener_for_labels(spec.selector.match_labels) == "public"
@@ -128,7 +128,7 @@ def selects_service(service: GlobalService, document: SelectingDocument) -> bool
     if namespace not in {service.metadata.namespace, ROOT_NAMESPACE}:
         return False
     spec = document.spec
-    refs = _targets(spec) if isinstance(spec, TargetedSpec) else ()
+    refs = _target_refs(spec) if isinstance(spec, TargetedSpec) else ()
     if refs:
         return any(ref.name == service.metadata.name and ref.kind not in GATEWAY_KINDS for ref in refs)
     labels = service.labels
@@ -147,7 +147,7 @@ def by_target(
         documents,
         required_keys=index_keys or selector_index_keys,
         subject_keys=_service_index_keys,
-        matches=selects_service,
+        is_match=selects_service,
     )
 
 
@@ -155,7 +155,7 @@ def selector_index_keys(document: SelectingDocument) -> list[IndexKeys]:
     """Return a resource's alternative sets of index keys. A service must have every key in one set."""
     namespace = document.metadata.namespace
     spec = document.spec
-    refs = _targets(spec) if isinstance(spec, TargetedSpec) else ()
+    refs = _target_refs(spec) if isinstance(spec, TargetedSpec) else ()
     if refs:
         return [[(namespace, ref.name)] for ref in refs]
     labels = spec.selector.match_labels if spec.selector is not None else {}
@@ -163,11 +163,15 @@ def selector_index_keys(document: SelectingDocument) -> list[IndexKeys]:
 
 
 def _service_index_keys(service: GlobalService) -> IndexKeys:
-    marks = (None, service.metadata.name, *service.labels.items())
-    return [(namespace, mark) for namespace in (service.metadata.namespace, ROOT_NAMESPACE) for mark in marks]
+    selector_terms = (None, service.metadata.name, *service.labels.items())
+    return [
+        (namespace, mark)
+        for namespace in (service.metadata.namespace, ROOT_NAMESPACE)
+        for mark in selector_terms
+    ]
 
 
-def _targets(spec: TargetedSpec) -> tuple[TargetPart, ...]:
+def _target_refs(spec: TargetedSpec) -> tuple[TargetPart, ...]:
     return (*([spec.target_ref] if spec.target_ref is not None else []), *spec.target_refs)
 
 
@@ -177,9 +181,9 @@ def jwt_issuers_of(document: RequestAuthentication) -> list[JwtIssuer]:
     return [_jwt_issuer(f"{prefix}/{index}", rule) for index, rule in enumerate(document.spec.jwt_rules)]
 
 
-def _jwt_issuer(name: str, rule: TokenRulePart) -> JwtIssuer:
+def _jwt_issuer(provider_name: str, rule: TokenRulePart) -> JwtIssuer:
     return JwtIssuer(
-        name=name,
+        name=provider_name,
         issuer=rule.issuer,
         audiences=rule.audiences,
         jwks=rule.jwks or "",
@@ -273,7 +277,7 @@ def _when_condition(when: WhenPart, namespace: str, service_port: int) -> Condit
 
 def _condition_builder(condition_key: str, namespace: str, service_port: int) -> ConditionBuilder:
     subscripts = tuple(re.findall(r"\[([^][]+)\]", condition_key))
-    readers: dict[str, ConditionBuilder] = {
+    builder_by_key: dict[str, ConditionBuilder] = {
         "source.ip": _peer_address,
         "remote.ip": _client_address,
         "source.namespace": match_namespace,
@@ -287,7 +291,7 @@ def _condition_builder(condition_key: str, namespace: str, service_port: int) ->
         "request.headers": lambda text: match_header(subscripts[0].lower(), text),
         "request.auth.claims": lambda text: match_string(RequestAttribute.CLAIM, text, subscripts),
     }
-    return readers[condition_key.partition("[")[0]]
+    return builder_by_key[condition_key.partition("[")[0]]
 
 
 def check_security_policies(
@@ -303,25 +307,25 @@ def check_security_policies(
     `trust_domain_aliases` come from the WorkloadIdentity resource, if there is one.
     """
     own_domains = {cluster.spec.trust_domain for cluster in clusters}
-    partners = {federation.spec.trust_domain for federation in federations} - own_domains
+    federated_domains = {federation.spec.trust_domain for federation in federations} - own_domains
     documents: list[Policy] = [*policies, *request_authentications]
     policy_index = by_target(policies)
     jwt_index = by_target(request_authentications)
-    namespaces = {service.service.namespace for service in services}
-    for document, matched in by_target(documents).among(services):
+    service_namespaces = {service.service.namespace for service in services}
+    for document, matched in by_target(documents).subjects_by_item(services):
         if not selects_ingress_gateway(document) and not matched:
             yield document, "spec", "matches no GlobalService", "select one by its labels or name"
         elif selects_ingress_gateway(document):
-            yield from _check_gateway_scope(document, namespaces)
-    for policy, matched in policy_index.among(services):
+            yield from _check_gateway_scope(document, service_namespaces)
+    for policy, matched in policy_index.subjects_by_item(services):
         if policy.action == "ALLOW" and not policy.spec.rules:
             caveat = _tcp_caveat(matched)
             message = f"has no rules, so it denies every request that no other policy allows{caveat}"
             yield policy, "spec.rules", message, "add rules if this is unintended"
         if not trust_domain_aliases or selects_ingress_gateway(policy):
-            yield from _check_workload_identities(policy, partners)
+            yield from _check_workload_identities(policy, federated_domains)
         if own_domains:
-            yield from _check_trust_domains(policy, {*own_domains, *partners, *trust_domain_aliases})
+            yield from _check_trust_domains(policy, {*own_domains, *federated_domains, *trust_domain_aliases})
         for service in matched:
             yield from _check_unmatchable_rules(policy, service, jwt_index.of(service))
     for service in services:
@@ -335,10 +339,10 @@ def _tcp_caveat(services: Iterable[GlobalService]) -> str:
     return ""
 
 
-def _check_gateway_scope(document: Policy, namespaces: set[str]) -> Iterator[SecurityFinding]:
+def _check_gateway_scope(document: Policy, service_namespaces: set[str]) -> Iterator[SecurityFinding]:
     """Report a namespace's gateway policy that also affects others, since all share the public listener."""
     namespace = document.metadata.namespace or ""
-    if namespace in namespaces and (affected := sorted(namespaces - {namespace})):
+    if namespace in service_namespaces and (affected := sorted(service_namespaces - {namespace})):
         message = (
             f"the public listener is shared, so this also applies to clients of {', '.join(affected[:5])}"
         )
@@ -358,7 +362,9 @@ def _check_workload_identities(
     for index, rule in enumerate(policy.spec.rules):
         for path, key, values, is_positive in _caller_fields(rule):
             workloads = [value for value in values if _is_workload(key, value)]
-            if local := [value for value in workloads if _domain_of(key, value) not in federated_domains]:
+            if local := [
+                value for value in workloads if _trust_domain_of(key, value) not in federated_domains
+            ]:
                 message = (
                     "east-west callers have their gateway's identity, which has no namespace, "
                     f"and clients have none: {local[0]} {effect if is_positive else negated_effect} except "
@@ -376,7 +382,7 @@ def _check_trust_domains(
     """Report unknown trust domains. Workload identities are reported separately."""
     for index, rule in enumerate(policy.spec.rules):
         for path, key, values, _ in _caller_fields(rule):
-            domains = [_domain_of(key, value) for value in values if not _is_workload(key, value)]
+            domains = [_trust_domain_of(key, value) for value in values if not _is_workload(key, value)]
             if unknown := [domain for domain in domains if domain and domain not in known_trust_domains]:
                 message = f"no Cluster or Federation has trust domain {unknown[0]}, so no caller matches it"
                 yield (
@@ -387,9 +393,9 @@ def _check_trust_domains(
                 )
 
 
-def _domain_of(condition_key: str, value: str) -> str:
+def _trust_domain_of(condition_key: str, condition_value: str) -> str:
     """Return the trust domain that a value names, or '' if it names none or has a wildcard."""
-    domain = value.partition("/")[0]
+    domain = condition_value.partition("/")[0]
     return domain if condition_key in {"source.principal", "source.trustDomain"} and "*" not in domain else ""
 
 
@@ -410,9 +416,9 @@ def _caller_fields(rule: AccessRulePart) -> Iterator[tuple[str, str, Sequence[st
         yield f"when[{number}].notValues", when.key, when.not_values, False
 
 
-def _is_workload(condition_key: str, value: str) -> bool:
+def _is_workload(condition_key: str, condition_value: str) -> bool:
     if condition_key == "source.principal":
-        return "/ns/" in value or "/sa/" in value
+        return "/ns/" in condition_value or "/sa/" in condition_value
     return condition_key in {"source.namespace", "source.serviceAccount"}
 
 

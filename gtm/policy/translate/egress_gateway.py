@@ -81,8 +81,8 @@ def remove_egress_hop(document: VirtualService, egress_gateways: set[str]) -> Vi
 
 def _disable_route(route: _Route, catch_all: _Match) -> _Route:
     """Make a route unmatchable. It stays in the list so that other routes keep their indexes."""
-    never = {"source_namespace": "-"}
-    matches = tuple(match.model_copy(update=never) for match in (route.match or (catch_all,)))
+    unmatchable_condition = {"source_namespace": "-"}
+    matches = tuple(match.model_copy(update=unmatchable_condition) for match in (route.match or (catch_all,)))
     return route.model_copy(update={"match": matches, "route": ()})
 
 

@@ -189,9 +189,9 @@ def _matches(rule: RulePart, scope: RouteScope) -> Iterator[tuple[str, Match]]:
     """Yield each match with the path prefix that it consumes."""
     internal, public, ports, _ = scope
     if isinstance(rule, GrpcRouteRulePart):
-        for call in rule.matches or (GrpcRouteMatchPart(),):
-            fields = _field_matches(call.headers)
-            path = _grpc_path(call.method) if call.method is not None else None
+        for grpc_match in rule.matches or (GrpcRouteMatchPart(),):
+            fields = _field_matches(grpc_match.headers)
+            path = _grpc_path(grpc_match.method) if grpc_match.method is not None else None
             yield (
                 "/",
                 Match(
@@ -335,7 +335,7 @@ def _redirect(
     The redirect keeps the request's listener port unless the filter sets a port or a scheme.
     """
     port = None if redirect.scheme and redirect.port == SCHEME_PORTS[redirect.scheme] else redirect.port
-    full, expression, prefix = (
+    full_path, regex_and_substitution, prefix = (
         _path_rewrite(redirect.path, matched_prefix) if redirect.path is not None else (None, None, None)
     )
     return Redirect(
@@ -347,18 +347,21 @@ def _redirect(
         preserved_ports=listener_ports
         if redirect.hostname and port is None and redirect.scheme is None
         else (),
-        path=full or "",
+        path=full_path or "",
         prefix=prefix or "",
-        regex_and_substitution=expression,
+        regex_and_substitution=regex_and_substitution,
     )
 
 
 def _rewrite(rewrite: UrlRewritePart, matched_prefix: str) -> Rewrite:
     if rewrite.path is None:
         return Rewrite(authority=rewrite.hostname)
-    full, expression, prefix = _path_rewrite(rewrite.path, matched_prefix)
+    full_path, regex_and_substitution, prefix = _path_rewrite(rewrite.path, matched_prefix)
     return Rewrite(
-        authority=rewrite.hostname, full_path=full, regex_and_substitution=expression, prefix=prefix
+        authority=rewrite.hostname,
+        full_path=full_path,
+        regex_and_substitution=regex_and_substitution,
+        prefix=prefix,
     )
 
 
@@ -392,16 +395,16 @@ def _cors(cors: CorsFilterPart) -> Cors:
 
 
 def _retry(rule: HttpRouteRulePart) -> Retry | None:
-    per_try = rule.timeouts.backend_request
+    per_try_timeout_s = rule.timeouts.backend_request
     if rule.retry is None:
         return (
-            Retry(max_retries=3, per_try_timeout_s=per_try, timeout_only=True)
-            if per_try is not None
+            Retry(max_retries=3, per_try_timeout_s=per_try_timeout_s, timeout_only=True)
+            if per_try_timeout_s is not None
             else None
         )
     return Retry(
         max_retries=rule.retry.attempts,
-        per_try_timeout_s=per_try,
+        per_try_timeout_s=per_try_timeout_s,
         conditions=_RETRY_BEFORE_SENT if rule.retry.codes else (),
         status_codes=rule.retry.codes,
         backoff_s=rule.retry.backoff,

@@ -32,8 +32,8 @@ from gtm.model.document.istio.mixer_quota import (
 from gtm.model.document_base import DocumentBase
 from gtm.model.rate_limit import ADDRESS, RateLimitRule
 from gtm.model.syntax.mixer_expression import (
-    Attribute,
     AttributeComparison,
+    MixerAttribute,
     Value,
     parse_condition,
     parse_value,
@@ -77,7 +77,7 @@ class MixerResources:
             self.bindings,
             required_keys=_bound_names,
             subject_keys=lambda service: ("*", service.metadata.name.partition(".")[0]),
-            matches=lambda service, binding: binds_service(binding, service),
+            is_match=lambda service, binding: binds_service(binding, service),
         )
 
     @cached_property
@@ -114,27 +114,27 @@ def _by_name(
         documents,
         required_keys=lambda document: [[name.partition(".")[0]] for name in get_names(document)],
         subject_keys=lambda texts: [text.partition(".")[0] for text in texts],
-        matches=lambda *_: True,
+        is_match=lambda *_: True,
     )
 
 
 @dataclass(frozen=True, slots=True)
-class _ResolvedValue:
+class _ResolvedExpression:
     """A Mixer expression as a gateway evaluates it: a header name (or ADDRESS) and a fallback literal."""
 
-    header: str | None
+    header_name: str | None
     fallback_literal: str | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Charge:
+class _QuotaCharge:
     """A quota that a service's requests are charged to, and the conditions for the charge."""
 
-    name: str
+    limit_name_prefix: str
     bucket_group_prefix: str
     quota: QuotaPart
-    dimensions: dict[str, _ResolvedValue]
-    cost: int
+    dimensions: dict[str, _ResolvedExpression]
+    cost_per_request: int
     matches: tuple[FieldMatch, ...]
     exemptions: tuple[tuple[FieldMatch, ...], ...] = field(default=())
 
@@ -197,12 +197,12 @@ def specs_of(binding: QuotaSpecBinding, mixer: MixerResources) -> Iterator[Quota
     )
 
 
-def refers_to(reference: str, namespace: str, target: tuple[str, str]) -> bool:
+def refers_to(reference: str, namespace: str, name_and_namespace: tuple[str, str]) -> bool:
     """Return whether `name`, `name.kind` or `name.kind.namespace`, in namespace `namespace`, refers to
-    `target`.
+    `name_and_namespace`.
     """
     name, _, rest = reference.partition(".")
-    return (name, rest.partition(".")[2] or namespace) == target
+    return (name, rest.partition(".")[2] or namespace) == name_and_namespace
 
 
 def instance_handlers(
@@ -232,7 +232,7 @@ def dimensions(instance: MixerInstance | MixerQuota) -> dict[str, str]:
 
 def _charges(
     name_prefix: str, rule: QuotaRulePart, charge: ChargePart, service: GlobalService, mixer: MixerResources
-) -> Iterator[_Charge]:
+) -> Iterator[_QuotaCharge]:
     clauses = tuple(
         _match_or_constant(
             _resolve_value((_attribute(attribute),), service), translate_string_match(text), should_match=True
@@ -261,26 +261,28 @@ def _charges(
                 None,
             )
             if quota is not None:
-                yield _Charge(
-                    name=f"{name_prefix}-{instance.metadata.name}-{mixer_rule.metadata.name}",
+                yield _QuotaCharge(
+                    limit_name_prefix=f"{name_prefix}-{instance.metadata.name}-{mixer_rule.metadata.name}",
                     bucket_group_prefix=f"{mixer_rule.key} {handler.key} {instance.key}",
                     quota=quota,
                     dimensions={
                         key: _resolve_value(parse_value(text), service)
                         for key, text in dimensions(instance).items()
                     },
-                    cost=charge.charge,
+                    cost_per_request=charge.charge,
                     matches=tuple(
                         check for check in (*clauses, *conditions) if isinstance(check, FieldMatch)
                     ),
                 )
 
 
-def _limits(charge: _Charge) -> Iterator[RateLimitRule]:
+def _limits(charge: _QuotaCharge) -> Iterator[RateLimitRule]:
     """Yield one limit for each override that can match, and one for all other requests."""
-    headers = [dimension.header for dimension in charge.dimensions.values() if dimension.header is not None]
+    headers = [
+        dimension.header_name for dimension in charge.dimensions.values() if dimension.header_name is not None
+    ]
     client_keys = tuple(dict.fromkeys(headers))[:_MAX_CLIENT_KEYS]
-    unless: list[tuple[FieldMatch, ...]] = []
+    exemptions: list[tuple[FieldMatch, ...]] = []
     quotas: list[QuotaPart | QuotaOverridePart] = [*charge.quota.overrides, charge.quota]
     for number, quota in enumerate(quotas):
         checks = _override_checks(quota, charge)
@@ -289,22 +291,22 @@ def _limits(charge: _Charge) -> Iterator[RateLimitRule]:
         matches = tuple(check for check in checks if isinstance(check, FieldMatch))
         window = quota.valid_duration or charge.quota.valid_duration
         yield RateLimitRule(
-            name=f"{charge.name}-{number}",
+            name=f"{charge.limit_name_prefix}-{number}",
             requests_per_window=quota.max_amount,
             window_s=window,
             burst=quota.max_amount,
-            cost=charge.cost,
+            cost=charge.cost_per_request,
             bucket_group=f"{charge.bucket_group_prefix} {number}",
             matches=(*charge.matches, *matches),
-            exemptions=tuple(unless),
+            exemptions=tuple(exemptions),
             bucket_keys=client_keys,
         )
         if not matches:
             return
-        unless.append(matches)
+        exemptions.append(matches)
 
 
-def _override_checks(quota: QuotaPart | QuotaOverridePart, charge: _Charge) -> list[FieldMatch | bool]:
+def _override_checks(quota: QuotaPart | QuotaOverridePart, charge: _QuotaCharge) -> list[FieldMatch | bool]:
     if isinstance(quota, QuotaPart):
         return []
     return [
@@ -322,14 +324,14 @@ def _evaluate(comparison: AttributeComparison, service: GlobalService) -> FieldM
 
 
 def _match_or_constant(
-    resolved: _ResolvedValue, text_match: TextMatch, *, should_match: bool
+    resolved: _ResolvedExpression, text_match: TextMatch, *, should_match: bool
 ) -> FieldMatch | bool:
     """Return a header match, or a constant if the result doesn't depend on the request."""
-    if resolved.header is None:
+    if resolved.header_name is None:
         return (
             resolved.fallback_literal is not None and _matches_text(resolved.fallback_literal, text_match)
         ) is should_match
-    if resolved.header == ADDRESS:
+    if resolved.header_name == ADDRESS:
         return not should_match  # The address is in no header, so it cannot be compared.
     if (
         text_match.kind == "exact"
@@ -337,11 +339,11 @@ def _match_or_constant(
         and text_match.value == resolved.fallback_literal
     ):
         # The fallback literal matches when the header is missing.
-        return FieldMatch(resolved.header, TextMatch("present"), invert=should_match)
+        return FieldMatch(resolved.header_name, TextMatch("present"), invert=should_match)
     match = (
         path_header_match(text_match)
-        if resolved.header == ":path"
-        else FieldMatch(resolved.header, text_match)
+        if resolved.header_name == ":path"
+        else FieldMatch(resolved.header_name, text_match)
     )
     return FieldMatch(match.name, match.value_match, invert=not should_match)
 
@@ -354,31 +356,31 @@ def _matches_text(value: str, text_match: TextMatch) -> bool:
     return text_match.kind == "present" or value == text_match.value
 
 
-def _attribute(text: str) -> Attribute:
+def _attribute(text: str) -> MixerAttribute:
     attribute = parse_value(text)[0]
-    assert isinstance(attribute, Attribute)
+    assert isinstance(attribute, MixerAttribute)
     return attribute
 
 
-def _resolve_value(value: Value, service: GlobalService) -> _ResolvedValue:
+def _resolve_value(value: Value, service: GlobalService) -> _ResolvedExpression:
     """Return the first alternative that a gateway can evaluate, and the literal that follows it."""
     header = None
     for alternative in value:
         if isinstance(alternative, str):
-            return _ResolvedValue(header, alternative)
+            return _ResolvedExpression(header, alternative)
         text = _service_attribute(alternative, service)
         if text is not None:
-            return _ResolvedValue(header, text)
+            return _ResolvedExpression(header, text)
         if header is None:
             header = (
                 alternative.map_key
                 if alternative.name == "request.headers"
                 else _REQUEST_ATTRIBUTES.get(alternative.name)
             )
-    return _ResolvedValue(header, None)
+    return _ResolvedExpression(header, None)
 
 
-def is_supported_attribute(attribute: Attribute) -> bool:
+def is_supported_attribute(attribute: MixerAttribute) -> bool:
     """Return whether gateways can evaluate an attribute."""
     supported = {"request.headers", "destination.labels", *_REQUEST_ATTRIBUTES, *_SERVICE_ATTRIBUTES}
     return attribute.name in supported
@@ -390,7 +392,7 @@ _SERVICE_ATTRIBUTES = (
 )
 
 
-def _service_attribute(attribute: Attribute, service: GlobalService) -> str | None:
+def _service_attribute(attribute: MixerAttribute, service: GlobalService) -> str | None:
     key = service.service
     if attribute.name == "destination.labels":
         return service.labels.get(attribute.map_key)

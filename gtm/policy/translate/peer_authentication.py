@@ -124,7 +124,7 @@ def check_peer_authentications(
     oldest = {
         peer.metadata.namespace: peer for peer in reversed(peer_authentications) if not _has_selector(peer)
     }
-    for document, matched in peer_index.among(services):
+    for document, matched in peer_index.subjects_by_item(services):
         if not _has_selector(document):
             yield from _check_without_selector(document, oldest[document.metadata.namespace])
             continue
@@ -144,11 +144,16 @@ def check_peer_authentications(
 
 
 def _check_without_selector(
-    document: PeerAuthentication, older: PeerAuthentication
+    document: PeerAuthentication, oldest_in_namespace: PeerAuthentication
 ) -> Iterator[PeerAuthenticationFinding]:
     namespace = document.metadata.namespace
-    if older is not document:
-        yield document, "spec", f"is ignored, because {older.key} is older", "merge them into one"
+    if oldest_in_namespace is not document:
+        yield (
+            document,
+            "spec",
+            f"is ignored, because {oldest_in_namespace.key} is older",
+            "merge them into one",
+        )
         return
     selector_hint = "select services with spec.selector.matchLabels"
     if document.spec.port_level_mtls:
@@ -204,7 +209,7 @@ def check_strict_mtls_conflicts(
     peer_index = by_target(peer_authentications)
     if not peer_authentications:
         return
-    for rule, matched in index_rules_by_host(rules).among(services):
+    for rule, matched in index_rules_by_host(rules).subjects_by_item(services):
         tls = rule.spec.traffic_policy.tls
         if tls is None or tls.mode == "MUTUAL" or (has_workload_identity and tls.mode == "ISTIO_MUTUAL"):
             continue

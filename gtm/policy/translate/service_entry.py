@@ -65,8 +65,8 @@ def translate_service_entries(
     rule_index = index_rules_by_host(filter(has_endpoint_policy, rules))
     for key, service in external.items():
         rule = rule_for(service, rule_index.of(service))
-        originating = _tls_origination_ports(rule) if rule is not None else ()
-        for number in ports[key].keys() & originating:
+        tls_origination_ports = _tls_origination_ports(rule) if rule is not None else ()
+        for number in ports[key].keys() & tls_origination_ports:
             if _PROTOCOLS.get(ports[key][number].protocol) == "TLS":
                 ports[key][number] = ports[key][number].model_copy(update={"protocol": "HTTP"})
         external[key] = _service(key, tuple(ports[key].values()), endpoints[key])

@@ -50,7 +50,7 @@ def inbound_ports(
     ports: dict[ServiceKey, tuple[InboundPort, ...]] = {}
     for service, sidecar in _services_with_sidecars(services, sidecars):
         for ingress in sidecar.spec.ingress:
-            single_port = _service_port(service, ingress)
+            single_port = _single_port_service(service, ingress)
             if single_port is None or ingress.application is None:
                 continue
             protocol = _PROTOCOLS.get(ingress.port.protocol, "tcp")
@@ -140,7 +140,7 @@ def _services_with_sidecars(
             yield service, (selecting or defaults)[0]
 
 
-def _service_port(service: GlobalService, ingress: SidecarIngressPart) -> GlobalService | None:
+def _single_port_service(service: GlobalService, ingress: SidecarIngressPart) -> GlobalService | None:
     """Return the service with only the port of the same number, or of the same name, or its only port."""
     candidates = service.by_port() if service.spec.ports else ()
     by_number = [candidate for candidate in candidates if candidate.spec.ports[0].port == ingress.port.number]
@@ -152,25 +152,25 @@ def check_sidecar_ingress(
     services: Iterable[GlobalService], sidecars: Sequence[Sidecar], *, has_workload_identity: bool
 ) -> Iterator[tuple[Sidecar, str, str, str]]:
     """Report ingress ports that get no listener, as (resource, path, message, hint)."""
-    applied = (
+    service_sidecar_pairs = (
         list(_services_with_sidecars(services, sidecars))
         if any(sidecar.spec.ingress for sidecar in sidecars)
         else []
     )
-    used = {sidecar.key for _, sidecar in applied}
+    used_sidecar_keys = {sidecar.key for _, sidecar in service_sidecar_pairs}
     for sidecar in sidecars:
         if sidecar.spec.ingress and not has_workload_identity:
             message = "has no effect without a WorkloadIdentity resource"
             yield sidecar, "spec.ingress", message, "add one that lists the sidecars' CA"
-        elif sidecar.spec.ingress and sidecar.key not in used:
+        elif sidecar.spec.ingress and sidecar.key not in used_sidecar_keys:
             hint = "workloadSelector matches the labels of GlobalServices, and the oldest Sidecar wins"
             yield sidecar, "spec.ingress", "applies to no GlobalService", hint
         for index, ingress in enumerate(sidecar.spec.ingress):
             if ingress.application is None:
                 message = "is unset or a Unix socket, so sidecars do not listen on this port"
                 yield sidecar, f"spec.ingress[{index}].defaultEndpoint", message, "use 127.0.0.1:PORT"
-    for service, sidecar in applied:
+    for service, sidecar in service_sidecar_pairs:
         for index, ingress in enumerate(sidecar.spec.ingress):
-            if _service_port(service, ingress) is None:
+            if _single_port_service(service, ingress) is None:
                 message = f"matches no port of {service.service}, so its sidecars do not listen on this port"
                 yield sidecar, f"spec.ingress[{index}].port", message, "use a service port's number or name"

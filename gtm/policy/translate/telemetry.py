@@ -231,8 +231,8 @@ def _settings_for(
             configured.add(record)
             active.add(record)
     return ListenerTelemetry(
-        declared_records=frozenset(configured),
-        enabled_records=frozenset(active),
+        declared_logs_and_metrics=frozenset(configured),
+        enabled_logs_and_metrics=frozenset(active),
         sampling=_sampling(documents, providers, listener_mode),
     )
 
@@ -241,7 +241,7 @@ def _applies_to(mode: Mode, listener_mode: WorkloadMode) -> bool:
     return mode in {"CLIENT_AND_SERVER", listener_mode.value}
 
 
-def _names(refs: Iterable[ProviderRefPart]) -> tuple[str, ...]:
+def _provider_names(refs: Iterable[ProviderRefPart]) -> tuple[str, ...]:
     return tuple(ref.name for ref in refs)
 
 
@@ -250,18 +250,21 @@ def _logs(
 ) -> Iterator[tuple[Log, bool]]:
     """Yield (log, enabled). The most specific provider list, filter and `disabled` setting win."""
     names = providers.default_log_providers
-    latest: dict[str, AccessLoggingPart] = {}
+    entry_by_provider: dict[str, AccessLoggingPart] = {}
     for document in documents:
         listed = [entry for entry in document.spec.access_logging if entry.providers]
-        names = tuple(dict.fromkeys(name for entry in listed for name in _names(entry.providers))) or names
+        names = (
+            tuple(dict.fromkeys(name for entry in listed for name in _provider_names(entry.providers)))
+            or names
+        )
         for entry in document.spec.access_logging:
             if _applies_to(entry.match.mode, listener_mode):
-                latest |= dict.fromkeys(_names(entry.providers) or names, entry)
+                entry_by_provider |= dict.fromkeys(_provider_names(entry.providers) or names, entry)
     for name in names:
-        if name in latest and name in providers.log_by_provider:
-            when = latest[name].filter
-            log = replace(providers.log_by_provider[name], when=when.expression if when else "")
-            yield log, not latest[name].disabled
+        if name in entry_by_provider and name in providers.log_by_provider:
+            log_filter = entry_by_provider[name].filter
+            log = replace(providers.log_by_provider[name], when=log_filter.expression if log_filter else "")
+            yield log, not entry_by_provider[name].disabled
 
 
 def _sampling(documents: Sequence[Telemetry], providers: Providers, listener_mode: WorkloadMode) -> Sampling:
@@ -284,23 +287,26 @@ def _sampling(documents: Sequence[Telemetry], providers: Providers, listener_mod
         tags = entry.custom_tags or tags
     return Sampling(
         percent=0.0 if disabled else percent,
-        tags=tuple(_tag(name, tag) for name, tag in sorted(tags.items())),
+        tags=tuple(_span_tag(name, tag) for name, tag in sorted(tags.items())),
     )
 
 
-def _tag(name: str, tag: CustomTagPart) -> SpanTag:
+def _span_tag(name: str, tag: CustomTagPart) -> SpanTag:
     if tag.literal is not None:
-        return SpanTag(name=name, kind="literal", literal_or_source_name=tag.literal.value)
+        return SpanTag(name=name, value_source="literal", literal_or_source_name=tag.literal.value)
     if tag.environment is not None:
         return SpanTag(
             name=name,
-            kind="environment",
+            value_source="environment",
             literal_or_source_name=tag.environment.name,
             default=tag.environment.default_value,
         )
     assert tag.header is not None  # Validation ensures that exactly one of the three is set.
     return SpanTag(
-        name=name, kind="header", literal_or_source_name=tag.header.name, default=tag.header.default_value
+        name=name,
+        value_source="header",
+        literal_or_source_name=tag.header.name,
+        default=tag.header.default_value,
     )
 
 
@@ -311,16 +317,16 @@ def _metrics(
     provider_names: frozenset[str],
 ) -> tuple[Metric, ...] | None:
     """Return the enabled metrics, or None if no resource configures one of `provider_names`."""
-    names = providers.default_metrics_providers
+    selected_providers = providers.default_metrics_providers
     overrides: list[MetricOverridePart] = []
     is_configured = False
     for entry in (entry for document in documents for entry in document.spec.metrics):
-        names = _names(entry.providers) or names
+        selected_providers = _provider_names(entry.providers) or selected_providers
         is_configured = True
         overrides += [
             override for override in entry.overrides if _applies_to(override.match.mode, listener_mode)
         ]
-    if not is_configured or not provider_names.intersection(names):
+    if not is_configured or not provider_names.intersection(selected_providers):
         return None
     return tuple(metric for name in METRICS if (metric := _metric(name, overrides)) is not None)
 
@@ -350,7 +356,7 @@ def tracing_parts(documents: Sequence[Telemetry]) -> Iterator[tuple[Telemetry, i
 def tracer_of(documents: Sequence[Telemetry], providers: Providers) -> Tracer | None:
     """Return the listeners' single tracer: the first one named, else the default. None turns tracing off."""
     entries = [(document, entry) for document, _, entry in tracing_parts(documents)]
-    explicit = [name for _, entry in entries for name in _names(entry.providers)]
+    explicit = [name for _, entry in entries for name in _provider_names(entry.providers)]
     candidates = [*explicit, *(providers.default_tracing_providers if entries else ())]
     tracer = next(
         (providers.tracer_by_provider[name] for name in candidates if name in providers.tracer_by_provider),
@@ -372,6 +378,6 @@ def fleet_telemetry(
     """Return the combined telemetry settings that listeners need for all services."""
     return FleetTelemetry(
         services=tuple(dict.fromkeys(services)),
-        unrouted=telemetry_of(documents, providers, None),
+        unrouted_requests=telemetry_of(documents, providers, None),
         tracer=tracer_of(documents, providers),
     )

@@ -93,13 +93,13 @@ def _host_rules_by_service(
     if not document.spec.http:
         return groups
     for key, names in matched_services(document, host_index).items():
-        for listeners, owned in owners.owned_hosts(document, names).items():
-            _, is_public = listeners
+        for internal_and_public, owned in owners.owned_hosts(document, names).items():
+            _, is_public = internal_and_public
             host_groups = owners.group_by_merged(owned) if is_public else [((), owned)]
             for merged, hosts in host_groups:
                 merged_rules = [rule for source in merged for rule in rules_of(source, key)]
                 groups.setdefault(key, []).extend(
-                    _host_rule_groups(hosts, listeners, rules_of(document, key), merged_rules)
+                    _host_rule_groups(hosts, internal_and_public, rules_of(document, key), merged_rules)
                 )
     return groups
 
@@ -253,11 +253,13 @@ def _rule(
 
 
 def _match(match: HttpMatchPart, gateways: tuple[str, ...], first_service_port: int) -> Match:
-    pseudo = {":method": match.method, ":scheme": match.scheme, ":authority": match.authority}
-    fields = [FieldMatch(name, translate_string_match(value)) for name, value in pseudo.items() if value]
+    pseudo_headers = {":method": match.method, ":scheme": match.scheme, ":authority": match.authority}
+    fields = [
+        FieldMatch(name, translate_string_match(value)) for name, value in pseudo_headers.items() if value
+    ]
     if match.port is not None:
-        number = f":{match.port}"
-        pattern = f"[^:]+({number})?" if match.port == first_service_port else f"[^:]+{number}"
+        port_suffix = f":{match.port}"
+        pattern = f"[^:]+({port_suffix})?" if match.port == first_service_port else f"[^:]+{port_suffix}"
         fields.append(FieldMatch(":authority", TextMatch("regex", pattern)))
     headers = [(name, translate_string_match(value), False) for name, value in match.headers.items()]
     headers += [(name, translate_string_match(value), True) for name, value in match.without_headers.items()]

@@ -122,11 +122,14 @@ def _routes(
 
 
 def _merge_route(
-    root: HttpRoutePart, child: HttpRoutePart, match: tuple[HttpMatchPart, ...], namespace: str
+    root: HttpRoutePart,
+    child: HttpRoutePart,
+    merged_matches: tuple[HttpMatchPart, ...],
+    delegate_namespace: str,
 ) -> HttpRoutePart:
     """Return the delegate's route, with unset fields inherited from the root route."""
     changes: dict[str, object] = {
-        "match": match,
+        "match": merged_matches,
         "name": "-".join(name for name in (root.name, child.name) if name),
     }
     changes |= {name: getattr(root, name) for name in _INHERITED if getattr(child, name) is None}
@@ -135,15 +138,17 @@ def _merge_route(
     if child.mirror is None and not child.mirrors:
         changes |= {name: getattr(root, name) for name in _MIRRORING}
     else:
-        changes["mirror"] = _qualify_host(child.mirror, namespace) if child.mirror is not None else None
+        changes["mirror"] = (
+            _qualify_host(child.mirror, delegate_namespace) if child.mirror is not None else None
+        )
         changes["mirrors"] = tuple(
-            mirror.model_copy(update={"destination": _qualify_host(mirror.destination, namespace)})
+            mirror.model_copy(update={"destination": _qualify_host(mirror.destination, delegate_namespace)})
             for mirror in child.mirrors
         )
     if child.headers == HeadersPart():
         changes["headers"] = root.headers
     changes["route"] = tuple(
-        target.model_copy(update={"destination": _qualify_host(target.destination, namespace)})
+        target.model_copy(update={"destination": _qualify_host(target.destination, delegate_namespace)})
         for target in child.route
     )
     return child.model_copy(update=changes)
@@ -185,12 +190,12 @@ def _merge_match(root: HttpMatchPart, child: HttpMatchPart) -> HttpMatchPart:
 
 
 def _is_narrower(child: HttpMatchPart, root: HttpMatchPart) -> bool:
-    texts = [(getattr(root, name), getattr(child, name)) for name in _STRING_MATCH_FIELDS]
+    string_match_pairs = [(getattr(root, name), getattr(child, name)) for name in _STRING_MATCH_FIELDS]
     for name in _MAPS:
         wide = getattr(root, name)
-        texts += [(wide.get(key), text) for key, text in getattr(child, name).items()]
+        string_match_pairs += [(wide.get(key), text) for key, text in getattr(child, name).items()]
     return (
-        all(_covers(wide, narrow) for wide, narrow in texts)
+        all(_covers(wide, narrow) for wide, narrow in string_match_pairs)
         and (child.uri is None or root.uri is None or root.ignore_uri_case == child.ignore_uri_case)
         and (root.port is None or child.port in {None, root.port})
         and (not root.source_namespace or child.source_namespace in {"", root.source_namespace})

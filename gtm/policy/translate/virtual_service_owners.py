@@ -175,7 +175,7 @@ def _traffic_scope(document: VirtualService) -> tuple[bool, bool, bool]:
 def _host_claims(document: VirtualService, host_index: HostIndex) -> dict[str, _HostClaim]:
     internal, public, has_no_gateway = _traffic_scope(document)
     listeners = host_index.attached_listeners(document) if public else []
-    proxies = host_index.proxies_of(document) if public else frozenset()
+    gateway_selectors = host_index.gateway_selectors_of(document) if public else frozenset()
     claims: dict[str, _HostClaim] = {}
     if not document.spec.http:
         return claims
@@ -186,7 +186,7 @@ def _host_claims(document: VirtualService, host_index: HostIndex) -> dict[str, _
             internal,
             for_public_clients=False,
             has_no_gateway=has_no_gateway,
-            gateway_selectors=proxies,
+            gateway_selectors=gateway_selectors,
         )
         for names in host_index.match_hosts(document, host).values():
             for name in names:

@@ -96,13 +96,13 @@ def _translate(
 def _destination(
     target: ConnectionDestinationPart,
     document: VirtualService,
-    port: ServicePortPart,
+    caller_port: ServicePortPart,
     host_index: HostIndex,
     services: Services,
     *,
     is_only_target: bool,
 ) -> Destination:
-    resolved = _destination_port(target.destination, document, port, host_index, services)
+    resolved = _destination_port(target.destination, document, caller_port, host_index, services)
     return Destination(
         service=resolve_destination(target.destination, document.metadata.namespace or "", host_index)
         if resolved
@@ -116,31 +116,33 @@ def _destination(
 def _destination_port(
     destination: DestinationPart,
     document: VirtualService,
-    port: ServicePortPart,
+    caller_port: ServicePortPart,
     host_index: HostIndex,
     services: Services,
 ) -> ServicePortKey | None:
     key = host_index.find(destination.host, document.metadata.namespace or "")
-    return resolve_connection_port(key, destination_port(destination), port, host_index, services)
+    return resolve_connection_port(key, destination_port(destination), caller_port, host_index, services)
 
 
 def resolve_connection_port(
-    key: ServiceKey | None,
+    destination_service: ServiceKey | None,
     requested_port: int | None,
-    port: ServicePortPart,
+    caller_port: ServicePortPart,
     host_index: HostIndex,
     services: Services,
 ) -> ServicePortKey | None:
-    """Return the service and port that a destination selects for callers of `port`, if it is TCP or TLS.
+    """Return the TCP or TLS service and port that a destination selects for callers of `caller_port`.
 
     `requested_port` is the destination's port number. The result has port 0 for the service's first port.
     """
-    if key is None:
+    if destination_service is None:
         return None
-    port_number = host_index.port_of(key, requested_port).for_caller_port(port.port).number
-    ports = services[key].spec.ports
+    port_number = (
+        host_index.port_of(destination_service, requested_port).for_caller_port(caller_port.port).number
+    )
+    ports = services[destination_service].spec.ports
     chosen = next((candidate for candidate in ports if candidate.port == port_number), ports[0])
-    return (key, port_number) if chosen.protocol in _ROUTE_FIELDS else None
+    return (destination_service, port_number) if chosen.protocol in _ROUTE_FIELDS else None
 
 
 def _can_match(match: ConnectionMatchPart, port: ServicePortPart) -> bool:
@@ -216,9 +218,12 @@ def _check_route(
             message = f"never matches, because no service in spec.hosts has {protocol} port {match.port}"
             hint = f"set gatewayPort: {match.port} on the GlobalService's port" if protocol == "TCP" else ""
             yield Severity.WARNING, document, f"{field_path}.port", message, hint
-        shared = [key for key in matched if services[key].spec.hosts and path.startswith("spec.tcp")]
-        if shared and (match.gateways or document.spec.gateways):
+        public_tcp_services = [
+            key for key in matched if services[key].spec.hosts and path.startswith("spec.tcp")
+        ]
+        if public_tcp_services and (match.gateways or document.spec.gateways):
             message = (
-                f"applies to both internal callers and public clients, who share the port of {shared[0]}"
+                f"applies to both internal callers and public clients, "
+                f"who share the port of {public_tcp_services[0]}"
             )
             yield Severity.INFO, document, field_path, message, ""

@@ -55,9 +55,9 @@ def check_override(world: World, override: Override) -> list[str]:
     for service, plan in after.services.items():
         applies = plan != before.services[service] if is_address else override.cluster in plan.clusters
         if applies and override.service in ("", service):
-            last_cluster = _check_last_cluster(override, service, before, after)
-            rejections += last_cluster
-            if is_address and not last_cluster:
+            last_cluster_rejections = _check_last_cluster(override, service, before, after)
+            rejections += last_cluster_rejections
+            if is_address and not last_cluster_rejections:
                 rejections += _check_last_of_family(override, service, before, after)
             rejections += _check_only_impaired_left(override, service, before, after)
             rejections += _check_endpoints_left(override, service, before, after)
@@ -112,14 +112,14 @@ def _check_last_of_family(
     override: Override, service: str, before: RoutingPlan, after: RoutingPlan
 ) -> list[str]:
     old, new = before.services[service], after.services[service]
-    sources: dict[str, list[str]] = {}
+    sources_by_family: dict[str, list[str]] = {}
     for old_route, new_route in zip(old.client_routes(), new.client_routes(), strict=True):
         for family in answered_families(before, old, old_route) - answered_families(after, new, new_route):
-            sources.setdefault(family, []).append(str(new_route.source))
+            sources_by_family.setdefault(family, []).append(str(new_route.source))
     return [
         f"{service}: drain of {override.cluster} removes the last {family} address in rotation for "
-        f"{', '.join(sources[family])}"
-        for family in sorted(sources)
+        f"{', '.join(sources_by_family[family])}"
+        for family in sorted(sources_by_family)
     ]
 
 

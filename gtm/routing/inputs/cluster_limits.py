@@ -58,9 +58,9 @@ def cost_per_request(capacity: CapacityPart | None, meter: Meter) -> float:
     return (size or 0.0) * 8 / 1000
 
 
-def render_limit(meter: Meter, amount: float) -> str:
+def render_limit(meter: Meter, limit_per_second: float) -> str:
     """Format a ceiling with its unit."""
-    return f"{amount:.0f} {'Mbit/s' if meter is Meter.MEGABITS else 'requests/s'}"
+    return f"{limit_per_second:.0f} {'Mbit/s' if meter is Meter.MEGABITS else 'requests/s'}"
 
 
 def _gateways_in_use(view: ClusterView) -> tuple[Gateway, ...]:
@@ -79,9 +79,9 @@ def _combined_limit(
     return sum(known) if known and len(known) == len(amounts) else None
 
 
-def exceeds_any_ceiling(ceilings: Ceilings, loads: Iterable[Mapping[Ceiling, float]]) -> bool:
+def exceeds_any_ceiling(ceilings: Ceilings, loads_per_service: Iterable[Mapping[Ceiling, float]]) -> bool:
     total = dict.fromkeys(ceilings, 0.0)
-    for service_loads in loads:
+    for service_loads in loads_per_service:
         for ceiling, load in service_loads.items():
             if ceiling in total:
                 total[ceiling] += load

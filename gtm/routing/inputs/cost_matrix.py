@@ -13,7 +13,7 @@ from operator import add
 
 from gtm.health.fleet import ClusterView
 from gtm.routing.arrays import IntArray, np
-from gtm.routing.inputs.distance import MAX_COST_MS, NO_REGIONS, Regions, TrafficSource, price_ms
+from gtm.routing.inputs.distance import MAX_COST_MS, NO_REGIONS, Regions, TrafficSource, path_cost_ms
 
 NAME_TIE_BREAKS, DISTANCE_TIE_BREAKS = 200, 40
 COST_PER_MS = NAME_TIE_BREAKS * DISTANCE_TIE_BREAKS
@@ -67,8 +67,8 @@ def build_cost_matrix(
     """
     columns = {name: index for index, name in enumerate(cluster_views)}
     rows = {str(origin.source): index for index, origin in enumerate(traffic_sources)}
-    old_origins, old = previous or ((), _NO_COSTS)
-    old_row_by_source = {origin.source: row for row, origin in enumerate(old_origins)}
+    old_sources, old = previous or ((), _NO_COSTS)
+    old_row_by_source = {origin.source: row for row, origin in enumerate(old_sources)}
     reusable_columns = {
         name: column for name, column in old.column_by_cluster.items() if name not in moved_clusters
     }
@@ -80,9 +80,9 @@ def build_cost_matrix(
     ]
     cost_rows: list[Sequence[int]] = []
     crossing_rows: list[Sequence[int]] = []
-    for origin in traffic_sources:
-        old_row = old_row_by_source.get(origin.source)
-        if old_row is None or old_origins[old_row] is not origin or not reusable_columns:
+    for traffic_source in traffic_sources:
+        old_row = old_row_by_source.get(traffic_source.source)
+        if old_row is None or old_sources[old_row] is not traffic_source or not reusable_columns:
             costs, crossings = array("q", [0]) * len(columns), array("b", [0]) * len(columns)
             clusters_to_compute = set(columns)
         elif has_same_columns:
@@ -96,16 +96,18 @@ def build_cost_matrix(
             clusters_to_compute = new_clusters
         for name in clusters_to_compute:
             column, view = columns[name], cluster_views[name]
-            costs[column] = _path_cost(origin, view, regions) + _name_tie_break(column)
-            crossings[column] = _crosses_region(origin, view)
+            costs[column] = _path_cost(traffic_source, view, regions) + _name_tie_break(column)
+            crossings[column] = _crosses_region(traffic_source, view)
         cost_rows.append(costs)
         crossing_rows.append(crossings)
     if has_same_columns and rows == old.row_by_source and cost_rows == old.cost_rows:
         return old
-    clients = tuple(index for index, origin in enumerate(traffic_sources) if origin.caller_cluster is None)
+    client_rows = tuple(
+        index for index, origin in enumerate(traffic_sources) if origin.caller_cluster is None
+    )
     return CostMatrix(
         row_by_source=rows,
-        client_rows=clients,
+        client_rows=client_rows,
         column_by_cluster=columns,
         cost_rows=cost_rows,
         crossing_rows=crossing_rows,
@@ -118,10 +120,10 @@ def changed_costs(before: CostMatrix, after: CostMatrix) -> Matrix:
 
 
 def order_differs(
-    before: CostMatrix, after: CostMatrix, rows: Collection[int], columns: Sequence[int]
+    before: CostMatrix, after: CostMatrix, source_rows: Collection[int], cluster_columns: Sequence[int]
 ) -> bool:
     """Return whether the order of these clusters changed for any of these sources."""
-    cells = np.ix_(sorted(rows), columns)
+    cells = np.ix_(sorted(source_rows), cluster_columns)
     old, new = before.matrix[cells], after.matrix[cells]
     return not np.array_equal(columns_by_cost(old), columns_by_cost(new))
 
@@ -131,12 +133,12 @@ def columns_by_cost(costs: Matrix) -> Matrix:
     return np.argsort(costs, axis=1, kind="stable")
 
 
-def _name_tie_break(column: int) -> int:
-    return min(column, NAME_TIE_BREAKS - 1)
+def _name_tie_break(cluster_column: int) -> int:
+    return min(cluster_column, NAME_TIE_BREAKS - 1)
 
 
-def _path_cost(origin: TrafficSource, view: ClusterView, regions: Regions) -> int:
-    price, distance = price_ms(origin, view, regions)
+def _path_cost(traffic_source: TrafficSource, view: ClusterView, regions: Regions) -> int:
+    price, distance = path_cost_ms(traffic_source, view, regions)
     tie_break = min(DISTANCE_TIE_BREAKS - 1, int(distance * DISTANCE_TIE_BREAKS))
     return price * COST_PER_MS + tie_break * NAME_TIE_BREAKS
 

@@ -52,12 +52,12 @@ def demand_of(world: World, previous: Demand | None = None) -> Demand:
     previous_demand = previous or {}
     demand = {}
     for cluster, reports in sorted(world.loads.items()):
-        demand_has_moved = _is_demand_dropped(world, cluster)
+        is_demand_dropped = _is_demand_dropped(world, cluster)
         old = previous_demand.get(cluster)
-        if old is not None and old.report_by_shard is reports and old.is_demand_dropped == demand_has_moved:
+        if old is not None and old.report_by_shard is reports and old.is_demand_dropped == is_demand_dropped:
             demand[cluster] = old
         elif reports:
-            demand[cluster] = _sum_load_reports(cluster, reports, demand_has_moved)
+            demand[cluster] = _sum_load_reports(cluster, reports, is_demand_dropped)
     if (
         previous is not None
         and len(demand) == len(previous)
@@ -136,10 +136,12 @@ def _sum_load_reports(
     cluster: str, report_by_shard: Map[str, LoadReport], is_demand_dropped: bool
 ) -> ClusterLoadReports:
     local_source = CLUSTER + cluster
-    callers: dict[str, float] = {}
-    clients: dict[str, dict[str, float]] = {}
+    local_rps_by_service: dict[str, float] = {}
+    client_demand: dict[str, dict[str, float]] = {}
     if is_demand_dropped:
-        return ClusterLoadReports(local_source, report_by_shard, is_demand_dropped, callers, clients)
+        return ClusterLoadReports(
+            local_source, report_by_shard, is_demand_dropped, local_rps_by_service, client_demand
+        )
     for _, report in sorted(report_by_shard.items()):
         for load in report.loads:
             rate = load.requests_per_second
@@ -147,8 +149,12 @@ def _sum_load_reports(
                 continue
             rate = rate if rate >= MIN_REQUEST_RATE else 0.0
             if load.source == local_source:
-                callers[load.service] = min(MAX_REQUEST_RATE, callers.get(load.service, 0.0) + rate)
+                local_rps_by_service[load.service] = min(
+                    MAX_REQUEST_RATE, local_rps_by_service.get(load.service, 0.0) + rate
+                )
             elif load.source.startswith(CLIENTS):
-                client_rates = clients.setdefault(load.service, {})
+                client_rates = client_demand.setdefault(load.service, {})
                 client_rates[load.source] = min(MAX_REQUEST_RATE, client_rates.get(load.source, 0.0) + rate)
-    return ClusterLoadReports(local_source, report_by_shard, is_demand_dropped, callers, clients)
+    return ClusterLoadReports(
+        local_source, report_by_shard, is_demand_dropped, local_rps_by_service, client_demand
+    )

@@ -107,7 +107,7 @@ NO_REGIONS = Regions(None)
 def traffic_sources(world: World, cluster_views: Mapping[str, ClusterView]) -> tuple[TrafficSource, ...]:
     """Return all sources, sorted: every client locality (or `default`) and every active agent."""
     sources = [
-        _cluster_origin(world, view)
+        _cluster_traffic_source(world, view)
         for view in cluster_views.values()
         if view.active and not view.is_agentless
     ]
@@ -134,12 +134,12 @@ def nearest_first(
 ) -> tuple[str, ...]:
     """Sort clusters: itself, same zone, same region, then by ring and egress price, distance and name."""
     sort_keys = {
-        name: (*price_ms(traffic_source, view, regions), name) for name, view in cluster_views.items()
+        name: (*path_cost_ms(traffic_source, view, regions), name) for name, view in cluster_views.items()
     }
     return tuple(sorted(sort_keys, key=lambda name: sort_keys[name]))
 
 
-def price_ms(
+def path_cost_ms(
     traffic_source: TrafficSource, view: ClusterView, regions: Regions = NO_REGIONS
 ) -> tuple[int, float]:
     """Return the cost in whole milliseconds and a tie-breaker: the distance as a fraction of half the globe.
@@ -206,7 +206,7 @@ def _distance_km(traffic_source: TrafficSource, view: ClusterView) -> float:
     return distance if distance >= 0 else math.inf  # NaN means unknown
 
 
-def _cluster_origin(world: World, view: ClusterView) -> TrafficSource:
+def _cluster_traffic_source(world: World, view: ClusterView) -> TrafficSource:
     vantages = world.vantages.get(view.name)
     measured = (
         {

@@ -36,11 +36,11 @@ class FleetInputs:
     unreachable_by_source: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     demand: Demand = field(default_factory=dict)
     ceilings: Ceilings = field(default_factory=dict)
-    voters: TargetVoters = field(default_factory=TargetVoters)
+    health_check_voters: TargetVoters = field(default_factory=TargetVoters)
 
     def service_inputs(self, key: ServiceKey) -> ServiceInputs:
         return service_inputs_of(
-            self.world, self.cluster_views, self.overrides, key, self.services[key], self.voters
+            self.world, self.cluster_views, self.overrides, key, self.services[key], self.health_check_voters
         )
 
 
@@ -48,7 +48,7 @@ def fleet_inputs_of(world: World, previous: FleetInputs | None = None) -> FleetI
     """Build the shared inputs. Parts that are equal to those in `previous` are the same objects."""
     same_documents = previous is not None and world.documents is previous.world.documents
     cluster_views = _cluster_views(world, previous)
-    sources = _traffic_origins(world, cluster_views, previous)
+    sources = _traffic_sources(world, cluster_views, previous)
     demand = demand_of(world, previous.demand if previous is not None else None)
     return FleetInputs(
         world=world,
@@ -62,7 +62,7 @@ def fleet_inputs_of(world: World, previous: FleetInputs | None = None) -> FleetI
         unreachable_by_source=previous.unreachable_by_source
         if previous is not None and cluster_views is previous.cluster_views
         else _failed_links(cluster_views),
-        voters=_voters(world, previous),
+        health_check_voters=_voters(world, previous),
         demand=demand,
         ceilings=previous.ceilings
         if previous is not None and same_documents and cluster_views is previous.cluster_views
@@ -95,7 +95,7 @@ def _voters(world: World, previous: FleetInputs | None) -> TargetVoters:
         getattr(world, field_name) is getattr(previous.world, field_name)
         for field_name in ("documents", "profiles", "heartbeats", "cluster_ledgers")
     ):
-        return previous.voters
+        return previous.health_check_voters
     return target_voters(world)
 
 
@@ -133,7 +133,7 @@ def _cluster_inputs_unchanged(world: World, previous: FleetInputs) -> bool:
     )
 
 
-def _traffic_origins(
+def _traffic_sources(
     world: World, cluster_views: Mapping[str, ClusterView], previous: FleetInputs | None
 ) -> tuple[TrafficSource, ...]:
     if previous is None:

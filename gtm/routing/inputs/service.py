@@ -67,13 +67,13 @@ class ServiceInputs:
     """The overrides of those clusters and their targets by id, including expired ones."""
     has_ledger_history: bool
     """Whether the ledger records an absence, a return, a paused ramp, a drain or a shift."""
-    destinations: Mapping[str, ClusterDestinations] = field(default_factory=dict)
+    destinations_by_cluster: Mapping[str, ClusterDestinations] = field(default_factory=dict)
     """The clusters that have targets, or external gateways to which the service's health check applies."""
     rollout: RolloutRecord | None = None
 
     def targets_of(self, name: str, access: Access = Access.PUBLIC) -> ClusterDestinations | None:
         """Return a cluster's targets, if it has any. Only DNS clients use them."""
-        destinations = self.destinations.get(name) if access is Access.PUBLIC else None
+        destinations = self.destinations_by_cluster.get(name) if access is Access.PUBLIC else None
         return destinations if destinations is not None and destinations.are_targets else None
 
     def view(self, name: str, access: Access) -> ClusterView:
@@ -143,7 +143,7 @@ def service_inputs_of(
     overrides: Overrides,
     key: ServiceKey,
     resource: GlobalService,
-    voters: TargetVoters | None = None,
+    health_check_voters: TargetVoters | None = None,
 ) -> ServiceInputs:
     """Return one service's inputs. `overrides` holds the overrides of the whole fleet."""
     reported: Mapping[str, ServiceReport] = world.services.get(key, Map())
@@ -157,14 +157,14 @@ def service_inputs_of(
     destinations = {}
     factor = overprovisioning_factor(spec, DEFAULT_FACTOR)
     counts = {name: _counts(reports.get(name), factor) for name in cluster_names}
-    subjects = list(cluster_names) if overrides else []
+    clusters_and_addresses = list(cluster_names) if overrides else []
     if spec.targets or spec.health_check is not None:
         votes = world.target_votes.get(key, Map())
         failed = frozenset(ledger.failed or ())
         drains = address_drains(
             (override for entries in overrides.values() for _, override in entries), service_name, world.clock
         )
-        service_votes = ServiceVotes(spec, voters or target_voters(world), votes, failed, drains)
+        service_votes = ServiceVotes(spec, health_check_voters or target_voters(world), votes, failed, drains)
         destinations = _external_gateways(service_votes, cluster_views, reports) | service_votes.of_targets()
         counts |= {
             name: _target_counts(spec, cluster_destinations)
@@ -172,7 +172,7 @@ def service_inputs_of(
             if name not in reports
         }
         if addresses := list(filter(is_address_or_host_name, overrides)):
-            subjects += sorted(drainable_addresses(destinations).intersection(addresses))
+            clusters_and_addresses += sorted(drainable_addresses(destinations).intersection(addresses))
     return ServiceInputs(
         key=key,
         spec=resource.spec,
@@ -182,7 +182,7 @@ def service_inputs_of(
         cluster_names=cluster_names,
         report_by_cluster=reports,
         counts_by_cluster=counts,
-        destinations=destinations,
+        destinations_by_cluster=destinations,
         rollout=world.rollouts.get(key),
         active_overrides={
             name: resolve_overrides(overrides[name], service_name, world.clock)
@@ -192,7 +192,7 @@ def service_inputs_of(
         },
         overrides_by_id={
             override_id: override
-            for name in subjects
+            for name in clusters_and_addresses
             for override_id, override in overrides.get(name, ())
             if override.service in ("", service_name)
         },
@@ -201,10 +201,13 @@ def service_inputs_of(
     )
 
 
-def drainable_addresses(destinations: Mapping[str, ClusterDestinations]) -> set[str]:
+def drainable_addresses(destinations_by_cluster: Mapping[str, ClusterDestinations]) -> set[str]:
     """Return the addresses, host names and CNAMEs of a service's targets, and what the names resolve to."""
     addresses = (
-        address for cluster in destinations.values() if cluster.are_targets for address in cluster.all
+        address
+        for cluster in destinations_by_cluster.values()
+        if cluster.are_targets
+        for address in cluster.all
     )
     return {
         name

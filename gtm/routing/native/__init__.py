@@ -8,7 +8,7 @@ from functools import cache
 
 from gtm.native.build import FLOW
 from gtm.routing.arrays import np
-from gtm.routing.flow_instance import FlowInstance
+from gtm.routing.flow_instance import FlowSolverInput
 from gtm.routing.inputs.cost_matrix import Matrix
 
 _ABI = 1
@@ -38,30 +38,32 @@ def library() -> ctypes.CDLL | None:
     return loaded if loaded is not None and loaded.gtm_flow_abi() == _ABI else None
 
 
-def solve_flow_natively(library: ctypes.CDLL, instance: FlowInstance) -> Matrix:
+def solve_flow_natively(library: ctypes.CDLL, solver_input: FlowSolverInput) -> Matrix:
     """Return the same flows as `gtm.routing.optimizer.min_cost_flow.solve_flow_in_python`."""
-    sources, clusters = instance.arc_costs.shape
+    source_count, cluster_count = solver_input.arc_costs.shape
     matrices = [
         None if matrix is None else np.ascontiguousarray(matrix, dtype=np.int64)
         for matrix in (
-            instance.supply_by_source,
-            instance.arc_costs,
-            instance.cost_step_capacities,
-            np.array(instance.step_costs),
-            instance.soft_caps,
-            instance.settled_flows,
+            solver_input.supply_by_source,
+            solver_input.arc_costs,
+            solver_input.cost_step_capacities,
+            np.array(solver_input.step_costs),
+            solver_input.soft_caps,
+            solver_input.settled_flows,
         )
     ]
-    flows = np.empty((sources, clusters), dtype=np.int64)
+    flows = np.empty((source_count, cluster_count), dtype=np.int64)
     native_instance = _Instance(
-        sources,
-        clusters,
-        len(instance.step_costs),
-        instance.unserved_cost,
-        instance.over_cap_cost,
-        instance.settled_discount,
+        source_count,
+        cluster_count,
+        len(solver_input.step_costs),
+        solver_input.unserved_cost,
+        solver_input.over_cap_cost,
+        solver_input.settled_discount,
         *[None if matrix is None else matrix.ctypes.data for matrix in matrices],
     )
     if library.gtm_flow(ctypes.byref(native_instance), ctypes.c_void_p(flows.ctypes.data)):
-        raise MemoryError(f"out of memory for a flow problem of {sources} sources and {clusters} clusters")
+        raise MemoryError(
+            f"out of memory for a flow problem of {source_count} sources and {cluster_count} clusters"
+        )
     return flows

@@ -8,7 +8,7 @@
 #define GTM_ABI 1
 #define INFINITE ((int64_t)1 << 60)
 
-struct instance { /* gtm.routing.flow_instance.FlowInstance, with matrices in row-major order */
+struct instance { /* gtm.routing.flow_instance.FlowSolverInput, with matrices in row-major order */
     int64_t sources, clusters, steps, unserved_cost, over_cap_cost, settled_discount;
     const int64_t *supply, *cost, *step_widths, *step_costs;
     const int64_t *soft_caps, *settled_flows; /* or NULL */

@@ -35,11 +35,11 @@ class UniformSources:
     demand_rps: tuple[float, ...]
     """Each source's demand in requests/s, which may be 0."""
     traffic_sources: Sequence[TrafficSource]
-    clusters: tuple[str, ...]
+    clusters_in_rotation: tuple[str, ...]
     """The clusters in rotation, sorted."""
     costs: Matrix
     cluster_indexes_by_cost: Matrix
-    """One row per source with indexes into `clusters`, nearest first."""
+    """One row per source with indexes into `clusters_in_rotation`, nearest first."""
     usable_cluster_counts: Sequence[int]
     """How many entries of its `cluster_indexes_by_cost` row can serve a source.
 
@@ -64,26 +64,26 @@ class UniformSources:
         fallbacks_by_source = self._single_target_fallbacks(chosen)
         nearest_columns = self.cluster_indexes_by_cost[:, 0].tolist()
         routes = {}
-        for index, origin in enumerate(self.traffic_sources):
-            name = self.clusters[columns[index]]
+        for index, traffic_source in enumerate(self.traffic_sources):
+            name = self.clusters_in_rotation[columns[index]]
             fallbacks = fallbacks_by_source[index]
             if target_counts[index] == 1:
                 targets = limited_targets.get(name) or single_target(
-                    name, _reason(name, self.clusters[nearest_columns[index]], origin)
+                    name, _reason(name, self.clusters_in_rotation[nearest_columns[index]], traffic_source)
                 )
             elif target_counts[index]:
                 targets, fallbacks = self._split_route(index, flows[index], limit_reason_by_cluster)
             else:
                 continue
-            excluded = self._excluded(origin) if self.excluded_by_access[Access.INGRESS] else ()
+            excluded = self._excluded(traffic_source) if self.excluded_by_access[Access.INGRESS] else ()
             routes[self.cost_matrix_rows[index]] = Route(
-                source=origin.source, targets=targets, fallbacks=fallbacks, excluded=excluded
+                source=traffic_source.source, targets=targets, fallbacks=fallbacks, excluded=excluded
             )
         return routes
 
     def _single_target_fallbacks(self, chosen_columns: Matrix) -> list[tuple[Fallback, ...]]:
         """Return each source's fallbacks when one cluster takes all traffic: the others, nearest first."""
-        count = len(self.clusters) - 1
+        count = len(self.clusters_in_rotation) - 1
         others = self.cluster_indexes_by_cost[
             self.cluster_indexes_by_cost != chosen_columns[:, None]
         ].reshape(len(chosen_columns), count)
@@ -96,24 +96,28 @@ class UniformSources:
         ]
 
     def _split_route(
-        self, source_index: int, flow: Matrix, limit_reason_by_cluster: Mapping[str, Because]
+        self, source_index: int, units_per_cluster: Matrix, limit_reason_by_cluster: Mapping[str, Because]
     ) -> tuple[tuple[Target, ...], tuple[Fallback, ...]]:
         """Return the targets and fallbacks of a source that several clusters serve."""
-        origin = self.traffic_sources[source_index]
+        traffic_source = self.traffic_sources[source_index]
         usable_columns = self.cluster_indexes_by_cost[
             source_index, : self.usable_cluster_counts[source_index]
         ]
-        order = [self.clusters[column] for column in usable_columns.tolist()]
+        order = [self.clusters_in_rotation[column] for column in usable_columns.tolist()]
         first = order[0]
         shares = shares_of(
-            {name: units for name, units in zip(self.clusters, flow.tolist(), strict=True) if units}
+            {
+                name: units
+                for name, units in zip(self.clusters_in_rotation, units_per_cluster.tolist(), strict=True)
+                if units
+            }
         )
         targets = [
             _target(
                 name,
                 share,
                 limit_reason_by_cluster.get(name)
-                or single_target(name, _reason(name, first, origin))[0].because,
+                or single_target(name, _reason(name, first, traffic_source))[0].because,
             )
             for name, share in shares.items()
         ]
@@ -180,7 +184,7 @@ def group_uniform_sources(
         cost_matrix_rows=rows,
         demand_rps=tuple([rps_by_source_row[row] for row in rows]),
         traffic_sources=origins,
-        clusters=tuple(in_rotation),
+        clusters_in_rotation=tuple(in_rotation),
         costs=np.where(forbidden, -1, group_costs) if local_only else group_costs,
         cluster_indexes_by_cost=columns_by_cost(
             np.where(forbidden, UNLIMITED, group_costs) if local_only else group_costs

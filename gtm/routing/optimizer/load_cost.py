@@ -49,16 +49,16 @@ def load_limits_of(
     is_forced_up = service.active_overrides[cluster_name].force_up is not None
     bounds = capacity.limits.get(cluster_name)
     limit = (counts.total if is_forced_up else counts.healthy) * target_rate * ramp_percent / 100
-    at_most = bounds.at_most if bounds is not None and bounds.at_most is not None else math.inf
-    at_least = bounds.at_least if bounds is not None and bounds.at_least is not None else 0.0
-    limit = min(limit, at_most)
+    max_rps = bounds.at_most if bounds is not None and bounds.at_most is not None else math.inf
+    min_rps = bounds.at_least if bounds is not None and bounds.at_least is not None else 0.0
+    limit = min(limit, max_rps)
     return LoadLimits(
         soft_limit_rps=limit,
         degraded_capacity_rps=0.0
         if is_forced_up
-        else min(counts.degraded * target_rate * ramp_percent / 100, at_most - limit),
-        min_rps=min(at_least * ramp_percent / 100, limit),
-        max_rps=at_most,
+        else min(counts.degraded * target_rate * ramp_percent / 100, max_rps - limit),
+        min_rps=min(min_rps * ramp_percent / 100, limit),
+        max_rps=max_rps,
     )
 
 
@@ -103,14 +103,14 @@ def cost_steps(
 
     The steps are the minimum (at a negative cost), the limit, degraded endpoints, and increasing overload.
     """
-    at_most = np.array([limits.max_rps for limits in cluster_limits])
-    limit = np.minimum([limits.soft_limit_rps * limit_factor for limits in cluster_limits], at_most)
-    floor = np.minimum([limits.min_rps for limits in cluster_limits], limit)
-    spare = np.array([limits.degraded_capacity_rps for limits in cluster_limits])
+    max_rps = np.array([limits.max_rps for limits in cluster_limits])
+    limit = np.minimum([limits.soft_limit_rps * limit_factor for limits in cluster_limits], max_rps)
+    min_rps = np.minimum([limits.min_rps for limits in cluster_limits], limit)
+    degraded_capacity_rps = np.array([limits.degraded_capacity_rps for limits in cluster_limits])
     steps: list[tuple[Matrix, int]] = []
-    if floor.any():
-        steps.append((_to_solver_units(floor * solver_units_per_rps), -OVER_CAP_COST // 2))
-    width = _to_solver_units((limit - floor) * solver_units_per_rps)
+    if min_rps.any():
+        steps.append((_to_solver_units(min_rps * solver_units_per_rps), -OVER_CAP_COST // 2))
+    width = _to_solver_units((limit - min_rps) * solver_units_per_rps)
     if equalize_utilization:
         steps += [
             (width * (k + 1) // EVEN_STEPS - width * k // EVEN_STEPS, k * PRIORITY_COST // (2 * EVEN_STEPS))
@@ -118,9 +118,9 @@ def cost_steps(
         ]
     else:
         steps.append((width, 0))
-    steps.append((_to_solver_units(spare * solver_units_per_rps), OVERLOAD_COST // 2))
-    base = np.maximum(limit + spare, 0.0)
-    remaining = _to_solver_units((at_most - base) * solver_units_per_rps)
+    steps.append((_to_solver_units(degraded_capacity_rps * solver_units_per_rps), OVERLOAD_COST // 2))
+    base = np.maximum(limit + degraded_capacity_rps, 0.0)
+    remaining = _to_solver_units((max_rps - base) * solver_units_per_rps)
     for number, step in enumerate(OVERLOAD_STEP_WIDTHS, start=1):
         taken = np.minimum(remaining, _to_solver_units(base * step * solver_units_per_rps))
         steps.append((taken, number * OVERLOAD_COST))
@@ -129,6 +129,6 @@ def cost_steps(
     return np.stack([width for width, _ in steps], axis=1), tuple(step_cost for _, step_cost in steps)
 
 
-def _to_solver_units(amounts: FloatArray) -> Matrix:
+def _to_solver_units(fractional_units: FloatArray) -> Matrix:
     """Convert amounts to whole solver units. The amounts must not be NaN."""
-    return np.minimum(np.maximum(amounts, 0.0), float(UNLIMITED)).astype(np.int64)
+    return np.minimum(np.maximum(fractional_units, 0.0), float(UNLIMITED)).astype(np.int64)

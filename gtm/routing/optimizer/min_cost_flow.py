@@ -12,7 +12,7 @@ change both together.
 
 from gtm.routing import native
 from gtm.routing.arrays import np
-from gtm.routing.flow_instance import FlowInstance
+from gtm.routing.flow_instance import FlowSolverInput
 from gtm.routing.inputs.cost_matrix import Matrix
 
 INFINITE = 1 << 60
@@ -27,31 +27,34 @@ class _Arcs:
     neither breakpoint. `i` indexes sources and `j` clusters.
     """
 
-    def __init__(self, instance: FlowInstance) -> None:
-        sources, clusters = instance.arc_costs.shape
-        self.flow = np.zeros((sources, clusters + 1), dtype=np.int64)
-        self._base = np.full(self.flow.shape, instance.unserved_cost - instance.step_costs[0])
-        self._base[:, :-1] = np.where(instance.arc_costs < 0, INFINITE, instance.arc_costs)
-        self.is_linear = instance.soft_caps is None and instance.settled_flows is None
+    def __init__(self, solver_input: FlowSolverInput) -> None:
+        source_count, cluster_count = solver_input.arc_costs.shape
+        self.flow = np.zeros((source_count, cluster_count + 1), dtype=np.int64)
+        self._base_costs = np.full(self.flow.shape, solver_input.unserved_cost - solver_input.step_costs[0])
+        self._base_costs[:, :-1] = np.where(solver_input.arc_costs < 0, INFINITE, solver_input.arc_costs)
+        self.is_linear = solver_input.soft_caps is None and solver_input.settled_flows is None
         self._soft_caps = np.full(self.flow.shape, INFINITE)
-        self._settled = np.zeros_like(self.flow)
-        if instance.soft_caps is not None:
-            self._soft_caps[:, :-1] = instance.soft_caps
-        if instance.settled_flows is not None:
-            self._settled[:, :-1] = np.minimum(instance.settled_flows, self._soft_caps[:, :-1])
-        self._settled_discount, self._over_cap_cost = instance.settled_discount, instance.over_cap_cost
-        self.next_unit_cost, self.last_unit_cost = self._base, self._base
+        self._settled_flows = np.zeros_like(self.flow)
+        if solver_input.soft_caps is not None:
+            self._soft_caps[:, :-1] = solver_input.soft_caps
+        if solver_input.settled_flows is not None:
+            self._settled_flows[:, :-1] = np.minimum(solver_input.settled_flows, self._soft_caps[:, :-1])
+        self._settled_discount, self._over_cap_cost = (
+            solver_input.settled_discount,
+            solver_input.over_cap_cost,
+        )
+        self.next_unit_cost, self.last_unit_cost = self._base_costs, self._base_costs
         if not self.is_linear:
-            self.next_unit_cost, self.last_unit_cost = self._base.copy(), self._base.copy()
+            self.next_unit_cost, self.last_unit_cost = self._base_costs.copy(), self._base_costs.copy()
             self._refresh(*np.indices(self.flow.shape).reshape(2, -1))
 
-    def room(self, source_rows: Matrix, cluster_columns: Matrix) -> Matrix:
+    def residual_capacity(self, source_rows: Matrix, cluster_columns: Matrix) -> Matrix:
         """Return how many units these arcs can gain before their unit cost rises."""
         if self.is_linear:
             return np.array([INFINITE])
         flow, settled, soft_cap = (
             self.flow[source_rows, cluster_columns],
-            self._settled[source_rows, cluster_columns],
+            self._settled_flows[source_rows, cluster_columns],
             self._soft_caps[source_rows, cluster_columns],
         )
         return np.where(flow < settled, settled - flow, np.where(flow < soft_cap, soft_cap - flow, INFINITE))
@@ -62,7 +65,7 @@ class _Arcs:
             return self.flow[source_rows, cluster_columns]
         flow, settled, soft_cap = (
             self.flow[source_rows, cluster_columns],
-            self._settled[source_rows, cluster_columns],
+            self._settled_flows[source_rows, cluster_columns],
             self._soft_caps[source_rows, cluster_columns],
         )
         return np.where(flow <= settled, flow, np.where(flow <= soft_cap, flow - settled, flow - soft_cap))
@@ -75,9 +78,9 @@ class _Arcs:
 
     def _refresh(self, source_rows: Matrix, cluster_columns: Matrix) -> None:
         flow = self.flow[source_rows, cluster_columns]
-        settled = self._settled[source_rows, cluster_columns]
+        settled = self._settled_flows[source_rows, cluster_columns]
         soft_cap = self._soft_caps[source_rows, cluster_columns]
-        base = self._base[source_rows, cluster_columns]
+        base = self._base_costs[source_rows, cluster_columns]
         discounted, penalized = base - self._settled_discount, base + self._over_cap_cost
         self.next_unit_cost[source_rows, cluster_columns] = np.where(
             flow < settled, discounted, np.where(flow < soft_cap, base, penalized)
@@ -87,30 +90,30 @@ class _Arcs:
         )
 
 
-def solve_flow(instance: FlowInstance) -> Matrix:
+def solve_flow(solver_input: FlowSolverInput) -> Matrix:
     """Return the cheapest flow from each source to each cluster. Supply missing from a row is unserved."""
     library = native.library()
     return (
-        native.solve_flow_natively(library, instance)
+        native.solve_flow_natively(library, solver_input)
         if library is not None
-        else solve_flow_in_python(instance)
+        else solve_flow_in_python(solver_input)
     )
 
 
-def solve_flow_in_python(instance: FlowInstance) -> Matrix:
-    arcs = _Arcs(instance)
-    _fill_cheapest_arcs(arcs, instance.supply_by_source)
-    _ResidualGraph(instance, arcs).run()
+def solve_flow_in_python(solver_input: FlowSolverInput) -> Matrix:
+    arcs = _Arcs(solver_input)
+    _fill_cheapest_arcs(arcs, solver_input.supply_by_source)
+    _ResidualGraph(solver_input, arcs).run()
     return arcs.flow[:, :-1].copy()
 
 
-def _fill_cheapest_arcs(arcs: _Arcs, supply: Matrix) -> None:
+def _fill_cheapest_arcs(arcs: _Arcs, supply_by_source: Matrix) -> None:
     """Put every source's supply on its cheapest arcs, ignoring cluster limits."""
-    remaining = supply.copy()
-    rows = np.arange(len(supply))
+    remaining = supply_by_source.copy()
+    rows = np.arange(len(supply_by_source))
     while len(rows):
         nearest = arcs.next_unit_cost[rows].argmin(axis=1)
-        units = np.minimum(remaining[rows], arcs.room(rows, nearest))
+        units = np.minimum(remaining[rows], arcs.residual_capacity(rows, nearest))
         arcs.add(rows, nearest, units)
         remaining[rows] -= units
         rows = np.flatnonzero(remaining)
@@ -120,24 +123,24 @@ class _ResidualGraph:
     """The residual graph over clusters.
 
     `excess` is load not yet assigned to a step. `room` and `price` describe each cluster's current step.
-    `detour[a, b]` is the lowest cost of moving a unit from cluster a to b, and `detour_source[a, b]` is the
+    `move_cost[a, b]` is the lowest cost of moving a unit from cluster a to b, and `move_source[a, b]` is the
     source that moves it.
     """
 
-    def __init__(self, instance: FlowInstance, arcs: _Arcs) -> None:
+    def __init__(self, solver_input: FlowSolverInput, arcs: _Arcs) -> None:
         count = arcs.flow.shape[1]
         self._arcs = arcs
-        self._step_costs = [step_cost - instance.step_costs[0] for step_cost in instance.step_costs]
-        self._widths = [
-            *instance.cost_step_capacities.tolist(),
+        self._step_costs = [step_cost - solver_input.step_costs[0] for step_cost in solver_input.step_costs]
+        self._step_capacities = [
+            *solver_input.cost_step_capacities.tolist(),
             [INFINITE] + [0] * (len(self._step_costs) - 1),
         ]
-        self._step = [0] * count
-        self.room: list[int] = [widths[0] for widths in self._widths]
+        self._step_by_cluster = [0] * count
+        self.room: list[int] = [widths[0] for widths in self._step_capacities]
         self.price = np.zeros(count, dtype=np.int64)
         self.excess: list[int] = arcs.flow.sum(axis=0).tolist()
-        self.detour = np.full((count, count), INFINITE)
-        self.detour_source = np.zeros_like(self.detour)
+        self.move_cost = np.full((count, count), INFINITE)
+        self.move_source = np.zeros_like(self.move_cost)
 
     def run(self) -> None:
         """Assign all excess load to steps."""
@@ -153,12 +156,12 @@ class _ResidualGraph:
         self.excess[from_cluster] -= flow_units
         self.room[to_cluster] -= flow_units
         while not self.room[to_cluster]:
-            self._step[to_cluster] += 1
-            if self._step[to_cluster] == len(self._step_costs):
+            self._step_by_cluster[to_cluster] += 1
+            if self._step_by_cluster[to_cluster] == len(self._step_costs):
                 self.price[to_cluster], self.room[to_cluster] = INFINITE, INFINITE
             else:
-                self.price[to_cluster] = self._step_costs[self._step[to_cluster]]
-                self.room[to_cluster] = self._widths[to_cluster][self._step[to_cluster]]
+                self.price[to_cluster] = self._step_costs[self._step_by_cluster[to_cluster]]
+                self.room[to_cluster] = self._step_capacities[to_cluster][self._step_by_cluster[to_cluster]]
 
     def _refresh(self, from_cluster: int) -> None:
         """Recompute the cheapest moves from `from_cluster`, over all its sources. The first wins a tie."""
@@ -168,12 +171,12 @@ class _ResidualGraph:
                 self._arcs.next_unit_cost[sources] - self._arcs.last_unit_cost[sources, from_cluster][:, None]
             )
             first = costs.argmin(axis=0)
-            self.detour[from_cluster], self.detour_source[from_cluster] = (
+            self.move_cost[from_cluster], self.move_source[from_cluster] = (
                 costs[first, np.arange(len(self.excess))],
                 sources[first],
             )
         else:
-            self.detour[from_cluster] = INFINITE
+            self.move_cost[from_cluster] = INFINITE
 
     def _augment(self, from_cluster: int) -> None:
         """Move as much excess of `from_cluster` as one shortest path can carry to a step with room."""
@@ -186,17 +189,17 @@ class _ResidualGraph:
         units = min(self.excess[from_cluster], self.room[last])
         if hops:
             from_clusters, to_clusters = np.array(hops).T
-            i = self.detour_source[from_clusters, to_clusters]
+            source_rows = self.move_source[from_clusters, to_clusters]
             units = min(
                 units,
-                int(self._arcs.removable(i, from_clusters).min()),
-                int(self._arcs.room(i, to_clusters).min()),
+                int(self._arcs.removable(source_rows, from_clusters).min()),
+                int(self._arcs.residual_capacity(source_rows, to_clusters).min()),
             )
-            self._arcs.add(i, from_clusters, -units)
-            self._arcs.add(i, to_clusters, units)
+            self._arcs.add(source_rows, from_clusters, -units)
+            self._arcs.add(source_rows, to_clusters, units)
             touched = {last, *from_clusters.tolist()}
             if not self._arcs.is_linear:
-                touched |= set(np.nonzero(self._arcs.flow[i])[1].tolist())
+                touched |= set(np.nonzero(self._arcs.flow[source_rows])[1].tolist())
             for cluster in touched:
                 self._refresh(cluster)
         self._place(from_cluster, last, units)
@@ -211,7 +214,7 @@ class _ResidualGraph:
         costs[from_cluster] = 0
         improved = np.array([from_cluster])
         while len(improved):
-            path_costs = self.detour[improved] + costs[improved][:, None]
+            path_costs = self.move_cost[improved] + costs[improved][:, None]
             first = path_costs.argmin(axis=0)
             best_costs = path_costs[first, np.arange(len(costs))]
             better = np.flatnonzero(best_costs < costs)

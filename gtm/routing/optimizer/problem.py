@@ -17,7 +17,7 @@ from gtm.model.plan import Route, SourceKind, Target
 from gtm.model.reason import Because, Reason
 from gtm.routing.arrays import BoolArray, np
 from gtm.routing.eligibility import FallbackRank, RoutingCandidate
-from gtm.routing.flow_instance import UNLIMITED, FlowInstance
+from gtm.routing.flow_instance import UNLIMITED, FlowSolverInput
 from gtm.routing.inputs.cost_matrix import COST_PER_MS, Matrix
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.optimizer.bulk_sources import UniformSources
@@ -77,7 +77,7 @@ class FlowProblem:
     """The factor by which all limits are scaled to fit the demand."""
     local_arc_mask: Mask
     """Entry `[i, j]` is true if source i is cluster j."""
-    instance: FlowInstance
+    solver_input: FlowSolverInput
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,12 +104,14 @@ def build_flow_problem(
     and a column per cluster of the service.
     """
     cluster_limits = _limits_by_cluster(service, capacity, endpoint_rps_by_cluster, sources)
-    total = sum([source.demand_rps for source in sources])
-    if total <= 0 or not cluster_limits:
+    total_demand_rps = sum([source.demand_rps for source in sources])
+    if total_demand_rps <= 0 or not cluster_limits:
         return None
-    units_per_request = UNITS / total
-    evenly = STRATEGIES[service.spec.routing.strategy].fill is Fill.EVEN
-    limit_factor = limit_scale_factor(total, list(cluster_limits.values()), equalize_utilization=evenly)
+    solver_units_per_rps = UNITS / total_demand_rps
+    equalize_utilization = STRATEGIES[service.spec.routing.strategy].fill is Fill.EVEN
+    limit_factor = limit_scale_factor(
+        total_demand_rps, list(cluster_limits.values()), equalize_utilization=equalize_utilization
+    )
     columns = [index for index, name in enumerate(service.cluster_names) if name in cluster_limits]
     service_costs = costs[np.ix_([source.cost_matrix_row for source in sources], columns)]
     return FlowProblem(
@@ -117,12 +119,14 @@ def build_flow_problem(
         sources=sources,
         clusters=tuple(cluster_limits),
         cluster_limits=cluster_limits,
-        solver_units_per_rps=units_per_request,
+        solver_units_per_rps=solver_units_per_rps,
         limit_factor=limit_factor,
         local_arc_mask=_local_mask(
             [source.route_inputs.caller_cluster for source in sources], tuple(cluster_limits)
         ),
-        instance=_instance(service, sources, service_costs, cluster_limits, units_per_request, limit_factor),
+        solver_input=_solver_input(
+            service, sources, service_costs, cluster_limits, solver_units_per_rps, limit_factor
+        ),
     )
 
 
@@ -133,34 +137,36 @@ def build_uniform_flow_problem(
     sources: UniformSources,
 ) -> FlowProblem | None:
     """Build the same problem as `build_flow_problem`, faster, for sources that all see the same clusters."""
-    total = sum(sources.demand_rps)
-    if total <= 0:
+    total_demand_rps = sum(sources.demand_rps)
+    if total_demand_rps <= 0:
         return None
     cluster_limits = {
         name: load_limits_of(service, capacity, endpoint_rps_by_cluster[name], name, 100)
-        for name in sources.clusters
+        for name in sources.clusters_in_rotation
     }
-    units_per_request = UNITS / total
-    limit_factor = limit_scale_factor(total, list(cluster_limits.values()), equalize_utilization=False)
-    widths, step_costs = cost_steps(
-        list(cluster_limits.values()), units_per_request, limit_factor, equalize_utilization=False
+    solver_units_per_rps = UNITS / total_demand_rps
+    limit_factor = limit_scale_factor(
+        total_demand_rps, list(cluster_limits.values()), equalize_utilization=False
+    )
+    step_capacities, step_costs = cost_steps(
+        list(cluster_limits.values()), solver_units_per_rps, limit_factor, equalize_utilization=False
     )
     return FlowProblem(
         capacity=capacity,
         sources=sources,
-        clusters=sources.clusters,
+        clusters=sources.clusters_in_rotation,
         cluster_limits=cluster_limits,
-        solver_units_per_rps=units_per_request,
+        solver_units_per_rps=solver_units_per_rps,
         limit_factor=limit_factor,
         local_arc_mask=_local_mask(
-            [origin.caller_cluster for origin in sources.traffic_sources], sources.clusters
+            [origin.caller_cluster for origin in sources.traffic_sources], sources.clusters_in_rotation
         ),
-        instance=FlowInstance(
+        solver_input=FlowSolverInput(
             supply_by_source=np.maximum(
-                1, np.rint(np.array(sources.demand_rps) * units_per_request).astype(np.int64)
+                1, np.rint(np.array(sources.demand_rps) * solver_units_per_rps).astype(np.int64)
             ),
             arc_costs=sources.costs,
-            cost_step_capacities=widths,
+            cost_step_capacities=step_capacities,
             step_costs=step_costs,
             unserved_cost=UNSERVED,
             over_cap_cost=OVER_CAP_COST,
@@ -187,13 +193,13 @@ def optimize_routes(
 
     `constrained_flows` holds solved flows.
     """
-    flows = constrained_flows.flows if constrained_flows is not None else solve_flow(problem.instance)
+    flows = constrained_flows.flows if constrained_flows is not None else solve_flow(problem.solver_input)
     binding_limits = _find_binding_limits(
         problem, flows, constrained_flows.binding_ceiling_by_cluster if constrained_flows is not None else {}
     )
     if isinstance(problem.sources, UniformSources):
         return problem.sources.routes(flows, binding_limits)
-    flows = _pool_equal_sources(problem.sources, problem.instance.arc_costs, flows)
+    flows = _pool_equal_sources(problem.sources, problem.solver_input.arc_costs, flows)
     amounts: list[dict[str, int]] = [{} for _ in problem.sources]
     rows, columns = np.nonzero(flows)
     units = flows[rows, columns].tolist()
@@ -250,21 +256,27 @@ def _route(
     units_by_cluster: Mapping[str, int],
     limit_reason_by_cluster: Mapping[str, Because],
 ) -> Route:
-    request = source.route_inputs
-    routing, chain = request.routing, request.fallback_chain
+    route_inputs = source.route_inputs
+    routing, chain = route_inputs.routing, route_inputs.fallback_chain
     if chain is not None and len(units_by_cluster) == 1 and allows_fast_path(routing):
-        first = request.candidates[0].cluster
+        first = route_inputs.candidates[0].cluster
         if first in units_by_cluster and first not in limit_reason_by_cluster:
             route = nearest_route(
-                request.source, request.caller_cluster, request.candidates, chain, all_eligible=True
+                route_inputs.source,
+                route_inputs.caller_cluster,
+                route_inputs.candidates,
+                chain,
+                all_eligible=True,
             )
             if route is not None:
                 return route
         if first in units_by_cluster and first in limit_reason_by_cluster:
             target = Target(cluster=first, weight=TOTAL, because=limit_reason_by_cluster[first])
-            return Route(source=request.source, targets=(target,), fallbacks=chain)
+            return Route(source=route_inputs.source, targets=(target,), fallbacks=chain)
     explainer = _ShareExplainer(source=source, limit_reason_by_cluster=limit_reason_by_cluster)
-    return route_of(request, in_failover_order(request), shares_of(units_by_cluster), explainer.because)
+    return route_of(
+        route_inputs, in_failover_order(route_inputs), shares_of(units_by_cluster), explainer.because
+    )
 
 
 def _limit_reason(limits: LoadLimits, cluster_name: str, load_rps: float, is_overloaded: bool) -> Because:
@@ -289,7 +301,7 @@ class _ShareExplainer:
         )
 
 
-def source_demand_of(
+def optimizer_source_of(
     route_inputs: RouteInputs, cost_matrix_row: int, demand_rps: float
 ) -> OptimizerSource | None:
     """Return a source's input to the optimizer, or None if it is in panic or has no cluster in rotation."""
@@ -343,14 +355,14 @@ def _limits_by_cluster(
     }
 
 
-def _instance(
+def _solver_input(
     service: ServiceInputs,
     sources: Sequence[OptimizerSource],
-    cost: Matrix,
+    arc_costs: Matrix,
     cluster_limits: Mapping[str, LoadLimits],
     solver_units_per_rps: float,
     limit_factor: float,
-) -> FlowInstance:
+) -> FlowSolverInput:
     column_of = {name: index for index, name in enumerate(cluster_limits)}
     supply = np.array([_supply(source, solver_units_per_rps) for source in sources], dtype=np.int64)
     soft_caps: Matrix | None = None
@@ -358,11 +370,13 @@ def _instance(
         if len(source.eligible_candidates) < len(column_of):
             forbidden = np.ones(len(column_of), dtype=bool)
             forbidden[[column_of[candidate.cluster] for candidate in source.eligible_candidates]] = False
-            cost[index, forbidden] = -1
+            arc_costs[index, forbidden] = -1
         if _is_distance_only(source):
             continue
-        soft_caps = soft_caps if soft_caps is not None else np.full(cost.shape, UNLIMITED, dtype=np.int64)
-        _apply_preferences(source, int(supply[index]), column_of, cost[index], soft_caps[index])
+        soft_caps = (
+            soft_caps if soft_caps is not None else np.full(arc_costs.shape, UNLIMITED, dtype=np.int64)
+        )
+        _apply_preferences(source, int(supply[index]), column_of, arc_costs[index], soft_caps[index])
     if soft_caps is not None and (soft_caps >= supply[:, None]).all():
         soft_caps = None
     settled_flows = (
@@ -375,14 +389,17 @@ def _instance(
         if service.ledger.settled is not msgspec.UNSET
         else None
     )
-    evenly = STRATEGIES[service.spec.routing.strategy].fill is Fill.EVEN_WITHIN_TIER
-    widths, step_costs = cost_steps(
-        list(cluster_limits.values()), solver_units_per_rps, limit_factor, equalize_utilization=evenly
+    equalize_utilization = STRATEGIES[service.spec.routing.strategy].fill is Fill.EVEN_WITHIN_TIER
+    step_capacities, step_costs = cost_steps(
+        list(cluster_limits.values()),
+        solver_units_per_rps,
+        limit_factor,
+        equalize_utilization=equalize_utilization,
     )
-    return FlowInstance(
+    return FlowSolverInput(
         supply_by_source=supply,
-        arc_costs=cost,
-        cost_step_capacities=widths,
+        arc_costs=arc_costs,
+        cost_step_capacities=step_capacities,
         step_costs=step_costs,
         unserved_cost=UNSERVED,
         soft_caps=soft_caps,
@@ -412,10 +429,10 @@ def _settled_share(service: ServiceInputs, source: OptimizerSource, cluster_name
 
 def _is_distance_only(source: OptimizerSource) -> bool:
     """Return whether distance costs alone describe this source's preferences."""
-    request = source.route_inputs
-    if not STRATEGIES[request.routing.strategy].allows_fast_path or request.weight_override_reasons:
+    route_inputs = source.route_inputs
+    if not STRATEGIES[route_inputs.routing.strategy].allows_fast_path or route_inputs.weight_override_reasons:
         return False
-    return request.all_eligible or all(
+    return route_inputs.all_eligible or all(
         candidate.allowed_share_percent >= 100 for candidate in source.eligible_candidates
     )
 
@@ -424,12 +441,12 @@ def _apply_preferences(
     source: OptimizerSource,
     supply_units: int,
     column_by_cluster: Mapping[str, int],
-    cost: Matrix,
+    arc_cost_row: Matrix,
     soft_caps: Matrix,
 ) -> None:
     """Fill in one source's row: the strategy's costs, and the caps from ramps, drains and weights."""
-    request = source.route_inputs
-    rules = STRATEGIES[request.routing.strategy]
+    route_inputs = source.route_inputs
+    rules = STRATEGIES[route_inputs.routing.strategy]
     if rules.uses_weights and any(candidate.weight > 0 for candidate in source.eligible_candidates):
         for name, share in shares_by_weight(source.eligible_candidates).items():
             soft_caps[column_by_cluster[name]] = -(-supply_units * share // 100)
@@ -437,7 +454,7 @@ def _apply_preferences(
     for position, candidate in enumerate(source.eligible_candidates):
         index = column_by_cluster[candidate.cluster]
         if rules.priority_of is not None:
-            cost[index] = rules.priority_of(request, candidate, position) * PRIORITY_COST
+            arc_cost_row[index] = rules.priority_of(route_inputs, candidate, position) * PRIORITY_COST
         if (percent := _cap_percent(source, candidate)) < 100:
             soft_caps[index] = supply_units * percent // 100
 

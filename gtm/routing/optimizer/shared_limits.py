@@ -35,18 +35,18 @@ class _ServiceFlows:
 
     def load(self, ceiling: Ceiling) -> float:
         flows = self.flows[self._rows(ceiling), self._column(ceiling)]
-        return float(flows.sum()) / self.problem.solver_units_per_rps * self.weight(ceiling)
+        return float(flows.sum()) / self.problem.solver_units_per_rps * self.usage_per_request(ceiling)
 
-    def weight(self, ceiling: Ceiling) -> float:
+    def usage_per_request(self, ceiling: Ceiling) -> float:
         return cost_per_request(self.problem.capacity, ceiling[1])
 
     def add_price(self, ceiling: Ceiling, price_delta: int) -> None:
         self.added_arc_costs[self._rows(ceiling), self._column(ceiling)] += price_delta
 
-    def cut(self, ceiling: Ceiling, fraction: float) -> None:
+    def cut(self, ceiling: Ceiling, fraction_to_keep: float) -> None:
         rows = self._rows(ceiling)
         column = self._column(ceiling)
-        allowed = np.floor(self.flows[rows, column] * fraction).astype(np.int64)
+        allowed = np.floor(self.flows[rows, column] * fraction_to_keep).astype(np.int64)
         self.soft_caps[rows, column] = np.minimum(self.soft_caps[rows, column], allowed)
 
     def _column(self, ceiling: Ceiling) -> int:
@@ -58,17 +58,22 @@ class _ServiceFlows:
         return ~is_local if ceiling[1] is not Meter.SERVED else np.ones(len(is_local), dtype=bool)
 
     def solve(self) -> None:
-        instance = self.problem.instance
+        solver_input = self.problem.solver_input
         cost = np.where(
-            instance.arc_costs >= 0, instance.arc_costs + self.added_arc_costs, instance.arc_costs
+            solver_input.arc_costs >= 0, solver_input.arc_costs + self.added_arc_costs, solver_input.arc_costs
         )
         soft_caps = (
-            self.soft_caps if instance.soft_caps is None else np.minimum(instance.soft_caps, self.soft_caps)
+            self.soft_caps
+            if solver_input.soft_caps is None
+            else np.minimum(solver_input.soft_caps, self.soft_caps)
         )
-        is_cut = bool((soft_caps < instance.supply_by_source[:, None]).any())
+        is_cut = bool((soft_caps < solver_input.supply_by_source[:, None]).any())
         self.flows = solve_flow(
             replace(
-                instance, arc_costs=cost, soft_caps=soft_caps if is_cut else None, over_cap_cost=OVER_CAP_COST
+                solver_input,
+                arc_costs=cost,
+                soft_caps=soft_caps if is_cut else None,
+                over_cap_cost=OVER_CAP_COST,
             )
         )
 
@@ -86,33 +91,35 @@ def solve_under_ceilings(
 def _price_and_cut(
     problems: Mapping[ServiceKey, FlowProblem], ceilings: Ceilings
 ) -> dict[ServiceKey, ConstrainedFlows]:
-    states = {key: _initial_flows(problem) for key, problem in sorted(problems.items())}
-    users = {
+    flows_by_service = {key: _initial_flows(problem) for key, problem in sorted(problems.items())}
+    flows_by_ceiling = {
         ceiling: [
             state
-            for state in states.values()
-            if ceiling[0] in state.problem.clusters and state.weight(ceiling) > 0
+            for state in flows_by_service.values()
+            if ceiling[0] in state.problem.clusters and state.usage_per_request(ceiling) > 0
         ]
         for ceiling in sorted(ceilings)
     }
-    searches = {ceiling: _PriceSearch() for ceiling in users}
+    searches = {ceiling: _PriceSearch() for ceiling in flows_by_ceiling}
     for _ in range(PRICED_ROUNDS):
-        loads = _loads(users)
+        loads = _loads(flows_by_ceiling)
         changed = [search.update(loads[ceiling], ceilings[ceiling]) for ceiling, search in searches.items()]
         if not any(changed):
             break
-        _apply_prices(users, searches)
+        _apply_prices(flows_by_ceiling, searches)
     for search in searches.values():
         search.next_price = search.too_low_price
-    _apply_prices(users, searches)
+    _apply_prices(flows_by_ceiling, searches)
     for _ in range(CUT_ROUNDS):
-        loads = _loads(users)
-        exceeded = [ceiling for ceiling in users if loads[ceiling] > ceilings[ceiling] * (1 + 1e-6)]
+        loads = _loads(flows_by_ceiling)
+        exceeded = [
+            ceiling for ceiling in flows_by_ceiling if loads[ceiling] > ceilings[ceiling] * (1 + 1e-6)
+        ]
         for ceiling in exceeded:
             searches[ceiling].is_binding = True
-            for state in users[ceiling]:
-                state.cut(ceiling, ceilings[ceiling] / loads[ceiling])
-        _solve([state for ceiling in exceeded for state in users[ceiling]])
+            for service_flows in flows_by_ceiling[ceiling]:
+                service_flows.cut(ceiling, ceilings[ceiling] / loads[ceiling])
+        _solve([state for ceiling in exceeded for state in flows_by_ceiling[ceiling]])
         if not exceeded:
             break
     descriptions: dict[str, str] = {}
@@ -121,7 +128,7 @@ def _price_and_cut(
             descriptions.setdefault(name, render_limit(meter, ceilings[name, meter]))
     return {
         key: ConstrainedFlows(flows=state.flows, binding_ceiling_by_cluster=descriptions)
-        for key, state in states.items()
+        for key, state in flows_by_service.items()
     }
 
 
@@ -174,9 +181,11 @@ def _apply_prices(flows_by_ceiling: FlowsByCeiling, searches: Mapping[Ceiling, _
         change = search.next_price - search.current_price
         if change:
             touched += [state for state in flows_by_ceiling[ceiling] if change < 0 or state.load(ceiling) > 0]
-            heaviest = max([state.weight(ceiling) for state in flows_by_ceiling[ceiling]], default=1.0)
+            heaviest = max(
+                [state.usage_per_request(ceiling) for state in flows_by_ceiling[ceiling]], default=1.0
+            )
             for state in flows_by_ceiling[ceiling]:
-                relative_weight = state.weight(ceiling) / heaviest  # larger requests pay more
+                relative_weight = state.usage_per_request(ceiling) / heaviest  # larger requests pay more
                 state.add_price(
                     ceiling,
                     round(search.next_price * relative_weight)
@@ -193,10 +202,10 @@ def _solve(service_flows: Iterable[_ServiceFlows]) -> None:
 
 
 def _initial_flows(problem: FlowProblem) -> _ServiceFlows:
-    cost = problem.instance.arc_costs
+    cost = problem.solver_input.arc_costs
     return _ServiceFlows(
         problem=problem,
-        flows=solve_flow(problem.instance),
+        flows=solve_flow(problem.solver_input),
         added_arc_costs=np.zeros(cost.shape, dtype=np.int64),
         soft_caps=np.full(cost.shape, UNLIMITED, dtype=np.int64),
     )

@@ -83,19 +83,23 @@ def within_budget(
         for route in routes
         if str(route.source) in settled.shares
     }
-    rows = [_route_shares(service, route, settled_by_source.get(str(route.source))) for route in routes]
-    moved_fraction = _moved_fraction(rows, rps_by_source_row)
+    shares_per_route = [
+        _route_shares(service, route, settled_by_source.get(str(route.source))) for route in routes
+    ]
+    moved_fraction = _moved_fraction(shares_per_route, rps_by_source_row)
     max_fraction = budget.most
     fraction = 1.0 if moved_fraction <= max_fraction else max_fraction / moved_fraction
     next_shares = {
         str(route.source): _step_towards(row, fraction)
-        for route, row in zip(routes, rows, strict=True)
+        for route, row in zip(routes, shares_per_route, strict=True)
         if row is not None
     }
     due_at = settled.at + budget.every
     must_wait = settled.at <= service.now < due_at
     published = (
-        routes if fraction >= 1 and not must_wait else tuple(map(_route_at_current_shares, routes, rows))
+        routes
+        if fraction >= 1 and not must_wait
+        else tuple(map(_route_at_current_shares, routes, shares_per_route))
     )
     if settled_by_source | next_shares == settled.shares:
         return BudgetedRoutes(routes=published)
@@ -184,8 +188,8 @@ def _step_towards(route_shares: _RouteShares, change_fraction: float) -> BasisPo
     return {name: share for name, share in sorted(next_shares.items()) if share > 0}
 
 
-def _divide_by_remainder(amounts: Mapping[str, int], total_weight: int) -> BasisPointsByCluster:
-    return {name: share for name, share in largest_remainder(amounts, total_weight).items() if share > 0}
+def _divide_by_remainder(proportions: Mapping[str, int], total_weight: int) -> BasisPointsByCluster:
+    return {name: share for name, share in largest_remainder(proportions, total_weight).items() if share > 0}
 
 
 def _moved_fraction(

@@ -71,8 +71,8 @@ def _apply_group(
     group_services: Sequence[tuple[ServiceInputs, CandidateClusters]],
     endpoints_needed: Callable[[ServiceInputs], float | None],
 ) -> list[CandidateClusters]:
-    absent: dict[ClusterAccess, dict[ServiceKey, RoutingCandidate]] = {}
-    slowest: dict[ClusterAccess, RoutingCandidate] = {}
+    out_of_rotation: dict[ClusterAccess, dict[ServiceKey, RoutingCandidate]] = {}
+    least_ramped_by_place: dict[ClusterAccess, RoutingCandidate] = {}
     for service, candidates in group_services:
         served_accesses = {
             access for (_, access), candidate in candidates.items() if candidate.rank is FallbackRank.ABLE
@@ -82,16 +82,18 @@ def _apply_group(
             if place in in_panic:
                 continue
             if place[1] in _usable_accesses(served_accesses) and _is_out_for_own_reason(service, candidate):
-                absent.setdefault(place, {})[service.key] = candidate
+                out_of_rotation.setdefault(place, {})[service.key] = candidate
             elif (
                 candidate.phase is RotationPhase.IN
-                and candidate.allowed_share_percent < slowest.get(place, candidate).allowed_share_percent
+                and candidate.allowed_share_percent
+                < least_ramped_by_place.get(place, candidate).allowed_share_percent
             ):
-                slowest[place] = candidate
+                least_ramped_by_place[place] = candidate
             elif candidate.phase is RotationPhase.IN:
-                slowest.setdefault(place, candidate)
+                least_ramped_by_place.setdefault(place, candidate)
     return [
-        _exclude_unless_last(service, candidates, absent, slowest) for service, candidates in group_services
+        _exclude_unless_last(service, candidates, out_of_rotation, least_ramped_by_place)
+        for service, candidates in group_services
     ]
 
 

@@ -71,7 +71,7 @@ def label_level(
 
 
 def istio_priorities(
-    routing: Routing, source: LabelledLocality, destinations: Mapping[str, LabelledLocality]
+    routing: Routing, source: LabelledLocality, locality_by_cluster: Mapping[str, LabelledLocality]
 ) -> dict[str, int]:
     """Return each place's priority as Istio numbers them: consecutively from 0, nearest first.
 
@@ -81,7 +81,7 @@ def istio_priorities(
     by_label = bool(routing.failover_priority)
     failover_to = routing.locality_failover.get(source.locality.region)
     levels = {}
-    for name, destination in destinations.items():
+    for name, destination in locality_by_cluster.items():
         level = 0
         if by_label and source.labels:
             level = label_level(routing.failover_priority, source.labels, destination.labels)
@@ -106,11 +106,13 @@ def matches_locality(locality: Locality, pattern: str) -> bool:
 
 
 def distribute_weights(
-    rules: Iterable[DistributePart], source: Locality, destinations: Mapping[str, tuple[Locality, int]]
+    rules: Iterable[DistributePart],
+    source: Locality,
+    locality_and_size_by_cluster: Mapping[str, tuple[Locality, int]],
 ) -> dict[str, int] | None:
     """Return a source's weights by place, or None if no rule matches.
 
-    `destinations` includes endpoint counts.
+    `locality_and_size_by_cluster` includes endpoint counts.
 
     Places that match one entry divide its percentage by endpoint count, rounded up as in Istio. A place that
     matches several entries uses the most specific (Istio picks arbitrarily). Unmatched places are omitted.
@@ -119,7 +121,7 @@ def distribute_weights(
     if rule is None:
         return None
     weights: dict[str, int] = {}
-    unmatched = dict(destinations)
+    unmatched = dict(locality_and_size_by_cluster)
     for pattern, percent in sorted(rule.to.items(), key=_most_specific_first):
         matching = {
             name: max(1, count)
@@ -155,14 +157,16 @@ def apply_istio_locality(
     )
     source = labelled_locality(traffic_source.caller_cluster, traffic_source.locality, labels)
     views = {candidate.cluster: cluster_views[candidate.cluster] for candidate in candidates}
-    places = {name: labelled_locality(view.name, view.locality, view.labels) for name, view in views.items()}
-    tiers = istio_priorities(routing, source, places)
+    locality_by_cluster = {
+        name: labelled_locality(view.name, view.locality, view.labels) for name, view in views.items()
+    }
+    tiers = istio_priorities(routing, source, locality_by_cluster)
     ordered = tuple(sorted(candidates, key=lambda candidate: tiers[candidate.cluster]))
-    endpoints = {
-        candidate.cluster: (places[candidate.cluster].locality, candidate.endpoint_count)
+    locality_and_size_by_cluster = {
+        candidate.cluster: (locality_by_cluster[candidate.cluster].locality, candidate.endpoint_count)
         for candidate in candidates
     }
-    weights = distribute_weights(routing.distribute, traffic_source.locality, endpoints)
+    weights = distribute_weights(routing.distribute, traffic_source.locality, locality_and_size_by_cluster)
     if weights is None:
         return TieredCandidates(routing, ordered, tiers)
     overridden_clusters = set(weight_override_clusters)

@@ -18,7 +18,7 @@ PANIC_WINDOW_S = 300.0
 
 
 def is_in_panic(
-    members: Sequence[RoutingCandidate],
+    all_candidates: Sequence[RoutingCandidate],
     below_half_healthy_since: Mapping[str, float],
     endpoints_needed: float | None = None,
 ) -> bool:
@@ -30,17 +30,17 @@ def is_in_panic(
     """
     if len(below_half_healthy_since) < 2:
         return False
-    candidates = panic_candidates(members)
-    declining = [
+    candidates = panic_candidates(all_candidates)
+    below_half_healthy = [
         candidate
         for candidate in candidates
         if candidate.cluster in below_half_healthy_since
         and (2 * candidate.healthy_endpoint_count < candidate.endpoint_count or is_damped(candidate))
     ]
-    times = sorted(below_half_healthy_since[candidate.cluster] for candidate in declining)
+    times = sorted(below_half_healthy_since[candidate.cluster] for candidate in below_half_healthy)
     if not any(later - earlier <= PANIC_WINDOW_S for earlier, later in pairwise(times)):
         return False
-    names = {candidate.cluster for candidate in declining}
+    names = {candidate.cluster for candidate in below_half_healthy}
     healthy_elsewhere = sum(
         candidate.healthy_endpoint_count
         for candidate in candidates

@@ -75,25 +75,33 @@ def rank_candidates(
         return RankedCandidates(candidates_by_source_row={}, fallback_chains={})
     policy = service.spec.routing.policy
     if costs is None and len(fleet.traffic_sources) * len(fleet.cluster_views) <= _MAX_PLAIN_COSTS:
-        rows, fallback_chains = _rank_with_lists(service, candidates, fleet, source_rows)
+        candidates_per_source, fallback_chains = _rank_with_lists(service, candidates, fleet, source_rows)
     else:
         costs = costs_of(service, fleet) if costs is None else costs
-        rows, fallback_chains = _rank_with_arrays(service, candidates, fleet, costs, source_rows)
+        candidates_per_source, fallback_chains = _rank_with_arrays(
+            service, candidates, fleet, costs, source_rows
+        )
     origins = [fleet.traffic_sources[row] for row in source_rows]
     for index, origin in enumerate(origins):
         caller = origin.caller_cluster
         if caller is None:
             continue
         if caller in fleet.unreachable_by_source:
-            rows[index] = [_as_seen_by(service, candidates, caller, candidate) for candidate in rows[index]]
+            candidates_per_source[index] = [
+                _as_seen_by(service, candidates, caller, candidate)
+                for candidate in candidates_per_source[index]
+            ]
         elif (caller, Access.LOCAL) in candidates:
-            rows[index][0] = candidates[caller, Access.LOCAL]  # a cluster is always nearest to itself
+            candidates_per_source[index][0] = candidates[
+                caller, Access.LOCAL
+            ]  # a cluster is always nearest to itself
     if policy is not None and policy.residency:
-        rows = [
-            _apply_residency(service, policy, origin, row) for origin, row in zip(origins, rows, strict=True)
+        candidates_per_source = [
+            _apply_residency(service, policy, origin, row)
+            for origin, row in zip(origins, candidates_per_source, strict=True)
         ]
     return RankedCandidates(
-        candidates_by_source_row=dict(zip(source_rows, map(tuple, rows), strict=True)),
+        candidates_by_source_row=dict(zip(source_rows, map(tuple, candidates_per_source), strict=True)),
         fallback_chains=dict(zip(source_rows, map(tuple, fallback_chains), strict=True)),
     )
 
@@ -103,15 +111,15 @@ def _rank_with_lists(
 ) -> _Ranking:
     penalty = _crossing_penalty(service)
     columns = {name: fleet.costs.column_by_cluster[name] for name in service.cluster_names}
-    members, fallback_chains = [], []
+    candidates_per_source, fallback_chains = [], []
     for row in source_rows:
         costs, crossings = fleet.costs.cost_rows[row], fleet.costs.crossing_rows[row]
         cost_by_name = {name: costs[column] + penalty * crossings[column] for name, column in columns.items()}
         names = sorted(cost_by_name, key=cost_by_name.__getitem__)
         access = Access.PUBLIC if fleet.traffic_sources[row].caller_cluster is None else Access.INGRESS
-        members.append([candidates[name, access] for name in names])
+        candidates_per_source.append([candidates[name, access] for name in names])
         fallback_chains.append([plain_fallback(name, position) for position, name in enumerate(names[1:], 1)])
-    return members, fallback_chains
+    return candidates_per_source, fallback_chains
 
 
 def _rank_with_arrays(
@@ -124,12 +132,12 @@ def _rank_with_arrays(
     order = columns_by_cost(costs if len(source_rows) == len(costs) else costs[source_rows])
     ingress_members = _object_array([candidates[name, Access.INGRESS] for name in service.cluster_names])
     public_members = _object_array([candidates[name, Access.PUBLIC] for name in service.cluster_names])
-    members: list[list[RoutingCandidate]] = ingress_members[order].tolist()
+    candidates_per_source: list[list[RoutingCandidate]] = ingress_members[order].tolist()
     for index, row in enumerate(source_rows):
         if fleet.traffic_sources[row].caller_cluster is None:
-            members[index] = public_members[order[index]].tolist()
+            candidates_per_source[index] = public_members[order[index]].tolist()
     positions = np.arange(max(0, len(service.cluster_names) - 1))
-    return members, fallbacks_of(service.cluster_names, fleet)[positions, order[:, 1:]].tolist()
+    return candidates_per_source, fallbacks_of(service.cluster_names, fleet)[positions, order[:, 1:]].tolist()
 
 
 def _as_seen_by(
@@ -159,8 +167,8 @@ def _apply_residency(
     ]
 
 
-def exclude_by_policy(candidate: RoutingCandidate, policy: str) -> RoutingCandidate:
-    because = Because(Reason.FORBIDDEN, {"cluster": candidate.cluster, "policy": policy})
+def exclude_by_policy(candidate: RoutingCandidate, policy_description: str) -> RoutingCandidate:
+    because = Because(Reason.FORBIDDEN, {"cluster": candidate.cluster, "policy": policy_description})
     status = RotationStatus(is_in_rotation=False, is_usable_when_all_down=False, because=because)
     return replace(
         candidate,

@@ -100,21 +100,21 @@ def _desired_shares(
 ) -> Mapping[str, float]:
     """Return one route's shares, in percent, without regard to capacity."""
     involved = {*rollout.old_clusters, *rollout.new_clusters}
-    pool = sum(share for name, share in share_by_cluster.items() if name in involved)
+    combined_share = sum(share for name, share in share_by_cluster.items() if name in involved)
     old, new = (
-        _members_in_rotation(route_inputs, names) for names in (rollout.old_clusters, rollout.new_clusters)
+        _candidates_in_rotation(route_inputs, names) for names in (rollout.old_clusters, rollout.new_clusters)
     )
     old_health, new_health = _availability(route_inputs, old), _availability(route_inputs, new)
     weight = rollout.weight / 100
     if rollout.keeps_shares:
         new_clusters_share = sum(share_by_cluster.get(name, 0.0) for name in rollout.new_clusters)
-        if not weight or new_clusters_share == pool:
+        if not weight or new_clusters_share == combined_share:
             return share_by_cluster
-        weight += (1 - weight) * new_clusters_share / pool
+        weight += (1 - weight) * new_clusters_share / combined_share
     # Each version takes its share as far as it is available, and then the share that the other one left.
     to_old = old_health * (1 - weight + weight * (1 - new_health))
     to_new = new_health * (weight + (1 - weight) * (1 - old_health))
-    if not pool or not to_old + to_new:
+    if not combined_share or not to_old + to_new:
         return share_by_cluster
     result = {name: share for name, share in share_by_cluster.items() if name not in involved}
     for members, amount in ((old, to_old), (new, to_new)):
@@ -125,17 +125,17 @@ def _desired_shares(
             for candidate in members
             if candidate.cluster in share_by_cluster
         }
-        if sum(member_shares.values()) < pool:
+        if sum(member_shares.values()) < combined_share:
             own_route = route_source(
                 replace(route_inputs, candidates=members, all_eligible=False, fallback_chain=None)
             )
             member_shares = {target.cluster: float(target.weight) for target in own_route.targets}
-        scale = pool * amount / (to_old + to_new) / sum(member_shares.values())
+        scale = combined_share * amount / (to_old + to_new) / sum(member_shares.values())
         result |= {name: share * scale for name, share in member_shares.items()}
     return result
 
 
-def _members_in_rotation(
+def _candidates_in_rotation(
     route_inputs: RouteInputs, cluster_names: Collection[str]
 ) -> tuple[RoutingCandidate, ...]:
     return tuple(

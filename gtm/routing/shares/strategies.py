@@ -82,7 +82,7 @@ def _rules_for(strategy: Strategy) -> StrategyRules:
         case Strategy.FAILOVER:
             return StrategyRules(
                 build_route=_split_in_order,
-                priority_of=_position,
+                priority_of=_priority_by_position,
                 explain_share=_order_reason,
                 uses_order=True,
             )
@@ -95,12 +95,15 @@ def _rules_for(strategy: Strategy) -> StrategyRules:
             )
         case Strategy.SPRAY:
             return StrategyRules(
-                build_route=_split_by_tier, priority_of=_tier, explain_share=_tier_reason, fill=Fill.EVEN
+                build_route=_split_by_tier,
+                priority_of=_priority_by_tier,
+                explain_share=_tier_reason,
+                fill=Fill.EVEN,
             )
         case Strategy.ZONE:
             return StrategyRules(
                 build_route=_split_by_tier,
-                priority_of=_tier,
+                priority_of=_priority_by_tier,
                 explain_share=_tier_reason,
                 assign_tiers=_zone_tiers,
                 fill=Fill.EVEN_WITHIN_TIER,
@@ -108,7 +111,7 @@ def _rules_for(strategy: Strategy) -> StrategyRules:
         case Strategy.ISTIO_LOCALITY:
             return StrategyRules(
                 build_route=_split_like_istio,
-                priority_of=_tier,
+                priority_of=_priority_by_tier,
                 explain_share=_tier_reason,
                 assign_tiers=istio_locality.apply_istio_locality,
                 fill=Fill.EVEN_WITHIN_TIER,
@@ -169,9 +172,9 @@ def _shares_if_healthy(route_inputs: RouteInputs, candidates: Sequence[RoutingCa
         )
         for member in candidates
     )
-    healthy_request = replace(route_inputs, candidates=healthy)
-    ordered = in_failover_order(healthy_request)
-    return STRATEGIES[route_inputs.routing.strategy].build_route(healthy_request, ordered, ordered).weights
+    healthy_inputs = replace(route_inputs, candidates=healthy)
+    ordered = in_failover_order(healthy_inputs)
+    return STRATEGIES[route_inputs.routing.strategy].build_route(healthy_inputs, ordered, ordered).weights
 
 
 def share_reason(
@@ -283,11 +286,11 @@ def _split_like_istio(
     )
 
 
-def _position(route_inputs: RouteInputs, candidate: RoutingCandidate, position: int) -> int:
+def _priority_by_position(route_inputs: RouteInputs, candidate: RoutingCandidate, position: int) -> int:
     return position
 
 
-def _tier(route_inputs: RouteInputs, candidate: RoutingCandidate, position: int) -> int:
+def _priority_by_tier(route_inputs: RouteInputs, candidate: RoutingCandidate, position: int) -> int:
     return route_inputs.tier_by_cluster.get(candidate.cluster, 0)
 
 
@@ -349,7 +352,9 @@ def _zone_tier(traffic_source: TrafficSource, view: ClusterView) -> int:
 
 
 STRATEGIES: Mapping[Strategy, StrategyRules] = {strategy: _rules_for(strategy) for strategy in Strategy}
-TIERED = frozenset(strategy for strategy, rules in STRATEGIES.items() if rules.priority_of is _tier)
+TIERED = frozenset(
+    strategy for strategy, rules in STRATEGIES.items() if rules.priority_of is _priority_by_tier
+)
 """Strategies that treat all clusters in a locality tier equally."""
 SOURCE_DEPENDENT = frozenset(
     strategy for strategy, rules in STRATEGIES.items() if rules.assign_tiers is not None

@@ -169,9 +169,9 @@ def shares_by_weight(weighted: Sequence[RoutingCandidate]) -> dict[str, int]:
     if not full:
         return apportion(partial)
     remaining = total * 100 - sum(partial.values())
-    exact = {name: amount * full for name, amount in partial.items()}
-    exact.update({name: amounts[name] * remaining for name in amounts if percents[name] >= 100})
-    return apportion(exact)
+    proportions = {name: amount * full for name, amount in partial.items()}
+    proportions.update({name: amounts[name] * remaining for name in amounts if percents[name] >= 100})
+    return apportion(proportions)
 
 
 def tier_of(route_inputs: RouteInputs, candidate: RoutingCandidate) -> int:
@@ -206,13 +206,13 @@ def shares_by_tier(
         for members, count in zip(tier_members, endpoint_counts, strict=True)
     ]
     loads = distribute_load(healthy, tuple(map(_tier_degraded_percent, tier_members, endpoint_counts)))
-    exact = {}
+    proportions = {}
     for members, healthy_load, degraded_load in zip(tier_members, *loads, strict=True):
         for name, share in shares_by_weight(
             [replace(candidate, weight=candidate.endpoint_count) for candidate in members]
         ).items():
-            exact[name] = share * (healthy_load + degraded_load)
-    return apportion(exact)
+            proportions[name] = share * (healthy_load + degraded_load)
+    return apportion(proportions)
 
 
 def _tier_healthy_percent(
@@ -225,7 +225,7 @@ def _tier_healthy_percent(
     """
     highest_cap = max(cap_percent_by_cluster.get(candidate.cluster, 100) for candidate in candidates)
     capacity = sum(
-        _overprovisioned(candidate)
+        _overprovisioned_capacity(candidate)
         * candidate.allowed_share_percent
         * cap_percent_by_cluster.get(candidate.cluster, 100)
         for candidate in candidates
@@ -235,7 +235,7 @@ def _tier_healthy_percent(
     )
 
 
-def _overprovisioned(candidate: RoutingCandidate) -> int:
+def _overprovisioned_capacity(candidate: RoutingCandidate) -> int:
     """Return the healthy endpoints times their factor. A low threshold adds no room for other clusters."""
     healthy_endpoints = candidate.healthy_endpoint_count or (
         candidate.endpoint_count if candidate.healthy_capacity_percent else 0
@@ -268,14 +268,14 @@ def route_all_down(
         return route_of(route_inputs, ordered, {}, _all_down_reason, Because(Reason.ALL_DOWN_NO_DATA))
     if policy != "failOpen":
         return route_of(route_inputs, ordered, {}, _all_down_reason, Because(Reason.ALL_DOWN_FALLBACK))
-    offered = [
+    usable_candidates = [
         candidate
         for candidate in route_inputs.candidates
         if candidate.rotation_status.is_usable_when_all_down and candidate.endpoint_count > 0
     ]
-    undrained = [candidate for candidate in offered if candidate.phase is not RotationPhase.DRAINED]
+    undrained = [candidate for candidate in usable_candidates if candidate.phase is not RotationPhase.DRAINED]
     healthy = [candidate for candidate in undrained if candidate.phase is RotationPhase.HELD]
-    chosen = healthy or undrained or offered or _dns_last_resort(route_inputs.candidates)
+    chosen = healthy or undrained or usable_candidates or _dns_last_resort(route_inputs.candidates)
     shares: Mapping[str, int]
     if split_traffic is not None and chosen:
         shares = split_traffic(

@@ -137,7 +137,7 @@ def forecast(before: World, after: World) -> Outlook:
     """Plan both states and compare them."""
     planned = replan(None, before)
     return forecast_from_baseline(
-        forecast_baseline(before, planned.plan), after, replan(planned.memory, after).plan
+        forecast_baseline(before, planned.plan), after, replan(planned.plan_cache, after).plan
     )
 
 
@@ -232,7 +232,7 @@ def _totals_by_service(
     previous: tuple[RoutingPlan, Mapping[str, _TrafficTotals]] | None = None,
 ) -> dict[str, _TrafficTotals]:
     """Return totals by service. `previous` holds an earlier plan with the same distances, and its totals."""
-    paths = _PathCache(world)
+    rtt_and_price_cache = _RttAndPriceCache(world)
     previous_plans, traffic_totals = (previous[0].services, previous[1]) if previous is not None else ({}, {})
     return {
         service: traffic_totals[service]
@@ -241,14 +241,14 @@ def _totals_by_service(
             service,
             service_plan.routes,
             demand.request_rates,
-            paths,
+            rtt_and_price_cache,
             demand.gigabytes_per_request.get(service, 0.0),
         )
         for service, service_plan in plan.services.items()
     }
 
 
-class _PathCache:
+class _RttAndPriceCache:
     """Caches round-trip times and egress prices from each source to each cluster."""
 
     def __init__(self, world: World) -> None:
@@ -270,32 +270,38 @@ class _PathCache:
 
 
 def _service_totals(
-    service: str, routes: Sequence[Route], rates: Rates, paths: _PathCache, gigabytes_per_request: float
+    service: str,
+    routes: Sequence[Route],
+    rates: Rates,
+    rtt_and_price_cache: _RttAndPriceCache,
+    gigabytes_per_request: float,
 ) -> _TrafficTotals:
-    total_round_trip_ms = timed_requests = cross_cluster_requests = cluster_requests = hourly_cost = 0.0
+    total_round_trip_ms = rps_with_known_round_trip = cross_cluster_requests = east_west_rps = hourly_cost = (
+        0.0
+    )
     for route in routes:
         source = _source_name(route)
         rate = rates.get((service, source), 0.0)
-        origin = paths.sources_by_name.get(source)
+        traffic_source = rtt_and_price_cache.sources_by_name.get(source)
         if not rate:
             continue
         for target in route.targets:
             target_rate = rate * target.weight / 100
             name = target.cluster
             if route.source.kind is SourceKind.CLUSTER:
-                cluster_requests += target_rate
+                east_west_rps += target_rate
                 cross_cluster_requests += target_rate if name != route.source.name else 0.0
-            if origin is None or name not in paths.cluster_views:
+            if traffic_source is None or name not in rtt_and_price_cache.cluster_views:
                 continue
-            trip_ms, price = paths.round_trip_and_price(source, name)
+            trip_ms, price = rtt_and_price_cache.round_trip_and_price(source, name)
             # Clients with an unknown location do not count towards latency.
-            if _has_location(origin):
+            if _has_location(traffic_source):
                 total_round_trip_ms += target_rate * trip_ms
-                timed_requests += target_rate
-            if price is not None and origin.caller_cluster != name:
+                rps_with_known_round_trip += target_rate
+            if price is not None and traffic_source.caller_cluster != name:
                 hourly_cost += target_rate * gigabytes_per_request * price * HOUR_S
     return _TrafficTotals(
-        total_round_trip_ms, timed_requests, cross_cluster_requests, cluster_requests, hourly_cost
+        total_round_trip_ms, rps_with_known_round_trip, cross_cluster_requests, east_west_rps, hourly_cost
     )
 
 
@@ -352,19 +358,19 @@ def _moved_traffic(changes: Comparison, demand: _ForecastDemand) -> Moved:
 
 def _stale_answers(baseline: ForecastBaseline, changes: Comparison) -> tuple[StaleAnswers, ...]:
     """Estimate stale answers over time. Cached answers expire evenly over one TTL."""
-    clients = [
+    lost_shares_and_ttls = [
         (change.before - change.after, baseline.comparison.current.plan.services[change.service].ttl_s)
         for change in changes.shares
         if change.source.startswith(SourceKind.CLIENTS.value) and change.before > change.after
     ]
-    if not clients:
+    if not lost_shares_and_ttls:
         return ()
-    longest_ttl_s = max(ttl for _, ttl in clients)
+    longest_ttl_s = max(ttl for _, ttl in lost_shares_and_ttls)
     return tuple(
         StaleAnswers(
             after_s=(after_s := longest_ttl_s * quarter / 4),
             percent=round(
-                sum(share * max(0.0, 1 - after_s / ttl) for share, ttl in clients)
+                sum(share * max(0.0, 1 - after_s / ttl) for share, ttl in lost_shares_and_ttls)
                 / baseline.client_route_count,
                 1,
             ),

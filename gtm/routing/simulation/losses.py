@@ -36,19 +36,23 @@ class AfterLoss:
 
 
 def after_loss(
-    world: World, current: ReplanResult, lost_clusters: Collection[str], *, is_connected: bool = True
+    world: World,
+    current_plan: ReplanResult,
+    lost_clusters: Collection[str],
+    *,
+    is_store_reachable: bool = True,
 ) -> AfterLoss:
-    """Return what happens when these clusters are lost at once. `current` is the plan of `world`.
+    """Return what happens when these clusters are lost at once. `current_plan` is the plan of `world`.
 
-    `is_connected` says whether etcd is reachable.
+    `is_store_reachable` says whether etcd is reachable.
     """
-    fleet = current.memory.fleet
+    fleet = current_plan.plan_cache.fleet
     after = world
-    sites = {fleet.cluster_views[name].site for name in lost_clusters}
+    lost_sites = {fleet.cluster_views[name].site for name in lost_clusters}
     undetected = {
         (key, name): reason
         for key, name, reason in _undetected_losses(
-            world, fleet, lost_clusters, sites, is_connected=is_connected
+            world, fleet, lost_clusters, lost_sites, is_store_reachable=is_store_reachable
         )
     }
     for name in lost_clusters:
@@ -57,22 +61,22 @@ def after_loss(
     for key, resource in fleet.services.items():
         detected = [name for name in lost_clusters if (key, name) not in undetected]
         after = _fail_targets(after, fleet, key, detected) if resource.spec.targets else after
-    after, replanned = settle_and_plan(current.memory, after)
+    after, replanned = settle_and_plan(current_plan.plan_cache, after)
     services = dict(replanned.plan.services)
     for key in {key for key, name in undetected if fleet.service_inputs(key).targets_of(name) is None}:
         # Gateways fail over by themselves, but DNS goes on as if these agents' clusters were there.
         undetected_clusters = [name for name in lost_clusters if (key, name) in undetected]
         dns_plan = replan(
-            replanned.memory, _with_agents_of(after, world, key, undetected_clusters)
+            replanned.plan_cache, _with_agents_of(after, world, key, undetected_clusters)
         ).plan.services[str(key)]
         routes = [route for route in dns_plan.routes if route.source.kind is SourceKind.CLIENTS]
         routes += [route for route in services[str(key)].routes if route.source.kind is SourceKind.CLUSTER]
         services[str(key)] = replace(services[str(key)], routes=tuple(routes))
-    sentences = [
+    warnings = [
         f"{key}: the loss of {name} would not be detected, so DNS would keep returning it: {reason}"
         for (key, name), reason in undetected.items()
     ]
-    return AfterLoss(after, replace(replanned.plan, services=services), tuple(sentences))
+    return AfterLoss(after, replace(replanned.plan, services=services), tuple(warnings))
 
 
 def _undetected_losses(
@@ -81,7 +85,7 @@ def _undetected_losses(
     lost_clusters: Collection[str],
     lost_sites: Collection[str],
     *,
-    is_connected: bool,
+    is_store_reachable: bool,
 ) -> Iterator[tuple[ServiceKey, str, str]]:
     """Yield (service, cluster, why) for each lost cluster that would stay in a service's DNS answers."""
     voters = target_voters(world)
@@ -100,7 +104,7 @@ def _undetected_losses(
                 elif not checks_locally:
                     reason = "too few witnesses would be left for a quorum, and no DNS node is a Witness"
             in_dns = spec.hosts or (name in reports and reports[name].hosts)
-            if reason is None and not is_connected and in_dns and spec.without_quorum == "hold":
+            if reason is None and not is_store_reachable and in_dns and spec.without_quorum == "hold":
                 reason = "etcd is unreachable, and withoutQuorum is hold"
             if reason is not None:
                 yield key, name, reason
@@ -151,20 +155,24 @@ def _fail_targets(world: World, fleet: FleetInputs, key: ServiceKey, clusters: C
     )
 
 
-def _with_agents_of(after: World, before: World, key: ServiceKey, clusters: Collection[str]) -> World:
+def _with_agents_of(
+    world_after_loss: World, world_before_loss: World, key: ServiceKey, clusters_to_restore: Collection[str]
+) -> World:
     """Undo the loss of these clusters' agents for one service."""
-    cluster_ledgers, service_ledgers = after.cluster_ledgers, after.service_ledgers
-    for name in clusters:
-        if name in before.cluster_ledgers:
-            cluster_ledgers = cluster_ledgers.set(name, before.cluster_ledgers[name])
+    cluster_ledgers, service_ledgers = world_after_loss.cluster_ledgers, world_after_loss.service_ledgers
+    for name in clusters_to_restore:
+        if name in world_before_loss.cluster_ledgers:
+            cluster_ledgers = cluster_ledgers.set(name, world_before_loss.cluster_ledgers[name])
         elif name in cluster_ledgers:
             cluster_ledgers = cluster_ledgers.delete(name)
     if key in service_ledgers:
-        previous_out = before.service_ledgers[key].out if key in before.service_ledgers else {}
+        previous_out = (
+            world_before_loss.service_ledgers[key].out if key in world_before_loss.service_ledgers else {}
+        )
         out = {
             ledger_key: absence
             for ledger_key, absence in service_ledgers[key].out.items()
-            if ledger_key in previous_out or ledger_key.split("/")[0] not in clusters
+            if ledger_key in previous_out or ledger_key.split("/")[0] not in clusters_to_restore
         }
         service_ledgers = service_ledgers.set(key, replace(service_ledgers[key], out=out))
-    return after.evolve(cluster_ledgers=cluster_ledgers, service_ledgers=service_ledgers)
+    return world_after_loss.evolve(cluster_ledgers=cluster_ledgers, service_ledgers=service_ledgers)

@@ -113,7 +113,7 @@ def compare_worlds(before: World, after: World) -> Comparison:
     """Plan both states and compare the plans, including loads if demand is known."""
     planned = replan(None, before)
     return compare_with_baseline(
-        comparison_baseline(before, planned.plan), after, replan(planned.memory, after).plan
+        comparison_baseline(before, planned.plan), after, replan(planned.plan_cache, after).plan
     )
 
 

@@ -18,7 +18,7 @@ from gtm.model.override import Action, Override
 from gtm.model.plan import SourceKind
 from gtm.model.report import LoadReport, ServiceLoad
 from gtm.model.world import World
-from gtm.routing.compute import PlanMemory, ReplanResult, replan
+from gtm.routing.compute import PlanCache, ReplanResult, replan
 from gtm.routing.eligibility import DELIBERATE_ABSENCES
 from gtm.store import keys
 
@@ -39,15 +39,15 @@ def without_cluster(world: World, cluster: str) -> World:
 
 
 def without_clusters(
-    world: World, current: ReplanResult, clusters: Iterable[str]
+    world: World, current_plan: ReplanResult, clusters: Iterable[str]
 ) -> tuple[World, ReplanResult]:
     """Return the settled state and its plan after several clusters are lost at once.
 
-    `current` is the plan of `world`. Only the affected services are replanned.
+    `current_plan` is the plan of `world`. Only the affected services are replanned.
     """
     for cluster in clusters:
         world = mark_cluster_lost(world, cluster)
-    return settle_and_plan(current.memory, world)
+    return settle_and_plan(current_plan.plan_cache, world)
 
 
 def mark_cluster_lost(world: World, cluster: str) -> World:
@@ -164,10 +164,10 @@ def settle_ledgers(world: World) -> World:
     return settle_and_plan(None, world)[0]
 
 
-def settle_and_plan(memory: PlanMemory | None, world: World) -> tuple[World, ReplanResult]:
-    """Do the same as `settle_ledgers`, reusing the `memory` of an earlier `replan`, and also return the
+def settle_and_plan(plan_cache: PlanCache | None, world: World) -> tuple[World, ReplanResult]:
+    """Do the same as `settle_ledgers`, reusing the `plan_cache` of an earlier `replan`, and also return the
     plan."""
-    result = replan(memory, world)
+    result = replan(plan_cache, world)
     for _ in range(MAX_SETTLE_ROUNDS):
         if not result.writes:
             break
@@ -175,7 +175,7 @@ def settle_and_plan(memory: PlanMemory | None, world: World) -> tuple[World, Rep
         if all(_is_already_in_plan(before, write) for write in result.writes):
             plan = replace(result.plan, position=world.position)
             return world, dataclasses.replace(result, plan=plan, writes=())
-        result = replan(result.memory, world)
+        result = replan(result.plan_cache, world)
     return world, result
 
 
@@ -193,11 +193,11 @@ def _is_already_in_plan(world: World, write: LedgerWrite) -> bool:
 
 def apply_ledger_writes(world: World, writes: Iterable[LedgerWrite]) -> World:
     """Apply ledger writes as the store would, skipping any whose revision comparison fails."""
-    latest = max(world.position.revision, max(world.revisions.values(), default=0))
+    latest_revision = max(world.position.revision, max(world.revisions.values(), default=0))
     for write in writes:
         if all(world.revisions.get(key, 0) == revision for key, revision in write.compares):
-            latest += 1
-            world = _apply_write(world, write, latest)
+            latest_revision += 1
+            world = _apply_write(world, write, latest_revision)
     return world
 
 
@@ -210,7 +210,7 @@ def failure_combinations(
 
 
 def _without_loads(
-    reports: Map[str, LoadReport], service_source_pairs: Container[tuple[str, str]]
+    report_by_shard: Map[str, LoadReport], service_source_pairs: Container[tuple[str, str]]
 ) -> Map[str, LoadReport]:
     return Map(
         {
@@ -220,7 +220,7 @@ def _without_loads(
                     load for load in report.loads if (load.service, load.source) not in service_source_pairs
                 ),
             )
-            for shard, report in reports.items()
+            for shard, report in report_by_shard.items()
         }
     )
 

@@ -21,8 +21,8 @@ Penalty = tuple[float, float]
 
 
 def decayed_penalty(penalty: Penalty, now: float) -> float:
-    at, value = penalty
-    age = max(0.0, now - at)
+    failed_at, value = penalty
+    age = max(0.0, now - failed_at)
     return value * 0.5 ** (age / HALF_LIFE_S) if math.isfinite(age) else 0.0
 
 

@@ -25,7 +25,7 @@ class StepRamp:
         return max(1, min(100, int(round(self._steps_taken(now) * self.step_fraction * 100, 6))))
 
     @property
-    def end(self) -> float:
+    def ends_at(self) -> float:
         if not 0 < self.step_fraction < 1 or not 0 < self.step_interval_s < math.inf:
             return self.started_at
         return (
@@ -33,7 +33,7 @@ class StepRamp:
             + (math.ceil(round(min(MAX_RAMP_STEPS, 1 / self.step_fraction), 9)) - 1) * self.step_interval_s
         )
 
-    def next_step(self, now: float) -> float | None:
+    def next_step_at(self, now: float) -> float | None:
         """Return the time of the next step, or None if the ramp is complete."""
         if self.percent(now) >= 100 or not self._is_valid(now):
             return None
@@ -43,7 +43,7 @@ class StepRamp:
         if not self._is_valid(now):
             return MAX_RAMP_STEPS
         steps = int(min(MAX_RAMP_STEPS, max(0.0, now - self.started_at) // self.step_interval_s))
-        # Use the same products as `next_step`, so that rounding never skips or repeats a step.
+        # Use the same products as `next_step_at`, so that rounding never skips or repeats a step.
         if self.started_at + steps * self.step_interval_s > now and steps > 0:
             steps -= 1
         elif self.started_at + (steps + 1) * self.step_interval_s <= now:

@@ -55,11 +55,11 @@ def no_progress(_fraction: float) -> None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StagedChange:
-    """A staged change. One transaction with `compares` and `operations` commits it."""
+    """A staged change. One transaction with `commit_compares` and `commit_operations` commits it."""
 
     change_id: str
-    compares: Sequence[Compare]
-    operations: Sequence[Put]
+    commit_compares: Sequence[Compare]
+    commit_operations: Sequence[Put]
 
 
 @asynccontextmanager
@@ -85,10 +85,10 @@ async def stage(
         ),
     )
     await _check_limits(store, layout, pending)
-    lease = await store.grant(LEASE_S)
-    renewal = asyncio.create_task(_keep_lease_alive(store, lease))
+    lease_id = await store.grant(LEASE_S)
+    renewal = asyncio.create_task(_keep_lease_alive(store, lease_id))
     try:
-        claim = [Put(LEASES + change_id, b"", lease), _put_manifest(change_id, layout.manifest)]
+        claim = [Put(LEASES + change_id, b"", lease_id), _put_manifest(change_id, layout.manifest)]
         claimed = await store.commit([Compare(LEASES + change_id, 0)], claim)
         lease_exists = Compare(LEASES + change_id, claimed.revision)
         batches = list(stored_format.batches((put.key, put.value) for put in layout.staging_puts))
@@ -98,12 +98,14 @@ async def stage(
             on_progress(number / len(batches))
         committed = _put_manifest(change_id, replace(layout.manifest, committed=True))
         yield StagedChange(
-            change_id=change_id, compares=[lease_exists, Compare(PENDING, 0)], operations=[pending, committed]
+            change_id=change_id,
+            commit_compares=[lease_exists, Compare(PENDING, 0)],
+            commit_operations=[pending, committed],
         )
     finally:
         await cancel_and_wait(renewal)
         with suppress(StoreUnavailable):
-            await store.revoke(lease)
+            await store.revoke(lease_id)
 
 
 async def _check_limits(store: Store, layout: Layout, pending_marker: Put) -> None:
@@ -136,10 +138,10 @@ async def finish(store: Store, on_progress: Progress = no_progress) -> int:
         if not listing.entries:
             return listing.revision
         with suppress(StaleWrite):  # another process did this step
-            return await _copy(store, listing.entries[0], on_progress)
+            return await _copy_pending_steps(store, listing.entries[0], on_progress)
 
 
-async def _copy(store: Store, pending_marker: Entry, on_progress: Progress) -> int:
+async def _copy_pending_steps(store: Store, pending_marker: Entry, on_progress: Progress) -> int:
     pending = stored_format.read_json(pending_marker.value, Pending)
     revision = pending_marker.mod_revision
     if pending is None:
@@ -197,7 +199,7 @@ async def read_undo(store: Store, change_id: str) -> tuple[list[Previous], int]:
 
 async def last_end_revision(store: Store) -> int:
     """Return a revision at which every finished bulk change is in effect, or 0 if there is none."""
-    manifests = _manifests((await store.list(MANIFESTS)).entries).items()
+    manifests = _manifests_by_change((await store.list(MANIFESTS)).entries).items()
     committed = [(revision, change_id) for change_id, (manifest, revision) in manifests if manifest.committed]
     if not committed:
         return 0
@@ -209,7 +211,7 @@ async def last_end_revision(store: Store) -> int:
 
 async def undoable_ids(store: Store) -> set[str]:
     """The bulk changes that still have rollback data."""
-    manifests = _manifests((await store.list(MANIFESTS)).entries)
+    manifests = _manifests_by_change((await store.list(MANIFESTS)).entries)
     return {
         change_id
         for change_id, (manifest, _) in manifests.items()
@@ -230,7 +232,7 @@ async def recover(store: Store, max_undoable_changes: int = UNDO_CHANGES) -> Non
         await finish(store)
         _log.warning("bulk_change_recovered", change=pending.id if pending else "")
     committed_count = undo_bytes = 0
-    for change_id, (manifest, revision) in _manifests(list(entries.values())).items():
+    for change_id, (manifest, revision) in _manifests_by_change(list(entries.values())).items():
         if manifest.committed:
             committed_count += 1
             undo_bytes += manifest.undo_bytes
@@ -268,13 +270,15 @@ async def _collect_garbage(
     await store.commit([Compare(MANIFESTS + change_id, revision), Compare(PENDING, 0)], operations)
 
 
-async def _points_to(store: Store, key: str, prefix: str) -> bool:
-    entries = (await store.list(key, limit=1)).entries
-    pointer = stored_format.read_pointer(entries[0].value) if entries and entries[0].key == key else None
-    return pointer is not None and pointer.prefix == prefix
+async def _points_to(store: Store, resource_key: str, chunk_prefix: str) -> bool:
+    entries = (await store.list(resource_key, limit=1)).entries
+    pointer = (
+        stored_format.read_pointer(entries[0].value) if entries and entries[0].key == resource_key else None
+    )
+    return pointer is not None and pointer.prefix == chunk_prefix
 
 
-def _manifests(entries: Sequence[Entry]) -> dict[str, tuple[Manifest, int]]:
+def _manifests_by_change(entries: Sequence[Entry]) -> dict[str, tuple[Manifest, int]]:
     """The manifests with their revisions, by change, the latest change first."""
     return {
         entry.key.removeprefix(MANIFESTS): (manifest, entry.mod_revision)

@@ -42,6 +42,7 @@ class Pending(msgspec.Struct, frozen=True, kw_only=True):
     """The bulk change that is committed and is being copied to `config/`, one step per transaction."""
 
     id: str
+    """The ID of the bulk change."""
     steps: int
     """The total number of steps in the change."""
     steps_done: int = 0
@@ -59,6 +60,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     """The data that one bulk change owns, for garbage collection."""
 
     committed: bool = False
+    """Whether the change was committed. False while it is only staged."""
     undo_bytes: int = 0
     """The size of the change's rollback data, or 0 once that data has been deleted."""
     chunked: dict[str, str] = {}
@@ -79,7 +81,9 @@ class Pointer(msgspec.Struct, frozen=True, kw_only=True):
     """The value under `config/` of a chunked resource. Release 0.1.0 rejects it and logs the field's name."""
 
     prefix: str = msgspec.field(name="storedInChunksNeedsNewerGtm")
+    """The store key prefix of the resource's chunks."""
     sha256: str
+    """The hex digest of the reassembled, uncompressed resource."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -154,17 +158,17 @@ def size_of(writes: Iterable[Write]) -> int:
     return sum(len(key) + len(value or b"") for key, value in writes)
 
 
-def read_json(value: bytes, record_type: type[_Record]) -> _Record | None:
+def read_json(stored_value: bytes, record_type: type[_Record]) -> _Record | None:
     """Decode a small record. Returns None if it is damaged."""
     try:
-        return msgspec.json.decode(value, type=record_type)
+        return msgspec.json.decode(stored_value, type=record_type)
     except (msgspec.DecodeError, UnicodeDecodeError):
         return None
 
 
-def read_pointer(value: bytes) -> Pointer | None:
+def read_pointer(stored_value: bytes) -> Pointer | None:
     """The pointer in a value under `config/`, or None if the value is the resource itself."""
-    return read_json(value, Pointer) if value.startswith(_POINTER_START) else None
+    return read_json(stored_value, Pointer) if stored_value.startswith(_POINTER_START) else None
 
 
 def read_chunked(pointer: Pointer, chunk_by_key: Mapping[str, bytes]) -> bytes:
@@ -175,9 +179,9 @@ def read_chunked(pointer: Pointer, chunk_by_key: Mapping[str, bytes]) -> bytes:
     return value
 
 
-def read_step(value: bytes) -> list[Write]:
+def read_step(stored_value: bytes) -> list[Write]:
     """The writes of one step. Raises RecordError."""
-    return _unpack(value, list[Write])
+    return _unpack(stored_value, list[Write])
 
 
 def read_previous(prefix: str, chunk_by_key: Mapping[str, bytes]) -> list[Previous]:

@@ -24,21 +24,23 @@ class BulkView:
 
     def filter_listing(self, listing: Listing) -> Listing:
         """The listing with previous values in place of the keys that a pending change has already written."""
-        entries = {entry.key: entry for entry in listing.entries}
+        entries_by_key = {entry.key: entry for entry in listing.entries}
         self._revision = listing.revision
-        self._chunks = {key: entry.value for key, entry in entries.items() if key.startswith(DATA)}
+        self._chunks = {key: entry.value for key, entry in entries_by_key.items() if key.startswith(DATA)}
         self._withheld = {}
-        for previous in _overwritten_entries(entries):
+        for previous in _overwritten_entries(entries_by_key):
             key = previous.key
-            entry = entries.pop(key, None)
+            entry = entries_by_key.pop(key, None)
             self._withheld[key] = (
                 Change(key, entry.value, entry.mod_revision) if entry else Change(key, None, listing.revision)
             )
             if previous.value is not None:
-                entries[key] = Entry(key, previous.value, previous.mod_revision, previous.create_revision)
+                entries_by_key[key] = Entry(
+                    key, previous.value, previous.mod_revision, previous.create_revision
+                )
         reassembled = (
             replace(entry, value=self._reassemble(entry.value)) if key.startswith(_CONFIG) else entry
-            for key, entry in sorted(entries.items())
+            for key, entry in sorted(entries_by_key.items())
         )
         return replace(listing, entries=tuple(reassembled))
 
@@ -80,27 +82,29 @@ class BulkView:
         else:
             self._chunks[change.key] = change.value
 
-    def _reassemble(self, value: bytes) -> bytes:
+    def _reassemble(self, stored_value: bytes) -> bytes:
         """A pointer to damaged chunks is passed on, so the fold rejects it and keeps the last good value."""
-        pointer = stored_format.read_pointer(value)
+        pointer = stored_format.read_pointer(stored_value)
         try:
-            return value if pointer is None else stored_format.read_chunked(pointer, self._chunks)
+            return stored_value if pointer is None else stored_format.read_chunked(pointer, self._chunks)
         except RecordError:
-            return value
+            return stored_value
 
 
-def _unfinished_change(value: bytes | None) -> Pending | None:
-    pending = stored_format.read_json(value, Pending) if value is not None else None
+def _unfinished_change(pending_marker_json: bytes | None) -> Pending | None:
+    pending = (
+        stored_format.read_json(pending_marker_json, Pending) if pending_marker_json is not None else None
+    )
     return pending if pending is not None and not pending.copied else None
 
 
-def _overwritten_entries(entries: dict[str, Entry]) -> list[stored_format.Previous]:
+def _overwritten_entries(entries_by_key: dict[str, Entry]) -> list[stored_format.Previous]:
     """The previous state of the keys that an unfinished change has written so far."""
-    pending = _unfinished_change(entries[PENDING].value if PENDING in entries else None)
+    pending = _unfinished_change(entries_by_key[PENDING].value if PENDING in entries_by_key else None)
     if pending is None:
         return []
     prefix = stored_format.previous_prefix(pending.id)
-    chunks = {key: entry.value for key, entry in entries.items() if key.startswith(prefix)}
+    chunks = {key: entry.value for key, entry in entries_by_key.items() if key.startswith(prefix)}
     try:
         return stored_format.read_previous(prefix, chunks)[: pending.keys_done]
     except RecordError:

@@ -174,13 +174,13 @@ class EtcdChannelPool:
         self.options = options
         self.metrics = EtcdMetrics(registry)
         self.history = HistoryTracker()
-        self._preferred = {"requests": 0, "watch": 0}
+        self._preferred_by_purpose = {"requests": 0, "watch": 0}
         self._channels: dict[tuple[str, int], EtcdChannel] = {}
         self._tls_pems: tuple[bytes | None, ...] = ()
         self._tls_file_versions: tuple[tuple[int, int, int], ...] = ()
         self._token: str | None = None
         self._is_auth_disabled = not options.username
-        self._closing: set[asyncio.Task[None]] = set()
+        self._close_tasks: set[asyncio.Task[None]] = set()
         self._closed = False
         self.reachable = False
 
@@ -192,7 +192,9 @@ class EtcdChannelPool:
         if self._closed:
             raise StoreUnavailable("etcd: the store is closed")
         self._reload_tls_files()
-        endpoint_index = self._preferred[channel_purpose] if endpoint_index is None else endpoint_index
+        endpoint_index = (
+            self._preferred_by_purpose[channel_purpose] if endpoint_index is None else endpoint_index
+        )
         if (channel_purpose, endpoint_index) not in self._channels:
             credentials = grpc.ssl_channel_credentials(*self._tls_pems) if self._tls_pems else None
             self._channels[channel_purpose, endpoint_index] = EtcdChannel(
@@ -202,12 +204,12 @@ class EtcdChannelPool:
 
     def preferred_index(self, channel_purpose: str) -> int:
         """Return the index of the endpoint that requests or watches use by default."""
-        return self._preferred[channel_purpose]
+        return self._preferred_by_purpose[channel_purpose]
 
     def fail_over(self, channel_purpose: str, endpoint_index: int) -> None:
         """Fail over from endpoint `endpoint_index` to the next, unless another caller already has."""
-        if self._preferred[channel_purpose] == endpoint_index:
-            self._preferred[channel_purpose] = (endpoint_index + 1) % len(self.options.endpoints)
+        if self._preferred_by_purpose[channel_purpose] == endpoint_index:
+            self._preferred_by_purpose[channel_purpose] = (endpoint_index + 1) % len(self.options.endpoints)
 
     def set_reachable(self, is_reachable: bool) -> None:
         """Record whether the last request succeeded."""
@@ -258,7 +260,7 @@ class EtcdChannelPool:
             if loop.time() + pause_s >= deadline:
                 self.set_reachable(is_reachable=False)
                 text = f"etcd: {method}: no endpoint responded; last error: {last_error}"
-                raise TimedOut(text, is_member_healthy=last_error.alive) from last_error
+                raise TimedOut(text, is_member_healthy=last_error.is_member_healthy) from last_error
             await asyncio.sleep(pause_s)
 
     async def request_from_member(self, endpoint_index: int, method: str, request_message: object) -> Any:
@@ -277,28 +279,30 @@ class EtcdChannelPool:
                 self.drop_token()
             raise _rejection(error) from error
 
-    async def supervise(self, endpoint_index: int, response: asyncio.Future[Any], timeout_s: float) -> bool:
+    async def wait_for_response(
+        self, endpoint_index: int, response: asyncio.Future[Any], timeout_s: float
+    ) -> bool:
         """Wait for a response from an endpoint, and return whether that member was healthy at the end.
 
         A late response can mean a slow link or a failed member. The wait ends before `timeout_s` only if
-        another attempt would do better: see `_diagnose`.
+        another attempt would do better: see `_monitor_member`.
         """
         step_s = min(ATTEMPT_TIMEOUT_S, timeout_s) / 2
         term = self.history.position.raft_term
         await asyncio.wait({response}, timeout=step_s)
         if response.done():
             return True
-        healthy = asyncio.Event()
-        diagnosis = asyncio.create_task(self._diagnose(endpoint_index, term, healthy))
+        member_healthy = asyncio.Event()
+        monitor = asyncio.create_task(self._monitor_member(endpoint_index, term, member_healthy))
         try:
-            await asyncio.wait(
-                {response, diagnosis}, timeout=timeout_s - step_s, return_when="FIRST_COMPLETED"
-            )
-            return healthy.is_set()
+            await asyncio.wait({response, monitor}, timeout=timeout_s - step_s, return_when="FIRST_COMPLETED")
+            return member_healthy.is_set()
         finally:
-            diagnosis.cancel()
+            monitor.cancel()
 
-    async def _diagnose(self, endpoint_index: int, raft_term: int, healthy: asyncio.Event) -> None:
+    async def _monitor_member(
+        self, endpoint_index: int, raft_term: int, member_healthy: asyncio.Event
+    ) -> None:
         """Check a member until it fails, lags behind another, or has a new leader, which drops proposals."""
         other_indexes = [
             other_index for other_index in range(len(self.options.endpoints)) if other_index != endpoint_index
@@ -315,16 +319,16 @@ class EtcdChannelPool:
                 while not own_check.done():
                     done, checks = await asyncio.wait(checks, return_when="FIRST_COMPLETED")
                     if not own_check.done() and any(check.result() is not None for check in done):
-                        healthy.clear()
+                        member_healthy.clear()
                         return
             finally:
                 for check in checks:
                     check.cancel()
             current_term = own_check.result()
             if current_term is None or 0 < raft_term < current_term:
-                healthy.clear()
+                member_healthy.clear()
                 return
-            healthy.set()
+            member_healthy.set()
             await asyncio.sleep(ATTEMPT_TIMEOUT_S)
 
     async def _check_health(self, endpoint_index: int) -> int | None:
@@ -346,7 +350,7 @@ class EtcdChannelPool:
         channels, self._channels = list(self._channels.values()), {}
         for channel in channels:
             await channel.channel.close()
-        await cancel_and_wait(*self._closing)
+        await cancel_and_wait(*self._close_tasks)
 
     async def _attempt(self, method: str, request_message: object, timeout_s: float) -> Any:
         clock = asyncio.get_running_loop().time
@@ -366,11 +370,11 @@ class EtcdChannelPool:
             position_before = self.history.position
             call = asyncio.create_task(channel.call(method, request_message, metadata))
             try:
-                is_healthy = await self.supervise(index, call, deadline - clock())
+                is_healthy = await self.wait_for_response(index, call, deadline - clock())
                 if not call.done():
                     if is_healthy and self._channels.get(("requests", index)) is channel:
                         # The rest of the response would hold up the next request on this connection.
-                        self._retire(self._channels.pop(("requests", index)))
+                        self._close_when_idle(self._channels.pop(("requests", index)))
                     raise _AttemptFailed(
                         EtcdErrorClass.UNCERTAIN,
                         _timeout_message(channel.endpoint, is_healthy),
@@ -447,14 +451,14 @@ class EtcdChannelPool:
             raise StoreUnavailable(f"etcd: {error.filename}: {error.strerror}") from error
         self._tls_pems, self._tls_file_versions = pems, versions
         for channel in self._channels.values():
-            self._retire(channel)
+            self._close_when_idle(channel)
         self._channels.clear()
 
-    def _retire(self, channel: EtcdChannel) -> None:
+    def _close_when_idle(self, channel: EtcdChannel) -> None:
         """Close a channel once the calls on it have finished."""
         task = asyncio.ensure_future(channel.channel.close(grace=self.options.request_timeout_s))
-        self._closing.add(task)
-        task.add_done_callback(self._closing.discard)
+        self._close_tasks.add(task)
+        task.add_done_callback(self._close_tasks.discard)
 
 
 class _AttemptFailed(Exception):
@@ -462,7 +466,7 @@ class _AttemptFailed(Exception):
         self, error_class: EtcdErrorClass, error_text: str, *, is_member_healthy: bool = False
     ) -> None:
         self.error_class = error_class
-        self.alive = is_member_healthy
+        self.is_member_healthy = is_member_healthy
         super().__init__(error_text)
 
 

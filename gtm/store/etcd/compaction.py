@@ -56,7 +56,9 @@ class Maintenance:
         self._last_step_at_s = clock()
         self._outage_s = 0.0
         self._unreachable = False
-        self._uncompacted: tuple[float, int] | None = None  # while denied: a revision that etcd still had
+        self._uncompacted_sample: tuple[float, int] | None = (
+            None  # while denied: a revision that etcd still had
+        )
         self._compactions = Counter(
             "gtm_store_compactions", "Compactions that this process requested", ["outcome"], registry=registry
         )
@@ -74,11 +76,11 @@ class Maintenance:
             self._growth.add(self._clock(), usage.in_use_bytes)
         if usage and usage.nospace and not (self.database and self.database.nospace):
             _log.error("etcd_full", size_bytes=usage.size_bytes, fix="see docs/operations/etcd.md")
-        self._publish(usage)
+        self._update_measurement(usage)
         if self._retention_s is not None:
             with suppress(StoreUnavailable):  # the next round tries again
                 await self._compact_if_due(self._retention_s, usage)
-            self._publish(usage)
+            self._update_measurement(usage)
 
     def collect(self) -> Iterator[Metric]:
         """The latest measurement as Prometheus metrics. Unknown values are absent."""
@@ -99,7 +101,7 @@ class Maintenance:
         missing = database.compaction == "missing"
         yield GaugeMetricFamily("gtm_store_compaction_missing", "1 while nothing compacts etcd", missing)
 
-    def _publish(self, usage: Usage | None) -> None:
+    def _update_measurement(self, usage: Usage | None) -> None:
         if usage is None:
             self.database = None
             return
@@ -128,7 +130,7 @@ class Maintenance:
     async def _compact_if_due(self, retention_s: float, usage: Usage | None) -> None:
         after_outage = self._unreachable
         self._unreachable = True  # stays set if the read raises
-        revision = await self._read(0)
+        revision = await self._read_at_revision(0)
         now_s = self._clock()
         history_number = self._pool.history.position.history_number
         if after_outage:  # history does not age in an outage, so that all watchers can resume after it
@@ -140,14 +142,14 @@ class Maintenance:
         ):  # after a restore, the recorded revisions mean something else
             self._history_number = history_number
             self._retention = Retention(retention_s)
-            self._uncompacted = None
-        target = self._retention.next_revision(now_s - self._outage_s, revision, usage)
-        if target is None and not self._may_compact:
-            target = 1  # removes nothing, and shows whether etcd allows compaction
-        if target is None or now_s < self._retry_at_s:
+            self._uncompacted_sample = None
+        target_revision = self._retention.next_revision(now_s - self._outage_s, revision, usage)
+        if target_revision is None and not self._may_compact:
+            target_revision = 1  # removes nothing, and shows whether etcd allows compaction
+        if target_revision is None or now_s < self._retry_at_s:
             return
         try:
-            await self._compact(target)
+            await self._compact(target_revision)
         except Denied:
             self._retention.failed()
             self._may_compact = False
@@ -156,11 +158,11 @@ class Maintenance:
         except StoreUnavailable as error:
             self._retention.failed()
             self._compactions.labels("failed").inc()
-            _log.warning("etcd_compaction_failed", revision=target, error=str(error))
+            _log.warning("etcd_compaction_failed", revision=target_revision, error=str(error))
         else:
             self._may_compact = True
             self._compaction = "on"
-            self._uncompacted = None
+            self._uncompacted_sample = None
 
     async def _compact(self, revision: int) -> None:
         with suppress(Compacted):  # another manager, or etcd itself, was first
@@ -175,19 +177,19 @@ class Maintenance:
         if self._compaction == "on":
             self._compaction = "denied"
             _log.warning("etcd_compaction_denied", fix="run etcd with --auto-compaction-retention=1h")
-        if self._uncompacted is None:
-            self._uncompacted = (now_s, revision)
-        since_s, retained_revision = self._uncompacted
+        if self._uncompacted_sample is None:
+            self._uncompacted_sample = (now_s, revision)
+        since_s, retained_revision = self._uncompacted_sample
         try:
-            await self._read(retained_revision)
+            await self._read_at_revision(retained_revision)
         except Compacted:
             self._compaction = "denied"
-            self._uncompacted = (now_s, revision)
+            self._uncompacted_sample = (now_s, revision)
         else:
             if now_s - since_s > SHORT_HISTORY_S and revision > retained_revision:
                 self._compaction = "missing"
 
-    async def _read(self, revision: int) -> int:
+    async def _read_at_revision(self, revision: int) -> int:
         """Read at a revision, or at the latest if 0, and return the latest. Raises Compacted."""
         key = self._pool.options.prefix.encode()
         message = etcdrpc.RangeRequest(key=key, keys_only=True, revision=revision)

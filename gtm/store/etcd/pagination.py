@@ -62,7 +62,7 @@ class PageSize:
 
 
 async def read_pages(
-    pool: EtcdChannelPool, ranges: Sequence[KeyRange], *, limit: int, reverse: bool, keys_only: bool
+    pool: EtcdChannelPool, ranges: Sequence[KeyRange], *, max_keys: int, reverse: bool, keys_only: bool
 ) -> Pages:
     """Read sorted, disjoint ranges; there must be at least one. Raises Compacted and StoreUnavailable."""
     history_number = pool.history.position.history_number
@@ -71,9 +71,11 @@ async def read_pages(
     regressed = False
     kvs: list[KeyValue] = []
     pending = list(ranges if reverse else reversed(ranges))
-    while pending and (limit <= 0 or len(kvs) < limit):
+    while pending and (max_keys <= 0 or len(kvs) < max_keys):
         key, end = pending[-1]
-        page_size.key_count = min(page_size.key_count, limit - len(kvs)) if limit else page_size.key_count
+        page_size.key_count = (
+            min(page_size.key_count, max_keys - len(kvs)) if max_keys else page_size.key_count
+        )
         request = etcdrpc.RangeRequest(
             key=key,
             range_end=end,

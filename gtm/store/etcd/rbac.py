@@ -41,9 +41,9 @@ class EtcdAccess(Enum):
 
 @dataclass(frozen=True, slots=True)
 class EtcdGrant:
-    """Access to one key (`range_end` empty) or to all keys from `key` up to, not including, `range_end`."""
+    """Access to one key (`range_end` empty) or to all keys from `range_start` to `range_end`, exclusive."""
 
-    key: bytes
+    range_start: bytes
     range_end: bytes
     access: EtcdAccess
 
@@ -52,7 +52,7 @@ class EtcdGrant:
 class BootstrapResult:
     """One message per change; empty if etcd was already up to date."""
 
-    changes: tuple[str, ...]
+    change_messages: tuple[str, ...]
 
 
 def agent_user(cluster: str) -> str:
@@ -68,15 +68,15 @@ def desired_roles(
     cluster's reports and witness keys. DNS nodes write the ledger, clock, epoch and their witness keys.
     """
     root_prefix = prefix.rstrip("/") + "/"
-    read = _subtree(root_prefix, EtcdAccess.READ)
-    write = _subtree(root_prefix, EtcdAccess.READ_WRITE)
-    planner_grants = [_subtree(root_prefix + "ledger/", EtcdAccess.READ_WRITE)]
+    read = _prefix_grant(root_prefix, EtcdAccess.READ)
+    write = _prefix_grant(root_prefix, EtcdAccess.READ_WRITE)
+    planner_grants = [_prefix_grant(root_prefix + "ledger/", EtcdAccess.READ_WRITE)]
     planner_grants += [
         EtcdGrant((root_prefix + key).encode(), b"", EtcdAccess.READ_WRITE)
         for key in (keys.CLOCK, keys.EPOCH)
     ]
     planner_grants += [
-        _subtree(f"{root_prefix}witnesses/{name}/", EtcdAccess.READ_WRITE) for name in dns_nodes
+        _prefix_grant(f"{root_prefix}witnesses/{name}/", EtcdAccess.READ_WRITE) for name in dns_nodes
     ]
     roles = {
         MANAGER: frozenset({write}),
@@ -85,7 +85,7 @@ def desired_roles(
     }
     for cluster in clusters:
         own_prefixes = (f"{root_prefix}clusters/{cluster}/", f"{root_prefix}witnesses/{cluster}/")
-        grants = {read, *(_subtree(own_prefix, EtcdAccess.READ_WRITE) for own_prefix in own_prefixes)}
+        grants = {read, *(_prefix_grant(own_prefix, EtcdAccess.READ_WRITE) for own_prefix in own_prefixes)}
         roles[agent_user(cluster)] = frozenset(grants)
     return roles
 
@@ -105,7 +105,7 @@ async def bootstrap_etcd(
     certificate with the common name `root`. Raises StoreUnavailable if etcd does not respond within
     `timeout_s`, and ConfigError if it rejects a request.
     """
-    auth = _Auth(channel)
+    auth = _AuthClient(channel)
     roles = desired_roles(prefix, tuple(clusters), tuple(dns_nodes))
     existing_roles = await _wait_for_roles(auth, timeout_s)
     existing_users = set((await auth.call("UserList")).users)
@@ -125,7 +125,7 @@ async def bootstrap_etcd(
     return BootstrapResult(tuple(changes))
 
 
-async def _wait_for_roles(auth: "_Auth", timeout_s: float) -> set[str]:
+async def _wait_for_roles(auth: "_AuthClient", timeout_s: float) -> set[str]:
     """Return the existing roles once etcd has a leader. A new cluster's members start at different times."""
 
     async def attempt() -> set[str]:
@@ -140,7 +140,7 @@ async def _wait_for_roles(auth: "_Auth", timeout_s: float) -> set[str]:
 
 async def remove_agent(channel: grpc.aio.Channel, cluster: str) -> BootstrapResult:
     """Delete the user and role of a cluster's agent, which revokes its certificate's access to etcd."""
-    auth = _Auth(channel)
+    auth = _AuthClient(channel)
     name = agent_user(cluster)
     changes = []
     if name in (await auth.call("UserList")).users:
@@ -152,13 +152,13 @@ async def remove_agent(channel: grpc.aio.Channel, cluster: str) -> BootstrapResu
     return BootstrapResult(tuple(changes))
 
 
-def _subtree(prefix: str, access: EtcdAccess) -> EtcdGrant:
+def _prefix_grant(prefix: str, access: EtcdAccess) -> EtcdGrant:
     start = prefix.encode()
     return EtcdGrant(start, start[:-1] + bytes([start[-1] + 1]), access)
 
 
 async def _reconcile_role(
-    auth: "_Auth", name: str, desired_grants: frozenset[EtcdGrant], role_exists: bool
+    auth: "_AuthClient", name: str, desired_grants: frozenset[EtcdGrant], role_exists: bool
 ) -> list[str]:
     changes = []
     if not role_exists:
@@ -166,19 +166,21 @@ async def _reconcile_role(
         changes.append(f"role {name} added")
     granted = (await auth.call("RoleGet", role=name)).perm if role_exists else ()
     existing_access = {(perm.key, perm.range_end): perm.permType for perm in granted}
-    desired_ranges = {(grant.key, grant.range_end) for grant in desired_grants}
+    desired_ranges = {(grant.range_start, grant.range_end) for grant in desired_grants}
     for key, end in existing_access.keys() - desired_ranges:
         await auth.call("RoleRevokePermission", role=name, key=key, range_end=end)
         changes.append(f"role {name}: {key.decode(errors='replace')} revoked")
-    for grant in sorted(desired_grants, key=lambda grant: grant.key):
-        if existing_access.get((grant.key, grant.range_end)) != grant.access.value:
-            perm = auth_pb2.Permission(permType=grant.access.value, key=grant.key, range_end=grant.range_end)
+    for grant in sorted(desired_grants, key=lambda grant: grant.range_start):
+        if existing_access.get((grant.range_start, grant.range_end)) != grant.access.value:
+            perm = auth_pb2.Permission(
+                permType=grant.access.value, key=grant.range_start, range_end=grant.range_end
+            )
             await auth.call("RoleGrantPermission", name=name, perm=perm)
-            changes.append(f"role {name}: {grant.key.decode()} {grant.access.name.lower()}")
+            changes.append(f"role {name}: {grant.range_start.decode()} {grant.access.name.lower()}")
     return changes
 
 
-async def _reconcile_user(auth: "_Auth", name: str, existing_users: set[str]) -> list[str]:
+async def _reconcile_user(auth: "_AuthClient", name: str, existing_users: set[str]) -> list[str]:
     changes = []
     if name not in existing_users:
         await auth.call("UserAdd", name=name, tolerated_error="already exists")
@@ -189,7 +191,7 @@ async def _reconcile_user(auth: "_Auth", name: str, existing_users: set[str]) ->
     return changes
 
 
-class _Auth:
+class _AuthClient:
     """Wraps etcd's Auth service and translates its errors into gtm's."""
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
@@ -225,12 +227,12 @@ class _Rejected(ConfigError):
         super().__init__([f"etcd rejected the request: {details}; is the certificate's common name `root`?"])
 
 
-async def _call(method: Callable[..., Awaitable[Any]], request: Message) -> Any:
+async def _call(stub_method: Callable[..., Awaitable[Any]], request: Message) -> Any:
     """Make one call, with a few retries while etcd has no leader or its auth revision changes."""
 
     async def attempt() -> Any:
         try:
-            return await method(request, timeout=REQUEST_TIMEOUT_S)
+            return await stub_method(request, timeout=REQUEST_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
             details = error.details() or error.code().name
             is_transient = error.code() is grpc.StatusCode.UNAVAILABLE or "auth: revision" in details

@@ -73,7 +73,7 @@ class EtcdStore:
         """See Store. Read in pages at one revision."""
         key, end = self._range(prefix)
         ranges = subtract_ranges(
-            (max(key, self._key(start)), end),
+            (max(key, self._absolute_key(start)), end),
             [self._range(skipped_prefix) for skipped_prefix in skip_prefixes],
         )
         if not ranges:
@@ -82,7 +82,7 @@ class EtcdStore:
         while True:
             try:
                 pages = await read_pages(
-                    self._pool, ranges, limit=limit, reverse=reverse, keys_only=keys_only
+                    self._pool, ranges, max_keys=limit, reverse=reverse, keys_only=keys_only
                 )
             except Compacted:
                 continue  # compacted between two pages; restart at a later revision
@@ -203,7 +203,7 @@ class EtcdStore:
 
     async def _read_header(self) -> Header:
         """Return the response header of one cheap linearizable read."""
-        message = etcdrpc.RangeRequest(key=self._key(EPOCH), keys_only=True)
+        message = etcdrpc.RangeRequest(key=self._absolute_key(EPOCH), keys_only=True)
         header: Header = (await self._pool.request("Range", message, is_idempotent=True)).header
         return header
 
@@ -215,7 +215,8 @@ class EtcdStore:
         if not puts:
             return None
         reads = [
-            etcdrpc.RequestOp(request_range=etcdrpc.RangeRequest(key=self._key(put.key))) for put in puts
+            etcdrpc.RequestOp(request_range=etcdrpc.RangeRequest(key=self._absolute_key(put.key)))
+            for put in puts
         ]
         response = await self._pool.request("Txn", etcdrpc.TxnRequest(success=reads), is_idempotent=True)
         kvs = [kv for result in response.responses for kv in result.response_range.kvs]
@@ -238,11 +239,11 @@ class EtcdStore:
         self._pool.fail_over("watch", endpoint_index)
         _log.warning("store_watch_opened_anew", reason=reason, error=error_text)
 
-    def _key(self, key: str) -> bytes:
-        return f"{self._prefix}{key}".encode()
+    def _absolute_key(self, relative_key: str) -> bytes:
+        return f"{self._prefix}{relative_key}".encode()
 
     def _range(self, prefix: str) -> tuple[bytes, bytes]:
-        return prefix_range(self._key(prefix))
+        return prefix_range(self._absolute_key(prefix))
 
     def _entry(self, kv: KeyValue) -> Entry:
         key = kv.key.decode("utf-8", "replace")[len(self._prefix) :]
@@ -252,17 +253,17 @@ class EtcdStore:
         return etcdrpc.Compare(
             result=etcdrpc.Compare.EQUAL,
             target=etcdrpc.Compare.MOD,
-            key=self._key(compare.key),
+            key=self._absolute_key(compare.key),
             mod_revision=compare.mod_revision,
         )
 
     def _operation(self, operation: Operation) -> etcdrpc.RequestOp:
         match operation:
             case Put(key, value, lease):
-                put = etcdrpc.PutRequest(key=self._key(key), value=value, lease=lease)
+                put = etcdrpc.PutRequest(key=self._absolute_key(key), value=value, lease=lease)
                 return etcdrpc.RequestOp(request_put=put)
             case Delete(key):
-                delete = etcdrpc.DeleteRangeRequest(key=self._key(key))
+                delete = etcdrpc.DeleteRangeRequest(key=self._absolute_key(key))
                 return etcdrpc.RequestOp(request_delete_range=delete)
             case DeletePrefix(prefix):
                 key_bytes, end = self._range(prefix)

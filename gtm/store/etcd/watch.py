@@ -43,7 +43,7 @@ class WatchStalled(WatchBroken):
 
 async def watch(
     pool: EtcdChannelPool,
-    key: bytes,
+    range_start: bytes,
     range_end: bytes,
     start_revision: int,
     prefix_length: int,
@@ -64,7 +64,7 @@ async def watch(
         await stream.send(
             etcdrpc.WatchRequest(
                 create_request=etcdrpc.WatchCreateRequest(
-                    key=key,
+                    key=range_start,
                     range_end=range_end,
                     start_revision=max(1, start_revision - 1),
                     progress_notify=True,
@@ -72,7 +72,7 @@ async def watch(
             )
         )
         async for response in _read_responses(
-            stream, partial(pool.supervise, index), max(response_timeout_s, ATTEMPT_TIMEOUT_S)
+            stream, partial(pool.wait_for_response, index), max(response_timeout_s, ATTEMPT_TIMEOUT_S)
         ):
             pool.set_reachable(is_reachable=True)
             if response.canceled:
@@ -113,12 +113,12 @@ def _raise_for_cancellation(pool: EtcdChannelPool, response: etcdrpc.WatchRespon
 
 
 async def _read_responses(
-    stream: "_Stream", supervise: _Supervise, response_timeout_s: float
+    stream: "_Stream", wait_for_response: _Supervise, response_timeout_s: float
 ) -> AsyncIterator[etcdrpc.WatchResponse]:
     """Yield responses while the member is alive. Raises WatchBroken."""
     while True:
         # A response is due: `created`, or the one to a progress request.
-        is_healthy = await supervise(stream.reading(), response_timeout_s)
+        is_healthy = await wait_for_response(stream.reading(), response_timeout_s)
         response = await stream.receive(0)
         if response is None:
             error_type = WatchStalled if is_healthy else WatchBroken

@@ -101,9 +101,9 @@ class AssignmentClient:
         if not manager_addresses:
             raise ValueError("an assignment client needs at least one manager to connect to")
         rng = random.Random(node_id)  # noqa: S311 - spreads load, guards nothing
-        self._targets = rng.sample(list(manager_addresses), len(manager_addresses))
-        self._connect = partial(_channel, credentials=credentials, server_name=server_name)
-        self._rebalancer = Rebalancer(self._targets, self._connect, rebalance_interval_s)
+        self._manager_addresses = rng.sample(list(manager_addresses), len(manager_addresses))
+        self._open_channel = partial(_channel, credentials=credentials, server_name=server_name)
+        self._rebalancer = Rebalancer(self._manager_addresses, self._open_channel, rebalance_interval_s)
         self._node_id = node_id
         self._assignment = initial_assignment
         # Both grow once per round of the targets, so that one dead manager does not delay the next.
@@ -136,7 +136,7 @@ class AssignmentClient:
         manager in a NACK and keeps the previous assignment.
         """
         failures = 0
-        targets = deque(self._targets)
+        targets = deque(self._manager_addresses)
         while True:
             target, end_label = await self._try_target(
                 targets[0], on_assignment, get_min_position, self._accept_timeout_s(failures)
@@ -149,15 +149,15 @@ class AssignmentClient:
             else:
                 targets.rotate(-1)
             self._set_status(connected=False)
-            await asyncio.sleep(self._backoff.delay_s(failures // len(self._targets)))
+            await asyncio.sleep(self._backoff.delay_s(failures // len(self._manager_addresses)))
 
     def _accept_timeout_s(self, failure_count: int) -> float:
         # It quadruples, because each attempt that times out wastes a handshake on a busy manager.
-        return self._accept_timeouts.delay_s(2 * (failure_count // len(self._targets)))
+        return self._accept_timeouts.delay_s(2 * (failure_count // len(self._manager_addresses)))
 
     async def _try_target(
         self,
-        manager_target: str,
+        manager_address: str,
         on_assignment: Callable[[XdsSnapshot], None],
         get_min_position: Callable[[], Position | None],
         accept_timeout_s: float,
@@ -165,9 +165,9 @@ class AssignmentClient:
         """Follow a manager and any better ones. Return the last target and the label for why it ended."""
         reason: object
         try:
-            connection: Connection | None = Connection(manager_target, self._connect(manager_target))
+            connection: Connection | None = Connection(manager_address, self._open_channel(manager_address))
             while connection is not None:
-                manager_target = connection.manager_address
+                manager_address = connection.manager_address
                 connection = await self._follow_until_moved(
                     connection, on_assignment, get_min_position, accept_timeout_s
                 )
@@ -184,8 +184,8 @@ class AssignmentClient:
             # The accumulated resources may differ from the manager's record of them, so resync in full.
             self._assignment = None
             end_label, reason = "torn", error
-        _log.warning("manager lost", target=manager_target, ended=end_label, reason=str(reason))
-        return manager_target, end_label
+        _log.warning("manager lost", target=manager_address, ended=end_label, reason=str(reason))
+        return manager_address, end_label
 
     async def _follow_until_moved(
         self,
@@ -317,26 +317,30 @@ class AssignmentClient:
                 _log.info("manager serves", target=manager_address)
 
 
-def _channel(manager_target: str, credentials: Credentials, server_name: str) -> Any:
+def _channel(manager_address: str, credentials: Credentials, server_name: str) -> Any:
     channel_credentials = credentials() if callable(credentials) else credentials
     if channel_credentials is None:
-        return grpc.aio.insecure_channel(manager_target, options=_OPTIONS)
+        return grpc.aio.insecure_channel(manager_address, options=_OPTIONS)
     options = (*_OPTIONS, ("grpc.ssl_target_name_override", server_name))
-    return grpc.aio.secure_channel(manager_target, channel_credentials, options=options)
+    return grpc.aio.secure_channel(manager_address, channel_credentials, options=options)
 
 
-def _apply_response(partial_assignment: PartialAssignment, response: Any) -> PartialAssignment:
+def _apply_response(partial_assignment: PartialAssignment, delta_response: Any) -> PartialAssignment:
     """Apply one response. A marker response may also carry resources of another type."""
     by_type: dict[str, list[Resource]] = {}
-    for item in response.resources:
-        type_url = item.resource.type_url if response.type_url == ASSIGNMENT else response.type_url
+    for item in delta_response.resources:
+        type_url = (
+            item.resource.type_url if delta_response.type_url == ASSIGNMENT else delta_response.type_url
+        )
         by_type.setdefault(type_url, []).append(
             Resource(type_url, item.name, item.version, item.resource.value)
         )
-    of_response_type = by_type.pop(response.type_url, [])
+    of_response_type = by_type.pop(delta_response.type_url, [])
     for type_url, resources in by_type.items():
         partial_assignment = partial_assignment.apply(type_url, resources, ())
-    return partial_assignment.apply(response.type_url, of_response_type, response.removed_resources)
+    return partial_assignment.apply(
+        delta_response.type_url, of_response_type, delta_response.removed_resources
+    )
 
 
 def _parse_position(text: str | bytes) -> Position:
@@ -346,8 +350,10 @@ def _parse_position(text: str | bytes) -> Position:
         raise WireError(f"{SERVING_KEY} is {text!r}, not epoch.revision") from error
 
 
-def _ack_or_nack(response: Any, rejection: GtmError | None) -> Any:
-    request = discovery_pb2.DeltaDiscoveryRequest(type_url=response.type_url, response_nonce=response.nonce)
+def _ack_or_nack(delta_response: Any, rejection: GtmError | None) -> Any:
+    request = discovery_pb2.DeltaDiscoveryRequest(
+        type_url=delta_response.type_url, response_nonce=delta_response.nonce
+    )
     if rejection is not None:
         request.error_detail.CopyFrom(
             status_pb2.Status(code=code_pb2.INVALID_ARGUMENT, message=str(rejection))

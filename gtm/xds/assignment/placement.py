@@ -56,23 +56,23 @@ class Rebalancer:
         open_channel: Callable[[str], grpc.aio.Channel],
         check_interval_s: float = CHECK_INTERVAL_S,
     ) -> None:
-        self._targets = manager_addresses
-        self._connect = open_channel
+        self._manager_addresses = manager_addresses
+        self._open_channel = open_channel
         self._check_intervals = Backoff(check_interval_s, check_interval_s * _MAX_SLOWDOWN)
         self._search_count = 0
         self._has_searched = False
         self._ranking: tuple[str, ...] = ()
-        self._manager_by_target: dict[str, str] = {}
+        self._manager_by_address: dict[str, str] = {}
 
-    def takeover_order(self, lost_target: str) -> list[str]:
+    def takeover_order(self, lost_address: str) -> list[str]:
         """Return the targets to try after losing one. The next-ranked manager keeps a standby assignment."""
         return sorted(
-            self._targets,
-            key=lambda target: (target == lost_target, self._rank(self._manager_by_target.get(target, ""))),
+            self._manager_addresses,
+            key=lambda target: (target == lost_address, self._rank(self._manager_by_address.get(target, ""))),
         )
 
     async def find_better(
-        self, current: Connection, oldest_acceptable: Callable[[], Position | None]
+        self, current: Connection, get_min_position: Callable[[], Position | None]
     ) -> Connection:
         """Wait until a better manager is ready, and return the connection to it. The caller closes it."""
         while True:
@@ -88,26 +88,26 @@ class Rebalancer:
                 continue
             self._search_count = min(self._search_count + 1, _MAX_DOUBLINGS)
             self._has_searched = True
-            if better := await self._search(rank, oldest_acceptable):
+            if better := await self._search(rank, get_min_position):
                 return better
 
     async def _search(
-        self, current_rank: int, oldest_acceptable: Callable[[], Position | None]
+        self, current_rank: int, get_min_position: Callable[[], Position | None]
     ) -> Connection | None:
         """Return a connection to the best manager that ranks before `current_rank` and is ready, if any."""
         opened: list[Connection] = []
         better_by_rank: dict[int, Connection] = {}
         chosen = None
         try:
-            for attempt, target in enumerate([*self._targets] * _CONNECTIONS_PER_ADDRESS):
-                if attempt >= len(self._targets) and (current_rank == 0 or 0 in better_by_rank):
+            for attempt, target in enumerate([*self._manager_addresses] * _CONNECTIONS_PER_ADDRESS):
+                if attempt >= len(self._manager_addresses) and (current_rank == 0 or 0 in better_by_rank):
                     break
-                opened.append(connection := Connection(target, self._connect(target)))
+                opened.append(connection := Connection(target, self._open_channel(target)))
                 placement = await self._locate(connection)
                 if placement is not None and self._rank(placement.manager) < current_rank:
                     better_by_rank[self._rank(placement.manager)] = connection
             for _, connection in sorted(better_by_rank.items()):
-                if await _call(connection, PREPARE, str(oldest_acceptable() or "").encode()) is not None:
+                if await _call(connection, PREPARE, str(get_min_position() or "").encode()) is not None:
                     chosen = connection
                     break
         except ConfigError:
@@ -123,7 +123,7 @@ class Rebalancer:
             placement = msgspec.json.decode(await _call(connection, LOCATE, b"") or b"", type=Placement)
         except msgspec.MsgspecError:
             return None
-        self._manager_by_target[connection.manager_address] = placement.manager
+        self._manager_by_address[connection.manager_address] = placement.manager
         return placement
 
     def _rank(self, manager_name: str) -> int:

@@ -30,7 +30,9 @@ from gtm.xds.resources.names import MARKER
 
 class _MarkerBody(msgspec.Struct, frozen=True, omit_defaults=True):
     position: str
+    """The store position of the last content change, as `epoch.revision`."""
     digest: str
+    """The digest of the resources that gateways need."""
     imports: str = ""
     """The digest of the service imports."""
     sidecars: str = ""
@@ -52,12 +54,12 @@ class Marker:
 _EMPTY_DIGEST = digest_of(())
 
 
-def marker_of(snapshot: XdsSnapshot) -> Marker:
-    sidecars_digest = snapshot.version(SIDECAR) if snapshot.of(SIDECAR) else ""
-    imports_digest = snapshot.version(IMPORT)
+def marker_of(assignment: XdsSnapshot) -> Marker:
+    sidecars_digest = assignment.version(SIDECAR) if assignment.of(SIDECAR) else ""
+    imports_digest = assignment.version(IMPORT)
     return Marker(
-        position=snapshot.position,
-        resources_digest=snapshot.digest(),
+        position=assignment.position,
+        resources_digest=assignment.digest(),
         imports_digest=imports_digest,
         sidecars_digest=sidecars_digest,
     )
@@ -122,9 +124,9 @@ class PartialAssignment:
     resources_by_type: Mapping[str, Mapping[str, Resource]] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, snapshot: XdsSnapshot | None) -> "PartialAssignment":
-        """Start from a complete assignment, or empty if `snapshot` is None."""
-        return cls(resources_by_type=snapshot.resources) if snapshot else cls()
+    def of(cls, assignment: XdsSnapshot | None) -> "PartialAssignment":
+        """Start from a complete assignment, or empty if `assignment` is None."""
+        return cls(resources_by_type=assignment.resources) if assignment else cls()
 
     def versions(self, type_url: str) -> dict[str, str]:
         return {name: resource.version for name, resource in self.resources_by_type.get(type_url, {}).items()}

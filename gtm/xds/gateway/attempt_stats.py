@@ -141,9 +141,9 @@ def _logger(caller: CallerClass, filters: list[AccessLogFilter], config: stats_p
     return AccessLog(name=_LOGGER, filter=_all(*filters, *local), typed_config=pack(config))
 
 
-def _histogram(caller: CallerClass, stat_name: str, value_ms: str) -> stats_pb2.Config:
+def _histogram(caller: CallerClass, stat_name: str, value_format: str) -> stats_pb2.Config:
     config, stat = _stat(caller, stat_name, {})
-    config.histograms.add(stat=stat, unit=stats_pb2.Config.Histogram.Milliseconds, value_format=value_ms)
+    config.histograms.add(stat=stat, unit=stats_pb2.Config.Histogram.Milliseconds, value_format=value_format)
     return config
 
 
@@ -198,9 +198,9 @@ def _all(*filters: AccessLogFilter) -> AccessLogFilter:
     return combined if len(filters) > 1 else filters[0]
 
 
-def _status_filter(comparison_op: int, code: int) -> AccessLogFilter:
+def _status_filter(comparison_op: int, http_status: int) -> AccessLogFilter:
     log_filter = AccessLogFilter()
-    log_filter.status_code_filter.comparison.CopyFrom(_comparison(comparison_op, code))
+    log_filter.status_code_filter.comparison.CopyFrom(_comparison(comparison_op, http_status))
     return log_filter
 
 

@@ -133,17 +133,17 @@ def render_bootstrap(
     - `public_sds_socket` is the socket of an SDS server that has the public listener's key pair.
     - `memory_limit_bytes` turns on the overload manager; 0 = no limit.
     """
-    spire: list[Json] = []
+    spire_clusters: list[Json] = []
     if isinstance(identity_source, SpireAgent):
-        common = _spire_identity(cluster, trust_domain)
-        spire = [_http2_cluster(_SPIRE, f"unix:{identity_source.socket}")]
+        tls_context_fields = _spire_identity(cluster, trust_domain)
+        spire_clusters = [_http2_cluster(_SPIRE, f"unix:{identity_source.socket}")]
     elif secrets_directory is None:
-        common = _static_identity(
+        tls_context_fields = _static_identity(
             cluster, trust_domain, _identity_files(identity_source, is_kubernetes_secret)
         )
     else:
-        common = _file_sds_identity(secrets_directory)
-    timer, poller = render_log_control(
+        tls_context_fields = _file_sds_identity(secrets_directory)
+    timer_cluster, poll_listener = render_log_control(
         node_id=node_id, admin_address=admin_address, agent_cluster=_AGENT, admin_cluster=_ADMIN
     )
     document: Json = {
@@ -155,13 +155,13 @@ def render_bootstrap(
         **(render_stats_sink(node_id=node_id, upstream_cluster=_AGENT) if send_load_reports else {}),
         "static_resources": {
             "clusters": [
-                agent_cluster(agent_address, common),
-                *spire,
+                agent_cluster(agent_address, tls_context_fields),
+                *spire_clusters,
                 *([_http2_cluster(PUBLIC_SDS, f"unix:{public_sds_socket}")] if public_sds_socket else []),
                 _static_cluster(_ADMIN, admin_address),
-                timer,
+                timer_cluster,
             ],
-            "listeners": [*([_metrics_listener(metrics_address)] if metrics_address else []), poller],
+            "listeners": [*([_metrics_listener(metrics_address)] if metrics_address else []), poll_listener],
         },
         **_STATISTICS,
         "layered_runtime": _RUNTIME,

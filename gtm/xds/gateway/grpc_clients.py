@@ -38,15 +38,19 @@ def build_grpc_client_snapshot(
     A new host is added only once it is in `gateway_hosts`, because gateways reject calls to unknown hosts.
     `previous` is the previous snapshot. After a start it is None, and clients may already know every host.
     """
-    routing = assignment.of(ROUTE).get(ListenerName.EGRESS)
-    known = previous.of(LISTENER) if previous is not None else {}
-    egress_hosts = _hosts(routing) if routing is not None else ()
-    hosts = [host for host in egress_hosts if previous is None or host in known or host in gateway_hosts]
+    route_config = assignment.of(ROUTE).get(ListenerName.EGRESS)
+    previous_listeners = previous.of(LISTENER) if previous is not None else {}
+    egress_hosts = _hosts(route_config) if route_config is not None else ()
+    hosts = [
+        host
+        for host in egress_hosts
+        if previous is None or host in previous_listeners or host in gateway_hosts
+    ]
     stat_prefix = str(assignment.position)
     return XdsSnapshot(
         position=assignment.position,
         resources={
-            LISTENER: {host: known.get(host) or _listener(host, stat_prefix) for host in hosts},
+            LISTENER: {host: previous_listeners.get(host) or _listener(host, stat_prefix) for host in hosts},
             ROUTE: {_NAME: _route_configuration()},
             CLUSTER: {_NAME: _cluster()},
             ENDPOINT: {_NAME: _endpoints(tuple(sorted(egress_addresses)))},

@@ -131,7 +131,7 @@ class LocalizedAssignment:
     `selectors_by_cluster` covers the Envoy clusters that select a subset of the endpoints or a specific port.
     """
 
-    assignment: XdsSnapshot
+    manager_assignment: XdsSnapshot
     load_assignments: Mapping[str, Resource]
     selectors_by_cluster: Mapping[str, EndpointSelector]
     names_by_service: Mapping[ServiceKey, list[str]] = field(default_factory=dict)
@@ -140,45 +140,54 @@ class LocalizedAssignment:
 
 def add_local_endpoints(
     assignment: XdsSnapshot,
-    services: EndpointsByService,
-    before: LocalizedAssignment | None = None,
+    endpoints_by_service: EndpointsByService,
+    previous_result: LocalizedAssignment | None = None,
     changed_services: Collection[ServiceKey] = (),
 ) -> LocalizedAssignment:
     """Merge the endpoints of all local services into the assignment.
 
-    With `before`, only changed resources and the services in `changed_services` are merged again. Services
-    that are not in the assignment are ignored, because no virtual host routes to them yet.
+    With `previous_result`, only changed resources and the services in `changed_services` are merged again.
+    Services that are not in the assignment are ignored, because no virtual host routes to them yet.
     """
     intercepts = _enables_interception(assignment)
-    if before is not None and _enables_interception(before.assignment) != intercepts:
-        before = None
-    old = before.assignment.of(ENDPOINT) if before else {}
+    if (
+        previous_result is not None
+        and _enables_interception(previous_result.manager_assignment) != intercepts
+    ):
+        previous_result = None
+    old = previous_result.manager_assignment.of(ENDPOINT) if previous_result else {}
     new = assignment.of(ENDPOINT)
-    known = before.load_assignments if before else {}
-    selected = before.selectors_by_cluster if before else {}
-    same_clusters = before is not None and before.assignment.of(CLUSTER) is assignment.of(CLUSTER)
-    selections = selected if same_clusters else _endpoint_selectors(assignment)
+    previous_endpoints = previous_result.load_assignments if previous_result else {}
+    previous_selectors = previous_result.selectors_by_cluster if previous_result else {}
+    same_clusters = previous_result is not None and previous_result.manager_assignment.of(
+        CLUSTER
+    ) is assignment.of(CLUSTER)
+    selectors = previous_selectors if same_clusters else _endpoint_selectors(assignment)
 
     def endpoints_of(envoy_cluster_name: str) -> tuple[LocalEndpoint, ...]:
-        matching = _matching_endpoints(envoy_cluster_name, services, selections)
+        matching = _matching_endpoints(envoy_cluster_name, endpoints_by_service, selectors)
         return tuple(map(_mark_sidecar, matching)) if intercepts else matching
 
-    def build(name: str) -> Resource:
-        if names.is_local_cluster(name):
-            return _build_local_assignment(name, endpoints_of(name))
-        return _fill_local_endpoints(new[name], endpoints_of(name))
+    def build(envoy_cluster_name: str) -> Resource:
+        if names.is_local_cluster(envoy_cluster_name):
+            return _build_local_assignment(envoy_cluster_name, endpoints_of(envoy_cluster_name))
+        return _fill_local_endpoints(new[envoy_cluster_name], endpoints_of(envoy_cluster_name))
 
-    if before is not None and same_clusters and len(old) == len(new) and not removed_names(old, new):
+    if previous_result is not None and same_clusters and len(old) == len(new) and not removed_names(old, new):
         outdated = list(changed_resources(old, new))
         for key in changed_services:
-            outdated += before.names_by_service.get(key, ())
-        updated = UpdatedResources(known, {name: build(name) for name in outdated}) if outdated else known
-        return replace(before, assignment=assignment, load_assignments=updated)
+            outdated += previous_result.names_by_service.get(key, ())
+        updated = (
+            UpdatedResources(previous_endpoints, {name: build(name) for name in outdated})
+            if outdated
+            else previous_endpoints
+        )
+        return replace(previous_result, manager_assignment=assignment, load_assignments=updated)
 
     def is_still_valid(envoy_cluster_name: str) -> bool:
         """Return whether the previous result for this Envoy cluster is still valid."""
-        if envoy_cluster_name not in known or not (
-            same_clusters or selections.get(envoy_cluster_name) == selected.get(envoy_cluster_name)
+        if envoy_cluster_name not in previous_endpoints or not (
+            same_clusters or selectors.get(envoy_cluster_name) == previous_selectors.get(envoy_cluster_name)
         ):
             return False
         return not changed_services or names.service_of(envoy_cluster_name) not in changed_services
@@ -187,12 +196,12 @@ def add_local_endpoints(
     names_by_service: dict[ServiceKey, list[str]] = {}
     for name in (*new, *filter(names.is_local_cluster, assignment.of(CLUSTER))):
         is_current = old.get(name) is new.get(name) and is_still_valid(name)
-        endpoints[name] = known[name] if is_current else build(name)
+        endpoints[name] = previous_endpoints[name] if is_current else build(name)
         names_by_service.setdefault(names.service_of(name), []).append(name)
     return LocalizedAssignment(
-        assignment=assignment,
+        manager_assignment=assignment,
         load_assignments=endpoints,
-        selectors_by_cluster=selections,
+        selectors_by_cluster=selectors,
         names_by_service=names_by_service,
     )
 
@@ -238,11 +247,11 @@ def _endpoint_selectors(assignment: XdsSnapshot) -> dict[str, EndpointSelector]:
 
 def _matching_endpoints(
     envoy_cluster_name: str,
-    services: EndpointsByService,
+    endpoints_by_service: EndpointsByService,
     selectors_by_cluster: Mapping[str, EndpointSelector],
 ) -> tuple[LocalEndpoint, ...]:
     """Return the local endpoints of an Envoy cluster, with the target port for that cluster."""
-    endpoints = services.get(names.service_of(envoy_cluster_name), ())
+    endpoints = endpoints_by_service.get(names.service_of(envoy_cluster_name), ())
     selector = selectors_by_cluster.get(envoy_cluster_name)
     if selector is None:
         return endpoints
@@ -269,8 +278,8 @@ def build_gateway_snapshot(
     localized: LocalizedAssignment, gateway: LocalGateway, keys: GatewayKeys
 ) -> XdsSnapshot:
     """Build one gateway's snapshot. It has the assignment's position and no marker."""
-    assignment = localized.assignment
-    trusted = {
+    assignment = localized.manager_assignment
+    trust_secrets = {
         name: secret for name, secret in assignment.of(SECRET).items() if name not in names.AGENT_SECRETS
     }
     has_key_pair = keys.public_certificate_chain is not None and keys.public_private_key is not None
@@ -280,12 +289,12 @@ def build_gateway_snapshot(
     return XdsSnapshot(
         position=assignment.position,
         resources={
-            SECRET: trusted | {resource.name: resource for resource in _key_pairs(keys)},
+            SECRET: trust_secrets | {resource.name: resource for resource in _key_pairs(keys)},
             CLUSTER: assignment.of(CLUSTER),
             ENDPOINT: localized.load_assignments,
             LISTENER: {listener.name: listener for listener, _, _ in listeners}
             | _bind_ports(assignment, gateway)
-            | _patch_listeners(assignment, gateway),
+            | _listeners_from_patches(assignment, gateway),
             ROUTE: {routes.name: routes for _, routes, _ in listeners},
             EXTENSION_CONFIG: {config.name: config for _, _, configs in listeners for config in configs},
         },
@@ -346,7 +355,7 @@ def _bind_listener(
     return (*quic_listeners, make_resource(LISTENER, resource.name, listener))
 
 
-def _patch_listeners(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str, Resource]:
+def _listeners_from_patches(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str, Resource]:
     """Return the listeners that patches add, except those whose port a built-in listener uses."""
     taken = {gateway.egress_port, gateway.ingress_port, gateway.public_port}
     return {
@@ -418,30 +427,30 @@ def _count_healthy(endpoints: Iterable[LocalEndpoint]) -> int:
     return sum(endpoint.health is EndpointHealth.HEALTHY for endpoint in endpoints)
 
 
-def _fill_local_endpoints(resource: Resource, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
+def _fill_local_endpoints(load_assignment: Resource, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
     """Replace a load assignment's local-cluster placeholder, and renumber priorities to skip empty ones."""
-    message = endpoint_pb2.ClusterLoadAssignment.FromString(resource.body)
+    message = endpoint_pb2.ClusterLoadAssignment.FromString(load_assignment.body)
     if not any(_is_placeholder(group) for group in message.endpoints):
-        return resource
+        return load_assignment
     zones = _group_by_locality(endpoints)
     levels: dict[int, list[endpoint_components_pb2.LocalityLbEndpoints]] = defaultdict(list)
     for group in message.endpoints:
         levels[group.priority].append(group)
-    filled = empty_assignment(resource.name)
+    filled = empty_assignment(load_assignment.name)
     filled_levels = (_fill_priority(groups, zones) for _, groups in sorted(levels.items()))
     for level, groups in enumerate(groups for groups in filled_levels if groups):
         for group in groups:
             group.priority = level
         filled.endpoints.extend(groups)
-    return make_resource(ENDPOINT, resource.name, filled)
+    return make_resource(ENDPOINT, load_assignment.name, filled)
 
 
 def _fill_priority(
     locality_groups: list[endpoint_components_pb2.LocalityLbEndpoints], zones: tuple[_Zone, ...]
 ) -> list[endpoint_components_pb2.LocalityLbEndpoints]:
     """Fill one priority. All weights are scaled equally, so zones split the local share without rounding."""
-    divide = any(_is_placeholder(group) for group in locality_groups) and bool(zones)
-    factor = sum(zone.weight for zone in zones) if divide else 1
+    splits_local_share = any(_is_placeholder(group) for group in locality_groups) and bool(zones)
+    factor = sum(zone.weight for zone in zones) if splits_local_share else 1
     filled = []
     for group in locality_groups:
         share = group.load_balancing_weight.value
@@ -454,8 +463,8 @@ def _fill_priority(
     return filled
 
 
-def _is_placeholder(group: endpoint_components_pb2.LocalityLbEndpoints) -> bool:
-    return bool(group.locality.zone == LOCAL_ZONE)
+def _is_placeholder(locality_group: endpoint_components_pb2.LocalityLbEndpoints) -> bool:
+    return bool(locality_group.locality.zone == LOCAL_ZONE)
 
 
 def _zone_group(

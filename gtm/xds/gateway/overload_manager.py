@@ -60,8 +60,8 @@ def render_overload_manager(memory_limit_bytes: int) -> dict[str, object]:
     }
 
 
-def _threshold_action(name: str, threshold: float) -> dict[str, object]:
-    trigger = {"name": _HEAP, "threshold": {"value": threshold}}
+def _threshold_action(name: str, heap_fraction: float) -> dict[str, object]:
+    trigger = {"name": _HEAP, "threshold": {"value": heap_fraction}}
     return {"name": f"envoy.overload_actions.{name}", "triggers": [trigger]}
 
 

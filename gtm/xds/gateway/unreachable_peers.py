@@ -16,7 +16,7 @@ from gtm.model.ids import ClusterName
 from gtm.xds.gateway.localize import LocalizedAssignment
 from gtm.xds.resource import ENDPOINT, Resource, make_resource
 from gtm.xds.resources.cluster.endpoints import GatewayAddress, endpoint_address
-from gtm.xds.resources.listener.internal import owner_of
+from gtm.xds.resources.listener.internal import peer_label_of
 
 PeerGateways = Mapping[ClusterName, frozenset[GatewayAddress]]
 
@@ -24,7 +24,7 @@ PeerGateways = Mapping[ClusterName, frozenset[GatewayAddress]]
 def first_priority_peers(load_assignment: Resource) -> PeerGateways:
     """Return the peers that get traffic under a manager's load assignment, which has no local endpoints."""
     return {
-        owner_of(group.lb_endpoints[0]): _addresses(group)
+        peer_label_of(group.lb_endpoints[0]): _addresses(group)
         for group in ClusterLoadAssignment.FromString(load_assignment.body).endpoints
         if group.priority == 0 and group.lb_endpoints
     }
@@ -35,15 +35,17 @@ def avoid_unreachable_peers(
 ) -> LocalizedAssignment:
     """Mark each peer whose gateways are all `unreachable`, for each service that has another destination."""
     if not unreachable:
-        _mark.cache_clear()
+        _mark_degraded.cache_clear()
         return localized
-    marked = {name: _mark(resource, unreachable) for name, resource in localized.load_assignments.items()}
+    marked = {
+        name: _mark_degraded(resource, unreachable) for name, resource in localized.load_assignments.items()
+    }
     return replace(localized, load_assignments=marked)
 
 
 @lru_cache(maxsize=1 << 15)
-def _mark(resource: Resource, unreachable: frozenset[GatewayAddress]) -> Resource:
-    message = ClusterLoadAssignment.FromString(resource.body)
+def _mark_degraded(load_assignment: Resource, unreachable: frozenset[GatewayAddress]) -> Resource:
+    message = ClusterLoadAssignment.FromString(load_assignment.body)
     lost_groups, usable_priorities = [], []
     for group in message.endpoints:
         if group.lb_endpoints and _addresses(group) <= unreachable:
@@ -51,12 +53,12 @@ def _mark(resource: Resource, unreachable: frozenset[GatewayAddress]) -> Resourc
         elif any(endpoint.health_status in (UNKNOWN, HEALTHY) for endpoint in group.lb_endpoints):
             usable_priorities.append(group.priority)
     if not usable_priorities or all(group.priority > min(usable_priorities) for group in lost_groups):
-        return resource  # No request would move.
+        return load_assignment  # No request would move.
     for group in lost_groups:
         for endpoint in group.lb_endpoints:
             endpoint.health_status = DEGRADED
-    return make_resource(ENDPOINT, resource.name, message)
+    return make_resource(ENDPOINT, load_assignment.name, message)
 
 
-def _addresses(group: LocalityLbEndpoints) -> frozenset[GatewayAddress]:
-    return frozenset(map(endpoint_address, group.lb_endpoints))
+def _addresses(locality_group: LocalityLbEndpoints) -> frozenset[GatewayAddress]:
+    return frozenset(map(endpoint_address, locality_group.lb_endpoints))

@@ -27,7 +27,7 @@ class ServiceTimeouts(NamedTuple):
     hedge_methods: frozenset[str] = SAFE_METHODS
     """The HTTP methods that may be hedged."""
 
-    def try_s(self, timeout_s: float | None) -> float | None:
+    def hedge_delay_s(self, timeout_s: float | None) -> float | None:
         """Return the delay before a hedge under a rule with this timeout, or None if no hedge is sent."""
         total_s = self.request_s if timeout_s is None else timeout_s
         return None if self.per_try_s is None or 0 < total_s <= self.per_try_s else self.per_try_s

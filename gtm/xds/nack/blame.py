@@ -75,29 +75,29 @@ def bisect_suspects(suspect_parts: Blames) -> dict[PartKey, Blame]:
 
 
 def blame_parts_named_in_nack(
-    listener: Resource, last_acked: Resource | None, nack_message: str
+    resource: Resource, last_acked: Resource | None, nack_message: str
 ) -> Iterator[tuple[PartKey, Blame]]:
     """Blame the log files and JWT issuers that the NACK names, except issuers ACKed in the same form."""
-    if listener.type_url != LISTENER and not is_jwt_config(listener):
+    if resource.type_url != LISTENER and not is_jwt_config(resource):
         return
-    listener_error = error_for_resource(listener, nack_message)
+    listener_error = error_for_resource(resource, nack_message)
     for file in sorted(revert_access_logs.log_files_in_nack(nack_message)):
-        unit = PartKey(LISTENER, listener.name, file)
-        if content := content_of(listener, unit):
-            documents = tuple(sorted(footprints.envoy_filters_with_footprint(listener, "access_log")))
+        unit = PartKey(LISTENER, resource.name, file)
+        if content := content_of(resource, unit):
+            documents = tuple(sorted(footprints.envoy_filters_with_footprint(resource, "access_log")))
             yield (
                 unit,
                 Blame(rejected_content=content, nack_message=listener_error, changed_documents=documents),
             )
     for issuer in sorted(revert_jwt.issuers_in_nack(nack_message)):
-        content = revert_jwt.issuer_config(listener, issuer)
+        content = revert_jwt.issuer_config(resource, issuer)
         if content and not (last_acked and content == revert_jwt.issuer_config(last_acked, issuer)):
             blame = Blame(
                 rejected_content=content,
                 nack_message=listener_error,
                 changed_documents=(issuer.rpartition("/")[0],),
             )
-            yield PartKey(listener.type_url, listener.name, issuer), blame
+            yield PartKey(resource.type_url, resource.name, issuer), blame
 
 
 def blame_parts(resource: Resource, last_acked: Resource | None, nack_message: str) -> dict[PartKey, Blame]:
@@ -216,11 +216,11 @@ def widely_applied_filters(published: XdsSnapshot) -> set[str]:
     Failing closed for one of these would cause an outage.
     """
     documents = set[str]()
-    for table in map(parse_route_config, published.of(ROUTE).values()):
+    for route_config in map(parse_route_config, published.of(ROUTE).values()):
         counts = Counter[str]()
-        for host in table.hosts.values():
+        for host in route_config.hosts.values():
             counts.update(scoped_filters.envoy_filters_in_host(host.body).union(_host_patch_hashes(host)))
-        documents |= {document for document, count in counts.items() if count * 2 > len(table.hosts)}
+        documents |= {document for document, count in counts.items() if count * 2 > len(route_config.hosts)}
     return {document for document in documents if document.startswith(f"EnvoyFilter/{ROOT_NAMESPACE}/")}
 
 

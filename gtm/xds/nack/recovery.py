@@ -196,8 +196,8 @@ def _record_nack(
             for unit, blame in _blamed_in(state, resource).items()
             if unit.part_name
         }
-        services = bisect_suspects(unblamed(blame_services(resource, last_acked, nack_message)))
-        new_blames |= services or blame_whole_resource(resource, last_acked, nack_message, new_blames)
+        service_blames = bisect_suspects(unblamed(blame_services(resource, last_acked, nack_message)))
+        new_blames |= service_blames or blame_whole_resource(resource, last_acked, nack_message, new_blames)
     return replace(state, blamed_parts={**state.blamed_parts, **new_blames})
 
 
@@ -238,11 +238,13 @@ def _blamed_in(state: NackRecoveryState, resource: Resource) -> Blames:
     }
 
 
-def revert_rejected(target: XdsSnapshot, state: NackRecoveryState) -> tuple[XdsSnapshot, NackRecoveryState]:
+def revert_rejected(
+    desired_snapshot: XdsSnapshot, state: NackRecoveryState
+) -> tuple[XdsSnapshot, NackRecoveryState]:
     """Revert the target's rejected parts to their last ACKed content. Parts that changed are retried."""
     if not state.blamed_parts:
-        return target, state
-    resources = {type_url: dict(target.of(type_url)) for type_url in MESSAGE_TYPES}
+        return desired_snapshot, state
+    resources = {type_url: dict(desired_snapshot.of(type_url)) for type_url in MESSAGE_TYPES}
     still_blamed: dict[PartKey, Blame] = {}
     # Revert parts first, because blame on a whole listener refers to its content after those reverts.
     for unit, blame in sorted(state.blamed_parts.items(), key=lambda item: not item[0].part_name):
@@ -257,7 +259,7 @@ def revert_rejected(target: XdsSnapshot, state: NackRecoveryState) -> tuple[XdsS
             resources[type_url][name] = _revert_part(
                 resource, part, state.acked_resources.get(type_url, {}).get(name)
             )
-    for name, target_routes in target.of(ROUTE).items():
+    for name, target_routes in desired_snapshot.of(ROUTE).items():
         last_acked = state.acked_resources.get(ROUTE, {}).get(name)
         filters = frozenset(
             unit.part_name
@@ -278,8 +280,10 @@ def revert_rejected(target: XdsSnapshot, state: NackRecoveryState) -> tuple[XdsS
             else routes
         )
     non_empty = {type_url: by_name for type_url, by_name in resources.items() if by_name}
-    reverted = XdsSnapshot(position=target.position, resources={**target.resources, **non_empty})
-    return (reverted if still_blamed else target), replace(state, blamed_parts=still_blamed)
+    reverted = XdsSnapshot(
+        position=desired_snapshot.position, resources={**desired_snapshot.resources, **non_empty}
+    )
+    return (reverted if still_blamed else desired_snapshot), replace(state, blamed_parts=still_blamed)
 
 
 def _revert_part(resource: Resource, part_name: str, last_acked: Resource | None) -> Resource:
@@ -321,16 +325,16 @@ def _revert_virtual_hosts(
     route_config: Resource, last_acked: Resource | None, rejected_names: frozenset[str]
 ) -> Resource:
     """Revert the rejected virtual hosts but keep their current access policies. Omit them if that fails."""
-    table = parse_route_config(route_config)
+    parsed_config = parse_route_config(route_config)
     acked_hosts = parse_route_config(last_acked).hosts if last_acked else {}
-    hosts = {name: host for name, host in table.hosts.items() if name not in rejected_names}
+    hosts = {name: host for name, host in parsed_config.hosts.items() if name not in rejected_names}
     used_domains = {domain for host in hosts.values() for domain in host.domains}
     for name in rejected_names.intersection(acked_hosts):
-        reverted_host = with_current_policies(acked_hosts[name], table.hosts[name])
+        reverted_host = with_current_policies(acked_hosts[name], parsed_config.hosts[name])
         if reverted_host is not None and not reverted_host.domains & used_domains:
             hosts[name] = reverted_host
     return with_virtual_hosts(
-        parse_route_config(last_acked) if last_acked and "" in rejected_names else table, hosts
+        parse_route_config(last_acked) if last_acked and "" in rejected_names else parsed_config, hosts
     ).resource
 
 
@@ -339,8 +343,8 @@ def _revert_filter_scopes(
     route_config: Resource, last_acked: Resource, envoy_filter_keys: frozenset[str]
 ) -> Resource:
     """Keep reverted filters enabled for the same services as before."""
-    table = parse_route_config(route_config)
-    hosts = dict(table.hosts)
+    parsed_config = parse_route_config(route_config)
+    hosts = dict(parsed_config.hosts)
     for name, acked_host in parse_route_config(last_acked).hosts.items():
         if hosts.get(name, acked_host) != acked_host:
             hosts[name] = replace(
@@ -349,7 +353,7 @@ def _revert_filter_scopes(
                     hosts[name].body, acked_host.body, envoy_filter_keys
                 ),
             )
-    return with_virtual_hosts(table, hosts).resource
+    return with_virtual_hosts(parsed_config, hosts).resource
 
 
 def rejected_virtual_hosts(state: NackRecoveryState) -> set[bytes]:

@@ -33,23 +33,27 @@ def issuers_in_nack(nack_message: str) -> set[str]:
     return {PART_PREFIX + name for name in _ISSUER_IN_NACK.findall(nack_message)}
 
 
-def issuer_config(listener: Resource, issuer: str) -> bytes:
+def issuer_config(listener_or_config: Resource, issuer_part_name: str) -> bytes:
     """Return an issuer's serialised JwtProvider, or empty bytes if the resource has none."""
-    providers = _providers(_parse(listener), issuer)
+    providers = _providers(_parse(listener_or_config), issuer_part_name)
     return next((bytes(provider.SerializeToString(deterministic=True)) for provider in providers), b"")
 
 
 @lru_cache(maxsize=64)
-def revert_issuer_keys(listener: Resource, issuer: str, last_acked: Resource | None) -> Resource:
+def revert_issuer_keys(
+    listener_or_config: Resource, issuer_part_name: str, last_acked: Resource | None
+) -> Resource:
     """Restore the issuer's keys from `last_acked`. If it had no keys, all of its tokens are rejected."""
-    acked_provider = JwtProvider.FromString(issuer_config(last_acked, issuer) if last_acked else b"")
-    message = _parse(listener)
-    for provider in _providers(message, issuer):
+    acked_provider = JwtProvider.FromString(
+        issuer_config(last_acked, issuer_part_name) if last_acked else b""
+    )
+    message = _parse(listener_or_config)
+    for provider in _providers(message, issuer_part_name):
         keys = acked_provider.local_jwks.inline_string if acked_provider.issuer == provider.issuer else ""
         provider.local_jwks.inline_string = keys or _REJECT_ALL_JWKS
     if isinstance(message, JwtAuthentication):
-        return _with_new_version(write_config(listener.name, message), listener)
-    return make_resource(LISTENER, listener.name, message)
+        return _with_new_version(write_config(listener_or_config.name, message), listener_or_config)
+    return make_resource(LISTENER, listener_or_config.name, message)
 
 
 def revert_config(rejected_config: Resource, last_acked: Resource | None) -> Resource:
@@ -59,9 +63,9 @@ def revert_config(rejected_config: Resource, last_acked: Resource | None) -> Res
     )
 
 
-def _with_new_version(config: Resource, rejected_config: Resource) -> Resource:
+def _with_new_version(reverted_config: Resource, rejected_config: Resource) -> Resource:
     """Give a config a new version. Envoy remembers a rejected one, and would reject later listeners."""
-    return config.with_version(f"{rejected_config.version}.reverted")
+    return reverted_config.with_version(f"{rejected_config.version}.reverted")
 
 
 def _parse(resource: Resource) -> JwtAuthentication | listener_pb2.Listener:
@@ -70,9 +74,11 @@ def _parse(resource: Resource) -> JwtAuthentication | listener_pb2.Listener:
     )
 
 
-def _providers(message: JwtAuthentication | listener_pb2.Listener, issuer: str) -> Iterator[JwtProvider]:
+def _providers(
+    message: JwtAuthentication | listener_pb2.Listener, issuer_part_name: str
+) -> Iterator[JwtProvider]:
     """Yield each JwtProvider of the issuer. The caller's changes are written back to the message."""
-    name = issuer.removeprefix(PART_PREFIX)
+    name = issuer_part_name.removeprefix(PART_PREFIX)
     if isinstance(message, JwtAuthentication):
         yield from (message.providers[key] for key in sorted(message.providers) if key.startswith(f"{name} "))
         return

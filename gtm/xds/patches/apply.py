@@ -61,5 +61,5 @@ def record_applied_patches(metadata: base_pb2.Metadata, patches: Iterable[Patch]
     """Record each applied patch's EnvoyFilter and hash. Editing its other patches changes nothing here."""
     patch_hashes = metadata.filter_metadata[PATCHES_METADATA]
     for patch in patches:
-        field = patch_hashes.fields[str(patch.document)]
+        field = patch_hashes.fields[str(patch.envoy_filter_key)]
         field.string_value = f"{field.string_value} {patch.content_hash}".strip()

@@ -19,9 +19,9 @@ ISTIO_NAME = re.compile(r"(outbound|inbound)_?\|(\d*)\|([^|]*)\|([A-Za-z0-9.-]*)
 
 
 def patch_cluster(
-    resource: Resource, target: PatchTarget, patches: Iterable[Patch], results: PatchResults
+    resource: Resource, target_service: PatchTarget, patches: Iterable[Patch], results: PatchResults
 ) -> Resource:
-    matching = [patch for patch in patches if _matches_cluster(patch, resource.name, target)]
+    matching = [patch for patch in patches if _matches_cluster(patch, resource.name, target_service)]
     if not matching:
         return resource
     message = before = cluster_pb2.Cluster.FromString(resource.body)
@@ -52,21 +52,21 @@ def patch_cluster(
 
 def _merge(cluster: cluster_pb2.Cluster, patch: Patch) -> str:
     # Protobuf drops a plain `false`, and `dns_refresh_rate` has no effect while `respect_dns_ttl` is true.
-    raw_value = patch.config.patch.value or {}
+    raw_value = patch.config_patch.patch.value or {}
     if any(raw_value.get(name) is False for name in ("respect_dns_ttl", "respectDnsTtl")):
         cluster.respect_dns_ttl = False
     return merge_patch_value(cluster, patch)
 
 
-def _matches_cluster(patch: Patch, envoy_cluster_name: str, target: PatchTarget) -> bool:
+def _matches_cluster(patch: Patch, envoy_cluster_name: str, target_service: PatchTarget) -> bool:
     """Return whether a patch matches an Envoy cluster. Local clusters correspond to Istio's inbound ones."""
     if patch.apply_to != "CLUSTER" or patch.is_addition:
         return False
     is_inbound = names.is_local_cluster(envoy_cluster_name)
     listener_names = {ListenerName.INGRESS} if is_inbound else {ListenerName.EGRESS, ListenerName.PUBLIC}
-    if not listener_names & patch.listeners or not patch.covers(target):
+    if not listener_names & patch.listeners or not patch.covers(target_service):
         return False
-    match = patch.config.match.cluster
+    match = patch.config_patch.match.cluster
     if match is None:
         return True
     if match.name:
@@ -76,13 +76,13 @@ def _matches_cluster(patch: Patch, envoy_cluster_name: str, target: PatchTarget)
         direction, port, subset, host = istio_name.groups()
         return (
             (direction == "inbound") == is_inbound
-            and port in {"", str(target.first_port)}
+            and port in {"", str(target_service.first_port)}
             and subset == names.subset_of(envoy_cluster_name)
-            and (host in target.hosts or (is_inbound and not host))
+            and (host in target_service.hosts or (is_inbound and not host))
         )
     return match.subset in {"", names.subset_of(envoy_cluster_name)} and match.port_number in {
         0,
-        target.first_port,
+        target_service.first_port,
     }
 
 

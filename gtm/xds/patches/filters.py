@@ -125,7 +125,7 @@ def _find_filter_indexes(filters: list[hcm_pb2.HttpFilter], patch: Patch, matche
     name = canonical_filter_name(matched_name)
     gateway_name, namespace_prefix = (
         _GATEWAY_FILTER_NAMES.get(name, name),
-        f"{name} {patch.document.namespace}/",
+        f"{name} {patch.envoy_filter_key.namespace}/",
     )
     names = [canonical_filter_name(http_filter.name) for http_filter in filters]
     added_by_patches = [
@@ -156,7 +156,9 @@ def _insertion_index(
     router_index = next(
         (index for index, http_filter in enumerate(filters) if http_filter.name == ROUTER), len(filters)
     )
-    preceding_filter = {"AUTHN": JWT_FILTER, "AUTHZ": ACCESS_FILTER}.get(patch.config.patch.filter_class)
+    preceding_filter = {"AUTHN": JWT_FILTER, "AUTHZ": ACCESS_FILTER}.get(
+        patch.config_patch.patch.filter_class
+    )
     match patch.operation:
         case "INSERT_FIRST":
             index = min_index

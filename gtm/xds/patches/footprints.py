@@ -166,18 +166,18 @@ def _copy_field(source: Message, destination: Message, field_name: str) -> None:
         FieldMask(paths=[field_name]).MergeMessage(source, destination)
 
 
-def _footprint_key(parent_message: Message, field_name: str, item: Message | None = None) -> str:
+def _footprint_key(parent_message: Message, field_name: str, list_item: Message | None = None) -> str:
     path = f"{type(parent_message).__name__}.{field_name}"
-    return path if item is None else f"{path}/{_item_key(item)}"
+    return path if list_item is None else f"{path}/{_item_key(list_item)}"
 
 
-def _item_key(item: Message) -> str:
+def _item_key(list_item: Message) -> str:
     """Return an item's key. Filter chains and connection managers keep theirs when they are modified."""
-    if isinstance(item, FilterChain):
-        return f"{_escape_name(undrained_name(item.name))} {_hash(item.filter_chain_match)}"
-    if isinstance(item, Filter) and item.typed_config.Is(HttpConnectionManager.DESCRIPTOR):
+    if isinstance(list_item, FilterChain):
+        return f"{_escape_name(undrained_name(list_item.name))} {_hash(list_item.filter_chain_match)}"
+    if isinstance(list_item, Filter) and list_item.typed_config.Is(HttpConnectionManager.DESCRIPTOR):
         return "HTTP"
-    return f"{_escape_name(str(getattr(item, 'name', '')))}#{_hash(item)}"
+    return f"{_escape_name(str(getattr(list_item, 'name', '')))}#{_hash(list_item)}"
 
 
 def _escape_name(name: str) -> str:

@@ -66,7 +66,7 @@ def patch_listener(
             if changed is not message:
                 applied.append(patch)
             if changed is not message and patch.selects_all_services:
-                footprint_by_document.setdefault(str(patch.document), set()).update(
+                footprint_by_document.setdefault(str(patch.envoy_filter_key), set()).update(
                     footprints.diff_footprint(message, changed)
                 )
             message = changed
@@ -114,7 +114,7 @@ def added_listeners(patches: Iterable[Patch], results: PatchResults) -> list[Res
 
 
 def _matches_listener(patch: Patch, listener_name: ListenerName) -> bool:
-    match = patch.config.match.listener
+    match = patch.config_patch.match.listener
     name = match.name if match is not None else ""
     name_matches = (
         not name or name.startswith("0.0.0.0_") or _ISTIO_LISTENERS.get(name, name) == listener_name
@@ -158,7 +158,7 @@ def _patch_listener_fields(message: listener_pb2.Listener, patch: Patch) -> str 
 
 
 def _patch_listener_filters(message: listener_pb2.Listener, patch: Patch) -> str | None:
-    match = patch.config.match.listener
+    match = patch.config_patch.match.listener
     name = match.listener_filter if match is not None else ""
     assert isinstance(patch.value, listener_components_pb2.ListenerFilter | None)
     filters, has_matched = apply_to_filter_list(

@@ -43,7 +43,7 @@ class Patches:
     """All parsed patches, in the order in which they are applied."""
 
     ordered_patches: tuple[Patch, ...] = ()
-    targets: Mapping[ServiceKey, PatchTarget] = field(default_factory=dict)
+    targets_by_service: Mapping[ServiceKey, PatchTarget] = field(default_factory=dict)
     by_service: Mapping[ServiceKey, tuple[Patch, ...]] = field(default_factory=dict)
     """The patches that modify each service's own resources."""
     name_precedence: Mapping[DocumentKey, tuple[bool, int]] = field(default_factory=dict)
@@ -74,14 +74,14 @@ def read_patches(world: World, memo: Memo) -> Patches:
     # If several services have the same host, the oldest wins.
     keys = reversed(list(services)) if named_hosts else ()
     hosts = {host: targets[key] for key in keys for host in targets[key].hosts & named_hosts}
-    parsed = memo.call_nested(_read_all, documents.of(EnvoyFilter), hosts)
+    parsed = memo.call_nested(_read_envoy_filters, documents.of(EnvoyFilter), hosts)
     matching = memo.map_items(
         _matching_patches, targets, memo.call("", index_patches, parsed.ordered_patches)
     )
     matched_ids = frozenset().union(*memo.map_items(_scoped_patch_ids, matching).values())
     return replace(
         parsed,
-        targets=targets,
+        targets_by_service=targets,
         by_service=memo.map_items(_per_service_patches, matching),
         listener_patches=memo.call("", _listener_patches, parsed.ordered_patches, matched_ids),
     )
@@ -91,8 +91,10 @@ def _hosts_named(document: EnvoyFilter) -> frozenset[str]:
     return frozenset(match[4] for match in ISTIO_NAME.finditer(document.spec.model_dump_json()))
 
 
-def _matching_patches(target: PatchTarget, index: Index[PatchTarget, Patch]) -> tuple[Patch, ...] | None:
-    return index.of(target) or None
+def _matching_patches(
+    target_service: PatchTarget, patches_by_target: Index[PatchTarget, Patch]
+) -> tuple[Patch, ...] | None:
+    return patches_by_target.of(target_service) or None
 
 
 def _per_service_patches(matching_patches: tuple[Patch, ...]) -> tuple[Patch, ...] | None:
@@ -102,7 +104,7 @@ def _per_service_patches(matching_patches: tuple[Patch, ...]) -> tuple[Patch, ..
 def _scoped_patch_ids(matching_patches: tuple[Patch, ...]) -> frozenset[PatchId] | None:
     return (
         frozenset(
-            (patch.document, patch.index_in_document)
+            (patch.envoy_filter_key, patch.index_in_document)
             for patch in matching_patches
             if not patch.selects_all_services
         )
@@ -115,11 +117,11 @@ def _listener_patches(ordered_patches: Iterable[Patch], matched_ids: frozenset[P
     return tuple(
         patch
         for patch in candidates
-        if patch.selects_all_services or (patch.document, patch.index_in_document) in matched_ids
+        if patch.selects_all_services or (patch.envoy_filter_key, patch.index_in_document) in matched_ids
     )
 
 
-def _read_all(
+def _read_envoy_filters(
     memo: Memo, documents: Sequence[EnvoyFilter], targets_by_host: Mapping[str, PatchTarget]
 ) -> Patches:
     """Parse and order the patches, without matching them to services."""
@@ -157,20 +159,20 @@ def _read_envoy_filter(
 
 
 def _parse_patch(
-    document: EnvoyFilter, patch_index: int, config: ConfigPatchPart, missing_host_errors: Sequence[str]
+    document: EnvoyFilter, patch_index: int, config_patch: ConfigPatchPart, missing_host_errors: Sequence[str]
 ) -> tuple[Patch, str]:
     """Return the parsed patch and the reason for rejecting it, or ''."""
     content_hash = blake2b(
         document.spec.config_patches[patch_index].model_dump_json().encode(), digest_size=8
     ).hexdigest()
     scope = scope_of(document)
-    value, errors = parse_patch_value(config)
+    value, errors = parse_patch_value(config_patch)
     patch = Patch(
-        document=document.key,
+        envoy_filter_key=document.key,
         content_hash=content_hash,
         index_in_document=patch_index,
         scope=scope,
-        config=config,
+        config_patch=config_patch,
         value=value,
     )
     reasons = [*map(str, errors), *missing_host_errors]
@@ -180,7 +182,7 @@ def _parse_patch(
 
 
 def _translate_cluster_names(
-    config: ConfigPatchPart, targets_by_host: Mapping[str, PatchTarget], missing_host_errors: list[str]
+    config_patch: ConfigPatchPart, targets_by_host: Mapping[str, PatchTarget], missing_host_errors: list[str]
 ) -> ConfigPatchPart:
     """Replace Istio cluster names such as `outbound|80||web.shop.svc.cluster.local` with gtm's names."""
 
@@ -199,12 +201,12 @@ def _translate_cluster_names(
             return [walk(item) for item in value]
         return {key: walk(item) for key, item in value.items()} if isinstance(value, dict) else value
 
-    if config.patch.value is None:
-        return config
-    value = cast("dict[str, JsonValue]", walk(config.patch.value))
-    if value == config.patch.value:
-        return config
-    return config.model_copy(update={"patch": config.patch.model_copy(update={"value": value})})
+    if config_patch.patch.value is None:
+        return config_patch
+    value = cast("dict[str, JsonValue]", walk(config_patch.patch.value))
+    if value == config_patch.patch.value:
+        return config_patch
+    return config_patch.model_copy(update={"patch": config_patch.patch.model_copy(update={"value": value})})
 
 
 def _inline_extension_configs(patches: Sequence[Patch], results: PatchResults) -> Iterator[Patch]:
@@ -220,7 +222,10 @@ def _inline_extension_configs(patches: Sequence[Patch], results: PatchResults) -
             yield patch
             continue
         source = extension_patches.get(patch.value.name)
-        if source is None or source.document.namespace not in {ROOT_NAMESPACE, patch.document.namespace}:
+        if source is None or source.envoy_filter_key.namespace not in {
+            ROOT_NAMESPACE,
+            patch.envoy_filter_key.namespace,
+        }:
             reason = (
                 f"no extension config is named {patch.value.name}; set typed_config or add an "
                 "EXTENSION_CONFIG patch"
@@ -260,7 +265,7 @@ def patch_problems(patches: Patches, results: Iterable[PatchResults]) -> tuple[P
         if result.applied_patch_ids or result.rejection_reasons:
             combined.add(result)
     unmatched_message = "changes nothing: it matches no gateway configuration, or no service in its namespace"
-    patch_ids = [(patch.document, patch.index_in_document) for patch in patches.ordered_patches]
+    patch_ids = [(patch.envoy_filter_key, patch.index_in_document) for patch in patches.ordered_patches]
     unmatched = [
         patch_id
         for patch_id in patch_ids

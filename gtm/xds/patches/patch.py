@@ -55,10 +55,12 @@ class PatchTarget:
 
 def patch_target_of(document: GlobalService) -> PatchTarget:
     key = document.service
-    cluster_names = (f"{key.name}.{key.namespace}{suffix}" for suffix in ("", ".svc", ".svc.cluster.local"))
+    kubernetes_hosts = (
+        f"{key.name}.{key.namespace}{suffix}" for suffix in ("", ".svc", ".svc.cluster.local")
+    )
     return PatchTarget(
         key=key,
-        hosts=frozenset({*document.inner_hosts, *document.spec.hosts, *cluster_names}),
+        hosts=frozenset({*document.inner_hosts, *document.spec.hosts, *kubernetes_hosts}),
         first_port=document.spec.ports[0].port,
         labels=document.labels,
         extra_ports=frozenset(port.port for port in document.spec.ports[1:]),
@@ -78,11 +80,11 @@ class PatchScope:
     def selects_all_services(self) -> bool:
         return not self.namespace and not self.selector_labels and self.service_names is None
 
-    def covers(self, target: PatchTarget) -> bool:
+    def covers(self, target_service: PatchTarget) -> bool:
         return (
-            self.namespace in {"", target.key.namespace}
-            and (self.service_names is None or target.key.name in self.service_names)
-            and all(target.labels.get(key) == value for key, value in self.selector_labels.items())
+            self.namespace in {"", target_service.key.namespace}
+            and (self.service_names is None or target_service.key.name in self.service_names)
+            and all(target_service.labels.get(key) == value for key, value in self.selector_labels.items())
         )
 
 
@@ -107,24 +109,24 @@ def scope_of(document: EnvoyFilter) -> PatchScope:
 class Patch:
     """One entry of `configPatches`. `value` is its parsed Envoy message."""
 
-    document: DocumentKey
+    envoy_filter_key: DocumentKey
     content_hash: str
     index_in_document: int
     scope: PatchScope
-    config: ConfigPatchPart
+    config_patch: ConfigPatchPart
     value: Message | None
 
     @property
     def apply_to(self) -> str:
-        return self.config.apply_to
+        return self.config_patch.apply_to
 
     @property
     def operation(self) -> str:
-        return self.config.patch.operation
+        return self.config_patch.patch.operation
 
     @property
     def chain_match(self) -> FilterChainMatchPart | None:
-        listener = self.config.match.listener
+        listener = self.config_patch.match.listener
         return listener.filter_chain if listener is not None else None
 
     @property
@@ -134,7 +136,7 @@ class Patch:
 
     @property
     def listeners(self) -> frozenset[ListenerName]:
-        context = self.config.match.context
+        context = self.config_patch.match.context
         if context == "GATEWAY" and self.scope.listeners != ALL_LISTENERS:
             return self.scope.listeners
         return CONTEXTS[context] & self.scope.listeners
@@ -149,7 +151,7 @@ class Patch:
     @property
     def port(self) -> int:
         """The service port that the patch selects, or 0 for any. Gateway and pod ports are ignored."""
-        match = self.config.match
+        match = self.config_patch.match
         if match.context in {"GATEWAY", "SIDECAR_INBOUND"}:
             return 0
         chain = self.chain_match
@@ -183,13 +185,13 @@ class Patch:
         suffix, because `typed_per_filter_config` applies to every filter with the same name.
         """
         name = str(getattr(self.value, "name", ""))
-        suffixed_name = f"{name} {self.document.namespace}/{self.document.name}"
+        suffixed_name = f"{name} {self.envoy_filter_key.namespace}/{self.envoy_filter_key.name}"
         return suffixed_name if self.is_scoped_filter or name in BUILT_IN_FILTERS else name
 
     @property
     def hosts(self) -> list[str]:
         """The host names that a service must have to match."""
-        match = self.config.match
+        match = self.config_patch.match
         chain = self.chain_match
         host = match.route_configuration.vhost if match.route_configuration is not None else None
         host_names = [chain.sni if chain is not None else "", match.cluster.service if match.cluster else ""]
@@ -198,10 +200,12 @@ class Patch:
             host_names.append(name if port.isdigit() else host.name)
         return [name for name in host_names if name not in {"", "*"}]
 
-    def covers(self, target: PatchTarget) -> bool:
-        target_names = {str(target.key), *target.hosts}
-        ports = {0, target.first_port, *target.extra_ports}
-        return self.scope.covers(target) and self.port in ports and target_names.issuperset(self.hosts)
+    def covers(self, target_service: PatchTarget) -> bool:
+        target_names = {str(target_service.key), *target_service.hosts}
+        ports = {0, target_service.first_port, *target_service.extra_ports}
+        return (
+            self.scope.covers(target_service) and self.port in ports and target_names.issuperset(self.hosts)
+        )
 
 
 def index_patches(patches: Iterable[Patch]) -> Index[PatchTarget, Patch]:
@@ -209,7 +213,7 @@ def index_patches(patches: Iterable[Patch]) -> Index[PatchTarget, Patch]:
         patches,
         required_keys=_required_index_keys,
         subject_keys=_target_index_keys,
-        matches=lambda target, patch: patch.covers(target),
+        is_match=lambda target, patch: patch.covers(target),
     )
 
 
@@ -223,9 +227,9 @@ def _required_index_keys(patch: Patch) -> list[IndexKeys]:
     )
 
 
-def _target_index_keys(target: PatchTarget) -> IndexKeys:
-    names = ("", *target.key, str(target.key), *target.hosts)
-    return *names, *target.labels.items(), 0, target.first_port, *target.extra_ports
+def _target_index_keys(target_service: PatchTarget) -> IndexKeys:
+    names = ("", *target_service.key, str(target_service.key), *target_service.hosts)
+    return *names, *target_service.labels.items(), 0, target_service.first_port, *target_service.extra_ports
 
 
 PatchId = tuple[DocumentKey, int]
@@ -241,12 +245,13 @@ class PatchResults:
 
     def record_applied(self, patch: Patch) -> None:
         """Record that a patch was applied."""
-        self.applied_patch_ids.add((patch.document, patch.index_in_document))
+        self.applied_patch_ids.add((patch.envoy_filter_key, patch.index_in_document))
 
     def record_rejected(self, patch: Patch, resource_description: str, reason: str) -> None:
         """Record that a patch was rejected. Only the first location and reason are kept."""
         self.rejection_reasons.setdefault(
-            (patch.document, patch.index_in_document), f"not applied to {resource_description}: {reason}"
+            (patch.envoy_filter_key, patch.index_in_document),
+            f"not applied to {resource_description}: {reason}",
         )
 
     def add(self, other: "PatchResults") -> None:

@@ -45,11 +45,11 @@ class SharedPatches:
     route_config_additions: dict[ListenerName, bytes]
     results: PatchResults
 
-    def listener(self, resource: Resource, memo: Memo) -> Resource:
+    def patched_listener(self, resource: Resource, memo: Memo) -> Resource:
         patches = self.patches.listener_patches
         return memo.call(resource.name, patch_listener, resource, patches) if patches else resource
 
-    def routing(self, resource: Resource) -> Resource:
+    def patched_route_config(self, resource: Resource) -> Resource:
         """Return one cluster's patched route configuration. Concatenating serialised messages merges them."""
         added = self.route_config_additions.get(ListenerName(resource.name))
         return resource_from_bytes(ROUTE, resource.name, [*resource.parts, added]) if added else resource
@@ -68,29 +68,33 @@ def patch_shared_resources(
     """
     if not patches.ordered_patches:
         return SharedPatches(patches=patches, route_config_additions={}, results=PatchResults())
-    brings = any(patch.apply_to == "VIRTUAL_HOST" and patch.is_addition for patch in patches.ordered_patches)
-    authorities: set[str] = set()
-    if brings:
+    adds_virtual_hosts = any(
+        patch.apply_to == "VIRTUAL_HOST" and patch.is_addition for patch in patches.ordered_patches
+    )
+    taken_domains: set[str] = set()
+    if adds_virtual_hosts:
         for service in services:
-            authorities.update(service.hosts.domains, service.hosts.attached)
-    tally = PatchResults()
-    tally.add(
+            taken_domains.update(service.hosts.domains, service.hosts.attached)
+    results = PatchResults()
+    results.add(
         memo.call("", _validate_on_listeners, patches.listener_patches, jwt_policies, public_jwt_policies)
     )
-    taken = {
+    taken_names = {
         resource.name
         for resource in jwt_authn_rbac.build_jwks_clusters([*jwt_policies, *public_jwt_policies])
     }
-    ranked = sorted(patches.ordered_patches, key=lambda patch: patches.name_precedence[patch.document])
+    ranked = sorted(
+        patches.ordered_patches, key=lambda patch: patches.name_precedence[patch.envoy_filter_key]
+    )
     return SharedPatches(
         patches=patches,
-        added_clusters=tuple(added_clusters(ranked, taken, tally)),
-        added_listeners=tuple(added_listeners(patches.ordered_patches, tally)),
+        added_clusters=tuple(added_clusters(ranked, taken_names, results)),
+        added_listeners=tuple(added_listeners(patches.ordered_patches, results)),
         route_config_additions={
-            side: _route_config_additions(side, patches.ordered_patches, authorities, tally)
+            side: _route_config_additions(side, patches.ordered_patches, taken_domains, results)
             for side in ListenerName
         },
-        results=tally,
+        results=results,
     )
 
 
@@ -99,7 +103,7 @@ def _validate_on_listeners(
     jwt_policies: Sequence[ServiceSecurity],
     public_jwt_policies: Sequence[ServiceSecurity],
 ) -> PatchResults:
-    tally, telemetry = PatchResults(), FleetTelemetry()
+    results, telemetry = PatchResults(), FleetTelemetry()
     for resource in (
         listeners.build_egress_listener("cluster", jwt_policies, telemetry),
         listeners.build_public_listener("cluster", CountedLocalities(), public_jwt_policies, telemetry),
@@ -107,47 +111,47 @@ def _validate_on_listeners(
             "cluster", ["spiffe://domain/gateway"], jwt_policies, telemetry, plaintext=True
         ),
     ):
-        patch_listener(resource, patches, tally)
-    return tally
+        patch_listener(resource, patches, results)
+    return results
 
 
 def _route_config_additions(
     listener_name: ListenerName, patches: Iterable[Patch], taken_domains: set[str], results: PatchResults
 ) -> bytes:
-    whole = route_pb2.RouteConfiguration()
-    acting = list[Patch]()
-    used = set(taken_domains)
+    additions = route_pb2.RouteConfiguration()
+    applied_patches = list[Patch]()
+    used_domains = set(taken_domains)
     for patch in patches:
-        match = patch.config.match.route_configuration
+        match = patch.config_patch.match.route_configuration
         if (
             listener_name not in patch.listeners
             or patch.is_per_service
             or (match and match.name in set(ListenerName) - {listener_name})
         ):
             continue
-        where, value = f"route configuration {listener_name}", patch.value
+        location, value = f"route configuration {listener_name}", patch.value
         if patch.apply_to == "ROUTE_CONFIGURATION" and isinstance(value, route_pb2.RouteConfiguration):
             reason = _route_config_merge_error(patch, value)
             if not reason:
-                whole.MergeFrom(value)
+                additions.MergeFrom(value)
         elif patch.apply_to == "VIRTUAL_HOST" and isinstance(value, route_components_pb2.VirtualHost):
             if listener_name is ListenerName.INGRESS and len(patch.listeners) > 1:
                 continue  # other clusters request only services
-            reason = _added_host_error(patch, value, listener_name, used)
+            reason = _added_host_error(patch, value, listener_name, used_domains)
             if not reason:
-                used |= set(value.domains)
-                whole.virtual_hosts.append(value)
-                record_applied_patches(whole.virtual_hosts[-1].metadata, [patch])
+                used_domains |= set(value.domains)
+                additions.virtual_hosts.append(value)
+                record_applied_patches(additions.virtual_hosts[-1].metadata, [patch])
         else:
             continue
         if reason:
-            results.record_rejected(patch, where, reason)
+            results.record_rejected(patch, location, reason)
         else:
             results.record_applied(patch)
-            acting.append(patch)
-    if acting:
-        record_applied_patches(whole.metadata, acting)
-    body: bytes = whole.SerializeToString(deterministic=True)
+            applied_patches.append(patch)
+    if applied_patches:
+        record_applied_patches(additions.metadata, applied_patches)
+    body: bytes = additions.SerializeToString(deterministic=True)
     return body
 
 

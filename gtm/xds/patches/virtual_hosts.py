@@ -31,32 +31,38 @@ _DEFAULT_ROUTE_NAMES = frozenset({"idempotent", "other", "local"})
 
 
 def patch_virtual_hosts(
-    hosts: VirtualHosts, target: PatchTarget, patches: Sequence[Patch], results: PatchResults
+    hosts: VirtualHosts, target_service: PatchTarget, patches: Sequence[Patch], results: PatchResults
 ) -> VirtualHosts:
     """Return a service's virtual hosts with the matching patches applied. A removed one becomes empty."""
     return replace(
         hosts,
-        egress=_patch_virtual_host(hosts.egress, ListenerName.EGRESS, target, patches, results),
-        public=_patch_virtual_host(hosts.public, ListenerName.PUBLIC, target, patches, results),
-        ingress=_patch_virtual_host(hosts.ingress, ListenerName.INGRESS, target, patches, results),
+        serialised_egress=_patch_virtual_host(
+            hosts.serialised_egress, ListenerName.EGRESS, target_service, patches, results
+        ),
+        serialised_public=_patch_virtual_host(
+            hosts.serialised_public, ListenerName.PUBLIC, target_service, patches, results
+        ),
+        serialised_ingress=_patch_virtual_host(
+            hosts.serialised_ingress, ListenerName.INGRESS, target_service, patches, results
+        ),
     )
 
 
 def _patch_virtual_host(
     serialised_host: bytes,
     listener_name: ListenerName,
-    target: PatchTarget,
+    target_service: PatchTarget,
     patches: Sequence[Patch],
     results: PatchResults,
 ) -> bytes:
-    filters = [
+    filter_patches = [
         patch for patch in patches if patch.apply_to == "HTTP_FILTER" and listener_name in patch.listeners
     ]
-    scoped = [patch for patch in filters if patch.is_scoped_filter]
+    scoped = [patch for patch in filter_patches if patch.is_scoped_filter]
     matching = [
-        _rename_per_filter_config(patch, filters)
+        _rename_per_filter_config(patch, filter_patches)
         for patch in patches
-        if _matches_virtual_host(patch, listener_name, target)
+        if _matches_virtual_host(patch, listener_name, target_service)
     ]
     if not serialised_host or not (matching or scoped):
         return serialised_host
@@ -133,19 +139,19 @@ def _per_filter_config_holders(
             yield from _per_filter_config_holders(route)
 
 
-def _matches_virtual_host(patch: Patch, listener_name: ListenerName, target: PatchTarget) -> bool:
+def _matches_virtual_host(patch: Patch, listener_name: ListenerName, target_service: PatchTarget) -> bool:
     if patch.apply_to not in {"VIRTUAL_HOST", "HTTP_ROUTE"} or listener_name not in patch.listeners:
         return False
     if patch.apply_to == "VIRTUAL_HOST" and not (patch.is_merge or patch.operation in {"REMOVE", "REPLACE"}):
         return False
-    match = patch.config.match.route_configuration
-    if not patch.covers(target) or (match and match.name in set(ListenerName) - {listener_name}):
+    match = patch.config_patch.match.route_configuration
+    if not patch.covers(target_service) or (match and match.name in set(ListenerName) - {listener_name}):
         return False
     host = match.vhost if match is not None else None
     if host is None:
         return True
     direction_matches = listener_name is ListenerName.INGRESS or not host.name.startswith("inbound|")
-    return direction_matches and host.domain_name in {"", *target.hosts}
+    return direction_matches and host.domain_name in {"", *target_service.hosts}
 
 
 def _apply_to_host(host: route_components_pb2.VirtualHost, patch: Patch) -> str | None:
@@ -218,7 +224,7 @@ def _merge_routes(
 
 
 def _route_match(patch: Patch) -> RouteMatchPart | None:
-    match = patch.config.match.route_configuration
+    match = patch.config_patch.match.route_configuration
     return match.vhost.route if match is not None and match.vhost is not None else None
 
 

@@ -88,7 +88,7 @@ class InFlightRoutes:
 class RouteState:
     """A route configuration on one gateway: desired, published, in flight (oldest first) and ACKed."""
 
-    target: ParsedRouteConfig
+    desired: ParsedRouteConfig
     published: ParsedRouteConfig
     in_flight: tuple[InFlightRoutes, ...] = ()
     acked: ParsedRouteConfig | None = None
@@ -126,7 +126,7 @@ class PhaseState:
 class RolloutStep:
     """The snapshot to publish, the overdue switches, and the time of the next scheduled step."""
 
-    state: PhaseState
+    next_state: PhaseState
     snapshot_to_publish: XdsSnapshot
     overdue_switches: tuple[SwitchKey, ...] = ()
     next_step_at_s: float | None = None
@@ -142,8 +142,8 @@ class AckedServices:
 
 def advance_rollout(
     state: PhaseState,
-    target: XdsSnapshot,
-    acknowledged: AckedVersions,
+    desired_snapshot: XdsSnapshot,
+    acked_versions_by_type: AckedVersions,
     now_s: float,
     rejected_host_bodies: Collection[bytes] = (),
 ) -> RolloutStep:
@@ -153,38 +153,53 @@ def advance_rollout(
     published routes.
     """
     state = _drop_rejected_hosts(state, rejected_host_bodies) if rejected_host_bodies else state
-    withdrawn = _withdrawn_hosts(state, target, now_s)
+    withdrawn = _withdrawn_hosts(state, desired_snapshot, now_s)
     routes: dict[str, RouteState] = {}
     waiting: dict[SwitchKey, float] = {}
-    for name, resource in target.of(ROUTE).items():
+    for name, resource in desired_snapshot.of(ROUTE).items():
         retained_hosts = [host for host, since in withdrawn.items() if now_s - since < WITHDRAWAL_HOLD_S]
-        routes[name], stuck = _route_step(
-            state, name, resource, acknowledged, retained_hosts if name == ListenerName.INGRESS else [], now_s
+        routes[name], waiting_switches = _route_step(
+            state,
+            name,
+            resource,
+            acked_versions_by_type,
+            retained_hosts if name == ListenerName.INGRESS else [],
+            now_s,
         )
-        waiting |= {key: state.waiting_since_s.get(key, now_s) for key in stuck}
-    overdue = {
+        waiting |= {key: state.waiting_since_s.get(key, now_s) for key in waiting_switches}
+    overdue_listeners = {
         name
         for (kind, name), since in state.waiting_since_s.items()
         if kind == _LISTENER and now_s - since >= PHASE_TIMEOUT_S
     }
     listeners, delayed_listeners = select_listeners(
-        state.published, target, lambda name: _clusters_acked([name], acknowledged, state.published), overdue
+        state.published,
+        desired_snapshot,
+        lambda name: _clusters_acked([name], acked_versions_by_type, state.published),
+        overdue_listeners,
     )
     waiting |= {
         (_LISTENER, name): state.waiting_since_s.get((_LISTENER, name), now_s) for name in delayed_listeners
     }
-    publish = _snapshot_to_publish(state, target, routes, listeners, acknowledged)
-    late = tuple(sorted(key for key, since in waiting.items() if now_s - since >= PHASE_TIMEOUT_S))
+    snapshot_to_publish = _snapshot_to_publish(
+        state, desired_snapshot, routes, listeners, acked_versions_by_type
+    )
+    overdue_switches = tuple(
+        sorted(key for key, since in waiting.items() if now_s - since >= PHASE_TIMEOUT_S)
+    )
     retained = {host: since for host, since in withdrawn.items() if now_s - since < WITHDRAWAL_HOLD_S}
     deadlines_s = [since + WITHDRAWAL_HOLD_S for since in retained.values()]
-    deadlines_s += [since + PHASE_TIMEOUT_S for key, since in waiting.items() if key not in late]
-    after = PhaseState(
-        published=publish, route_states=routes, waiting_since_s=waiting, withdrawn_at_s_by_host=withdrawn
+    deadlines_s += [since + PHASE_TIMEOUT_S for key, since in waiting.items() if key not in overdue_switches]
+    next_state = PhaseState(
+        published=snapshot_to_publish,
+        route_states=routes,
+        waiting_since_s=waiting,
+        withdrawn_at_s_by_host=withdrawn,
     )
     return RolloutStep(
-        state=after,
-        snapshot_to_publish=publish,
-        overdue_switches=late,
+        next_state=next_state,
+        snapshot_to_publish=snapshot_to_publish,
+        overdue_switches=overdue_switches,
         next_step_at_s=min(deadlines_s, default=None),
     )
 
@@ -201,52 +216,63 @@ def _drop_rejected_hosts(state: PhaseState, rejected_host_bodies: Collection[byt
     return replace(state, route_states=routes)
 
 
-def services_served(state: PhaseState, acknowledged: AckedVersions) -> AckedServices:
+def services_served(state: PhaseState, acked_versions_by_type: AckedVersions) -> AckedServices:
     """Return the services whose virtual host and Envoy clusters have been ACKed."""
     return AckedServices(
-        ingress=_acked_services(state, acknowledged, Side.INGRESS),
-        public=_acked_services(state, acknowledged, Side.PUBLIC),
+        ingress=_acked_services(state, acked_versions_by_type, Side.INGRESS),
+        public=_acked_services(state, acked_versions_by_type, Side.PUBLIC),
     )
 
 
-def _acked_services(state: PhaseState, acknowledged: AckedVersions, listener: Side) -> frozenset[ServiceKey]:
+def _acked_services(
+    state: PhaseState, acked_versions_by_type: AckedVersions, listener: Side
+) -> frozenset[ServiceKey]:
     routes = state.route_states.get(listener.value)
-    if routes is None or routes.acked is None or listener.value not in acknowledged.get(LISTENER, {}):
+    if (
+        routes is None
+        or routes.acked is None
+        or listener.value not in acked_versions_by_type.get(LISTENER, {})
+    ):
         return frozenset()
     acked = routes.acked
-    if _clusters_acked(acked.clusters, acknowledged, state.published):
+    if _clusters_acked(acked.clusters, acked_versions_by_type, state.published):
         return acked.services
     return frozenset(
-        key for key in acked.services if _is_host_ready(acked.hosts[str(key)], acknowledged, state.published)
+        key
+        for key in acked.services
+        if _is_host_ready(acked.hosts[str(key)], acked_versions_by_type, state.published)
     )
 
 
 def _is_host_ready(
-    host: ParsedVirtualHost, acknowledged: AckedVersions, published: XdsSnapshot | None
+    host: ParsedVirtualHost, acked_versions_by_type: AckedVersions, published: XdsSnapshot | None
 ) -> bool:
     """Return whether all clusters of a virtual host have been ACKed."""
-    return _clusters_acked(host.clusters, acknowledged, published)
+    return _clusters_acked(host.clusters, acked_versions_by_type, published)
 
 
 def _clusters_acked(
-    envoy_cluster_names: Collection[str], acknowledged: AckedVersions, published: XdsSnapshot | None
+    envoy_cluster_names: Collection[str], acked_versions_by_type: AckedVersions, published: XdsSnapshot | None
 ) -> bool:
     """Return whether these Envoy clusters have been ACKed, with their endpoints if they use EDS."""
-    assigned = published.of(ENDPOINT) if published is not None else {}
-    clusters, endpoints = acknowledged.get(CLUSTER, {}).keys(), acknowledged.get(ENDPOINT, {}).keys()
+    load_assignments = published.of(ENDPOINT) if published is not None else {}
+    clusters, endpoints = (
+        acked_versions_by_type.get(CLUSTER, {}).keys(),
+        acked_versions_by_type.get(ENDPOINT, {}).keys(),
+    )
     without_endpoints = filterfalse(endpoints.__contains__, envoy_cluster_names)
-    return all(map(clusters.__contains__, envoy_cluster_names)) and assigned.keys().isdisjoint(
+    return all(map(clusters.__contains__, envoy_cluster_names)) and load_assignments.keys().isdisjoint(
         without_endpoints
     )
 
 
-def _withdrawn_hosts(state: PhaseState, target: XdsSnapshot, now_s: float) -> dict[str, float]:
+def _withdrawn_hosts(state: PhaseState, desired_snapshot: XdsSnapshot, now_s: float) -> dict[str, float]:
     """Return the published ingress virtual hosts that the target lacks, each with its removal time."""
     before = state.route_states.get(ListenerName.INGRESS)
-    resource = target.of(ROUTE).get(ListenerName.INGRESS)
+    resource = desired_snapshot.of(ROUTE).get(ListenerName.INGRESS)
     if before is None or resource is None:
         return {}
-    wanted = _parse_target(before, resource).hosts
+    wanted = _parse_desired_config(before, resource).hosts
     if wanted is before.published.hosts:
         return {}
     return {
@@ -260,26 +286,31 @@ def _route_step(
     state: PhaseState,
     route_config_name: str,
     resource: Resource,
-    acknowledged: AckedVersions,
+    acked_versions_by_type: AckedVersions,
     retained_host_names: list[str],
     now_s: float,
 ) -> tuple[RouteState, list[SwitchKey]]:
-    before = state.route_states.get(route_config_name)
-    target = _parse_target(before, resource)
-    presence = _route_presence(acknowledged, route_config_name, was_published=before is not None)
-    version = acknowledged.get(ROUTE, {}).get(route_config_name)
-    if before is not None:
-        before = _record_route_ack(before, presence, version)
-    if before is None or presence is RoutePresence.EMPTY:
+    previous_state = state.route_states.get(route_config_name)
+    desired_config = _parse_desired_config(previous_state, resource)
+    presence = _route_presence(
+        acked_versions_by_type, route_config_name, was_published=previous_state is not None
+    )
+    version = acked_versions_by_type.get(ROUTE, {}).get(route_config_name)
+    if previous_state is not None:
+        previous_state = _record_route_ack(previous_state, presence, version)
+    if previous_state is None or presence is RoutePresence.EMPTY:
         # Without routes, no traffic is at risk. If the routes are unknown, a partial set could remove some.
-        hosts = target.hosts
-        stuck = frozenset[str]()
+        hosts = desired_config.hosts
+        waiting_host_names = frozenset[str]()
     else:
-        old = before.published.hosts
-        published = state.published.of(CLUSTER) if state.published else {}
+        old = previous_state.published.hosts
+        published_clusters = state.published.of(CLUSTER) if state.published else {}
 
         def ready(host: ParsedVirtualHost) -> bool:
-            if _is_host_ready(host, acknowledged, state.published) and host.clusters <= published.keys():
+            if (
+                _is_host_ready(host, acked_versions_by_type, state.published)
+                and host.clusters <= published_clusters.keys()
+            ):
                 return True
             # After the timeout, enforcing the new policies matters more than having the clusters ready.
             is_late = (
@@ -288,31 +319,35 @@ def _route_step(
             return is_late and host.name in old and with_current_policies(old[host.name], host) is None
 
         composed = compose_virtual_hosts(
-            old, target.hosts, is_ready=ready, retained_host_names=retained_host_names
+            old, desired_config.hosts, is_ready=ready, retained_host_names=retained_host_names
         )
-        hosts, stuck = composed.hosts, composed.waiting_host_names
+        hosts, waiting_host_names = composed.hosts, composed.waiting_host_names
         if with_new_policies := {
-            key: with_current_policies(old[key], target.hosts[key]) or old[key] for key in stuck if key in old
+            key: with_current_policies(old[key], desired_config.hosts[key]) or old[key]
+            for key in waiting_host_names
+            if key in old
         }:
             hosts = {**hosts, **with_new_policies}
-    after = _publish_route_config(before, target, with_virtual_hosts(target, hosts), version)
+    after = _publish_route_config(
+        previous_state, desired_config, with_virtual_hosts(desired_config, hosts), version
+    )
     unacknowledged = [""] if presence is not RoutePresence.EMPTY and after.in_flight else []
-    return after, [(route_config_name, host) for host in (*stuck, *unacknowledged)]
+    return after, [(route_config_name, host) for host in (*waiting_host_names, *unacknowledged)]
 
 
 def _route_presence(
-    acknowledged: AckedVersions, route_config_name: str, *, was_published: bool
+    acked_versions_by_type: AckedVersions, route_config_name: str, *, was_published: bool
 ) -> RoutePresence:
-    routes, clusters = acknowledged.get(ROUTE), acknowledged.get(CLUSTER)
+    routes, clusters = acked_versions_by_type.get(ROUTE), acked_versions_by_type.get(CLUSTER)
     if routes is not None:
         return RoutePresence.HOLDS if route_config_name in routes else RoutePresence.EMPTY
     # A reconnecting gateway reports its resources one type at a time, starting with clusters.
     return RoutePresence.UNKNOWN if clusters or (clusters is None and was_published) else RoutePresence.EMPTY
 
 
-def _parse_target(before: RouteState | None, resource: Resource) -> ParsedRouteConfig:
-    if before is not None and before.target.resource == resource:
-        return before.target
+def _parse_desired_config(previous_state: RouteState | None, resource: Resource) -> ParsedRouteConfig:
+    if previous_state is not None and previous_state.desired.resource == resource:
+        return previous_state.desired
     return parse_route_config(resource)
 
 
@@ -335,18 +370,18 @@ def _record_route_ack(
 
 
 def _publish_route_config(
-    before: RouteState | None,
-    target: ParsedRouteConfig,
+    previous_state: RouteState | None,
+    desired_config: ParsedRouteConfig,
     config_to_publish: ParsedRouteConfig,
     acked_version: str | None,
 ) -> RouteState:
     """Publish the route configuration, unless the same content is already published."""
-    if before is None:
+    if previous_state is None:
         # After an agent restart, the gateway may already have this version.
         if config_to_publish.resource.version == acked_version:
-            return RouteState(target=target, published=config_to_publish, acked=config_to_publish)
+            return RouteState(desired=desired_config, published=config_to_publish, acked=config_to_publish)
         return RouteState(
-            target=target,
+            desired=desired_config,
             published=config_to_publish,
             in_flight=(
                 InFlightRoutes(
@@ -355,20 +390,20 @@ def _publish_route_config(
             ),
         )
     if (
-        config_to_publish is before.published
-        or config_to_publish.resource.body == before.published.resource.body
+        config_to_publish is previous_state.published
+        or config_to_publish.resource.body == previous_state.published.resource.body
     ):
-        return replace(before, target=target)
-    used = {flight.route_config.resource.version for flight in before.in_flight}
-    used |= {before.acked.resource.version} if before.acked else set()
-    serial = before.version_serial
-    if before.in_flight and config_to_publish.resource.version in used:
+        return replace(previous_state, desired=desired_config)
+    used = {flight.route_config.resource.version for flight in previous_state.in_flight}
+    used |= {previous_state.acked.resource.version} if previous_state.acked else set()
+    serial = previous_state.version_serial
+    if previous_state.in_flight and config_to_publish.resource.version in used:
         # The content returned to an earlier version. A new version string keeps the two ACKs distinct.
         serial += 1
         renamed = config_to_publish.resource.with_version(f"{config_to_publish.resource.version}.{serial}")
         config_to_publish = ParsedRouteConfig(resource=renamed, hosts=config_to_publish.hosts)
     flights = (
-        *before.in_flight,
+        *previous_state.in_flight,
         InFlightRoutes(route_config=config_to_publish, referenced_clusters=config_to_publish.clusters),
     )
     if len(flights) > _MAX_IN_FLIGHT:
@@ -378,48 +413,48 @@ def _publish_route_config(
         )
         flights = (merged, *flights[2:])
     return RouteState(
-        target=target,
+        desired=desired_config,
         published=config_to_publish,
         in_flight=flights,
-        acked=before.acked,
+        acked=previous_state.acked,
         version_serial=serial,
     )
 
 
 def _snapshot_to_publish(
     state: PhaseState,
-    target: XdsSnapshot,
+    desired_snapshot: XdsSnapshot,
     route_states: Mapping[str, RouteState],
     listeners: Mapping[str, Resource],
-    acknowledged: AckedVersions,
+    acked_versions_by_type: AckedVersions,
 ) -> XdsSnapshot:
-    configs = _extension_configs(state, target, route_states)
+    configs = _extension_configs(state, desired_snapshot, route_states)
     resources: dict[str, Mapping[str, Resource]] = {
-        SECRET: target.of(SECRET),
+        SECRET: desired_snapshot.of(SECRET),
         EXTENSION_CONFIG: configs,
         LISTENER: listeners,
         ROUTE: {name: route_state.published.resource for name, route_state in route_states.items()},
     }
     for type_url in (CLUSTER, ENDPOINT):
-        wanted = target.of(type_url)
+        wanted = desired_snapshot.of(type_url)
         before = state.published.of(type_url) if state.published is not None else {}
         removed = removed_names(before, wanted)
         referenced = _referenced_clusters(route_states, listeners, configs) if removed else frozenset()
-        acked, pools = acknowledged.get(type_url, {}), set(filter(is_pool_cluster, removed))
+        acked, pools = acked_versions_by_type.get(type_url, {}), set(filter(is_pool_cluster, removed))
         if pools and any(acked.get(name) != cluster.version for name, cluster in wanted.items()):
             referenced |= pools
         retained = {name: before[name] for name in referenced.intersection(removed)}
         # Reuse the target's mapping if possible, so that an identity check shows that it is unchanged.
         resources[type_url] = {**wanted, **retained} if retained else wanted
     snapshot = XdsSnapshot(
-        position=target.position,
+        position=desired_snapshot.position,
         resources={type_url: by_name for type_url, by_name in resources.items() if by_name},
     )
     return state.published if state.published is not None and snapshot == state.published else snapshot
 
 
 def _extension_configs(
-    state: PhaseState, target: XdsSnapshot, route_states: Mapping[str, RouteState]
+    state: PhaseState, desired_snapshot: XdsSnapshot, route_states: Mapping[str, RouteState]
 ) -> Mapping[str, Resource]:
     """Return the target's extension configs, with the old JWT requirements that routes may still name."""
     before = state.published.of(EXTENSION_CONFIG) if state.published is not None else {}
@@ -427,8 +462,8 @@ def _extension_configs(
     def is_used(jwt_requirement_name: bytes) -> bool:
         return any(route.mentions(jwt_requirement_name) for route in route_states.values())
 
-    configs = dict(target.of(EXTENSION_CONFIG))
-    for name, config in target.of(EXTENSION_CONFIG).items():
+    configs = dict(desired_snapshot.of(EXTENSION_CONFIG))
+    for name, config in desired_snapshot.of(EXTENSION_CONFIG).items():
         if is_jwt_config(config):
             configs[name] = retain_requirements(config, before.get(name, config), is_used)
     return configs
@@ -463,7 +498,7 @@ def tcp_proxy_clusters(listener: Resource) -> frozenset[str]:
 
 def select_listeners(
     published: XdsSnapshot | None,
-    target: XdsSnapshot,
+    desired_snapshot: XdsSnapshot,
     is_cluster_ready: Callable[[str], bool],
     overdue_listeners: Collection[str],
 ) -> tuple[Mapping[str, Resource], frozenset[str]]:
@@ -471,9 +506,9 @@ def select_listeners(
 
     An overdue listener stops waiting, because it also carries other services' filter chains.
     """
-    wanted = target.of(LISTENER)
+    wanted = desired_snapshot.of(LISTENER)
     before = published.of(LISTENER) if published is not None else {}
-    target_clusters = target.of(CLUSTER)
+    target_clusters = desired_snapshot.of(CLUSTER)
     delayed = frozenset(
         name
         for name, listener in wanted.items()

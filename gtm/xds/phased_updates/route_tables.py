@@ -77,7 +77,7 @@ def read_hosts(resource: Resource) -> list[ParsedVirtualHost]:
     return [_HOSTS[host.SerializeToString(deterministic=True)] for host in hosts]
 
 
-def read_outlines(resource: Resource) -> Sequence[VirtualHostSummary]:
+def read_host_summaries(resource: Resource) -> Sequence[VirtualHostSummary]:
     """Summarise the virtual hosts without joining the parts of the resource."""
     if len(resource.parts) == 1:
         return read_hosts(resource)
@@ -111,16 +111,16 @@ _HOSTS = SizeBoundedMemo(_read_host)
 
 
 def with_virtual_hosts(
-    target: ParsedRouteConfig, hosts: Mapping[str, ParsedVirtualHost]
+    route_config: ParsedRouteConfig, hosts: Mapping[str, ParsedVirtualHost]
 ) -> ParsedRouteConfig:
     """Return the target route configuration with its virtual hosts replaced by `hosts`."""
-    if hosts is target.hosts or hosts == target.hosts:
-        return target
-    message = route_pb2.RouteConfiguration.FromString(target.resource.body)
+    if hosts is route_config.hosts or hosts == route_config.hosts:
+        return route_config
+    message = route_pb2.RouteConfiguration.FromString(route_config.resource.body)
     message.ClearField("virtual_hosts")
     for _, host in sorted(hosts.items()):
         message.virtual_hosts.add().ParseFromString(host.body)
-    return ParsedRouteConfig(resource=make_resource(ROUTE, target.resource.name, message), hosts=hosts)
+    return ParsedRouteConfig(resource=make_resource(ROUTE, route_config.resource.name, message), hosts=hosts)
 
 
 def compose_virtual_hosts(

@@ -178,11 +178,11 @@ def render_nonce(nonce: str, variant: Variant) -> bytes:
 
 
 def _fill_resource(
-    message: discovery_pb2.Resource, resource: Resource, with_ttl: bool, heartbeat: bool
+    message: discovery_pb2.Resource, resource: Resource, with_ttl: bool, is_heartbeat: bool
 ) -> None:
     message.name = resource.name
     message.version = resource.version
-    if not heartbeat:
+    if not is_heartbeat:
         packed = message.resource
         packed.type_url = resource.type_url
         packed.value = resource.body

@@ -40,7 +40,7 @@ def _respond_with_changes(
     updates: dict[str, Resource] = {}
     removed: set[str] = set()
     deferred: set[str] = set()
-    for name in subscription.candidates(index):
+    for name in subscription.names_to_compare(index):
         last_sent, latest = subscription.sent_resources.get(name), index.resources.get(name)
         must_send = name in subscription.names_to_resend
         if latest is not None:
@@ -141,7 +141,7 @@ def _record_sent(
     updated = replace(
         subscription,
         sent_resources=shared,
-        last_compared_serial=index.serial,
+        last_compared_serial=index.change_serial,
         names_to_resend=subscription.names_to_resend & deferred_names,
         deferred_names=deferred_names,
     )

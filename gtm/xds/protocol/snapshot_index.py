@@ -21,16 +21,19 @@ NEVER = -1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TypeIndex:
-    """All resources of one type. The last entry of the history has the names that changed in `serial`."""
+    """All resources of one type.
+
+    The last entry of the history has the names that changed in `change_serial`.
+    """
 
     resources: Mapping[str, Resource] = field(default_factory=dict)
     version: str = ""
-    serial: int = 0
+    change_serial: int = 0
     changed_names_history: tuple[frozenset[str], ...] = ()
 
     def changed_since(self, serial: int) -> frozenset[str] | None:
         """Return the names that may have changed since `serial`, or None if the history is too short."""
-        behind = self.serial - serial
+        behind = self.change_serial - serial
         if serial == NEVER or behind > len(self.changed_names_history):
             return None
         return frozenset().union(*self.changed_names_history[len(self.changed_names_history) - behind :])
@@ -87,6 +90,6 @@ def _index_type(previous: TypeIndex, snapshot: XdsSnapshot, type_url: str) -> Ty
     return TypeIndex(
         resources=resources,
         version=snapshot.version(type_url),
-        serial=previous.serial + 1,
+        change_serial=previous.change_serial + 1,
         changed_names_history=(*previous.changed_names_history[1 - _HISTORY_LENGTH :], changed),
     )

@@ -95,6 +95,7 @@ class XdsNack(msgspec.Struct, frozen=True, kw_only=True):
 
     message: str
     version: str
+    """The version of the rejected response."""
     rejected_version_by_name: Mapping[str, str]
 
 
@@ -156,17 +157,19 @@ class XdsSubscription(msgspec.Struct, frozen=True, kw_only=True):
     def is_fully_sent(self, index: TypeIndex) -> bool:
         """Return whether all of `index` has been sent. ACKs may still be outstanding."""
         return (
-            self.last_compared_serial == index.serial and not self.names_to_resend and not self.deferred_names
+            self.last_compared_serial == index.change_serial
+            and not self.names_to_resend
+            and not self.deferred_names
         )
 
     def has_unsent_updates(self, index: TypeIndex) -> bool:
         """Return whether a new or changed resource in `index` is unsent. Removals do not count."""
         return not self.is_fully_sent(index) and any(
             name in index.resources and self.needs_sending(name, index.resources[name])
-            for name in self.candidates(index)
+            for name in self.names_to_compare(index)
         )
 
-    def candidates(self, index: TypeIndex) -> Sequence[str]:
+    def names_to_compare(self, index: TypeIndex) -> Sequence[str]:
         """Return the sorted names that may need an update or a removal."""
         changed = index.changed_since(self.last_compared_serial)
         if changed is not None:
@@ -436,23 +439,25 @@ def _replace_names(
     return _forget_unwanted(_resend_newly_subscribed(changed, subscription))
 
 
-def _resend_newly_subscribed(updated: XdsSubscription, before: XdsSubscription) -> XdsSubscription:
+def _resend_newly_subscribed(
+    subscription: XdsSubscription, previous_subscription: XdsSubscription
+) -> XdsSubscription:
     """Resend or remove the in-flight resources that the client has only now subscribed to.
 
     The server cannot tell whether the client dropped them earlier or will still read and keep them.
     """
     newly_subscribed = {
         resource.name: resource
-        for response in updated.unacked_responses
+        for response in subscription.unacked_responses
         for resource in response.resources
-        if updated.wants(resource.name) and not before.wants(resource.name)
+        if subscription.wants(resource.name) and not previous_subscription.wants(resource.name)
     }
     if not newly_subscribed:
-        return updated
+        return subscription
     return replace(
-        updated,
-        sent_resources={**updated.sent_resources, **newly_subscribed},
-        names_to_resend=updated.names_to_resend | newly_subscribed.keys(),
+        subscription,
+        sent_resources={**subscription.sent_resources, **newly_subscribed},
+        names_to_resend=subscription.names_to_resend | newly_subscribed.keys(),
     )
 
 

@@ -170,7 +170,7 @@ def _retry() -> route_components_pb2.RetryPolicy:
     return policy
 
 
-def _partner_cluster(partner: Partner, outbound: OutboundPart, server_name: str) -> Resource:
+def _partner_cluster(partner: Partner, outbound_settings: OutboundPart, server_name: str) -> Resource:
     name = names.partner_cluster(partner.name)
     options = http_protocol_options_pb2.HttpProtocolOptions()
     # ALPN selects HTTP/2 if the partner offers it, and HTTP/1.1 otherwise.
@@ -179,7 +179,7 @@ def _partner_cluster(partner: Partner, outbound: OutboundPart, server_name: str)
     http_limits.set_flow_control_windows(
         options.auto_config.http2_protocol_options, http_limits.RESPONSE_WINDOW
     )
-    http_limits.bound_cancellations(options)
+    http_limits.cap_connection_requests(options)
     options.common_http_protocol_options.max_connection_duration.CopyFrom(
         seconds(partner.document.spec.reconnect)
     )
@@ -199,6 +199,6 @@ def _partner_cluster(partner: Partner, outbound: OutboundPart, server_name: str)
     )
     cluster.common_lb_config.healthy_panic_threshold.value = 1.0
     cluster.typed_extension_protocol_options[HTTP_OPTIONS].CopyFrom(pack(options))
-    addresses = (gateway.rpartition(":") for gateway in dict.fromkeys(outbound.gateways))
+    addresses = (gateway.rpartition(":") for gateway in dict.fromkeys(outbound_settings.gateways))
     set_endpoints(cluster, [(host.strip("[]"), int(port)) for host, _, port in addresses])
     return make_resource(CLUSTER, name, cluster)

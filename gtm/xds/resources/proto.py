@@ -64,10 +64,10 @@ def ads_config_source() -> config_source_pb2.ConfigSource:
     )
 
 
-def set_endpoints(cluster: cluster_pb2.Cluster, addresses: Iterable[tuple[str, int]]) -> None:
+def set_endpoints(cluster: cluster_pb2.Cluster, hosts_and_ports: Iterable[tuple[str, int]]) -> None:
     """List the hosts and ports of a cluster that does not use EDS, all in one locality."""
     cluster.load_assignment.cluster_name = cluster.name
     group = cluster.load_assignment.endpoints.add()
-    for host, port in addresses:
+    for host, port in hosts_and_ports:
         socket = group.lb_endpoints.add().endpoint.address.socket_address
         socket.address, socket.port_value = host, port

@@ -14,7 +14,7 @@ from gtm.xds.resources import names
 _NO_SECURITY = ServiceSecurity()
 
 
-def add_destination_settings(service: Service, services: Mapping[ServiceKey, Service]) -> Service:
+def add_destination_settings(service: Service, all_services: Mapping[ServiceKey, Service]) -> Service:
     """Return the service with its `destinations` set."""
     rules = service.http_rules
     routed_keys = {
@@ -28,30 +28,32 @@ def add_destination_settings(service: Service, services: Mapping[ServiceKey, Ser
         and service.is_http_only
     ):
         return service
-    routed = [services[key] for key in sorted(routed_keys)]
+    routed = [all_services[key] for key in sorted(routed_keys)]
     other_services = [destination for destination in routed if destination.key != service.key]
     destinations = Destinations(
         security=tuple(_request_security(other_services)),
         security_by_cluster=tuple(_security_by_cluster(routed)),
-        mirror_security=tuple(_request_security(services[key] for key in sorted(mirrored_keys))),
+        mirror_security=tuple(_request_security(all_services[key] for key in sorted(mirrored_keys))),
         consistent_hashes=tuple(_consistent_hashes(other_services)),
         timeouts=tuple(_differing_timeouts(service, other_services)),
-        closed_ports=frozenset(_closed_ports(service, services)),
+        closed_ports=frozenset(_closed_ports(service, all_services)),
     )
     return service if destinations == service.destinations else replace(service, destinations=destinations)
 
 
-def _request_security(services: Iterable[Service]) -> Iterator[tuple[ServiceKey, ServiceSecurity]]:
+def _request_security(
+    destination_services: Iterable[Service],
+) -> Iterator[tuple[ServiceKey, ServiceSecurity]]:
     """Yield the request policies of each service's first port, if it has any."""
-    for service in services:
+    for service in destination_services:
         security = service.ports[0].security.requests
         if security != _NO_SECURITY:
             yield service.key, security
 
 
-def _security_by_cluster(services: Iterable[Service]) -> Iterator[tuple[str, ServiceSecurity]]:
+def _security_by_cluster(destination_services: Iterable[Service]) -> Iterator[tuple[str, ServiceSecurity]]:
     """Yield the request policies of each Envoy cluster, for the services whose ports differ in them."""
-    for service in services:
+    for service in destination_services:
         first_port, *additional_ports = service.ports
         if all(port.security.requests == first_port.security.requests for port in additional_ports):
             continue
@@ -60,9 +62,9 @@ def _security_by_cluster(services: Iterable[Service]) -> Iterator[tuple[str, Ser
                 yield names.egress_cluster(service.key, subset, port.id), port.security.requests
 
 
-def _consistent_hashes(services: Iterable[Service]) -> Iterator[tuple[str, ConsistentHashPart]]:
+def _consistent_hashes(destination_services: Iterable[Service]) -> Iterator[tuple[str, ConsistentHashPart]]:
     """Yield the consistent hash settings of each Envoy cluster that has them."""
-    for service in services:
+    for service in destination_services:
         for port in service.ports:
             for subset in ("", *service.ports[0].backend.subset_names):
                 if (settings := port.backend.consistent_hash(subset)) is not None:
@@ -78,7 +80,7 @@ def _differing_timeouts(
                 yield (destination.key, port.id), port.timeouts
 
 
-def _closed_ports(service: Service, services: Mapping[ServiceKey, Service]) -> Iterator[PortKey]:
+def _closed_ports(service: Service, all_services: Mapping[ServiceKey, Service]) -> Iterator[PortKey]:
     """Yield the ports of the service, and of its TCP and TLS destinations, that deny all local callers."""
     if service.callers.workload_trust is None or service.is_http_only:
         return
@@ -87,6 +89,6 @@ def _closed_ports(service: Service, services: Mapping[ServiceKey, Service]) -> I
         destination.service for rule in rules for destination in rule.destinations if destination.service
     }
     for key in {service.key, *routed_keys}:
-        for port in services[key].ports:
-            if services[key].is_port_closed(port):
+        for port in all_services[key].ports:
+            if all_services[key].is_port_closed(port):
                 yield key, port.id

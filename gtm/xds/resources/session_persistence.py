@@ -141,18 +141,22 @@ def session_assignments(
 
 
 def _add_session_values(
-    group: endpoint_components_pb2.LocalityLbEndpoints, sessions: Sequence[Session], cluster: ClusterName
+    locality_endpoints: endpoint_components_pb2.LocalityLbEndpoints,
+    sessions: Sequence[Session],
+    cluster: ClusterName,
 ) -> None:
     values = {
-        _metadata_key(session): _set_cookie(session, cluster) if session.is_cookie else cluster
+        _metadata_key(session): _set_cookie_value(session, cluster) if session.is_cookie else cluster
         for session in sessions
     }
     # The local cluster has no endpoints yet. The agent copies the locality's metadata to those that it adds.
-    for metadata in [endpoint.metadata for endpoint in group.lb_endpoints] or [group.metadata]:
+    for metadata in [endpoint.metadata for endpoint in locality_endpoints.lb_endpoints] or [
+        locality_endpoints.metadata
+    ]:
         metadata.filter_metadata[_METADATA].update(values)
 
 
-def _set_cookie(session: Session, cluster: ClusterName) -> str:
+def _set_cookie_value(session: Session, cluster: ClusterName) -> str:
     attributes = [f"{session.cookie_or_header_name}={cluster}", f"Path={session.cookie_path}", "HttpOnly"]
     if session.max_age_s:
         attributes.append(f"Max-Age={session.max_age_s}")

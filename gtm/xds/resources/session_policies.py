@@ -13,14 +13,14 @@ from gtm.xds.ir.service import Service, SessionPersistence
 def add_session_persistence(
     services: Mapping[ServiceKey, Service],
     http_routes: Mapping[ServiceKey, tuple[HostRules, ...]],
-    clusters: Iterable[ClusterName],
+    fleet_clusters: Iterable[ClusterName],
     memo: Memo,
 ) -> Mapping[ServiceKey, Service]:
     """Return the services with `session_persistence` set."""
     destinations = memo.map_grouped(_sessions_by_destination, http_routes)
     if not destinations:
         return services
-    cluster_names = tuple(sorted(clusters))
+    cluster_names = tuple(sorted(fleet_clusters))
     route_owners = {owner for owners in destinations.values() for owner in owners}
     changed = {}
     for key in destinations.keys() | route_owners:

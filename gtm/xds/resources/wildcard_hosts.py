@@ -89,7 +89,7 @@ def make_forward_proxy(cluster: cluster_pb2.Cluster) -> None:
         cluster.ClearField(field)
     cluster.ClearField("common_lb_config")
     cluster.lb_policy = cluster_pb2.Cluster.CLUSTER_PROVIDED
-    # `require_requested_name` or a DestinationRule's `sni` selects the name that certificates must have.
+    # `use_authority_as_sni` or a DestinationRule's `sni` selects the name that certificates must have.
     config = forward_proxy_pb2.ClusterConfig(
         dns_cache_config=_dns_cache(cluster.name), allow_insecure_cluster_options=True
     )
@@ -97,7 +97,7 @@ def make_forward_proxy(cluster: cluster_pb2.Cluster) -> None:
     cluster.cluster_type.typed_config.CopyFrom(pack(config))
 
 
-def require_requested_name(
+def use_authority_as_sni(
     options: http_protocol_options_pb2.HttpProtocolOptions, service: Service, port: Port, subset: str
 ) -> None:
     """Use the request's authority as SNI and require it in the certificate, unless the rule names others."""

@@ -134,7 +134,7 @@ class AssignmentStream:
     async def _push(self, snapshot: XdsSnapshot) -> None:
         due_at_s = max(self._snapshots.changed_at_s(self._watch.view_name), self._opened_at_s)
         nonce = "" if self._push_count % ACK_EVERY else str(self._push_count)
-        responses = _differences(self._subscribed_types, self._agent_resources, snapshot, nonce)
+        responses = _delta_responses(self._subscribed_types, self._agent_resources, snapshot, nonce)
         self._agent_resources = snapshot.resources
         if not responses:
             return
@@ -155,13 +155,13 @@ class AssignmentStream:
             self._on_sent(response, age_s)
 
 
-def _differences(
-    type_urls: list[str], agent_resources: Resources, snapshot: XdsSnapshot, nonce: str
+def _delta_responses(
+    type_urls: list[str], agent_resources: Resources, latest_snapshot: XdsSnapshot, nonce: str
 ) -> list[XdsResponse]:
     """Return a response for each type that differs, and then the marker. Return none if nothing differs."""
     responses = []
-    version = str(snapshot.position)
-    resources = snapshot.resources
+    version = str(latest_snapshot.position)
+    resources = latest_snapshot.resources
     for type_url in type_urls:
         old, new = agent_resources.get(type_url), resources.get(type_url)
         if new is old or type_url == ASSIGNMENT:
@@ -174,7 +174,7 @@ def _differences(
                     type_url=type_url, nonce="", version=version, resources=updates, removed=sorted_removed
                 )
             )
-    marker = snapshot.of(ASSIGNMENT)
+    marker = latest_snapshot.of(ASSIGNMENT)
     if responses or changed_resources(agent_resources.get(ASSIGNMENT, {}), marker):
         responses.append(
             XdsResponse(type_url=ASSIGNMENT, nonce=nonce, version=version, resources=(*marker.values(),))

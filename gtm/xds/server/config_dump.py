@@ -58,10 +58,12 @@ class DumpedResource:
     listener_json: _Json | None = field(default=None, repr=False, hash=False)
 
 
-def resource_statuses(state: XdsStreamState, snapshot: IndexedSnapshot | None) -> Iterator[ResourceStatus]:
+def resource_statuses(
+    state: XdsStreamState, latest_snapshot: IndexedSnapshot | None
+) -> Iterator[ResourceStatus]:
     """Yield the status of each resource that the stream requested or was sent, sorted by type and name."""
     for type_url, subscription in sorted(state.subscriptions_by_type.items()):
-        index = snapshot.of(type_url) if snapshot else TypeIndex()
+        index = latest_snapshot.of(type_url) if latest_snapshot else TypeIndex()
         wanted = {name for name in index.resources if subscription.wants(name)}
         for name in sorted(wanted | subscription.sent_resources.keys() | subscription.subscribed_names):
             yield _resource_status(subscription, name, index.resources.get(name))
@@ -71,17 +73,17 @@ def mark_rejected_statuses(
     statuses: Iterable[ResourceStatus], nack_messages: Mapping[tuple[str, str], str]
 ) -> Iterator[ResourceStatus]:
     """Mark the rows with a NACK message as errors, even though the client has ACKed a reverted version."""
-    for row in statuses:
-        nack_message = nack_messages.get((row.type_url, row.name))
+    for status in statuses:
+        nack_message = nack_messages.get((status.type_url, status.name))
         yield (
-            row
+            status
             if nack_message is None
-            else replace(row, sync_state=ERROR, nack_message=row.nack_message or nack_message)
+            else replace(status, sync_state=ERROR, nack_message=status.nack_message or nack_message)
         )
 
 
 def _resource_status(
-    subscription: XdsSubscription, resource_name: str, newest: Resource | None
+    subscription: XdsSubscription, resource_name: str, latest_resource: Resource | None
 ) -> ResourceStatus:
     sent, accepted = (
         subscription.sent_resources.get(resource_name),
@@ -93,22 +95,26 @@ def _resource_status(
         and sent is not None
         and nack.rejected_version_by_name.get(resource_name) == sent.version
     )
-    is_quarantined = newest is not None and subscription.is_quarantined(newest)
+    is_quarantined = latest_resource is not None and subscription.is_quarantined(latest_resource)
     if is_nacked or is_quarantined:
         state = ERROR
-    elif newest is None:
+    elif latest_resource is None:
         state = ABSENT if sent is None and accepted is None else STALE
     elif sent is None:
         state = NOT_SENT
     else:
-        synced = sent.version == newest.version and accepted is not None and accepted.version == sent.version
+        synced = (
+            sent.version == latest_resource.version
+            and accepted is not None
+            and accepted.version == sent.version
+        )
         state = SYNCED if synced else STALE
     return ResourceStatus(
         type_url=subscription.type_url,
         name=resource_name,
         sync_state=state,
         sent_version=sent.version if sent else "",
-        latest_version=newest.version if newest else "",
+        latest_version=latest_resource.version if latest_resource else "",
         nack_message=nack.message if nack and (is_nacked or is_quarantined) else "",
         body=sent.body if sent and subscription.type_url != SECRET else None,
     )
@@ -143,15 +149,17 @@ def parse_config_dump(dump: _Json) -> dict[tuple[str, str], DumpedResource]:
     return {key: resource for key, resource in resources.items() if key not in without_eds}
 
 
-def _entries(section: _Json, plural_type: str) -> Iterator[tuple[bool, _Json]]:
+def _entries(config_dump_section: _Json, plural_type: str) -> Iterator[tuple[bool, _Json]]:
     for warming, key in ((False, f"dynamic_active_{plural_type}"), (True, f"dynamic_warming_{plural_type}")):
-        for entry in section.get(key, ()):
+        for entry in config_dump_section.get(key, ()):
             yield warming, entry
 
 
-def _dumped_resource(entry: _Json, warming: bool) -> DumpedResource:
+def _dumped_resource(config_dump_entry: _Json, warming: bool) -> DumpedResource:
     return DumpedResource(
-        version=entry.get("version_info", ""), warming=warming, listener_json=entry.get("listener")
+        version=config_dump_entry.get("version_info", ""),
+        warming=warming,
+        listener_json=config_dump_entry.get("listener"),
     )
 
 

@@ -107,19 +107,19 @@ def _node_id_predicate(node_matcher: _Untyped) -> Callable[[str], bool]:
 def _client_config(node_id: str, statuses: Iterable[ResourceStatus], *, omit_contents: bool) -> _Untyped:
     config = csds_pb2.ClientConfig()
     config.node.id = node_id
-    for row in statuses:
+    for status in statuses:
         entry = config.generic_xds_configs.add(
-            type_url=row.type_url,
-            name=row.name,
-            version_info=row.sent_version,
-            config_status=_CONFIG_STATUS[row.sync_state],
-            client_status=_CLIENT_STATUS[row.sync_state],
+            type_url=status.type_url,
+            name=status.name,
+            version_info=status.sent_version,
+            config_status=_CONFIG_STATUS[status.sync_state],
+            client_status=_CLIENT_STATUS[status.sync_state],
         )
-        if row.nack_message or row.latest_version != row.sent_version:
-            entry.error_state.details = row.nack_message
-            entry.error_state.version_info = row.latest_version
-        if row.body is not None and not omit_contents:
-            entry.xds_config.CopyFrom(any_pb2.Any(type_url=row.type_url, value=row.body))
+        if status.nack_message or status.latest_version != status.sent_version:
+            entry.error_state.details = status.nack_message
+            entry.error_state.version_info = status.latest_version
+        if status.body is not None and not omit_contents:
+            entry.xds_config.CopyFrom(any_pb2.Any(type_url=status.type_url, value=status.body))
     return config
 
 

@@ -86,19 +86,21 @@ def discovery_handlers(serve: Serve) -> Iterator[grpc.GenericRpcHandler]:
         yield _service(service, method_suffix, partial(_stream, serve, type_url))
 
 
-async def _stream(serve: Serve, stream_type_url: str, variant: Variant, _requests: Any, context: Any) -> None:
-    await serve(context, variant, stream_type_url)
+async def _stream(
+    serve: Serve, stream_type_url: str, variant: Variant, _requests: Any, grpc_context: Any
+) -> None:
+    await serve(grpc_context, variant, stream_type_url)
 
 
 def _service(
-    grpc_service_name: str, method_suffix: str, handler: Callable[..., Awaitable[None]]
+    grpc_service_name: str, method_suffix: str, stream_handler: Callable[..., Awaitable[None]]
 ) -> grpc.GenericRpcHandler:
     sotw = grpc.stream_stream_rpc_method_handler(
-        partial(handler, Variant.SOTW),
+        partial(stream_handler, Variant.SOTW),
         request_deserializer=partial(parse_request, discovery_pb2.DiscoveryRequest),
     )
     delta = grpc.stream_stream_rpc_method_handler(
-        partial(handler, Variant.DELTA),
+        partial(stream_handler, Variant.DELTA),
         request_deserializer=partial(parse_request, discovery_pb2.DeltaDiscoveryRequest),
     )
     return grpc.method_handlers_generic_handler(
@@ -118,7 +120,8 @@ class XdsServer:
     - After `ack_timeout_s` without an ACK, a response is resent once.
     - Each function in `extra_services` registers another gRPC service on the same listener.
     - `control_plane_id` is sent to clients. Envoy shows it as `control_plane.identifier`.
-    - `authenticate` returns a peer's identity from its request headers, instead of its certificate. It raises
+    - `authenticate_headers` returns a peer's identity from its request headers, instead of its certificate.
+      It raises
       PermissionError to reject the peer, or ConnectionAbortedError if it cannot decide now.
     - `push_assignments` serves agents with an `AssignmentStream`, which is cheaper and reports no status.
     """
@@ -138,12 +141,12 @@ class XdsServer:
         ack_timeout_s: float = ACK_TIMEOUT_S,
         extra_services: Sequence[Callable[[grpc.aio.Server], None]] = (),
         control_plane_id: str = "",
-        authenticate: Callable[[Mapping[str, str]], Awaitable[PeerIdentity]] | None = None,
+        authenticate_headers: Callable[[Mapping[str, str]], Awaitable[PeerIdentity]] | None = None,
         push_assignments: bool = False,
     ) -> None:
         self._push_assignments = push_assignments
         self._agent_streams: set[AssignmentStream] = set()
-        self._authenticate = authenticate
+        self._authenticate = authenticate_headers
         self._snapshots = snapshots
         self._extra_services = tuple(extra_services)
         self._view_for_peer = view_for_peer
@@ -219,38 +222,38 @@ class XdsServer:
                 ],
             )
 
-    async def _serve(self, context: _Untyped, variant: Variant, stream_type_url: str) -> None:
-        first_request = await context.read()
+    async def _serve(self, grpc_context: _Untyped, variant: Variant, stream_type_url: str) -> None:
+        first_request = await grpc_context.read()
         if first_request is grpc.aio.EOF:
             return
         try:
             node = read_node(first_request.node)
-            view = self._view_for_peer(await self._peer(context), node)
-            await self._admit(context)
+            view = self._view_for_peer(await self._peer(grpc_context), node)
+            await self._admit(grpc_context)
             if self._push_assignments and PUSH_FEATURE in node.client_features and variant is Variant.DELTA:
-                await self._push(context, view, node, first_request)
+                await self._push(grpc_context, view, node, first_request)
             else:
-                await self._stream(context, variant, stream_type_url, view, node, first_request)
+                await self._stream(grpc_context, variant, stream_type_url, view, node, first_request)
         except PermissionError as error:
             _log.warning("xds client refused", node=first_request.node.id, reason=str(error))
-            await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
+            await grpc_context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
         except WireError as error:
-            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
+            await grpc_context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
         except ConnectionAbortedError as error:
-            await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))
+            await grpc_context.abort(grpc.StatusCode.UNAVAILABLE, str(error))
 
-    async def _peer(self, context: _Untyped) -> PeerIdentity:
+    async def _peer(self, grpc_context: _Untyped) -> PeerIdentity:
         if self._authenticate is not None:
-            return await self._authenticate(dict(context.invocation_metadata()))
-        return PeerIdentity(spiffe_ids=peer_spiffe_ids_from_grpc(context))
+            return await self._authenticate(dict(grpc_context.invocation_metadata()))
+        return PeerIdentity(spiffe_ids=peer_spiffe_ids_from_grpc(grpc_context))
 
-    async def _admit(self, context: _Untyped) -> None:
+    async def _admit(self, grpc_context: _Untyped) -> None:
         """Wait for the rate limiter to admit the stream. Abort the stream if the wait would be too long."""
         now_s = time.monotonic()
         self._reserved_until_s, wait_s = self._admission.admit(self._reserved_until_s, now_s)
         if wait_s is None:
             self._metrics.admissions.labels("refused").inc()
-            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "too many new streams at once")
+            await grpc_context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "too many new streams at once")
         elif wait_s:
             self._metrics.admissions.labels("delayed").inc()
             await asyncio.sleep(wait_s)
@@ -261,11 +264,13 @@ class XdsServer:
         self._metrics.nacks.labels(_type_metric_label(type_url)).inc()
         _log.warning("xds response refused", view=view_name, node=node.id, type=type_url, reason=nack.message)
 
-    async def _push(self, context: _Untyped, view_name: str, node: NodeInfo, first_request: _Untyped) -> None:
+    async def _push(
+        self, grpc_context: _Untyped, view_name: str, node: NodeInfo, first_request: _Untyped
+    ) -> None:
         task = cast("asyncio.Task[None]", asyncio.current_task())
         watch = self._snapshots.watch(view_name)
         stream = AssignmentStream(
-            context,
+            grpc_context,
             self._snapshots,
             watch,
             position_to_serve=lambda: self._position_to_serve(view_name, node.snapshot_position),
@@ -286,7 +291,7 @@ class XdsServer:
 
     async def _stream(
         self,
-        context: _Untyped,
+        grpc_context: _Untyped,
         variant: Variant,
         stream_type_url: str,
         view_name: str,
@@ -304,7 +309,7 @@ class XdsServer:
                 )
 
         stream = XdsStream(
-            context,
+            grpc_context,
             variant,
             self._snapshots,
             watch,
@@ -317,7 +322,7 @@ class XdsServer:
             on_sent=self._metrics.record_sent,
             on_ack_or_nack=self._metrics.record_ack_or_nack,
             on_heartbeat=lambda type_url: self._metrics.heartbeats.labels(_type_metric_label(type_url)).inc(),
-            on_ack_timeout=lambda type_url: self._metrics.unanswered.labels(
+            on_ack_timeout=lambda type_url: self._metrics.ack_timeouts.labels(
                 _type_metric_label(type_url)
             ).inc(),
             response_cache=self._response_cache,
@@ -390,7 +395,7 @@ class _Metrics:
             ["type"],
             registry=registry,
         )
-        self.unanswered = Counter(
+        self.ack_timeouts = Counter(
             "gtm_xds_server_unanswered",
             "Responses that got no ACK or NACK before the timeout.",
             ["type"],
@@ -400,7 +405,7 @@ class _Metrics:
             "gtm_xds_server_admissions", "New streams, by admission result.", ["result"], registry=registry
         )
 
-        self._of_type: dict[str, tuple[Counter, Histogram, Histogram]] = {}
+        self._metrics_by_type: dict[str, tuple[Counter, Histogram, Histogram]] = {}
 
     def record_sent(self, response: XdsResponse, age_s: float) -> None:
         responses, latency, _ = self._for_type(response.type_url)
@@ -412,12 +417,12 @@ class _Metrics:
 
     def _for_type(self, type_url: str) -> tuple[Counter, Histogram, Histogram]:
         """Return a type's labelled metrics. They are cached because a lookup costs as much as an update."""
-        metrics = self._of_type.get(type_url)
+        metrics = self._metrics_by_type.get(type_url)
         if metrics is None:
             label = _type_metric_label(type_url)
             metrics = self.responses.labels(label), self.latency.labels(label), self.ack_latency.labels(label)
             if type_url in PUSH_ORDER:
-                self._of_type[type_url] = metrics
+                self._metrics_by_type[type_url] = metrics
         return metrics
 
 

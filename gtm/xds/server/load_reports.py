@@ -204,7 +204,7 @@ def _action(action_type: str, **fields: str) -> Json:
 def read_load(export_request: _Untyped) -> GatewayLoad:
     """Parse an ExportMetricsServiceRequest. Rates use the actual interval between Envoy's two flushes."""
     rates: dict[ServiceKey, float] = {}
-    clients: dict[tuple[ServiceKey, str], float] = {}
+    public_rps: dict[tuple[ServiceKey, str], float] = {}
     longest_s = 0.0
     for metric, point in _data_points(export_request, (_OFFERED, _CLIENTS)):
         tags = {tag.key: tag.value.string_value for tag in point.attributes}
@@ -215,7 +215,7 @@ def read_load(export_request: _Untyped) -> GatewayLoad:
         if metric == _CLIENTS:
             client_key = _service_and_locality(tags)
             if client_key is not None:
-                clients[client_key] = clients.get(client_key, 0.0) + rate
+                public_rps[client_key] = public_rps.get(client_key, 0.0) + rate
             continue
         service = names.egress_service(tags.get(_CLUSTER_TAG, ""))
         if service is not None and not names.is_service_entry_host(service):
@@ -226,8 +226,10 @@ def read_load(export_request: _Untyped) -> GatewayLoad:
     return GatewayLoad(
         interval_s=longest_s,
         requests_per_second=rates,
-        public_rps_by_locality=clients,
-        listener_traffic=_read_listener_traffic(export_request, sum(clients.values()) if clients else None),
+        public_rps_by_locality=public_rps,
+        listener_traffic=_read_listener_traffic(
+            export_request, sum(public_rps.values()) if public_rps else None
+        ),
         ejected_by_service=_read_ejected(export_request),
         attempts=attempts,
         attempts_interval_s=attempts_s,
@@ -244,19 +246,19 @@ class _AttemptStats:
     waiting_count_by_age_ms: dict[str, int] = field(default_factory=dict)
     counts_by_status: dict[int, int] = field(default_factory=dict)
 
-    def add_histogram(self, tags: Mapping[str, str], bucket_counts: Sequence[int]) -> None:
-        if SERIES_TAG in tags:
+    def add_histogram(self, stat_tags: Mapping[str, str], bucket_counts: Sequence[int]) -> None:
+        if SERIES_TAG in stat_tags:
             self.ended_bucket_counts = list(bucket_counts)
         else:
             self.failed_bucket_counts = list(bucket_counts)
 
-    def add_counter(self, tags: Mapping[str, str], count: int) -> None:
-        if SERIES_TAG in tags:
-            self.error_count += count
-        elif names.WAITED_TAG in tags:
-            self.waiting_count_by_age_ms[tags[names.WAITED_TAG]] = count
-        elif status := _failure_status(tags):
-            self.counts_by_status[status] = self.counts_by_status.get(status, 0) + count
+    def add_counter(self, stat_tags: Mapping[str, str], counter_delta: int) -> None:
+        if SERIES_TAG in stat_tags:
+            self.error_count += counter_delta
+        elif names.WAITED_TAG in stat_tags:
+            self.waiting_count_by_age_ms[stat_tags[names.WAITED_TAG]] = counter_delta
+        elif status := _failure_status(stat_tags):
+            self.counts_by_status[status] = self.counts_by_status.get(status, 0) + counter_delta
 
     def counts(self, service: ServiceKey, subset: str, caller_class: str) -> AttemptCounts:
         succeeded = [
@@ -280,12 +282,12 @@ class _AttemptStats:
         )
 
 
-def _failure_status(tags: Mapping[str, str]) -> int | None:
+def _failure_status(stat_tags: Mapping[str, str]) -> int | None:
     """Return the HTTP status from 400 to 599, or the equivalent of a gRPC code that blames the caller."""
-    status = tags.get(names.STATUS_TAG, "")
+    status = stat_tags.get(names.STATUS_TAG, "")
     if status.isdecimal() and 400 <= int(status) < 600:
         return int(status)
-    return _GRPC_CLIENT_STATUSES.get(tags.get(names.GRPC_STATUS_TAG, ""))
+    return _GRPC_CLIENT_STATUSES.get(stat_tags.get(names.GRPC_STATUS_TAG, ""))
 
 
 def _read_attempts(export_request: _Untyped) -> tuple[list[AttemptCounts], float]:
@@ -350,10 +352,10 @@ def _read_listener_traffic(export_request: _Untyped, client_rps: float | None) -
     return traffic
 
 
-def _service_and_locality(tags: Mapping[str, str]) -> tuple[ServiceKey, str] | None:
-    locality = names.locality_of_virtual_cluster(tags.get(_VIRTUAL_CLUSTER_TAG, ""))
+def _service_and_locality(stat_tags: Mapping[str, str]) -> tuple[ServiceKey, str] | None:
+    locality = names.locality_of_virtual_cluster(stat_tags.get(_VIRTUAL_CLUSTER_TAG, ""))
     try:
-        return (names.service_of(tags.get(_VIRTUAL_HOST_TAG, "")), locality) if locality else None
+        return (names.service_of(stat_tags.get(_VIRTUAL_HOST_TAG, "")), locality) if locality else None
     except ValueError:
         return None
 

@@ -15,12 +15,12 @@ from gtm.xds.resource import XdsSnapshot, changed_resources, removed_names
 
 @dataclass(slots=True)
 class _CacheEntry:
-    """The `index` of `indexed_snapshot` is built on first use, because agents' streams need none."""
+    """The `index` of `index_built_from` is built on first use, because agents' streams need none."""
 
     snapshot: XdsSnapshot
     changed_at_s: float
     index: IndexedSnapshot | None = None
-    indexed_snapshot: XdsSnapshot | None = None
+    index_built_from: XdsSnapshot | None = None
 
 
 def _differs(old_snapshot: XdsSnapshot, new_snapshot: XdsSnapshot) -> bool:
@@ -92,9 +92,9 @@ class SnapshotCache:
         entry = self._entries.get(view_name)
         if entry is None:
             return None, 0.0
-        if entry.indexed_snapshot is not entry.snapshot:
+        if entry.index_built_from is not entry.snapshot:
             entry.index = index_snapshot(entry.index, entry.snapshot)
-            entry.indexed_snapshot = entry.snapshot
+            entry.index_built_from = entry.snapshot
         return entry.index, entry.changed_at_s
 
     def changed_at_s(self, view_name: str) -> float:

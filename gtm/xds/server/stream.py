@@ -41,7 +41,7 @@ class XdsStream:
 
     def __init__(
         self,
-        context: Any,
+        grpc_context: Any,
         variant: Variant,
         snapshots: SnapshotCache,
         watch: SnapshotWatch,
@@ -59,11 +59,11 @@ class XdsStream:
         response_cache: XdsResponseCache,
         ack_timeout_s: float,
     ) -> None:
-        self._context = context
+        self._context = grpc_context
         self._variant = variant
         self._snapshots = snapshots
         self._watch = watch
-        self._name = stream_id
+        self._stream_id = stream_id
         self._stream_type_url = stream_type_url
         self._position_to_serve = position_to_serve
         self._on_status = on_status
@@ -76,7 +76,7 @@ class XdsStream:
         self._ack_timeout_s = ack_timeout_s
         self._with_ttl = node.understands_ttl(variant)
         self._joins_marker = variant is Variant.DELTA and JOINED_FEATURE in node.client_features
-        self._renew_at_s: float | None = None
+        self._next_heartbeat_at_s: float | None = None
         self._written_at_s: dict[str, float] = {}
         self._timed_out_at_s: dict[str, float] = {}
         self._requested_at_s: dict[str, float] = {}
@@ -107,7 +107,7 @@ class XdsStream:
 
         Raises PermissionError if the view is withdrawn.
         """
-        reader = asyncio.create_task(self._read(first_request), name=f"xds-read-{self._name}")
+        reader = asyncio.create_task(self._read(first_request), name=f"xds-read-{self._stream_id}")
         finished = False
         try:
             while not finished:
@@ -134,8 +134,8 @@ class XdsStream:
     async def _wait_for_work(self) -> None:
         """Wait until there is work to do, a heartbeat is due or an ACK is overdue."""
         deadlines_s = [at_s for at_s, _, _ in self._ack_deadlines()]
-        if self._renew_at_s is not None:
-            deadlines_s.append(self._renew_at_s)
+        if self._next_heartbeat_at_s is not None:
+            deadlines_s.append(self._next_heartbeat_at_s)
         try:
             async with asyncio.timeout_at(min(deadlines_s, default=None)):
                 await self._watch.wake.wait()
@@ -177,17 +177,19 @@ class XdsStream:
         ttl_s = shortest_ttl_s(self._state) if self._with_ttl else None
         now_s = asyncio.get_running_loop().time()
         if ttl_s is None:
-            self._renew_at_s = None
+            self._next_heartbeat_at_s = None
             return
-        if self._renew_at_s is not None and now_s >= self._renew_at_s:
-            self._renew_at_s = None
+        if self._next_heartbeat_at_s is not None and now_s >= self._next_heartbeat_at_s:
+            self._next_heartbeat_at_s = None
             for type_url in self._state.subscriptions_by_type:
                 await self._send_heartbeat(type_url)
-        if self._renew_at_s is None:
-            self._renew_at_s = now_s + ttl_s / HEARTBEATS_PER_TTL
+        if self._next_heartbeat_at_s is None:
+            self._next_heartbeat_at_s = now_s + ttl_s / HEARTBEATS_PER_TTL
 
     async def _send_heartbeat(self, type_url: str) -> None:
-        self._state, response = heartbeat(self._state, type_url, f"{self._name}.{self._response_count + 1}")
+        self._state, response = heartbeat(
+            self._state, type_url, f"{self._stream_id}.{self._response_count + 1}"
+        )
         if response is not None:
             self._response_count += 1
             await self._send(response, self._response_cache.render(response, self._variant, with_ttl=True))
@@ -256,7 +258,7 @@ class XdsStream:
             snapshot, changed_at_s = self._snapshots.get_indexed(self._watch.view_name)
             if snapshot is None:
                 return
-            nonce = f"{self._name}.{self._response_count + 1}"
+            nonce = f"{self._stream_id}.{self._response_count + 1}"
             self._state, response = next_response(self._state, snapshot, nonce)
             if response is None:
                 return

@@ -39,11 +39,11 @@ class SidecarTrust:
     mesh_trust_domains: tuple[str, ...]
     fleet_trust: WorkloadTrust
 
-    def on_caller(self, check: AttributeMatch) -> AttributeMatch:
+    def bind_to_caller(self, identity_check: AttributeMatch) -> AttributeMatch:
         """Return a check that reads the recorded caller, whose ID is in a cluster's trust domain."""
-        return replace(self.fleet_trust.with_aliases(check), attribute=RequestAttribute.WORKLOAD)
+        return replace(self.fleet_trust.with_aliases(identity_check), attribute=RequestAttribute.WORKLOAD)
 
-    def on_certificate(self, check: AttributeMatch) -> AttributeMatch:
+    def bind_to_certificate(self, identity_check: AttributeMatch) -> AttributeMatch:
         """Return a check that reads a certificate, where a mesh's domain counts as the cluster's."""
         own_domain = self.trust_domain
         aliases = [
@@ -53,12 +53,12 @@ class SidecarTrust:
         local = WorkloadTrust(
             trust_domains_by_alias=tuple((alias, (own_domain, *self.mesh_trust_domains)) for alias in aliases)
         )
-        return local.with_aliases(check)
+        return local.with_aliases(identity_check)
 
 
 def for_direct_requests(port: InboundPort, trust: SidecarTrust) -> ServiceSecurity:
     """Return the policies for HTTP requests that did not pass through a gateway."""
-    bound = replace_identity_checks(port.security, lambda check, _: trust.on_caller(check))
+    bound = replace_identity_checks(port.security, lambda check, _: trust.bind_to_caller(check))
     bound = _map_policies(bound, lambda condition, _: _without_forwarded_addresses(condition))
     anonymous = AccessPolicy(
         "PeerAuthentication STRICT", Not(AttributeMatch(RequestAttribute.WORKLOAD, "present"))
@@ -69,13 +69,13 @@ def for_direct_requests(port: InboundPort, trust: SidecarTrust) -> ServiceSecuri
 def for_gateway_requests(port: InboundPort, trust: SidecarTrust) -> ServiceSecurity:
     """Return the policies for HTTP requests from the cluster's gateways."""
     return replace_identity_checks(
-        _after_gateway(port.security, trust), lambda check, _: trust.on_caller(check)
+        _after_gateway(port.security, trust), lambda check, _: trust.bind_to_caller(check)
     )
 
 
 def for_connections(port: InboundPort, trust: SidecarTrust) -> ServiceSecurity:
     """Return the policies for mutual TLS connections. For gateways, identity checks fail closed."""
-    direct = replace_identity_checks(port.security, lambda check, _: trust.on_certificate(check))
+    direct = replace_identity_checks(port.security, lambda check, _: trust.bind_to_certificate(check))
     proxied = replace_identity_checks(
         _after_gateway(port.security, trust), lambda _, is_allow_policy: NEVER if is_allow_policy else ALWAYS
     )
@@ -105,7 +105,7 @@ def _after_gateway(security: ServiceSecurity, trust: SidecarTrust) -> ServiceSec
     def is_unknown(check: AttributeMatch) -> bool:
         if check.attribute is RequestAttribute.IDENTITY:
             return names_gateway(check)
-        return check.attribute is not RequestAttribute.PATH and check.key != (":method",)
+        return check.attribute is not RequestAttribute.PATH and check.header_or_claim_path != (":method",)
 
     def resolve(condition: Condition, is_allow_policy: bool) -> Condition:
         return resolve_unknown_checks(condition, is_unknown, assume_match=is_allow_policy == gateway_decided)

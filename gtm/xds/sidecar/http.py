@@ -99,5 +99,5 @@ def set_upstream_protocol(
         http_limits.set_flow_control_windows(
             options.explicit_http_config.http2_protocol_options, http_limits.LOCAL_WINDOW
         )
-        http_limits.bound_cancellations(options)
+        http_limits.cap_connection_requests(options)
     pack_into(cluster.typed_extension_protocol_options[options.DESCRIPTOR.full_name], options)

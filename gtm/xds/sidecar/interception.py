@@ -58,24 +58,26 @@ class _ServicePort:
 
     number: int
     target_port: int | str
-    listener: listener_pb2.Listener
+    inbound_listener: listener_pb2.Listener
     listener_dependencies: Sequence[Resource]
     outbound_routes: Resource | None
 
     @property
     def has_policies(self) -> bool:
-        return POLICY_METADATA in self.listener.metadata.filter_metadata
+        return POLICY_METADATA in self.inbound_listener.metadata.filter_metadata
 
     @property
     def is_listed(self) -> bool:
         """Whether the GlobalService has this port."""
-        return not self.listener.name.startswith(UNLISTED_PREFIX)
+        return not self.inbound_listener.name.startswith(UNLISTED_PREFIX)
 
 
-def intercepted_services(assignment: XdsSnapshot, services: Iterable[ClusterService]) -> InterceptedServices:
+def intercepted_services(
+    assignment: XdsSnapshot, exported_services: Iterable[ClusterService]
+) -> InterceptedServices:
     """Pair the Services with their resources. A Service that the assignment lacks is not intercepted."""
     pairs = []
-    for service in sorted(services, key=lambda service: service.key):
+    for service in sorted(exported_services, key=lambda service: service.key):
         packed = assignment.of(SIDECAR).get(injected_resource_name(service.key))
         if packed is not None:
             pairs.append((service, packed))
@@ -121,17 +123,17 @@ def _service_ports(service: ClusterService, packed_resources: Resource) -> Itera
         yield _ServicePort(
             number=number,
             target_port=target,
-            listener=listener,
+            inbound_listener=listener,
             listener_dependencies=[inbound_routes, *jwks_clusters] if inbound_routes else [],
             outbound_routes=routes.get(outbound_name(service.key, global_port)),
         )
 
 
 def _unlisted_listener(
-    service: ClusterService, port: int, resources: Iterable[Resource]
+    service: ClusterService, port: int, service_resources: Iterable[Resource]
 ) -> listener_pb2.Listener | None:
     """Return the listener for a port that the GlobalService omits, if the service has any policy."""
-    listeners = {resource.name: resource for resource in resources if resource.type_url == LISTENER}
+    listeners = {resource.name: resource for resource in service_resources if resource.type_url == LISTENER}
     for number in (port, OTHER_PORTS):
         name = unlisted_name(service.key, number, is_http=port in service.http_ports)
         if name in listeners:
@@ -185,7 +187,7 @@ def _inbound_resources(
     capture.traffic_direction = base_pb2.INBOUND
     yield make_resource(LISTENER, capture.name, capture)
     for container_port, port in _served_ports(intercepted, namespace, options).items():
-        listener = port.listener
+        listener = port.inbound_listener
         listener.ClearField("metadata")  # A change to it would drain the listener.
         listener.name = f"inbound|{container_port}"
         _set_addresses(listener, _WILDCARD, options.ip_families, container_port)

@@ -97,19 +97,19 @@ def _outbound_listener(address: str, port: int) -> Resource:
 
 
 @lru_cache(maxsize=1)
-def _gateway_resources(local: LocalCluster) -> tuple[Resource, ...]:
+def _gateway_resources(local_cluster: LocalCluster) -> tuple[Resource, ...]:
     """Build the route, cluster, endpoints and validator that lead to the gateways."""
     route = http.route_to_gateways()
     endpoints = endpoint_pb2.ClusterLoadAssignment(cluster_name=http.GATEWAYS)
     group = endpoints.endpoints.add()
-    for address, port in local.egress_addresses:
+    for address, port in local_cluster.egress_addresses:
         group.lb_endpoints.add().endpoint.address.CopyFrom(socket_address(address, port))
-    identities = [gateway_id(local.trust_domain, local.name)]
+    identities = [gateway_id(local_cluster.trust_domain, local_cluster.name)]
     return (
         http.route_configuration(_OUTBOUND, [route]),
-        make_resource(CLUSTER, http.GATEWAYS, _gateway_cluster(local.name)),
+        make_resource(CLUSTER, http.GATEWAYS, _gateway_cluster(local_cluster.name)),
         make_resource(ENDPOINT, http.GATEWAYS, endpoints),
-        validator(tls.OWN_GATEWAY_TRUST, {local.trust_domain: local.bundle_pem}, identities),
+        validator(tls.OWN_GATEWAY_TRUST, {local_cluster.trust_domain: local_cluster.bundle_pem}, identities),
     )
 
 

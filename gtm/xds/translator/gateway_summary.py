@@ -16,26 +16,30 @@ from gtm.xds.service_policies import count_gateways
 class GatewaySummary:
     """The facts, and the resources and profiles that they were derived from."""
 
-    count: int
+    gateway_count: int
     """The number of gateways that enforce rate limits."""
     dns_only_clusters: frozenset[ClusterName]
     """The clusters that are known to have no gateway of gtm's, and so need no trust bundle."""
-    documents: Map[DocumentKey, Document]
-    profiles: Map[ClusterName, ClusterProfile]
+    source_documents: Map[DocumentKey, Document]
+    source_profiles: Map[ClusterName, ClusterProfile]
 
 
-def summarize_gateways(world: World, before: GatewaySummary | None = None) -> GatewaySummary:
-    """Return the summary of `world`, which is `before` if resources and profiles are unchanged."""
-    if before is not None and before.documents is world.documents and before.profiles is world.profiles:
-        return before
+def summarize_gateways(world: World, previous_summary: GatewaySummary | None = None) -> GatewaySummary:
+    """Return the summary of `world`, which is `previous_summary` if resources and profiles are unchanged."""
+    if (
+        previous_summary is not None
+        and previous_summary.source_documents is world.documents
+        and previous_summary.source_profiles is world.profiles
+    ):
+        return previous_summary
     external = (
         name
         for name, profile in world.profiles.items()
         if all(gateway.is_foreign for gateway in profile.gateways)
     )
     return GatewaySummary(
-        count=count_gateways(world),
+        gateway_count=count_gateways(world),
         dns_only_clusters=world.agentless_clusters().union(external),
-        documents=world.documents,
-        profiles=world.profiles,
+        source_documents=world.documents,
+        source_profiles=world.profiles,
     )

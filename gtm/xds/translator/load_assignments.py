@@ -47,13 +47,13 @@ def load_assignments(
 def changed_load_assignments(
     translation: TranslationInput,
     cluster: ClusterName,
-    services: Iterable[ServiceKey],
+    services_to_rebuild: Iterable[ServiceKey],
     previous_assignments: ResourcesByName,
 ) -> dict[str, Resource]:
     """Return the load assignments of these services that differ from those in `previous_assignments`."""
     return {
         resource.name: resource
-        for key in services
+        for key in services_to_rebuild
         for resource in _service_assignments(translation, cluster, key)
         if previous_assignments.get(resource.name) != resource
     }
@@ -81,8 +81,8 @@ def _service_assignments(
     service = translation.catalog.services[key].service
     if not service.session_persistence.sessions:
         return assignments
-    planned = translation.service_peers[key].service_plan
-    route = planned.route(Source(SourceKind.CLUSTER, cluster)) if planned else None
+    service_plan = translation.service_peers[key].service_plan
+    route = service_plan.route(Source(SourceKind.CLUSTER, cluster)) if service_plan else None
     session_clusters = session_persistence.clusters_keeping_sessions(route)
     return (
         copy
@@ -92,31 +92,31 @@ def _service_assignments(
 
 
 def _shared_assignments(
-    inputs: TranslationInput, cluster: ClusterName, key: ServiceKey
+    translation: TranslationInput, cluster: ClusterName, key: ServiceKey
 ) -> Iterable[Resource]:
     """Return the `_planned_assignments`, which are built once for all clusters with the same route."""
-    cache = inputs.assignments_by_route
+    cache = translation.assignments_by_route
     # A change that fills the cache affects many services, and a lookup would seldom succeed.
-    route_key = _route_key(inputs, cluster, key) if len(cache) < _MAX_SHARED_ROUTES else None
+    route_key = _route_key(translation, cluster, key) if len(cache) < _MAX_SHARED_ROUTES else None
     if route_key is None:
-        return _planned_assignments(inputs, cluster, key)
+        return _planned_assignments(translation, cluster, key)
     assignments = cache.get(route_key)
     if assignments is None:
-        assignments = cache[route_key] = tuple(_planned_assignments(inputs, cluster, key))
+        assignments = cache[route_key] = tuple(_planned_assignments(translation, cluster, key))
     return assignments
 
 
-def _route_key(inputs: TranslationInput, cluster: ClusterName, key: ServiceKey) -> Hashable | None:
+def _route_key(translation: TranslationInput, cluster: ClusterName, key: ServiceKey) -> Hashable | None:
     """Return the inputs that depend on the calling cluster, or None if its route may name the caller."""
-    planned = inputs.service_peers[key].service_plan
-    route = planned.route(Source(SourceKind.CLUSTER, cluster)) if planned else None
-    locality = inputs.catalog.locality_by_cluster.get(cluster)
+    service_plan = translation.service_peers[key].service_plan
+    route = service_plan.route(Source(SourceKind.CLUSTER, cluster)) if service_plan else None
+    locality = translation.catalog.locality_by_cluster.get(cluster)
     if route is None or locality is None:
         return None
     destinations = msgspec.msgpack.encode((route.targets, route.fallbacks, route.excluded))
     if msgspec.msgpack.encode(cluster) in destinations:
         return None
-    return key, destinations, locality.region, inputs.catalog.forbids(key, cluster)
+    return key, destinations, locality.region, translation.catalog.forbids(key, cluster)
 
 
 def _planned_assignments(

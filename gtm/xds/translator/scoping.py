@@ -48,21 +48,21 @@ class Scopes:
     """The catalogs that lack some rules, shared by the clusters that cannot see those rules."""
 
     @cached_property
-    def restricted(self) -> dict[ClusterName, ClusterScope]:
+    def restricted_scopes(self) -> dict[ClusterName, ClusterScope]:
         """The scopes of the clusters that may not see everything."""
         egress = read_egress_hosts(self.world.documents_of(Sidecar).values())
         scopes = (cluster_scope(cluster, egress) for cluster in self.world.clusters().values())
-        is_private = any("~" in (document.spec.export_to or ()) for document in self.with_export_to)
+        is_private = any("~" in (document.spec.export_to or ()) for document in self.documents_with_export_to)
         return {scope.cluster_name: scope for scope in scopes if scope.is_restricted or is_private}
 
     @cached_property
-    def with_export_to(self) -> list[GlobalService | ServiceEntry | Rule]:
+    def documents_with_export_to(self) -> list[GlobalService | ServiceEntry | Rule]:
         kinds = (GlobalService, ServiceEntry, VirtualService, DestinationRule)
         documents = self.world.documents_of(*kinds).values()
         return [document for document in documents if isinstance(document, kinds) and document.spec.export_to]
 
     @cached_property
-    def documents(self) -> dict[ServiceKey, GlobalService]:
+    def global_services(self) -> dict[ServiceKey, GlobalService]:
         documents = self.world.documents_of(GlobalService).values()
         return {document.service: document for document in documents if isinstance(document, GlobalService)}
 
@@ -71,7 +71,9 @@ class Scopes:
         entries = self.world.documents_of(ServiceEntry).values()
         external = entry_declarations(entry for entry in entries if isinstance(entry, ServiceEntry))
         return {
-            key: [service_declaration(self.documents[key])] if key in self.documents else external[key.name]
+            key: [service_declaration(self.global_services[key])]
+            if key in self.global_services
+            else external[key.name]
             for key in self.catalog.services
         }
 
@@ -89,7 +91,7 @@ class Scopes:
         return frozenset(
             key
             for key, parts in self.catalog.services.items()
-            if any(name.endswith(parts.name) for name in called_names)
+            if any(name.endswith(parts.namespaced_name) for name in called_names)
         )
 
 
@@ -109,12 +111,12 @@ class ScopedCatalog:
     scopes: Scopes
     splits: SubsetSplits | None
 
-    def imports(self, all_imports: Imports, before: Imports | None) -> Imports:
+    def imports(self, all_imports: Imports, previous_imports: Imports | None) -> Imports:
         """Return the ServiceImports of the cluster. An exporter needs its own, which report conflicts."""
         resources = {
-            inputs.name: all_imports.resources[inputs.name]
+            inputs.resource_name: all_imports.resources_by_name[inputs.resource_name]
             for key, inputs in all_imports.inputs.items()
-            if inputs.name in all_imports.resources
+            if inputs.resource_name in all_imports.resources_by_name
             and (
                 key in self.visible_services
                 or self.scope.cluster_name in inputs.reports
@@ -122,7 +124,9 @@ class ScopedCatalog:
             )
         }
         return (
-            before if before is not None and before.resources == resources else Imports(resources=resources)
+            previous_imports
+            if previous_imports is not None and previous_imports.resources_by_name == resources
+            else Imports(resources_by_name=resources)
         )
 
 
@@ -131,28 +135,28 @@ def scope_catalog(
     cluster: ClusterName,
     plan: RoutingPlan,
     splits: SubsetSplits | None,
-    before: ScopedCatalog | None,
+    previous_scoped: ScopedCatalog | None,
 ) -> ScopedCatalog | None:
     """Return a cluster's part of the catalog, or None if nothing restricts the cluster."""
-    scope, whole = scopes.restricted.get(cluster), scopes.catalog
+    scope, full_catalog = scopes.restricted_scopes.get(cluster), scopes.catalog
     if scope is None:
         return None
-    if before is not None and before.scopes is scopes and before.splits is splits:
-        return before
-    exported = {key for key, parts in whole.services.items() if cluster in parts.exporting_clusters}
+    if previous_scoped is not None and previous_scoped.scopes is scopes and previous_scoped.splits is splits:
+        return previous_scoped
+    exported = {key for key, parts in full_catalog.services.items() if cluster in parts.exporting_clusters}
     visible = frozenset(
         key
         for key, declared in scopes.declarations.items()
         if not all(scope.why_hidden(declaration, is_exporter=key in exported) for declaration in declared)
     )
-    for_callers = _catalog_for_callers(scopes, scope, visible, before)
+    for_callers = _catalog_for_callers(scopes, scope, visible, previous_scoped)
     public = _public_services(scopes, scope)
-    findings = whole.problem_messages
-    if conflict := _conflicting_service(whole, for_callers):
+    findings = full_catalog.problem_messages
+    if conflict := _conflicting_service(full_catalog, for_callers):
         reason = f"it would change the protocol or session persistence of {conflict}"
-        for_callers = whole
+        for_callers = full_catalog
         findings = (*findings, f"{cluster}: exportTo of rules is ignored, because {reason}")
-    for_clients = public.union(*(_destinations(whole.services[key].service) for key in public))
+    for_clients = public.union(*(_destinations(full_catalog.services[key].service) for key in public))
     needed = for_clients.union(
         exported,
         visible,
@@ -161,10 +165,12 @@ def scope_catalog(
     )
     split = splits.hosts_in(cluster) if splits else {}
     caller_split = (
-        split if for_callers is whole else read_subset_splits(for_callers, plan, None).hosts_in(cluster)
+        split
+        if for_callers is full_catalog
+        else read_subset_splits(for_callers, plan, None).hosts_in(cluster)
     )
     services = {}
-    for key, parts in whole.services.items():
+    for key, parts in full_catalog.services.items():
         if key in needed:
             caller_parts = for_callers.services[key]
             hosts = _scoped_virtual_hosts(
@@ -184,7 +190,7 @@ def scope_catalog(
             shared = parts if key in for_clients else _with_egress_clusters(parts, caller_parts)
             services[key] = replace(shared, hosts=hosts, tcp_listeners=tcp_listeners)
     return ScopedCatalog(
-        catalog=replace(_with_services(whole, services), problem_messages=findings),
+        catalog=replace(_with_services(full_catalog, services), problem_messages=findings),
         scope=scope,
         visible_services=visible,
         catalog_for_callers=for_callers,
@@ -211,10 +217,10 @@ def _public_services(scopes: Scopes, scope: ClusterScope) -> set[ServiceKey]:
     """Return the services that stay on the public listener. Sidecars and `exportTo` do not affect clients."""
     services = scopes.catalog.services
     # gtm does not answer DNS for hosts that no service owns, so their clients may arrive anywhere.
-    public = {key for key, parts in services.items() if parts.hosts.attached_hosts}
+    public = {key for key, parts in services.items() if parts.hosts.serialised_attached}
     with_hosts = {key: hosts for key, parts in services.items() if (hosts := parts.service.hosts.public)}
     for key in with_hosts:
-        spec = scopes.documents[key].spec
+        spec = scopes.global_services[key].spec
         named = (
             *spec.routing.order,
             *spec.routing.weights,
@@ -246,8 +252,10 @@ def _destinations(service: Service) -> Iterator[ServiceKey]:
 def _scoped_virtual_hosts(
     hosts: VirtualHosts, hosts_for_callers: VirtualHosts | None, *, is_public: bool
 ) -> VirtualHosts:
-    egress = hosts_for_callers.egress if hosts_for_callers else b""
-    return replace(hosts, egress=egress, public=hosts.public if is_public else b"")
+    egress = hosts_for_callers.serialised_egress if hosts_for_callers else b""
+    return replace(
+        hosts, serialised_egress=egress, serialised_public=hosts.serialised_public if is_public else b""
+    )
 
 
 def _scoped_tcp_listeners(
@@ -281,10 +289,12 @@ def _catalog_for_callers(
     scopes: Scopes,
     scope: ClusterScope,
     visible_services: Collection[ServiceKey],
-    before: ScopedCatalog | None,
+    previous_scoped: ScopedCatalog | None,
 ) -> Catalog:
     """Return the catalog without the rules that `exportTo` hides from the cluster's callers."""
-    rules = (rule for rule in scopes.with_export_to if isinstance(rule, Rule) and scope.hides_rule(rule))
+    rules = (
+        rule for rule in scopes.documents_with_export_to if isinstance(rule, Rule) and scope.hides_rule(rule)
+    )
     # Hiding the rules of a service that the cluster does not get would only cost time.
     unused = {
         name
@@ -302,7 +312,9 @@ def _catalog_for_callers(
     if (keys := frozenset(hidden)) not in scopes.catalogs_by_hidden_rules:
         world = _without_rules(scopes.world, hidden)
         old, reports = (
-            (before.catalog_for_callers, before.reports) if before else (scopes.catalog, world.services)
+            (previous_scoped.catalog_for_callers, previous_scoped.reports)
+            if previous_scoped
+            else (scopes.catalog, world.services)
         )
         scopes.catalogs_by_hidden_rules[keys] = read_catalog(
             world, old, reports, scopes.catalog.client_localities.client_ranges

@@ -27,7 +27,7 @@ _NO_SHARDS: Shards = Map()
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _ImportInputs:
-    name: str
+    resource_name: str
     reports: Map[ClusterName, ServiceReport]
     endpoint_shards: Shards
     service: Service | None
@@ -36,18 +36,18 @@ class _ImportInputs:
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Imports:
-    """All import resources by name. `resources` stays the same object until an import changes.
+    """All import resources by name. `resources_by_name` stays the same object until an import changes.
 
     Only exports from `declared_clusters` count. `lost_clusters` is a subset of `declared_clusters`.
     """
 
-    resources: Mapping[str, Resource] = field(default_factory=dict)
+    resources_by_name: Mapping[str, Resource] = field(default_factory=dict)
     profiles: Map[ClusterName, ClusterProfile] = field(default_factory=Map)
     declared_clusters: frozenset[ClusterName] = frozenset()
     lost_clusters: frozenset[ClusterName] = frozenset()
     inputs: Mapping[ServiceKey, _ImportInputs] = field(default_factory=dict)
     services: Mapping[ServiceKey, Service] = field(default_factory=dict)
-    reports: Mapping[ServiceKey, object] = field(default_factory=dict)
+    service_reports: Mapping[ServiceKey, object] = field(default_factory=dict)
     endpoint_shards: Mapping[ServiceKey, object] = field(default_factory=dict)
 
 
@@ -56,32 +56,40 @@ def next_imports(
     services: Mapping[ServiceKey, Service],
     declared_clusters: frozenset[ClusterName],
     lost_clusters: frozenset[ClusterName],
-    before: Imports,
+    previous_imports: Imports,
     is_cluster_forbidden: Callable[[ServiceKey, ClusterName], bool] = lambda *_: False,
 ) -> Imports:
-    """Merge the clusters' exports into imports, reusing those in `before` whose inputs are unchanged.
+    """Merge the clusters' exports into imports, reusing `previous_imports` whose inputs are unchanged.
 
     The export of a lost or forbidden cluster stays in effect, but its directly reached endpoints are removed.
     """
     profiles = world.profiles
     same_clusters = (
-        declared_clusters == before.declared_clusters
-        and lost_clusters == before.lost_clusters
-        and profiles is before.profiles
+        declared_clusters == previous_imports.declared_clusters
+        and lost_clusters == previous_imports.lost_clusters
+        and profiles is previous_imports.profiles
     )
     inputs_by_service: dict[ServiceKey, _ImportInputs] = {}
     resources: dict[str, Resource] = {}
     keys: Iterable[ServiceKey] = world.services
-    if same_clusters and services is before.services and world.endpoints is before.endpoint_shards:
-        changed = changed_keys(world.services, before.reports)
+    if (
+        same_clusters
+        and services is previous_imports.services
+        and world.endpoints is previous_imports.endpoint_shards
+    ):
+        changed = changed_keys(world.services, previous_imports.service_reports)
         if all(key in world.services for key in changed):
-            keys, inputs_by_service, resources = changed, dict(before.inputs), dict(before.resources)
+            keys, inputs_by_service, resources = (
+                changed,
+                dict(previous_imports.inputs),
+                dict(previous_imports.resources_by_name),
+            )
     for key in keys:
         reports = world.services[key]
         shards, service = world.endpoints.get(key, _NO_SHARDS), services.get(key)
         forbidden = frozenset(cluster for cluster in reports if is_cluster_forbidden(key, cluster))
-        inputs = before.inputs.get(key)
-        resource = before.resources.get(inputs.name) if inputs else None
+        inputs = previous_imports.inputs.get(key)
+        resource = previous_imports.resources_by_name.get(inputs.resource_name) if inputs else None
         if (
             not same_clusters
             or inputs is None
@@ -98,16 +106,16 @@ def next_imports(
         if resource is not None:
             resources[resource.name] = resource
         else:
-            resources.pop(inputs.name, None)
-    unchanged = resources == before.resources
+            resources.pop(inputs.resource_name, None)
+    unchanged = resources == previous_imports.resources_by_name
     return Imports(
-        resources=before.resources if unchanged else resources,
+        resources_by_name=previous_imports.resources_by_name if unchanged else resources,
         profiles=profiles,
         declared_clusters=declared_clusters,
         lost_clusters=lost_clusters,
         inputs=inputs_by_service,
         services=services,
-        reports=world.services,
+        service_reports=world.services,
         endpoint_shards=world.endpoints,
     )
 
@@ -183,10 +191,10 @@ def _direct_endpoints(
 
 
 def _public_gateways(
-    clusters: Iterable[ClusterName], profiles: Mapping[ClusterName, ClusterProfile]
+    exporting_clusters: Iterable[ClusterName], profiles: Mapping[ClusterName, ClusterProfile]
 ) -> Iterator[tuple[str, tuple[PublicGatewayPort, ...]]]:
     """Yield each cluster's public gateway addresses. Invalid ones are skipped to protect other clusters."""
-    for cluster in sorted(clusters):
+    for cluster in sorted(exporting_clusters):
         if cluster not in profiles:
             continue
         addresses_by_port: dict[int, set[str]] = {}

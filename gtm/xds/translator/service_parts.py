@@ -45,17 +45,17 @@ class SubsetOrPortParts:
 class ServiceParts:
     """The parts of one service that are the same in every assignment.
 
-    - `name`: the service key as text. `declared_service`: the IR derived from the documents alone.
+    - `namespaced_name`: the service key as text. `declared_service`: the IR derived from the documents alone.
     - `trusted_exporters`: the exporters that can be authenticated, sorted.
     - `egress_cluster`, `local_cluster`: the Envoy clusters for all peers and for local endpoints only.
     - `tcp_listeners`: the non-HTTP entry points, by port. `subset_and_port_parts`: the subsets and additional
       ports.
     - `jwt_policies`, `public_jwt_policies`: the JWT settings for its ports and for its public clients.
-    - `patches`: the patches already applied to these parts. `patch_results`: their results.
+    - `applied_patches`: the patches already applied to these parts. `patch_results`: their results.
     - `pinned_clusters`: the copies of the egress Envoy clusters that serve persistent sessions.
     """
 
-    name: str
+    namespaced_name: str
     declared_service: Service
     service: Service
     exporting_clusters: frozenset[ClusterName]
@@ -67,7 +67,7 @@ class ServiceParts:
     public_jwt_policies: tuple[ServiceSecurity, ...]
     tcp_listeners: tuple[TcpListenerParts, ...] = ()
     subset_and_port_parts: tuple[SubsetOrPortParts, ...] = ()
-    patches: tuple[Patch, ...] = ()
+    applied_patches: tuple[Patch, ...] = ()
     patch_results: PatchResults = field(default_factory=PatchResults)
     pinned_clusters: tuple[Resource, ...] = ()
 
@@ -82,7 +82,7 @@ def build_service_parts(
     patches: Patches,
     world: World,
     trust_bundles: GatewayTrustBundles,
-    before: ServiceParts | None,
+    previous_parts: ServiceParts | None,
 ) -> ServiceParts:
     reports = world.services.get(declared_service.key, Map())
     exporters = frozenset(reports)
@@ -91,35 +91,46 @@ def build_service_parts(
         if has_several_ports(declared_service, reports)
         else declared_service
     )
-    peers = tuple(sorted(trust_bundles.trust_domains.keys() & exporters))
+    trusted_exporters = tuple(sorted(trust_bundles.trust_domains.keys() & exporters))
     unavailable = {
         (subset, port): clusters_without(subset, port, reports)
         for subset, port in _subsets_and_ports(service)
     }
     own_patches = patches.of(service.key)
-    if before is not None and before.service == service and before.patches == own_patches:
-        same = before.exporting_clusters == exporters and before.trusted_exporters == peers
+    if (
+        previous_parts is not None
+        and previous_parts.service == service
+        and previous_parts.applied_patches == own_patches
+    ):
+        has_same_exporters = (
+            previous_parts.exporting_clusters == exporters
+            and previous_parts.trusted_exporters == trusted_exporters
+        )
         if (
-            same
+            has_same_exporters
             and {
                 (variant.subset, variant.port): variant.unavailable_clusters
-                for variant in before.subset_and_port_parts
+                for variant in previous_parts.subset_and_port_parts
             }
             == unavailable
         ):
-            return before
-    if before is not None and before.service == service and not before.patches:
-        hosts = before.hosts
+            return previous_parts
+    if (
+        previous_parts is not None
+        and previous_parts.service == service
+        and not previous_parts.applied_patches
+    ):
+        hosts = previous_parts.hosts
     else:
         hosts = virtual_hosts.build_virtual_hosts(service)
     # The socket match for the local cluster is unused, but it makes `egress` identical in all assignments.
-    egress, local = clusters.build_egress_and_local_clusters(service, service.ports[0], peers)
+    egress, local = clusters.build_egress_and_local_clusters(service, service.ports[0], trusted_exporters)
     parts = ServiceParts(
-        name=str(service.key),
+        namespaced_name=str(service.key),
         declared_service=declared_service,
         service=service,
         exporting_clusters=exporters,
-        trusted_exporters=peers,
+        trusted_exporters=trusted_exporters,
         egress_cluster=egress,
         local_cluster=local,
         hosts=hosts,
@@ -132,27 +143,35 @@ def build_service_parts(
             for port in service.ports
             if port.proxies_connections
         ),
-        subset_and_port_parts=tuple(_build_variants(service, peers, unavailable)),
+        subset_and_port_parts=tuple(_subset_and_port_parts(service, trusted_exporters, unavailable)),
     )
-    parts = _apply_patches(parts, own_patches, patches.targets[service.key]) if own_patches else parts
+    parts = (
+        _apply_patches(parts, own_patches, patches.targets_by_service[service.key]) if own_patches else parts
+    )
     return _with_pinned_clusters(parts) if service.session_persistence.sessions else parts
 
 
 def _with_pinned_clusters(parts: ServiceParts) -> ServiceParts:
     originals = (parts.egress_cluster, *(variant.egress_cluster for variant in parts.subset_and_port_parts))
-    fleet = parts.service.session_persistence.clusters
-    pinned = (copy for cluster in originals for copy in session_persistence.pinned_clusters(cluster, fleet))
+    session_clusters = parts.service.session_persistence.clusters
+    pinned = (
+        copy
+        for cluster in originals
+        for copy in session_persistence.pinned_clusters(cluster, session_clusters)
+    )
     return replace(parts, pinned_clusters=tuple(pinned))
 
 
-def _build_variants(
+def _subset_and_port_parts(
     service: Service,
-    peers: tuple[ClusterName, ...],
+    trusted_exporters: tuple[ClusterName, ...],
     unavailable_by_subset_port: Mapping[tuple[str, int], frozenset[ClusterName]],
 ) -> Iterator[SubsetOrPortParts]:
     ports = {port.id: port for port in service.ports}
     for (subset, port_id), unavailable_clusters in unavailable_by_subset_port.items():
-        egress, local = clusters.build_egress_and_local_clusters(service, ports[port_id], peers, subset)
+        egress, local = clusters.build_egress_and_local_clusters(
+            service, ports[port_id], trusted_exporters, subset
+        )
         yield SubsetOrPortParts(
             subset=subset,
             port=port_id,
@@ -194,6 +213,6 @@ def _apply_patches(parts: ServiceParts, patches: tuple[Patch, ...], target: Patc
             )
             for variant in parts.subset_and_port_parts
         ),
-        patches=patches,
+        applied_patches=patches,
         patch_results=results,
     )

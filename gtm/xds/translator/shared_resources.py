@@ -108,14 +108,15 @@ class CatalogInputs:
 
 def read_catalog(
     world: World,
-    before: Catalog | None = None,
+    previous_catalog: Catalog | None = None,
     previous_reports: Reports | None = None,
     client_ranges: ClientAddressRanges | None = None,
     gateways: GatewaySummary | None = None,
 ) -> Catalog:
-    """Build the catalog for `world`. Return `before` itself if nothing in it has changed.
+    """Build the catalog for `world`. Return `previous_catalog` itself if nothing in it has changed.
 
-    `before` is valid for `previous_reports`. `client_ranges` is the result of a file-based client map.
+    `previous_catalog` is valid for `previous_reports`. `client_ranges` is the result of a file-based client
+    map.
     """
     gateways = gateways or summarize_gateways(world)
     inputs = CatalogInputs(
@@ -123,30 +124,30 @@ def read_catalog(
         creation_revisions=world.created,
         trust_bundle_by_cluster=world.bundles,
         trust_bundle_by_domain={domain: strip_fetch_metadata(text) for domain, text in world.trust.items()},
-        gateway_count=gateways.count,
+        gateway_count=gateways.gateway_count,
         dns_only_clusters=gateways.dns_only_clusters,
     )
-    if before is None:
+    if previous_catalog is None:
         return _rebuild_catalog(world, inputs, client_ranges, None, set())
-    changed = set(_services_with_changed_exports(before, previous_reports or {}, world.services))
-    if not _same_inputs(before, inputs, client_ranges):
-        return _rebuild_catalog(world, inputs, client_ranges, before, changed)
+    changed = set(_services_with_changed_exports(previous_catalog, previous_reports or {}, world.services))
+    if not _same_inputs(previous_catalog, inputs, client_ranges):
+        return _rebuild_catalog(world, inputs, client_ranges, previous_catalog, changed)
     if not changed:
-        return before
-    services = dict(before.services)
+        return previous_catalog
+    services = dict(previous_catalog.services)
     for key in changed:
         services[key] = build_service_parts(
             services[key].declared_service,
-            before.shared_patches.patches,
+            previous_catalog.shared_patches.patches,
             world,
-            before.trust_bundles,
+            previous_catalog.trust_bundles,
             services[key],
         )
     return replace(
-        before,
+        previous_catalog,
         services=services,
         unserved_findings=_unserved_findings(services),
-        patch_problems=_patch_problems(before.shared_patches, services),
+        patch_problems=_patch_problems(previous_catalog.shared_patches, services),
     )
 
 
@@ -154,17 +155,20 @@ def _rebuild_catalog(
     world: World,
     inputs: CatalogInputs,
     client_ranges: ClientAddressRanges | None,
-    before: Catalog | None,
+    previous_catalog: Catalog | None,
     changed_services: set[ServiceKey],
 ) -> Catalog:
-    """Rebuild the catalog. `changed_services` lists the services whose exports differ from `before`."""
-    memo = before.memo.next_generation() if before else Memo()
+    """Rebuild the catalog.
+
+    `changed_services` lists the services whose exports differ from `previous_catalog`.
+    """
+    memo = previous_catalog.memo.next_generation() if previous_catalog else Memo()
     bundles = read_gateway_trust_bundles(world)
     partners = read_partners(world.federations(), bundles.partner_pem_by_domain)
-    clients = read_client_localities(
-        world.client_map(), client_ranges, before.client_localities if before else None
+    client_localities = read_client_localities(
+        world.client_map(), client_ranges, previous_catalog.client_localities if previous_catalog else None
     )
-    ir_services, conflicts = translate_services(world, clients.locality_names, memo)
+    ir_services, conflicts = translate_services(world, client_localities.locality_names, memo)
     untrusted = [
         name
         for name in world.clusters()
@@ -176,11 +180,16 @@ def _rebuild_catalog(
     patches = read_patches(world, memo)
     plugins = read_wasm_plugins(world, memo)
     services = _build_all_service_parts(
-        map(plugins.close_passthrough, ir_services), patches, world, bundles, before, changed_services
+        map(plugins.close_passthrough, ir_services),
+        patches,
+        world,
+        bundles,
+        previous_catalog,
+        changed_services,
     )
     jwt_policies = [security for parts in services.values() for security in parts.jwt_policies]
     public_jwt = [security for parts in services.values() for security in parts.public_jwt_policies]
-    shared = patch_shared_resources(patches, ir_services, jwt_policies, public_jwt, memo)
+    shared_patches = patch_shared_resources(patches, ir_services, jwt_policies, public_jwt, memo)
     return Catalog(
         services=services,
         locality_by_cluster={name: _locality_of(document) for name, document in world.clusters().items()},
@@ -192,12 +201,12 @@ def _rebuild_catalog(
             *bundles.problem_messages,
             *conflicts,
             *trust_findings,
-            *([clients.disabled_reason] if clients.disabled_reason else []),
+            *([client_localities.disabled_reason] if client_localities.disabled_reason else []),
         ),
-        client_localities=clients,
+        client_localities=client_localities,
         unserved_findings=_unserved_findings(services),
-        shared_patches=shared,
-        patch_problems=_patch_problems(shared, services),
+        shared_patches=shared_patches,
+        patch_problems=_patch_problems(shared_patches, services),
         telemetry=_read_telemetry(world, ir_services),
         inputs=inputs,
         memo=memo,
@@ -213,20 +222,23 @@ def _build_all_service_parts(
     patches: Patches,
     world: World,
     trust_bundles: GatewayTrustBundles,
-    before: Catalog | None,
+    previous_catalog: Catalog | None,
     changed_services: set[ServiceKey],
 ) -> dict[ServiceKey, ServiceParts]:
-    known: Mapping[ServiceKey, ServiceParts] = before.services if before else {}
-    if before is not None and before.gateway_spiffe_ids != trust_bundles.gateway_spiffe_ids:
-        changed_services = set(known)
-        known = {key: parts for key, parts in known.items() if parts.service.is_http_only}
+    previous_parts: Mapping[ServiceKey, ServiceParts] = previous_catalog.services if previous_catalog else {}
+    if (
+        previous_catalog is not None
+        and previous_catalog.gateway_spiffe_ids != trust_bundles.gateway_spiffe_ids
+    ):
+        changed_services = set(previous_parts)
+        previous_parts = {key: parts for key, parts in previous_parts.items() if parts.service.is_http_only}
     services = {}
     for service in ir_services:
-        parts = known.get(key := service.key)
+        parts = previous_parts.get(key := service.key)
         if (
             parts is None
             or key in changed_services
-            or (parts.declared_service, parts.patches) != (service, patches.of(key))
+            or (parts.declared_service, parts.applied_patches) != (service, patches.of(key))
         ):
             parts = build_service_parts(service, patches, world, trust_bundles, parts)
         services[key] = parts
@@ -251,19 +263,22 @@ def _patch_problems(
     )
 
 
-def _same_inputs(before: Catalog, inputs: CatalogInputs, client_ranges: ClientAddressRanges | None) -> bool:
+def _same_inputs(
+    previous_catalog: Catalog, current_inputs: CatalogInputs, client_ranges: ClientAddressRanges | None
+) -> bool:
     """Return whether documents, bundles and the gateway count are unchanged. Exporters are not compared."""
-    old = before.inputs
+    old = previous_catalog.inputs
     same = (
-        before.client_localities.client_ranges is client_ranges and old.gateway_count == inputs.gateway_count
+        previous_catalog.client_localities.client_ranges is client_ranges
+        and old.gateway_count == current_inputs.gateway_count
     )
     return (
         same
-        and old.trust_bundle_by_domain == inputs.trust_bundle_by_domain
-        and old.dns_only_clusters == inputs.dns_only_clusters
-        and old.documents is inputs.documents
-        and old.creation_revisions is inputs.creation_revisions
-        and old.trust_bundle_by_cluster is inputs.trust_bundle_by_cluster
+        and old.trust_bundle_by_domain == current_inputs.trust_bundle_by_domain
+        and old.dns_only_clusters == current_inputs.dns_only_clusters
+        and old.documents is current_inputs.documents
+        and old.creation_revisions is current_inputs.creation_revisions
+        and old.trust_bundle_by_cluster is current_inputs.trust_bundle_by_cluster
     )
 
 
@@ -284,12 +299,14 @@ def _unserved_messages(parts: ServiceParts) -> Iterator[str]:
 
 
 def _services_with_changed_exports(
-    before: Catalog, previous_reports: Reports, current_reports: Reports
+    previous_catalog: Catalog, previous_reports: Reports, current_reports: Reports
 ) -> Iterator[ServiceKey]:
     """Yield the known services whose exporters, subsets or ports have changed."""
-    candidates = changed_keys(current_reports, previous_reports) if previous_reports else before.services
+    candidates = (
+        changed_keys(current_reports, previous_reports) if previous_reports else previous_catalog.services
+    )
     for key in candidates:
-        parts, reports = before.services.get(key), current_reports.get(key)
+        parts, reports = previous_catalog.services.get(key), current_reports.get(key)
         if parts is not None and (
             parts.exporting_clusters != frozenset(reports or ())
             or any(

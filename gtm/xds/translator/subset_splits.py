@@ -38,7 +38,7 @@ class SubsetSplits:
     catalog: Catalog
     splits: Mapping[ServiceKey, SubsetSplit]
     split_destinations_by_service: Mapping[ServiceKey, tuple[ServiceKey, ...]]
-    _built: dict[tuple[ServiceKey, Weights], VirtualHosts] = field(default_factory=dict)
+    _hosts_cache: dict[tuple[ServiceKey, Weights], VirtualHosts] = field(default_factory=dict)
 
     def hosts_in(self, cluster: ClusterName) -> dict[ServiceKey, VirtualHosts]:
         """Return the virtual hosts that replace the catalog's in one cluster."""
@@ -50,26 +50,32 @@ class SubsetSplits:
                 if cluster in (split := self.splits[target]).weights
             )
             if weights:
-                if (key, weights) not in self._built:
-                    self._built[key, weights] = _build_split_hosts(
+                if (key, weights) not in self._hosts_cache:
+                    self._hosts_cache[key, weights] = _build_split_hosts(
                         self.catalog, self.catalog.services[key], weights
                     )
-                hosts[key] = self._built[key, weights]
+                hosts[key] = self._hosts_cache[key, weights]
         return hosts
 
 
-def read_subset_splits(catalog: Catalog, plan: RoutingPlan, before: SubsetSplits | None) -> SubsetSplits:
-    """Return the plan's splits, or `before` itself if nothing has changed."""
+def read_subset_splits(
+    catalog: Catalog, plan: RoutingPlan, previous_splits: SubsetSplits | None
+) -> SubsetSplits:
+    """Return the plan's splits, or `previous_splits` itself if nothing has changed."""
     splits = {}
     has_split = map(attrgetter("subset_split"), plan.services.values())
     for name, service in compress(plan.services.items(), has_split):
         if isinstance(split := service.subset_split, SubsetSplit):
             parts = catalog.services.get(key := ServiceKey.parse(name))
             # Agents report a deleted subset for a moment longer, but its Envoy cluster is gone.
-            if parts is not None and (possible := _with_defined_subsets(split, parts.service)) is not None:
-                splits[key] = possible
-    if before is not None and before.catalog is catalog and before.splits == splits:
-        return before
+            if parts is not None and (valid_split := _with_defined_subsets(split, parts.service)) is not None:
+                splits[key] = valid_split
+    if (
+        previous_splits is not None
+        and previous_splits.catalog is catalog
+        and previous_splits.splits == splits
+    ):
+        return previous_splits
     affected = {}
     if splits:
         for key, parts in catalog.services.items():
@@ -97,11 +103,11 @@ def _build_split_hosts(catalog: Catalog, parts: ServiceParts, weights: Weights) 
     hosts = build_virtual_hosts(
         service.with_ports(_split_port(service, port, weights) for port in service.ports)
     )
-    if not parts.patches:
+    if not parts.applied_patches:
         return hosts
-    target = catalog.shared_patches.patches.targets[service.key]
+    target = catalog.shared_patches.patches.targets_by_service[service.key]
     first_port = target.for_port(target.first_port)
-    patches = [patch for patch in parts.patches if patch.covers(first_port)]
+    patches = [patch for patch in parts.applied_patches if patch.covers(first_port)]
     return patch_virtual_hosts(hosts, first_port, patches, PatchResults())
 
 

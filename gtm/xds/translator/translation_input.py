@@ -84,7 +84,7 @@ def _same_config(before: TranslationInput, after: TranslationInput) -> bool:
         and before.scopes is after.scopes
         and before.splits is after.splits
         and before.drained_clusters == after.drained_clusters
-        and before.imports.resources is after.imports.resources
+        and before.imports.resources_by_name is after.imports.resources_by_name
         # A scoped cluster gets the imports of the services that it reports, even if they are hidden from it.
         and all(
             key in old and key in new and set(new[key].reports) == set(old[key].reports)
@@ -96,82 +96,103 @@ def _same_config(before: TranslationInput, after: TranslationInput) -> bool:
 def prepare_translation(
     world: World,
     plan: RoutingPlan,
-    before: TranslationInput | None = None,
+    previous_input: TranslationInput | None = None,
     client_ranges: ClientAddressRanges | None = None,
 ) -> TranslationInput:
-    """Prepare the translation input for a plan. Parts that are unchanged from `before` keep their identity.
+    """Prepare the translation input for a plan. Unchanged parts of `previous_input` keep their identity.
 
     `client_ranges` is the result of a file-based client map.
     """
     gateways = (
-        before.gateway_addresses
-        if before and before.plan.clusters == plan.clusters
+        previous_input.gateway_addresses
+        if previous_input and previous_input.plan.clusters == plan.clusters
         else gateway_addresses_by_cluster(plan)
     )
-    summary = summarize_gateways(world, before.gateway_summary if before else None)
+    summary = summarize_gateways(world, previous_input.gateway_summary if previous_input else None)
     catalog = read_catalog(
-        world, before.catalog if before else None, before.reports if before else {}, client_ranges, summary
+        world,
+        previous_input.catalog if previous_input else None,
+        previous_input.reports if previous_input else {},
+        client_ranges,
+        summary,
     )
-    gateways = before.gateway_addresses if before and before.gateway_addresses == gateways else gateways
+    gateways = (
+        previous_input.gateway_addresses
+        if previous_input and previous_input.gateway_addresses == gateways
+        else gateways
+    )
     return TranslationInput(
         catalog=catalog,
         reports=world.services,
         plan=plan,
         gateway_addresses=gateways,
         gateway_summary=summary,
-        service_peers=_resolve_peers(catalog, plan, gateways, before),
+        service_peers=_resolve_peers(catalog, plan, gateways, previous_input),
         drained_clusters=fully_drained_clusters(world, plan.plan_time),
-        splits=read_subset_splits(catalog, plan, before.splits if before else None),
-        scopes=before.scopes if before and before.catalog is catalog else Scopes(world, catalog),
+        splits=read_subset_splits(catalog, plan, previous_input.splits if previous_input else None),
+        scopes=previous_input.scopes
+        if previous_input and previous_input.catalog is catalog
+        else Scopes(world, catalog),
         imports=next_imports(
             world,
-            before.imports.services
-            if before and before.catalog is catalog
+            previous_input.imports.services
+            if previous_input and previous_input.catalog is catalog
             else {key: parts.service for key, parts in catalog.services.items()},
             frozenset(catalog.locality_by_cluster),
             frozenset(name for name, verdict in plan.clusters.items() if verdict.liveness is Liveness.LOST),
-            before.imports if before else Imports(),
+            previous_input.imports if previous_input else Imports(),
             catalog.forbids,
         ),
     )
 
 
 def _resolve_peers(
-    catalog: Catalog, plan: RoutingPlan, gateway_addresses: GatewaysByCluster, before: TranslationInput | None
+    catalog: Catalog,
+    plan: RoutingPlan,
+    gateway_addresses: GatewaysByCluster,
+    previous_input: TranslationInput | None,
 ) -> dict[ServiceKey, ServicePeers]:
-    """Resolve each service's peers, reusing the results in `before` whose inputs are unchanged."""
+    """Resolve each service's peers, reusing the results in `previous_input` whose inputs are unchanged."""
     reusable = (
-        before
-        if before is not None and before.catalog.locality_by_cluster == catalog.locality_by_cluster
+        previous_input
+        if previous_input is not None
+        and previous_input.catalog.locality_by_cluster == catalog.locality_by_cluster
         else None
     )
-    old, known = (reusable.service_peers, reusable.catalog.services) if reusable is not None else ({}, {})
-    moved: set[ClusterName] = set()
+    previous_peers, previous_parts = (
+        (reusable.service_peers, reusable.catalog.services) if reusable is not None else ({}, {})
+    )
+    readdressed_clusters: set[ClusterName] = set()
     if reusable is not None and reusable.gateway_addresses is not gateway_addresses:
-        moved = {
+        readdressed_clusters = {
             name
             for name in {*reusable.gateway_addresses, *gateway_addresses}
             if reusable.gateway_addresses.get(name) != gateway_addresses.get(name)
         }
     peers, find_peer = {}, make_peer_lookup(catalog.locality_by_cluster, gateway_addresses)
     keys: Iterable[ServiceKey] = catalog.services
-    if reusable is not None and reusable.catalog is catalog and not moved:
-        peers, keys = dict(old), map(ServiceKey.parse, changed_keys(plan.services, reusable.plan.services))
+    if reusable is not None and reusable.catalog is catalog and not readdressed_clusters:
+        peers, keys = (
+            dict(previous_peers),
+            map(ServiceKey.parse, changed_keys(plan.services, reusable.plan.services)),
+        )
     for key in keys:
         parts = catalog.services.get(key)
         if parts is None or parts.service.is_external:
             continue
-        planned, previous = plan.services.get(parts.name), old.get(key)
+        service_plan, previous = plan.services.get(parts.namespaced_name), previous_peers.get(key)
         routing = catalog.routing.get(key, DEFAULT_ROUTING)
         if (
             previous is None
-            or previous.service_plan is not planned
-            or known.get(key) is not parts
+            or previous.service_plan is not service_plan
+            or previous_parts.get(key) is not parts
             or (previous.routing is not routing and previous.routing != routing)
-            or (moved and not moved.isdisjoint(parts.trusted_exporters))
+            or (readdressed_clusters and not readdressed_clusters.isdisjoint(parts.trusted_exporters))
         ):
             previous = None
-        peers[key] = previous or resolve_service_peers(planned, parts.trusted_exporters, find_peer, routing)
+        peers[key] = previous or resolve_service_peers(
+            service_plan, parts.trusted_exporters, find_peer, routing
+        )
     return peers
 
 

@@ -55,18 +55,18 @@ class WasmPlugins:
     by_service: Mapping[ServiceKey, _Plugins] = field(default_factory=dict)
     public_listener_plugins: _Plugins = _NONE
 
-    def add_to_listener(self, resource: Resource, memo: Memo) -> Resource:
+    def add_to_listener(self, listener: Resource, memo: Memo) -> Resource:
         """Return the listener with the plugins' filters."""
-        if not self.ordered_with_phase or resource.name not in set(ListenerName):
-            return resource
-        return memo.call(resource.name, _add_filters, resource, self)
+        if not self.ordered_with_phase or listener.name not in set(ListenerName):
+            return listener
+        return memo.call(listener.name, _add_filters, listener, self)
 
-    def enable_in_routes(self, resource: Resource) -> Resource:
+    def enable_in_routes(self, route_config: Resource) -> Resource:
         """Return the route configuration with the plugins enabled."""
         if not self.by_service:
-            return resource
-        enabled = self._public_parts if resource.name == ListenerName.PUBLIC else self._internal_parts
-        return resource_from_bytes(ROUTE, resource.name, [enabled[chunk] for chunk in resource.parts])
+            return route_config
+        enabled = self._public_parts if route_config.name == ListenerName.PUBLIC else self._internal_parts
+        return resource_from_bytes(ROUTE, route_config.name, [enabled[chunk] for chunk in route_config.parts])
 
     def close_passthrough(self, service: Service) -> Service:
         """Deny TLS passthrough to the HTTP ports of a service, if it would bypass a fail-closed plugin."""
@@ -125,17 +125,19 @@ def _sort_plugins(documents: Iterable[WasmPlugin]) -> list[WasmPlugin]:
 
 
 def _assemble(
-    documents: Sequence[WasmPlugin], plugin_keys_by_service: Mapping[ServiceKey, Sequence[DocumentKey]]
+    ordered_plugins: Sequence[WasmPlugin], plugin_keys_by_service: Mapping[ServiceKey, Sequence[DocumentKey]]
 ) -> WasmPlugins:
-    settings = {plugin.key: _settings(plugin) for plugin in documents}
+    settings = {plugin.key: _settings(plugin) for plugin in ordered_plugins}
     by_service = {
         service: frozenset(map(settings.__getitem__, keys))
         for service, keys in plugin_keys_by_service.items()
     }
-    public = frozenset(settings[plugin.key] for plugin in documents if selects_ingress_gateway(plugin))
+    public = frozenset(settings[plugin.key] for plugin in ordered_plugins if selects_ingress_gateway(plugin))
     used = public.union(*by_service.values())
     ordered = tuple(
-        (plugin.spec.phase, settings[plugin.key]) for plugin in documents if settings[plugin.key] in used
+        (plugin.spec.phase, settings[plugin.key])
+        for plugin in ordered_plugins
+        if settings[plugin.key] in used
     )
     return WasmPlugins(ordered_with_phase=ordered, by_service=by_service, public_listener_plugins=public)
 
@@ -162,22 +164,22 @@ def _fail_closed_plugins(plugins: Iterable[PluginSettings]) -> _Plugins:
     return frozenset(plugin for plugin in plugins if not plugin.fails_open)
 
 
-def _add_filters(resource: Resource, plugins: WasmPlugins) -> Resource:
-    message = listener_pb2.Listener.FromString(resource.body)
-    always = plugins.public_listener_plugins if resource.name == ListenerName.PUBLIC else _NONE
-    scoped = _NONE.union(*plugins.by_service.values()) - always
+def _add_filters(listener: Resource, plugins: WasmPlugins) -> Resource:
+    message = listener_pb2.Listener.FromString(listener.body)
+    always_enabled = plugins.public_listener_plugins if listener.name == ListenerName.PUBLIC else _NONE
+    enabled_per_route = _NONE.union(*plugins.by_service.values()) - always_enabled
     for network_filter, manager in connection_managers(message):
-        if resource.name == ListenerName.INGRESS and _serves_own_gateways(manager):
+        if listener.name == ListenerName.INGRESS and _serves_own_gateways(manager):
             continue  # the calling gateway has run the plugins
         for phase, plugin in plugins.ordered_with_phase:
-            if plugin in always or plugin in scoped:
-                placeholder = wasm.build_placeholder(plugin, disabled=plugin in scoped)
+            if plugin in always_enabled or plugin in enabled_per_route:
+                placeholder = wasm.build_placeholder(plugin, disabled_by_default=plugin in enabled_per_route)
                 manager.http_filters.insert(_end_of_phase(manager, phase), placeholder)
         for _, plugin in plugins.ordered_with_phase:
-            if plugin in scoped and not plugin.fails_open:
+            if plugin in enabled_per_route and not plugin.fails_open:
                 manager.http_filters.insert(len(manager.http_filters) - 1, wasm.build_bypass_blocker(plugin))
         network_filter.typed_config.CopyFrom(pack(manager))
-    return make_resource(LISTENER, resource.name, message)
+    return make_resource(LISTENER, listener.name, message)
 
 
 def _serves_own_gateways(connection_manager: HttpConnectionManager) -> bool:
@@ -185,10 +187,10 @@ def _serves_own_gateways(connection_manager: HttpConnectionManager) -> bool:
     return any(http_filter.name == CALLERS_FILTER for http_filter in connection_manager.http_filters)
 
 
-def _end_of_phase(connection_manager: HttpConnectionManager, phase: str) -> int:
+def _end_of_phase(connection_manager: HttpConnectionManager, plugin_phase: str) -> int:
     """Return the index at which a phase ends. The last phases end before the router."""
     access = (ACCESS_FILTER, *(http_filter.name for http_filter in rbac_rewrites.build_rewrite_filters()))
-    following = {"AUTHN": (JWT_FILTER, *access), "AUTHZ": access}.get(phase, ())
+    following = {"AUTHN": (JWT_FILTER, *access), "AUTHZ": access}.get(plugin_phase, ())
     positions = (
         index
         for index, http_filter in enumerate(connection_manager.http_filters)
@@ -208,28 +210,28 @@ def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always_enabled: _Pl
 
     Return whether it has any.
     """
-    needed = {name: plugins.of_cluster(name) - always_enabled for name in clusters_of(host)}
-    all_needed = _NONE.union(*needed.values())
+    plugins_by_cluster = {name: plugins.of_cluster(name) - always_enabled for name in clusters_of(host)}
+    all_needed = _NONE.union(*plugins_by_cluster.values())
     if not all_needed:
         return False
     host_plugins = plugins.of_cluster(host.name) - always_enabled
-    uniform = all(cluster_plugins == host_plugins for cluster_plugins in needed.values())
+    uniform = all(cluster_plugins == host_plugins for cluster_plugins in plugins_by_cluster.values())
     # Envoy chooses the filters before JWT claims are known, and the claims can then select any route.
     shared = all_needed if uniform or any(route.match.dynamic_metadata for route in host.routes) else _NONE
     _set_filter_configs(host, shared, _NONE)
     if shared:
         return True
-    guarded = _fail_closed_plugins(all_needed)
+    fail_closed = _fail_closed_plugins(all_needed)
     for route in host.routes:
         enabled = []
         for name, target in _route_targets(route):
-            enabled.append(needed.get(name, _NONE))
-            _set_filter_configs(target, enabled[-1], guarded - enabled[-1])
+            enabled.append(plugins_by_cluster.get(name, _NONE))
+            _set_filter_configs(target, enabled[-1], fail_closed - enabled[-1])
         # A mirrored request bypasses the filters of its destination.
         mirrors = route.route.request_mirror_policies
         for index in reversed(range(len(mirrors))):
             if not all(
-                _fail_closed_plugins(needed.get(mirrors[index].cluster, _NONE)) <= active
+                _fail_closed_plugins(plugins_by_cluster.get(mirrors[index].cluster, _NONE)) <= active
                 for active in enabled
             ):
                 del mirrors[index]
@@ -248,4 +250,4 @@ def _set_filter_configs(
     for plugin in enabled_plugins:
         target.typed_per_filter_config[plugin.name].CopyFrom(pack(FilterConfig(config={})))
     for plugin in skipped_plugins:
-        target.typed_per_filter_config[plugin.guard_name].CopyFrom(pack(HTTPFault()))
+        target.typed_per_filter_config[plugin.bypass_blocker_name].CopyFrom(pack(HTTPFault()))

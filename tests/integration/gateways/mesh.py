@@ -205,7 +205,7 @@ class Site:
             asyncio.get_running_loop().time(),
             rejected_virtual_hosts(self.memory),
         )
-        self.state, self.late = done.state, done.overdue_switches
+        self.state, self.late = done.next_state, done.overdue_switches
         self.board.publish(self.name, with_faults(done.snapshot_to_publish, self.faults))
 
     def _identify(self, peer: object, node: NodeInfo) -> str:

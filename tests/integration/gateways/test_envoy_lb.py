@@ -402,10 +402,13 @@ def count_all(path: Path) -> dict[str, Counted]:
 def share_of(case: Case, key: tuple[int, int, str], predicted: AssignmentLoads) -> float:
     """Predicted part of all requests, 0 to 1, that one health status of one locality gets."""
     priority, place_number, status = key
-    load, place = predicted.localities[priority][place_number], case.levels[priority][place_number]
+    load, place = (
+        predicted.localities_by_priority[priority][place_number],
+        case.levels[priority][place_number],
+    )
     hosts = place.statuses().count(status)
-    part = load.panic * hosts / place.hosts if place.hosts else 0.0
-    part += load.healthy * (status == HEALTHY) + load.degraded * (status == DEGRADED)
+    part = load.panic_percent * hosts / place.hosts if place.hosts else 0.0
+    part += load.healthy_percent * (status == HEALTHY) + load.degraded_percent * (status == DEGRADED)
     return part / 100
 
 

@@ -62,7 +62,11 @@ class Node:
 async def running(document, cluster, name="a", process="1", others=()):
     store, registry = MemoryStore(), CollectorRegistry()
     election = Election(store, ROLE, "local", leading_gauge(registry), lease_s=600)
-    node = Node(PublicationOutput(election, registry, node=NodeIdentity(name, process)), document, *others)
+    node = Node(
+        PublicationOutput(election, registry, publisher_identity=NodeIdentity(name, process)),
+        document,
+        *others,
+    )
     task = asyncio.create_task(node.output.run())
     try:
         node.route_to(cluster)

@@ -57,7 +57,7 @@ class TlsEtcd:
     async def bootstrap(self, *clusters: str, dns_nodes: tuple[str, ...] = ("d1",)) -> tuple[str, ...]:
         """Run the bootstrap as root."""
         async with self.channel(self.pki.etcd_root()) as channel:
-            return (await bootstrap_etcd(channel, "/gtm/v1/", clusters, dns_nodes=dns_nodes)).changes
+            return (await bootstrap_etcd(channel, "/gtm/v1/", clusters, dns_nodes=dns_nodes)).change_messages
 
 
 @pytest.fixture

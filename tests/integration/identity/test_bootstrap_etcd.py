@@ -75,7 +75,7 @@ async def test_an_etcd_that_is_still_starting_is_waited_for(etcd: TlsEtcd) -> No
             made = asyncio.create_task(bootstrap_etcd(channel, timeout_s=300))
             await until(lambda: any(entry["event"] == "etcd_awaited" for entry in entries))
             await member.start()
-            assert "authentication switched on" in (await made).changes
+            assert "authentication switched on" in (await made).change_messages
 
 
 async def test_strangers_are_refused(etcd: TlsEtcd, tmp_path: Path) -> None:
@@ -120,11 +120,11 @@ async def test_bootstrap_is_idempotent_and_adds_and_removes_agents_later(etcd: T
     )
 
     async with etcd.channel(etcd.pki.etcd_root()) as channel:
-        assert (await remove_agent(channel, "us")).changes == (
+        assert (await remove_agent(channel, "us")).change_messages == (
             "user agent-us removed",
             "role agent-us removed",
         )
-        assert (await remove_agent(channel, "us")).changes == ()
+        assert (await remove_agent(channel, "us")).change_messages == ()
     assert await refused(etcd.put(us, "/gtm/v1/clusters/us/profile"))
     await etcd.put(etcd.pki.agent("eu"), "/gtm/v1/clusters/eu/profile")
 

@@ -23,7 +23,7 @@ from aiohttp.test_utils import TestServer
 from prometheus_client import CollectorRegistry
 
 from gtm.api.client import ApiClient
-from gtm.api.drill_client import ApiControl
+from gtm.api.drill_client import ApiDrillControl
 from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.records import DRILL_TTL_S, STOP
 from gtm.drill.report.result import EXIT_CODES, Outcome, Report
@@ -63,7 +63,7 @@ class Drills:
 
     async def run(self, more: str = SHORT, method: str = DRAIN) -> Report:
         text = f"title: rehearsal\nmethod: [{method}]\n{more}\n"
-        control = ApiControl(self.client, {"text": text, "reason": "test"})
+        control = ApiDrillControl(self.client, {"text": text, "reason": "test"})
         return await Runner(control, NoLabFaultInjector(), None, print).run(read_scenario(text).spec)
 
     async def shares(self) -> dict[str, int]:
@@ -217,7 +217,7 @@ async def test_what_cant_be_undone_is_told_and_the_rest_is_undone(
 ) -> None:
     kill = "{name: kill, provider: {type: gtm, fault: kill, process: agent}}"
     text = f"title: rehearsal\nmethod: [{DRAIN}, {kill}]\n{LONG}"
-    control = ApiControl(drills.client, {"text": text, "reason": "test", "lab": True})
+    control = ApiDrillControl(drills.client, {"text": text, "reason": "test", "lab": True})
     running = Runner(control, LabFaults(tmp_path / "faults.sock"), None, print).run(read_scenario(text).spec)
     task = asyncio.create_task(running)
     await until_answered(lambda: _dead(sleepers))

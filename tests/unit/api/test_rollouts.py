@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.api.app import api_application
 from gtm.api.auth.middleware import Authenticator
-from gtm.api.roles import Caller, Proof, Role
+from gtm.api.roles import AuthMethod, Caller, Role
 from gtm.control.drills.kill_switch import require_can_start
 from gtm.control.writes.transactions import Actor
 from gtm.manager.break_glass import BreakGlassBackend
@@ -38,7 +38,7 @@ FORCED = {"force": True, "reason": "I know"}
 class NamedGate(Authenticator):
     async def _identify(self, request):
         name = request.headers["X-Caller"]
-        return Caller(name=name, role=ROLES[name], auth_method=Proof.BEARER), ""
+        return Caller(name=name, role=ROLES[name], auth_method=AuthMethod.BEARER), ""
 
 
 class ContendedStore(MemoryStore):

@@ -10,7 +10,7 @@ from gtm.api import deprecated
 from gtm.api.handlers.changes import actor_of
 from gtm.api.http.responses import error_middleware
 from gtm.api.http.route import ApiRoute, add_routes
-from gtm.api.roles import Caller, Proof, Role
+from gtm.api.roles import AuthMethod, Caller, Role
 from gtm.api.routes import ROUTES
 from gtm.manager.break_glass import FixedCallerGate
 from tests.unit.api.test_reference import Nobody
@@ -45,7 +45,7 @@ async def write(request):
 
 
 async def test_the_declared_role_is_enforced_and_an_undeclared_route_needs_admin():
-    operator = Caller(name="o", role=Role.OPERATOR, auth_method=Proof.BEARER)
+    operator = Caller(name="o", role=Role.OPERATOR, auth_method=AuthMethod.BEARER)
     application = web.Application(middlewares=[error_middleware, FixedCallerGate(operator).admit])
     routes = [ApiRoute("POST", role.value, write, role, str) for role in (Role.OPERATOR, Role.ADMIN)]
     add_routes(application.router, routes, [])

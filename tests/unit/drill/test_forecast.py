@@ -6,7 +6,7 @@ from immutables import Map
 
 from gtm.drill.forecast import forecast
 from gtm.drill.manager_api import ManagerStatus, unexplained_alerts
-from gtm.drill.safety_checks import check_drill, check_fresh, check_returned, unknown_name_errors
+from gtm.drill.safety_checks import check_drill, check_failback_done, check_fresh, unknown_name_errors
 from gtm.drill.scenarios.parser import read_scenario
 from gtm.model.document import DrillPlanSpec
 from gtm.model.ledger import OutOfRotation, ServiceLedger
@@ -110,7 +110,7 @@ def test_no_drill_begins_while_much_traffic_is_coming_back(fleet: ScriptedFleet)
 
     def told(ledger: ServiceLedger) -> list[str]:
         ledgers = world.service_ledgers.set(key, ledger)
-        return check_returned(forecast(world.evolve(service_ledgers=ledgers), drain))
+        return check_failback_done(forecast(world.evolve(service_ledgers=ledgers), drain))
 
     back = {f"us/{side}": world.clock for side in ("local", "ingress", "public")}
     assert told(ServiceLedger(returned=back))[0].endswith("wait until the ramp-up ends (`gtm status`)")

@@ -29,12 +29,12 @@ def test_the_model_depends_on_the_horizon():
 
 def test_a_gap_before_now_keeps_the_time_of_day():
     steps = np.arange(5 * DAY + 100, 12 * DAY)
-    assert predict(Series(0, WAVE[: 4 * DAY]), steps).expected == pytest.approx(WAVE[steps], rel=0.02)
+    assert predict(Series(0, WAVE[: 4 * DAY]), steps).predicted_values == pytest.approx(WAVE[steps], rel=0.02)
 
 
 def test_one_value_gives_a_forecast_without_an_interval():
     found = predict(Series(7, np.array([40.0])), np.array([8, 7 + WEEK]))
-    assert found.expected.tolist() == [40, 40]
+    assert found.predicted_values.tolist() == [40, 40]
     assert np.isnan(found.upper_bound).all()
 
 
@@ -45,10 +45,10 @@ def test_any_series_gives_finite_ordered_values(seed):
     values = random.choice([[0.0], [0.0, 1e9], [0.001, 5.0]][seed % 3], length)
     values[:-1][random.random(length - 1) < (0.3, 0.98)[seed // 12]] = np.nan
     found = predict(Series(0, values), np.arange(length - 1, length + WEEK, 7))
-    assert np.isfinite(found.expected).all()
-    assert (found.expected >= 0).all()
-    assert not (found.lower_bound > found.expected).any()
-    assert not (found.upper_bound < found.expected).any()
+    assert np.isfinite(found.predicted_values).all()
+    assert (found.predicted_values >= 0).all()
+    assert not (found.lower_bound > found.predicted_values).any()
+    assert not (found.upper_bound < found.predicted_values).any()
 
 
 def test_resampling_averages_duplicates_fills_long_steps_and_keeps_gaps():

@@ -6,7 +6,7 @@ from immutables import Map
 
 from gtm.health.fleet import view_fleet
 from gtm.health.quorum import Tally, clusters_probed_by, counted_witnesses, electorate, probers, tally
-from gtm.health.withdrawal import cluster_writes
+from gtm.health.withdrawal import cluster_ledger_writes
 from gtm.model.document import Witness, WitnessSpec
 from gtm.model.document_base import Metadata
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
@@ -59,7 +59,7 @@ def with_ledger(before: World, name: str, ledger: ClusterLedger) -> World:
 
 def ledger_after(now: World, cluster: str) -> ClusterLedger:
     """What would be recorded of a cluster."""
-    for write in cluster_writes(now, view_fleet(now)):
+    for write in cluster_ledger_writes(now, view_fleet(now)):
         if write.key == keys.cluster_ledger(cluster):
             assert isinstance(write.record, ClusterLedger)
             return write.record
@@ -177,7 +177,7 @@ def test_a_write_compares_the_ledger_the_voters_vantages_and_a_silent_clusters_h
         heartbeats=now.heartbeats.delete("c"),
         revisions=Map({keys.cluster_ledger("c"): 5, keys.vantage("a", "c"): 7, keys.vantage("b", "c"): 8}),
     )
-    (write,) = cluster_writes(now, view_fleet(now))
+    (write,) = cluster_ledger_writes(now, view_fleet(now))
     assert write.compares == (
         (keys.cluster_ledger("c"), 5),
         (keys.heartbeat("c"), 0),

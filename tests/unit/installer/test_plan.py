@@ -35,7 +35,9 @@ def states_of(names, *, installed, has_record=True, **fields):
     states = {name: ClusterState(kube_system_uid=name, addresses=ADDRESSES[name]) for name in HOSTS}
     for spec in fleet.clusters:
         if has_record:
-            states[spec.name].record = FleetRecord(domain="gtm.test", cluster=spec.name, members=members)
+            states[spec.name].fleet_record = FleetRecord(
+                domain="gtm.test", cluster=spec.name, members=members
+            )
         for release, values in release_values(fleet, spec, ADDRESSES).items():
             states[spec.name].releases[release] = InstalledRelease(
                 values=values, description=release.description(values)
@@ -253,7 +255,13 @@ def live_installation(**flags):
     fleet, states = fleet_of("eu us ap"), states_of("eu us ap", installed="eu us ap")
     options, plan = ApplyOptions(timeout_s=0, **flags), plan_changes(fleet, states)
     return Installation(
-        fleet=fleet, options=options, api=None, progress=print, plan=plan, states=states, pending_removals=[]
+        fleet=fleet,
+        options=options,
+        api=None,
+        progress=print,
+        plan=plan,
+        state_by_cluster=states,
+        pending_removals=[],
     )
 
 
@@ -265,7 +273,7 @@ def test_only_no_wait_skips_the_wait_for_other_etcd_members(flags, names):
 
 
 async def test_no_wait_causes_a_warning_if_it_can_restart_pods():
-    (warning,) = await plan_warnings(live_installation(wait=False))
+    (warning,) = await plan_warnings(live_installation(wait_for_ready=False))
     assert "--no-wait" in warning
-    assert await plan_warnings(live_installation(wait=False, stop_after=Stage.IDENTITIES)) == []
+    assert await plan_warnings(live_installation(wait_for_ready=False, stop_after=Stage.IDENTITIES)) == []
     assert await plan_warnings(live_installation()) == []

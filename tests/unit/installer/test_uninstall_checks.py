@@ -13,7 +13,7 @@ def test_only_services_that_are_known_to_be_idle_cause_no_warning():
 def test_a_file_that_omits_a_cluster_causes_a_warning():
     members = tuple(FleetMember(name=name, region=name, uid=name) for name in ("eu", "us"))
     eu = ClusterState(
-        kube_system_uid="eu", record=FleetRecord(domain="gtm.test", cluster="eu", members=members)
+        kube_system_uid="eu", fleet_record=FleetRecord(domain="gtm.test", cluster="eu", members=members)
     )
     assert "also includes us" in omitted_cluster_warnings({"eu": eu})[0]
     assert omitted_cluster_warnings({"eu": eu, "us": ClusterState(kube_system_uid="us")}) == []

@@ -257,7 +257,7 @@ async def kubernetes_status_writer(outage):
 @scenario(cap_s=3)
 async def kubernetes_sync(outage):
     follower = controller.SyncController(ClusterObjects(None), None, "eu", "")
-    follower._caches, follower._compare = (), outage.raising(ApiUnreachable)
+    follower._caches, follower._reconcile = (), outage.raising(ApiUnreachable)
     await follower.run()
 
 
@@ -297,7 +297,7 @@ async def dns_publication(outage):
     document = SimpleNamespace(
         metadata=SimpleNamespace(name="p"), spec=SimpleNamespace(recheck=300, hosted_provider=None)
     )
-    runner = external_dns._Runner(
+    runner = external_dns._PublicationRunner(
         document, election, external_dns._Metrics(CollectorRegistry()), lambda: None
     )
     runner._publish = outage.raising(OSError)

@@ -109,7 +109,7 @@ class RolloutFleet:
 
     @property
     def plan(self):
-        self._memory = replan(self._memory, self.world).memory
+        self._memory = replan(self._memory, self.world).plan_cache
         return self._memory.plan
 
     @property

@@ -13,7 +13,7 @@ import pytest
 
 from gtm.model.rollout import RolloutPhase
 from gtm.model.signals import LATENCY_BOUNDS_MS
-from gtm_agent.signals.grading import Grade, grade_change
+from gtm_agent.signals.grading import ChangeUrgency, grade_change
 from gtm_agent.signals.window import Sample, SignalWindow
 from tests.unit.rollout.fleet import CLUSTERS, SUBSETS, RolloutFleet
 
@@ -56,7 +56,7 @@ def simulate(seed, old, new):
             requests, sample = serve(random, new if is_new else old, RATE * percent / 100)
             served += requests if is_new else 0
             window.add(sample, INTERVAL_S)
-            needed = Grade.NOTABLE if now % DRIFT_EVERY_S else Grade.DRIFT
+            needed = ChangeUrgency.NOTABLE if now % DRIFT_EVERY_S else ChangeUrgency.DRIFT
             if grade_change(stored.get((name, subset)), window.signal()) >= needed:
                 stored[name, subset] = window.signal()
         if not fleet.record.active:

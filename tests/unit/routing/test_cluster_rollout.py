@@ -30,7 +30,7 @@ def test_a_removals_only_plan_does_not_apply_the_rollout_step_twice() -> None:
     reports = before.services[WEB].set("ap", report("ap", 9, 9))
     after = before.evolve(services=before.services.set(WEB, reports))
 
-    plan = replan(replan(None, before).memory, after, removals_only=True).plan
+    plan = replan(replan(None, before).plan_cache, after, removals_only=True).plan
 
     route = plan.services[str(WEB)].route(cluster_source("eu"))
     assert route is not None

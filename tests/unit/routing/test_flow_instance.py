@@ -10,13 +10,13 @@ from scipy.optimize import linprog
 
 from gtm.native.build import FLOW, NotBuilt
 from gtm.routing import native
-from gtm.routing.flow_instance import UNLIMITED, FlowInstance, total_cost
+from gtm.routing.flow_instance import UNLIMITED, FlowSolverInput, total_cost
 from gtm.routing.optimizer.min_cost_flow import solve_flow, solve_flow_in_python
 
 OVER = 10_000
 
 
-def instance(rng: random.Random, load: float) -> FlowInstance:
+def instance(rng: random.Random, load: float) -> FlowSolverInput:
     """Random costs with gaps, limits and ramps; lognormal demand at `load` of all limits together."""
     sources, clusters = rng.randint(1, 12), rng.randint(1, 8)
     dear = rng.choice((OVER, 100 * OVER))
@@ -34,7 +34,7 @@ def instance(rng: random.Random, load: float) -> FlowInstance:
     )
     widths = [[limit, limit // 4, limit // 2, UNLIMITED if rng.random() < 0.7 else 0] for limit in limits]
     kept = np.array([[rng.randint(0, each) for _ in range(clusters)] for each in supply])
-    return FlowInstance(
+    return FlowSolverInput(
         supply_by_source=np.array(supply),
         arc_costs=cost,
         soft_caps=easy if rng.random() < 0.5 else None,
@@ -47,7 +47,7 @@ def instance(rng: random.Random, load: float) -> FlowInstance:
     )
 
 
-def optimum(found: FlowInstance) -> float:
+def optimum(found: FlowSolverInput) -> float:
     """The least cost there is, by linear programming."""
     sources, clusters = found.arc_costs.shape
     total = int(found.supply_by_source.sum())
@@ -92,9 +92,11 @@ def _width(easy: float, kept: float, total: int) -> tuple[float, float, float]:
     return kept, easy - kept, total
 
 
-def of(supply: list[int], cost: list[list[int]], limits: list[int], *, more: int = UNLIMITED) -> FlowInstance:
+def of(
+    supply: list[int], cost: list[list[int]], limits: list[int], *, more: int = UNLIMITED
+) -> FlowSolverInput:
     """Clusters with a limit, and `more` beyond it for a price."""
-    return FlowInstance(
+    return FlowSolverInput(
         supply_by_source=np.array(supply),
         arc_costs=np.array(cost),
         cost_step_capacities=np.array([[limit, more] for limit in limits]),

@@ -200,13 +200,17 @@ def test_a_staircase_rises_a_step_each_period(step: float, every: float, after: 
 )
 def test_a_staircase_without_sense_is_done_at_once(step: float, every: float) -> None:
     stairs = StepRamp(NOW, step, every)
-    assert (stairs.percent(NOW), stairs.end, stairs.next_step(NOW)) == (100, NOW, None)
+    assert (stairs.percent(NOW), stairs.ends_at, stairs.next_step_at(NOW)) == (100, NOW, None)
 
 
 def test_a_staircase_ends_and_resumes_where_it_says() -> None:
     stairs = StepRamp(NOW, 0.1, 5.0)
-    assert (stairs.end, stairs.percent(stairs.end), stairs.percent(stairs.end - 0.1)) == (NOW + 45, 100, 90)
-    assert stairs.next_step(NOW + 7) == NOW + 10
+    assert (stairs.ends_at, stairs.percent(stairs.ends_at), stairs.percent(stairs.ends_at - 0.1)) == (
+        NOW + 45,
+        100,
+        90,
+    )
+    assert stairs.next_step_at(NOW + 7) == NOW + 10
     assert resume_ramp(30, 5000.0, 0.1, 5.0).percent(5000.0) == 30
 
 

@@ -73,7 +73,7 @@ def test_whatif_and_doctor_while_etcd_is_unreachable(mode, answer):
     world = voted(fleet(service({"withoutQuorum": mode})), results())
     old = Heartbeat(instance="one", sequence=1, wall_time_s=1000)
     world = world.evolve(heartbeats=world.heartbeats.set("w-a", old))
-    found = after_loss(world, replan(None, world), ["fra"], is_connected=False)
+    found = after_loss(world, replan(None, world), ["fra"], is_store_reachable=False)
     assert answers_of(found.plan.services[str(WEB)]) == answer
     assert ("etcd is unreachable" in " ".join(found.undetected_loss_warnings)) == (mode == "hold")
     risks = doctor.find_risks(

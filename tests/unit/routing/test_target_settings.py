@@ -189,10 +189,10 @@ def test_a_drained_address_leaves_until_the_drain_expires_and_is_not_reported_as
     world = voted(fleet(), results())
     assert check_override(world, drain_of(world, FRA1)) == []
     after = drained(world, FRA1, expires_at=world.clock + 600)
-    planned = replan(replan(None, world).memory, after)
+    planned = replan(replan(None, world).plan_cache, after)
     plan = planned.plan.services[str(WEB)]
     assert (answers_of(plan), plan.clusters["fra"].healthy) == ({"fra": (100, FRA2)}, 2)
-    assert answers_of(replan(planned.memory, later(after, 600)).plan.services[str(WEB)]) == answers(world)
+    assert answers_of(replan(planned.plan_cache, later(after, 600)).plan.services[str(WEB)]) == answers(world)
     assert served(drained(world, FRA1, service="shop/other")) == {BOTH: 12}
 
 
@@ -227,8 +227,10 @@ def test_a_drained_target_does_not_drain_its_clusters_gateways():
 
 def test_a_nodes_own_checks_do_not_bring_a_drained_address_back():
     world = drained(fleet(), FRA1)
-    scene = replan(None, world).memory.fleet
-    plan = plan_with_local_results(scene, WEB, LocalResults(votes=results(FRA2), is_store_reachable=False))
+    scene = replan(None, world).plan_cache.fleet
+    plan = plan_with_local_results(
+        scene, WEB, LocalResults(target_check_results=results(FRA2), is_store_reachable=False)
+    )
     assert answers_of(plan) == {"nyc": (100, NYC)}
 
 

@@ -290,16 +290,16 @@ def test_a_vote_replans_only_its_service():
     world = fleet(service(), *(service(name=f"other-{number}") for number in range(20)))
     planned = replan(None, world)
     changed = restore_world(world, {keys.target_votes(f"w-{site}", WEB): results(FRA1) for site in "ab"})
-    again = replan(planned.memory, changed)
+    again = replan(planned.plan_cache, changed)
     assert again.changed_services == {WEB}
     assert again.plan == compute_plan(changed)[0]
     quiet = changed.evolve(heartbeats=changed.heartbeats.delete("w-a"))
-    assert replan(again.memory, quiet).plan == compute_plan(quiet)[0] != again.plan
+    assert replan(again.plan_cache, quiet).plan == compute_plan(quiet)[0] != again.plan
 
 
 def local(world, votes=None, **more):
-    found = LocalResults(votes=votes or TargetVotes(), **{"is_store_reachable": False} | more)
-    plan = plan_with_local_results(replan(None, world).memory.fleet, WEB, found)
+    found = LocalResults(target_check_results=votes or TargetVotes(), **{"is_store_reachable": False} | more)
+    plan = plan_with_local_results(replan(None, world).plan_cache.fleet, WEB, found)
     return plan and answers_of(plan)
 
 

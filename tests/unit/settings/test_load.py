@@ -110,7 +110,7 @@ def test_the_environment_wins_over_the_file_and_flags_over_both(tmp_path: Path) 
     assert loaded.settings.dns.workers == 3
     assert [endpoint.pair for endpoint in loaded.settings.etcd.endpoints] == [("127.0.0.1", 1), ("::1", 2)]
     shown = {line.path: line for line in loaded.show()}
-    assert (shown["dns.workers"].origin, shown["dns.workers"].source) == (
+    assert (shown["dns.workers"].origin, shown["dns.workers"].origin_name) == (
         SettingOrigin.ENVIRONMENT,
         "GTM_DNS__WORKERS",
     )

@@ -49,7 +49,7 @@ def test_an_object_becomes_a_document_of_its_cluster_and_stays_one() -> None:
     (document,) = found.to_write.values()
     assert document["metadata"]["annotations"] == {SOURCE: "eu"}
     again = compare([service()], [document], "eu", KINDS)
-    assert (again.to_write, again.to_delete, again.results) == ({}, (), {WEB: IN_EFFECT})
+    assert (again.to_write, again.to_delete, again.known_results) == ({}, (), {WEB: IN_EFFECT})
     changed = compare([service(port=81)], [document], "eu", KINDS)
     assert changed.to_write[WEB]["spec"]["ports"][0]["port"] == 81
 
@@ -58,8 +58,8 @@ def test_two_sources_report_a_conflict_and_neither_wins() -> None:
     others = [by_hand(service(port=81)), *stored(service("cart"), source="us")]
     found = compare([service(), service("cart")], others, "eu", KINDS)
     assert (found.to_write, found.to_delete) == ({}, ())
-    assert {verdict.reason_code for verdict in found.results.values()} == {"Conflict"}
-    messages = [verdict.message for verdict in found.results.values()]
+    assert {verdict.reason_code for verdict in found.known_results.values()} == {"Conflict"}
+    messages = [verdict.message for verdict in found.known_results.values()]
     assert "applied directly" in messages[0]
     assert "synced from cluster us" in messages[1]
 
@@ -73,8 +73,8 @@ def test_a_document_may_move_into_the_cluster(tree: Tree) -> None:
 def test_a_faulty_object_leaves_its_document_as_it_was() -> None:
     found = compare([service(port=70000)], stored(service()), "eu", KINDS)
     assert (found.to_write, found.to_delete) == ({}, ())
-    assert found.results[WEB].reason_code == "Invalid"
-    assert "70000" in found.results[WEB].message or "65535" in found.results[WEB].message
+    assert found.known_results[WEB].reason_code == "Invalid"
+    assert "70000" in found.known_results[WEB].message or "65535" in found.known_results[WEB].message
 
 
 def test_only_resources_of_kinds_that_the_cluster_serves_are_deleted() -> None:
@@ -108,7 +108,7 @@ def test_the_older_of_two_objects_for_one_resource_wins_and_is_reported() -> Non
         assert document["apiVersion"] == api["apiVersion"]
         again = compare(objects, [document], "eu", KINDS)
         assert not again.to_write
-        (verdict,) = again.results.values()
+        (verdict,) = again.known_results.values()
         assert verdict.accepted
         assert "the newer networking.istio.io/v1 object" in verdict.message
 

@@ -35,7 +35,7 @@ def test_declared_witnesses_elsewhere_that_answer() -> None:
             witness("dns-3", "dc3", "[2001:db8::1]:8443"),
         ]
     )
-    peers = find_targets(seen, "eu", "eu").peers
+    peers = find_targets(seen, "eu", "eu").peer_witnesses
     assert [(peer.witness, peer.address, peer.port) for peer in peers] == [
         ("dns-3", "2001:db8::1", 8443),
         ("manager-1", "10.0.0.1", 8443),

@@ -31,7 +31,7 @@ def policies_of(text: str) -> tuple[dict[str, Service], list[Document]]:
 
 
 def guests_of(policy: Service) -> dict[str, route_components_pb2.VirtualHost]:
-    read = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(policy).attached_hosts)
+    read = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(policy).serialised_attached)
     return {host.domains[0]: host for host in read.virtual_hosts}
 
 
@@ -99,7 +99,9 @@ def test_the_421_response_names_a_gateway_port_only_if_the_service_has_one() -> 
     services, _ = policies_of(ENTRY.replace("NAME", "zeta") + ENTRY.replace("NAME", "alpha"))
 
     def advice(name: str) -> str:
-        routes = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(services[name]).egress)
+        routes = route_pb2.RouteConfiguration.FromString(
+            build_virtual_hosts(services[name]).serialised_egress
+        )
         body = routes.virtual_hosts[0].routes[0].direct_response.body.inline_string
         return body.removeprefix(f"{name} is not an HTTP service; ")
 
@@ -163,7 +165,9 @@ def test_a_route_has_a_per_try_timeout_only_if_one_is_set_and_can_fire(
     documents, _ = load_documents(RULED.replace("SAYS", says))
     world = Fleet(domains={}, services=(service,), policies=tuple(documents)).world()
     (policy,), _ = translate_services(world)
-    (host,) = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(policy).egress).virtual_hosts
+    (host,) = route_pb2.RouteConfiguration.FromString(
+        build_virtual_hosts(policy).serialised_egress
+    ).virtual_hosts
     found = next(each for each in host.routes if each.name.endswith("idempotent")).route.retry_policy
     one_try = found.per_try_timeout.ToTimedelta() if found.HasField("per_try_timeout") else None
     assert one_try == (None if one_try_s is None else timedelta(seconds=one_try_s))
@@ -175,7 +179,7 @@ def test_responses_have_no_timeout_unless_one_is_configured(protocol: str) -> No
     service = service_document("shop/web", ["web.test"], protocol=protocol, spec={"timeouts": {}})
     (policy,), _ = translate_services(Fleet(domains={}, services=(service,)).world())
     found = build_virtual_hosts(policy)
-    for side in (found.egress, found.public, found.ingress):
+    for side in (found.serialised_egress, found.serialised_public, found.serialised_ingress):
         (host,) = route_pb2.RouteConfiguration.FromString(side).virtual_hosts
         ways = [each.route for each in host.routes if each.HasField("route")]
         assert {each.timeout.ToMilliseconds() for each in ways} == {0}
@@ -205,7 +209,9 @@ spec:
 
 def test_clients_stay_with_endpoints_of_whichever_service_a_rule_leads_to() -> None:
     policies, _ = policies_of(LED.replace("SOME", "{destination: {host: cart}, weight: 1}"))
-    read = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(policies["shop/web"]).public)
+    read = route_pb2.RouteConfiguration.FromString(
+        build_virtual_hosts(policies["shop/web"]).serialised_public
+    )
     (host,) = read.virtual_hosts
     found = {
         route.match.prefix: [each.WhichOneof("policy_specifier") for each in route.route.hash_policy]
@@ -220,7 +226,9 @@ def test_gateways_wait_as_the_service_says_to_which_a_rule_leads() -> None:
     quick = service_document("shop/web", spec={"timeouts": {"perTry": "1s", "request": "2s", "idle": "3s"}})
     world = Fleet(domains={}, services=(slow, quick), policies=tuple(documents)).world()
     policies = {str(policy.key): policy for policy in translate_services(world)[0]}
-    read = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(policies["shop/web"]).egress)
+    read = route_pb2.RouteConfiguration.FromString(
+        build_virtual_hosts(policies["shop/web"]).serialised_egress
+    )
     found = {
         each.match.prefix: (
             each.route.retry_policy.per_try_timeout.seconds,

@@ -60,15 +60,15 @@ class ExportOptions:
 
 
 def read_export_options(
-    service: Service, previous: ExportOptions | None
+    service: Service, last_valid: ExportOptions | None
 ) -> tuple[ExportOptions | None, tuple[str, ...]]:
     """Return the export options and their errors. The options are None if the Service cannot be exported."""
     reason = _unexportable_reason(service)
     if reason:
         return None, (reason,)
-    port, port_error = _port(service, previous)
-    probe, probe_error = read_probe(service, previous.probe if previous else None)
-    signals, signals_error = read_signals(service, previous.signal_queries if previous else None)
+    port, port_error = _port(service, last_valid)
+    probe, probe_error = read_probe(service, last_valid.probe if last_valid else None)
+    signals, signals_error = read_signals(service, last_valid.signal_queries if last_valid else None)
     return ExportOptions(port, probe, signals), tuple(filter(None, (port_error, probe_error, signals_error)))
 
 
@@ -100,7 +100,7 @@ def _annotation(kube_object: Object, name: str) -> str:
     return (kube_object.metadata.annotations or {}).get(name, "")
 
 
-def _port(service: Service, previous: ExportOptions | None) -> tuple[PortSpec, str]:
+def _port(service: Service, last_valid: ExportOptions | None) -> tuple[PortSpec, str]:
     ports = _tcp_ports(service)
     requested = _annotation(service, PORT)
     if not requested:
@@ -109,12 +109,12 @@ def _port(service: Service, previous: ExportOptions | None) -> tuple[PortSpec, s
         if requested in {port.name, str(port.port)}:
             return port, ""
     known = ", ".join(port.name or str(port.port) for port in ports)
-    fallback = previous.port if previous and previous.port in ports else ports[0]
+    fallback = last_valid.port if last_valid and last_valid.port in ports else ports[0]
     error = f"annotation {PORT}: {requested[:70]!r} is not a TCP port of the Service; known: {known}"
     return fallback, f"{error}; {fallback.name or fallback.port} is used"
 
 
-def read_probe(kube_object: Object, previous: ProbeSpec | None) -> tuple[ProbeSpec | None, str]:
+def read_probe(kube_object: Object, last_valid: ProbeSpec | None) -> tuple[ProbeSpec | None, str]:
     """Return an object's probe and its error. An invalid annotation keeps the last valid probe."""
     name = HEALTH_CHECK if _annotation(kube_object, HEALTH_CHECK) else PROBE
     if not _annotation(kube_object, name):
@@ -126,19 +126,19 @@ def read_probe(kube_object: Object, previous: ProbeSpec | None) -> tuple[ProbeSp
             raise ValueError(f"conflicts with {PROBE}; remove one of them")
         return probe_spec(_parse(kube_object, name, HealthCheck)), ""
     except ValueError as error:
-        effect = "the last good version stays in effect" if previous else "pod readiness is used instead"
-        return previous, f"annotation {name}: {error}; {effect}"
+        effect = "the last good version stays in effect" if last_valid else "pod readiness is used instead"
+        return last_valid, f"annotation {name}: {error}; {effect}"
 
 
-def read_signals(kube_object: Object, previous: SignalQueries | None) -> tuple[SignalQueries | None, str]:
+def read_signals(kube_object: Object, last_valid: SignalQueries | None) -> tuple[SignalQueries | None, str]:
     """Return an object's signal queries and their error. An invalid annotation keeps the last valid ones."""
     try:
         return (
             _parse(kube_object, SIGNALS, SignalQueries) if _annotation(kube_object, SIGNALS) else None
         ), ""
     except ValueError as error:
-        effect = "the last good version stays in effect" if previous else "the annotation is ignored"
-        return previous, f"annotation {SIGNALS}: {error}; {effect}"
+        effect = "the last good version stays in effect" if last_valid else "the annotation is ignored"
+        return last_valid, f"annotation {SIGNALS}: {error}; {effect}"
 
 
 def _parse(kube_object: Object, annotation_name: str, model: type[_Model]) -> _Model:

@@ -55,7 +55,7 @@ class _RouteEntry:
     """
 
     service: ServiceKey
-    uid: str
+    object_uid: str
     creation_timestamp: str
     parsed_route: ParsedRoute
     probe: ProbeSpec | None
@@ -92,7 +92,7 @@ class RouteIndex:
         self._entries: dict[RouteObjectKey, _RouteEntry] = {}
         self._entries_by_service: dict[ServiceKey, dict[RouteObjectKey, _RouteEntry]] = {}
         self._services_by_backend: dict[ServiceKey, dict[RouteObjectKey, ServiceKey]] = {}
-        self._touched: set[ServiceKey] = set()
+        self._changed_services: set[ServiceKey] = set()
 
     def update_ingresses(self, changes: Iterable[ObjectChange[Ingress]]) -> None:
         for change in changes:
@@ -129,7 +129,7 @@ class RouteIndex:
 
     def pop_changed_services(self) -> set[ServiceKey]:
         """Return the GlobalServices affected by changes since the last call."""
-        touched, self._touched = self._touched, set()
+        touched, self._changed_services = self._changed_services, set()
         return touched
 
     def services_using(self, backend_service: ServiceKey) -> Iterable[ServiceKey]:
@@ -176,22 +176,22 @@ class RouteIndex:
         errors: list[ObjectError] = []
         for (kind, name), entry in sorted(self._entries_by_service.get(key, {}).items()):
             if entry.has_own_export_label:
-                errors += [(EventSubject(kind, name, entry.uid), message) for message in entry.errors]
+                errors += [(EventSubject(kind, name, entry.object_uid), message) for message in entry.errors]
             if entry.is_exported(has_service_export):
                 errors += entry.address_errors
         return [
-            (subject, f"{subject.kind} {subject.key}: {message}")
+            (subject, f"{subject.kind} {subject.object_key}: {message}")
             for subject, message in dict.fromkeys(errors)
         ]
 
-    def subject(self, key: ServiceKey) -> EventSubject | None:
+    def first_invalid_object(self, key: ServiceKey) -> EventSubject | None:
         """Return the first object that has validation errors."""
         invalid = (
             (object_key, entry)
             for object_key, entry in sorted(self._entries_by_service.get(key, {}).items())
             if entry.errors
         )
-        return next((EventSubject(kind, name, entry.uid) for (kind, name), entry in invalid), None)
+        return next((EventSubject(kind, name, entry.object_uid) for (kind, name), entry in invalid), None)
 
     def _read_route(self, object_key: RouteObjectKey, route: KubeRoute) -> None:
         is_gateway_exported = any(_export_label(self._gateways.get(parent)) for parent in parents_of(route))
@@ -213,7 +213,7 @@ class RouteIndex:
     ) -> None:
         before = self._entries.pop(object_key, None)
         if before is not None:
-            self._touched.add(before.service)
+            self._changed_services.add(before.service)
             self._entries_by_service[before.service].pop(object_key)
             for backend in before.parsed_route.backends:
                 self._services_by_backend[backend.service].pop(object_key, None)
@@ -224,7 +224,7 @@ class RouteIndex:
         after = _build_entry(object_key, kube_object, parsed_route, before, export_label)
         self._entries[object_key] = after = replace(after, address_errors=address_errors)
         self._entries_by_service.setdefault(after.service, {})[object_key] = after
-        self._touched.add(after.service)
+        self._changed_services.add(after.service)
         for backend in parsed_route.backends:
             self._services_by_backend.setdefault(backend.service, {})[object_key] = after.service
 
@@ -234,9 +234,9 @@ def _address_errors(object_kind: str, kube_object: Object) -> tuple[ObjectError,
     return tuple((subject, message) for message in address_errors(kube_object))
 
 
-def _with_address_annotation_of(before: KubeGateway, gateway: KubeGateway) -> KubeGateway:
+def _with_address_annotation_of(previous_gateway: KubeGateway, gateway: KubeGateway) -> KubeGateway:
     """Restore the previous annotation, so that a route with several Gateways keeps this one's addresses."""
-    previous = (before.metadata.annotations or {}).get(ADDRESS, "")
+    previous = (previous_gateway.metadata.annotations or {}).get(ADDRESS, "")
     metadata = msgspec.structs.replace(gateway.metadata, annotations={ADDRESS: previous})
     return msgspec.structs.replace(gateway, metadata=metadata)
 
@@ -256,7 +256,7 @@ def _build_entry(
     object_key: RouteObjectKey,
     kube_object: Object,
     parsed_route: ParsedRoute,
-    before: _RouteEntry | None,
+    previous_entry: _RouteEntry | None,
     export_label_value: bool | None,
 ) -> _RouteEntry:
     """Build an object's entry. Previous values replace an empty status or an invalid annotation."""
@@ -266,17 +266,19 @@ def _build_entry(
     if not re.match(LABEL, name):
         error = f"{name[:70]!r} isn't a DNS label (RFC 1123); name the GlobalService"
         errors.append(f"{error} by the annotation {SERVICE}")
-        if before:
-            name = before.service.name
+        if previous_entry:
+            name = previous_entry.service.name
         else:
             parsed_route = replace(parsed_route, hosts=())
-    if not parsed_route.load_balancers and before is not None:
-        parsed_route = replace(parsed_route, load_balancers=before.parsed_route.load_balancers)
-    probe, error = read_probe(kube_object, before.probe if before else None)
-    signals, signals_error = read_signals(kube_object, before.signal_queries if before else None)
+    if not parsed_route.load_balancers and previous_entry is not None:
+        parsed_route = replace(parsed_route, load_balancers=previous_entry.parsed_route.load_balancers)
+    probe, error = read_probe(kube_object, previous_entry.probe if previous_entry else None)
+    signals, signals_error = read_signals(
+        kube_object, previous_entry.signal_queries if previous_entry else None
+    )
     return _RouteEntry(
         service=ServiceKey(key.namespace, name),
-        uid=kube_object.metadata.uid,
+        object_uid=kube_object.metadata.uid,
         creation_timestamp=kube_object.metadata.creation_timestamp,
         parsed_route=parsed_route,
         probe=probe,

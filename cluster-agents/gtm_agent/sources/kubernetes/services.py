@@ -62,21 +62,21 @@ class Inventory:
     """
 
     def __init__(self, *, publish_service_addresses: bool = False) -> None:
-        self._service_addresses = publish_service_addresses
+        self._publishes_addresses = publish_service_addresses
         self.errors: dict[ServiceKey, tuple[str, ...]] = {}
         """The errors that prevent each service from being exported as requested."""
         self._services: dict[ServiceKey, Service] = {}
-        self._owners: dict[ServiceKey, ServiceKey] = {}
+        self._service_by_slice: dict[ServiceKey, ServiceKey] = {}
         self._slices: dict[ServiceKey, dict[str, EndpointSlice]] = {}
         self._exports: dict[ServiceKey, ServiceExport] = {}
-        self._nodes: dict[str, Locality] = {}
-        self._pods: dict[ServiceKey, Mapping[str, str]] = {}
+        self._locality_by_node: dict[str, Locality] = {}
+        self._labels_by_pod: dict[ServiceKey, Mapping[str, str]] = {}
         self._export_options: dict[ServiceKey, ExportOptions] = {}
         self._conflicts: Mapping[ServiceKey, Sequence[Conflict]] = {}
         self._outdated_exports: set[ServiceKey] = set()
         self._desired: dict[ServiceKey, DesiredService] = {}
         self.route_index = RouteIndex()
-        self._touched: set[ServiceKey] = set()
+        self._dirty_services: set[ServiceKey] = set()
         self._changed_nodes: set[str] = set()
         self._changed_pods: set[ServiceKey] = set()
 
@@ -92,11 +92,13 @@ class Inventory:
             if key in self._services
         ]
 
-    def subject(self, key: ServiceKey) -> EventSubject | None:
+    def event_subject(self, key: ServiceKey) -> EventSubject | None:
         """Return the object that configures a service's export."""
         service = self._services.get(key)
         return (
-            EventSubject("Service", key, service.metadata.uid) if service else self.route_index.subject(key)
+            EventSubject("Service", key, service.metadata.uid)
+            if service
+            else self.route_index.first_invalid_object(key)
         )
 
     def errors_by_object(self) -> dict[EventSubject, tuple[str, ...]]:
@@ -106,7 +108,7 @@ class Inventory:
             route_errors = self.route_index.object_errors(key, has_service_export=key in self._exports)
             subjects = {message: subject for subject, message in route_errors}
             for message in messages:
-                if subject := subjects.get(message) or self.subject(key):
+                if subject := subjects.get(message) or self.event_subject(key):
                     by_subject.setdefault(subject, {})[message] = None
         return {subject: tuple(messages) for subject, messages in by_subject.items()}
 
@@ -123,12 +125,12 @@ class Inventory:
     def update_services(self, changes: Iterable[ObjectChange[Service]]) -> None:
         for change in changes:
             _set_or_remove(self._services, change.key, change.object)
-            self._touched.add(change.key)
+            self._dirty_services.add(change.key)
 
     def update_exports(self, changes: Iterable[ObjectChange[ServiceExport]]) -> None:
         for change in changes:
             _set_or_remove(self._exports, change.key, change.object)
-            self._touched.add(change.key)
+            self._dirty_services.add(change.key)
 
     def set_conflicts(self, conflicts: Mapping[ServiceKey, Sequence[Conflict]]) -> None:
         """Set the export conflicts by service. Services that no manager has evaluated are absent."""
@@ -158,16 +160,16 @@ class Inventory:
     def update_slices(self, changes: Iterable[ObjectChange[EndpointSlice]]) -> None:
         """Apply EndpointSlice changes, ignoring slices imported from other clusters."""
         for change in changes:
-            before = self._owners.pop(change.key, None)
+            before = self._service_by_slice.pop(change.key, None)
             if before is not None:
                 self._slices[before].pop(change.key.name, None)
-                self._touched.add(before)
+                self._dirty_services.add(before)
             labels = (change.object.metadata.labels if change.object else None) or _NO_LABELS
             name = labels.get(SERVICE_NAME)
             if change.object and name and SOURCE_CLUSTER not in labels:
-                owner = self._owners[change.key] = ServiceKey(change.key.namespace, name)
+                owner = self._service_by_slice[change.key] = ServiceKey(change.key.namespace, name)
                 self._slices.setdefault(owner, {})[change.key.name] = change.object
-                self._touched.add(owner)
+                self._dirty_services.add(owner)
             if before is not None and not self._slices[before]:
                 del self._slices[before]
 
@@ -177,8 +179,8 @@ class Inventory:
             if change.object is not None:
                 labels = change.object.metadata.labels or _NO_LABELS
                 locality = Locality(zone=labels.get(_ZONE, ""), sub_zone=labels.get(_SUB_ZONE, ""))
-                if self._nodes.get(change.key.name) != locality:
-                    self._nodes[change.key.name] = locality
+                if self._locality_by_node.get(change.key.name) != locality:
+                    self._locality_by_node[change.key.name] = locality
                     self._changed_nodes.add(change.key.name)
 
     def update_pods(self, changes: Iterable[ObjectChange[Object]]) -> None:
@@ -188,8 +190,8 @@ class Inventory:
             annotations = (change.object.metadata.annotations if change.object else None) or _NO_LABELS
             if EXCLUDE_INBOUND_PORTS in annotations:
                 labels = {**labels, EXCLUDE_INBOUND_PORTS: annotations[EXCLUDE_INBOUND_PORTS]}
-            if self._pods.get(change.key, _NO_LABELS) != labels:
-                _set_or_remove(self._pods, change.key, labels if change.object else None)
+            if self._labels_by_pod.get(change.key, _NO_LABELS) != labels:
+                _set_or_remove(self._labels_by_pod, change.key, labels if change.object else None)
                 self._changed_pods.add(change.key)
 
     def all_services(self) -> Services:
@@ -199,19 +201,19 @@ class Inventory:
     def services(self) -> Services | None:
         """Return all desired services, or None if nothing changed since the last call."""
         if self._changed_nodes or self._changed_pods:
-            self._touched.update(key for key in self._desired if self._has_changed_node_or_pod(key))
+            self._dirty_services.update(key for key in self._desired if self._has_changed_node_or_pod(key))
             self._changed_nodes, self._changed_pods = set(), set()
-        touched = self._touched  # cleared last, so that an error loses no change
-        touched |= self.route_index.pop_changed_services()
-        touched.update([user for key in touched for user in self.route_index.services_using(key)])
+        dirty = self._dirty_services  # cleared last, so that an error loses no change
+        dirty |= self.route_index.pop_changed_services()
+        dirty.update([user for key in dirty for user in self.route_index.services_using(key)])
         changed = False
-        for key in touched:
+        for key in dirty:
             before = self._desired.get(key)
-            after = self._read(key)
+            after = self._build_desired_service(key)
             _set_or_remove(self._desired, key, after)
             changed |= before != after
-        self._outdated_exports |= touched
-        self._touched = set()
+        self._outdated_exports |= dirty
+        self._dirty_services = set()
         return dict(self._desired) if changed else None
 
     def _has_changed_node_or_pod(self, key: ServiceKey) -> bool:
@@ -225,35 +227,35 @@ class Inventory:
             for endpoint in endpoint_slice.endpoints or ()
         )
 
-    def _read(self, key: ServiceKey) -> DesiredService | None:
+    def _build_desired_service(self, key: ServiceKey) -> DesiredService | None:
         """Build a service from an exported Service, exported hosts, or both. With both, only the Service's
         endpoints decide its health, and clients are sent to the load balancers of the hosts.
         """
         service = self._read_service(key)
-        hosted = self.route_index.exported_hosts(key, has_service_export=key in self._exports)
+        exported_hosts = self.route_index.exported_hosts(key, has_service_export=key in self._exports)
         errors = (
             *self.errors.get(key, ()),
             *self.route_index.error_messages(key, has_service_export=key in self._exports),
         )
         _set_or_remove(self.errors, key, errors or None)
-        if hosted is None:
+        if exported_hosts is None:
             return service
         if service is not None:
-            signals = service.signal_queries or hosted.signal_queries
+            signals = service.signal_queries or exported_hosts.signal_queries
             return replace(
                 service,
-                load_balancers=hosted.load_balancers,
-                exposed_hosts=hosted.exposed_hosts,
+                load_balancers=exported_hosts.load_balancers,
+                exposed_hosts=exported_hosts.exposed_hosts,
                 signal_queries=signals,
             )
-        return self._read_hosted(key, hosted)
+        return self._service_from_hosts(key, exported_hosts)
 
-    def _read_hosted(self, key: ServiceKey, exported_hosts: ExportedHosts) -> DesiredService | None:
+    def _service_from_hosts(self, key: ServiceKey, exported_hosts: ExportedHosts) -> DesiredService | None:
         """Build a client-only service from all the backend Services of its hosts."""
         backends = {
             str(backend.service): backend
             for backend in exported_hosts.backends
-            if not self._is_external(backend.service)
+            if not self._is_external_name(backend.service)
         }
         if not backends:
             error = "its hosts route only to ExternalName Services, whose health is unknown"
@@ -274,7 +276,7 @@ class Inventory:
             backing_services=tuple(backends),
         )
 
-    def _is_external(self, key: ServiceKey) -> bool:
+    def _is_external_name(self, key: ServiceKey) -> bool:
         """Return whether a Service is an ExternalName, whose health the cluster does not know."""
         service = self._services.get(key)
         return service is not None and service.spec.type == "ExternalName"
@@ -289,7 +291,9 @@ class Inventory:
         slices = _slices_of_ip_family(
             service, self._slices.get(backend.service, {}).values(), keep_all_ip_families=False
         )
-        return _endpoints(backend.service.namespace, [port.name], slices, self._nodes, self._pods)
+        return _endpoints(
+            backend.service.namespace, [port.name], slices, self._locality_by_node, self._labels_by_pod
+        )
 
     def _read_service(self, key: ServiceKey) -> DesiredService | None:
         service = self._services.get(key)
@@ -322,17 +326,21 @@ class Inventory:
                 for port in ports
             ),
             endpoints=_endpoints(
-                key.namespace, [port.name for port in ports], slices, self._nodes, self._pods
+                key.namespace,
+                [port.name for port in ports],
+                slices,
+                self._locality_by_node,
+                self._labels_by_pod,
             ),
             probe=options.probe,
             signal_queries=options.signal_queries,
             headless=headless,
-            export=_export(service, export, metadata),
-            load_balancers=_load_balancers(service, options.port.port) if self._service_addresses else None,
+            export=_build_export(service, export, metadata),
+            load_balancers=_load_balancers(service, options.port.port) if self._publishes_addresses else None,
         )
 
     def _address_errors(self, service: Service) -> tuple[str, ...]:
-        if has_address_annotation(service) and not self._service_addresses:
+        if has_address_annotation(service) and not self._publishes_addresses:
             return (f"annotation {ADDRESS}: is ignored; add `service` to `hosts` in the agent's settings",)
         return address_errors(service)
 
@@ -365,7 +373,9 @@ def _load_balancers(service: Service, port: int) -> tuple[LoadBalancerAddress, .
     )
 
 
-def _export(service: Service, export: ServiceExport | None, metadata: ValidatedExportMetadata) -> Export:
+def _build_export(
+    service: Service, export: ServiceExport | None, metadata: ValidatedExportMetadata
+) -> Export:
     """Describe the export with all its ports, including those that gateways cannot carry."""
     origin = export or service
     return Export(

@@ -124,7 +124,7 @@ class ExportStatusWriter:
 
     def _events(self, now_timestamp: str) -> Iterator[tuple[EventSubject | None, ErrorMessages, Write]]:
         for subject, messages in list(self._pending_events.items()):
-            path = f"/api/v1/namespaces/{subject.key.namespace}/events"
+            path = f"/api/v1/namespaces/{subject.object_key.namespace}/events"
             yield (
                 subject,
                 messages,

@@ -28,7 +28,7 @@ from gtm.cli.output import (
 )
 from gtm.dns.supervisor.pool import WorkerPool
 from gtm.dns.supervisor.standalone import load_zones
-from gtm.dns.tools.bench import MAX_DURATION_S, BenchPlan, BenchResult, run_bench
+from gtm.dns.tools.bench import MAX_DURATION_S, BenchOptions, BenchResult, run_bench
 from gtm.model.errors import ConfigError
 
 QuestionArgument = Annotated[
@@ -89,7 +89,7 @@ async def bench(
     gtm dns bench web.shop.example.com --server 127.0.0.1:5300 --subnets 1000 --rate 5000 -o json
     """
     questions = [(name, rtype or "A") for name, _, rtype in (text.partition("/") for text in question)]
-    async with _target(server, zone or (), workers) as address:
+    async with _server_under_test(server, zone or (), workers) as address:
         if not allow_remote and not _is_loopback(address[0]):
             raise ConfigError(
                 [
@@ -99,7 +99,7 @@ async def bench(
                     )
                 ]
             )
-        plan = BenchPlan(
+        plan = BenchOptions(
             server=address,
             questions=questions,
             transport="tcp" if tcp else "udp",
@@ -117,19 +117,19 @@ async def bench(
 
 
 @asynccontextmanager
-async def _target(
-    server: str | None, zones: Sequence[str], worker_count: int
+async def _server_under_test(
+    server: str | None, zone_flags: Sequence[str], worker_count: int
 ) -> AsyncIterator[tuple[str, int]]:
-    if zones and server:
+    if zone_flags and server:
         raise ConfigError(["--zone: starts its own server and cannot be combined with --server"])
-    if not zones:
+    if not zone_flags:
         if server is None:
             server = next(iter(local_dns_servers()), None)
             if server is None:
                 raise ConfigError(["--server: no `gtm up` or lab is running; pass HOST:PORT or --zone"])
         yield dial_address("--server", server).pair
         return
-    table = load_zones(zone_files(zones))
+    table = load_zones(zone_files(zone_flags))
     address = ("127.0.0.1", _free_port())
     with tempfile.TemporaryDirectory(prefix="gtm-dns-bench-") as directory:
         async with WorkerPool([address], worker_count, Path(directory), CollectorRegistry()) as pool:

@@ -211,9 +211,11 @@ async def advance(
     now = int(time.time())
     zone_keys = [pair.key for pair in pairs]
     if rollover_state(zone_keys, now, is_ksk=True).stage is RolloverStage.OFFERED:
-        view = await parent_view(zone, parent, resolver)
-        delays = RolloverDelays(ds_ttl=view.ttl_s, longest_ttl=int(duration_s("--longest-ttl", longest_ttl)))
-        changes = confirm_parent_ds(zone_keys, now, delays, list(view.ds_by_server.values()))
+        parent_ds = await query_parent_ds(zone, parent, resolver)
+        delays = RolloverDelays(
+            ds_ttl=parent_ds.ttl_s, longest_ttl=int(duration_s("--longest-ttl", longest_ttl))
+        )
+        changes = confirm_parent_ds(zone_keys, now, delays, list(parent_ds.ds_by_server.values()))
         pairs = [with_times(pair, changes.get(pair.key, pair.key.times)) for pair in pairs]
         write_keys(keys, [pair for pair in pairs if pair.key not in zone_keys], delays.dnskey_ttl)
     zone_keys = [pair.key for pair in pairs]
@@ -255,7 +257,7 @@ def ds(zone: ZoneArgument, keys: KeyDirectoryOption, output: OutputOption = Outp
         emit("{name} IN DS {key} {algorithm} {digest_type} {digest}\n".format(**row))
 
 
-async def parent_view(
+async def query_parent_ds(
     zone: str, parent_servers: Sequence[str] | None, resolver: str | None
 ) -> ParentDsRecords:
     """Query the parent's servers, given or found by the resolver, about a zone. Raises QueryFailed."""

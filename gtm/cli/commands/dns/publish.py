@@ -62,7 +62,7 @@ async def publish(
 
     gtm dns publish corporate --once --force --reason "shop moved to another zone"
     """
-    _check_options(name, dry_run=dry_run, once=once, force=force, reason=reason)
+    _check_publish_flags(name, dry_run=dry_run, once=once, force=force, reason=reason)
     async with access.connect() as client:
         if dry_run or once:
             body = {"dry_run": dry_run, "force": force, "reason": reason}
@@ -81,7 +81,7 @@ async def publish(
         raise typer.Exit(EXIT_FAILED)
 
 
-async def export_endpoints(zone: str, locality: str | None, output: Output, client: ApiClient) -> None:
+async def export_endpoints(zone: str, client_locality: str | None, output: Output, client: ApiClient) -> None:
     """Print the zone's hosts as DNSEndpoint objects, as separate YAML documents or as one list."""
     async with client as manager:
         fleet = await fetch_fleet(manager)
@@ -90,10 +90,13 @@ async def export_endpoints(zone: str, locality: str | None, output: Output, clie
     target = DnsEndpointPart(folder="/")
     try:
         spec = DnsPublicationSpec(
-            zone=zone.rstrip(".").lower(), owner="export", client_locality=locality, dns_endpoint=target
+            zone=zone.rstrip(".").lower(),
+            owner="export",
+            client_locality=client_locality,
+            dns_endpoint=target,
         )
     except ValueError as error:
-        raise ConfigError([f"ZONE: {zone} or --locality: {locality} is not a valid name"]) from error
+        raise ConfigError([f"ZONE: {zone} or --locality: {client_locality} is not a valid name"]) from error
     inputs = PublicationInputs(
         plan=fleet.trace_inputs.plan,
         zones={fleet_zone.key: fleet_zone for fleet_zone in fleet.zones},
@@ -111,7 +114,9 @@ async def export_endpoints(zone: str, locality: str | None, output: Output, clie
         show(bodies, output, lambda console: None)
 
 
-def _check_options(publication_name: str, *, dry_run: bool, once: bool, force: bool, reason: str) -> None:
+def _check_publish_flags(
+    publication_name: str, *, dry_run: bool, once: bool, force: bool, reason: str
+) -> None:
     errors = []
     if dry_run and once:
         errors.append("--dry-run: cannot be combined with --once")

@@ -144,7 +144,7 @@ def _subnet_address(subnet: IPv4Network | IPv6Network | None) -> IPv4Address | I
 
 async def _first_reply(
     servers: Sequence[DialAddress],
-    name: str,
+    query_name: str,
     rtype: str,
     client_subnet: Subnet | None,
     *,
@@ -159,7 +159,7 @@ async def _first_reply(
             transport = "tcp" if use_tcp else "auto"
             return server, await ask(
                 server.pair,
-                name,
+                query_name,
                 rtype,
                 client_subnet=client_subnet,
                 transport=transport,
@@ -180,7 +180,7 @@ def _source_address(server: DialAddress) -> IPv4Address | IPv6Address:
 
 async def _trace(
     manager: ApiClient,
-    name: str,
+    query_name: str,
     rtype: str,
     reply: Reply,
     ecs_address: IPAddress | None,
@@ -191,15 +191,15 @@ async def _trace(
 
     try:
         client = ecs_address or source_address
-        fleet, geoip_error = await _fleet_for(manager, client)
+        fleet, geoip_error = await _fetch_fleet_for_client(manager, client)
         if client != source_address and not fleet.table.uses_ecs(
-            name_from_text(name.removesuffix(".") + ".").lower()
+            name_from_text(query_name.removesuffix(".") + ".").lower()
         ):
             client = source_address
-            fleet, geoip_error = await _fleet_for(manager, client)
-        answer_trace = trace(fleet.table, name, rtype, client, fleet.trace_inputs)
+            fleet, geoip_error = await _fetch_fleet_for_client(manager, client)
+        answer_trace = trace(fleet.table, query_name, rtype, client, fleet.trace_inputs)
     except (InvalidNameError, RdataError) as error:
-        raise ConfigError([f"{name} {rtype}: {error}"]) from error
+        raise ConfigError([f"{query_name} {rtype}: {error}"]) from error
     client_map = fleet.trace_inputs.client_map
     if client_map is None or client_map.maxmind is None:
         return answer_trace
@@ -213,7 +213,7 @@ async def _trace(
     )
 
 
-async def _fleet_for(manager: ApiClient, client_address: IPAddress) -> tuple["FleetDns", str]:
+async def _fetch_fleet_for_client(manager: ApiClient, client_address: IPAddress) -> tuple["FleetDns", str]:
     """Return the fleet's DNS data with the client's GeoIP location, and the error if that is unavailable."""
     from gtm.cli.commands.dns.fetch import fetch_fleet
 
@@ -258,25 +258,27 @@ def _print_trace(answer_trace: "Trace", reply: Reply, console: Console) -> None:
 
 def _print_shares(answer_trace: "Trace", reply: Reply, console: Console) -> None:
     """Print the clusters that an answer can contain, and mark those in this reply."""
-    answered = {record.data for record in reply.answer if record.type in ("A", "AAAA")}
-    if reply.answer and not answered:
-        answered = set([record.data for record in reply.answer if record.type == "CNAME"][-1:])
-    chance = "yes, always" if answer_trace.variants == 1 else f"yes, one of {answer_trace.variants} variants"
+    answered_addresses = {record.data for record in reply.answer if record.type in ("A", "AAAA")}
+    if reply.answer and not answered_addresses:
+        answered_addresses = set([record.data for record in reply.answer if record.type == "CNAME"][-1:])
+    in_answer_label = (
+        "yes, always" if answer_trace.variants == 1 else f"yes, one of {answer_trace.variants} variants"
+    )
     total = sum(share.weight for share in answer_trace.shares)
     table = make_table("cluster", "weight", "addresses", "reason", "in this answer")
     for share in answer_trace.shares:
-        is_in_answer = not answered.isdisjoint(share.addresses)
+        is_in_answer = not answered_addresses.isdisjoint(share.addresses)
         table.add_row(
             share.cluster,
             f"{share.weight} of {total}",
             ", ".join(share.addresses) or "-",
             share.because or "-",
-            chance if is_in_answer else "",
+            in_answer_label if is_in_answer else "",
         )
     console.print(table)
     source = f"clients:{answer_trace.locality}" if answer_trace.locality else ""
     console.print(f"why: gtm explain {answer_trace.service}" + (f" --from {source}" if source else ""))
-    planned = {address for share in answer_trace.shares for address in share.addresses}
-    if answered - planned:
-        unplanned = ", ".join(sorted(answered - planned))
+    planned_addresses = {address for share in answer_trace.shares for address in share.addresses}
+    if answered_addresses - planned_addresses:
+        unplanned = ", ".join(sorted(answered_addresses - planned_addresses))
         console.print(f"{unplanned}: not in the manager's current plan; the DNS node has a different plan")

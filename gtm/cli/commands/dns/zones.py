@@ -12,7 +12,7 @@ import typer
 from rich.console import Console
 
 from gtm.cli.commands.dns.fetch import fetch_fleet, read_zone
-from gtm.cli.commands.dns.keys import ParentOption, ResolverOption, parent_view, parse_origin
+from gtm.cli.commands.dns.keys import ParentOption, ResolverOption, parse_origin, query_parent_ds
 from gtm.cli.commands.dns.publish import export_endpoints
 from gtm.cli.commands.dns.serve import zone_files
 from gtm.cli.output import (
@@ -61,7 +61,7 @@ DnssecKeysOption = Annotated[
 ]
 
 
-class Form(StrEnum):
+class ExportFormat(StrEnum):
     """The export format of a zone."""
 
     ZONE = "zone"
@@ -138,8 +138,10 @@ async def _check_servers(
     addresses = [dial_address("--server", text).pair for text in server_flags]
     findings: list[ZoneFinding] = []
     for origin in origins:
-        view = await parent_view(origin, parent_servers, resolver) if parent_servers or resolver else None
-        server_views = [(address, await check_server(address, origin, parent=view)) for address in addresses]
+        view = await query_parent_ds(origin, parent_servers, resolver) if parent_servers or resolver else None
+        server_views = [
+            (address, await check_server(address, origin, parent_ds=view)) for address in addresses
+        ]
         findings += [finding for _, view in server_views for finding in view.findings]
         findings += check_servers_agree(origin, [view for _, view in server_views])
     return findings
@@ -173,8 +175,8 @@ async def export(
     zone: ZonesOption = None,
     locality: LocalityOption = None,
     export_format: Annotated[
-        Form, typer.Option("--format", help="A zone file, or DNSEndpoint objects for external-dns.")
-    ] = Form.ZONE,
+        ExportFormat, typer.Option("--format", help="A zone file, or DNSEndpoint objects for external-dns.")
+    ] = ExportFormat.ZONE,
     dnssec_keys: DnssecKeysOption = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -196,7 +198,7 @@ async def export(
 
     gtm dns export shop.example.com --format dnsendpoint | kubectl apply -f -
     """
-    if export_format is Form.DNSENDPOINT:
+    if export_format is ExportFormat.DNSENDPOINT:
         if zone:
             raise ConfigError(
                 ["--format: dnsendpoint needs the fleet's plan and cannot be combined with --zone"]

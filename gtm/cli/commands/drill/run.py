@@ -20,7 +20,7 @@ from rich.live import Live
 from rich.text import Text
 
 from gtm.api.client import ApiClient
-from gtm.api.drill_client import ApiControl
+from gtm.api.drill_client import ApiDrillControl
 from gtm.cli.commands.drill.history import WRITERS, write_report
 from gtm.cli.commands.drill.plan import ScenarioArgument, lab_of, scenario_fields, show_forecast
 from gtm.cli.output import (
@@ -81,7 +81,7 @@ async def run(
 
     gtm drill run drain-us --reason nightly --yes --report drill.xml --report drill.html
     """
-    _check_reports(report or ())
+    _check_report_paths(report or ())
     identity_dir = resolve_identity_dir(access.identity)
     body = {**scenario_fields(scenario), "lab": lab_of(identity_dir) is not None}
     async with access.connect() as client:
@@ -90,10 +90,12 @@ async def run(
             show(forecast, output, lambda console: show_forecast(forecast, console))
         _enforce_safety_checks(forecast, force=force)
         if not yes:
-            _confirm(forecast)
+            _confirm_drill(forecast)
         faults, traffic = await _lab_faults_and_traffic(client, identity_dir)
-        control = ApiControl(client, {**body, "reason": reason, "force": force, "approval": require_approval})
-        with _display(quiet=output is not Output.TABLE) as (on_event, on_progress):
+        control = ApiDrillControl(
+            client, {**body, "reason": reason, "force": force, "approval": require_approval}
+        )
+        with _progress_display(quiet=output is not Output.TABLE) as (on_event, on_progress):
             runner = Runner(control, faults, traffic, on_event, on_progress, needs_approval=require_approval)
             with _until_terminated():
                 drill_report = await runner.run(DrillPlanSpec.model_validate(forecast["scenario"]))
@@ -108,7 +110,7 @@ async def run(
     raise typer.Exit(EXIT_CODES[drill_report.outcome])
 
 
-def _check_reports(paths: Sequence[Path]) -> None:
+def _check_report_paths(paths: Sequence[Path]) -> None:
     errors = []
     for path in paths:
         if path.suffix not in WRITERS:
@@ -129,7 +131,7 @@ def _enforce_safety_checks(forecast: Row, *, force: bool) -> None:
         )
 
 
-def _confirm(forecast: Row) -> None:
+def _confirm_drill(forecast: Row) -> None:
     """Ask the user to type the cluster names, since `y` is typed too easily. Requires a terminal."""
     if not sys.stdin.isatty():
         raise ConfigError(["--yes: is required when standard input is not a terminal"])
@@ -174,7 +176,7 @@ async def _lab_faults_and_traffic(
 
 
 @contextmanager
-def _display(*, quiet: bool) -> Iterator[tuple[Callable[[str], None], Callable[[str, Row], None]]]:
+def _progress_display(*, quiet: bool) -> Iterator[tuple[Callable[[str], None], Callable[[str, Row], None]]]:
     """Yield two callbacks: one prints an event, and the other updates the status line."""
     started_at = time.monotonic()
     if quiet or not sys.stdout.isatty():

@@ -111,7 +111,7 @@ async def apply(
         timeout_s=duration_s("--timeout", timeout),
         import_dir=import_keys,
         stop_after=stop_after,
-        wait=not no_wait,
+        wait_for_ready=not no_wait,
         force=force,
         forgotten_clusters=frozenset(forget or ()),
     )
@@ -122,13 +122,13 @@ async def apply(
         await render_fleet(fleet, render, print_progress)
         return
     if resources_out:
-        _check_output_path(resources_out, file)
+        _check_resources_out_path(resources_out, file)
     installation = await _check_and_show_plan(fleet, options)
     if dry_run:
         return
     if removed := ", ".join(member.name for member in installation.plan.removed_members):
         confirm(f"Remove {removed} from the fleet?", yes)
-    if options.wait and options.changes_workloads:
+    if options.wait_for_ready and options.changes_workloads:
         await check_image_pulls(fleet, installation.clusters, print_progress, options.timeout_s)
     save_fleet(fleet)  # `gtm status` must also find a fleet whose upgrade stops.
     await run_stages(installation)
@@ -166,7 +166,7 @@ async def _check_and_show_plan(fleet: FleetFile, options: ApplyOptions) -> Insta
     print_progress("Checking the clusters")
     installation = await inspect_fleet(fleet, options, api, print_progress)
     print_progress("Plan:")
-    for line in describe_plan(fleet, installation.states, installation.plan):
+    for line in describe_plan(fleet, installation.state_by_cluster, installation.plan):
         print_progress(f"  {line}")
     for line in describe_layout(fleet):
         print_progress(line)
@@ -183,7 +183,7 @@ async def _with_set_flags(fleet: FleetFile, manager_set: str, agent_set: str) ->
     return fleet.model_copy(update={"values": values})
 
 
-def _check_output_path(path: Path, fleet_file: Path) -> None:
+def _check_resources_out_path(path: Path, fleet_file: Path) -> None:
     if not may_write(path) or path.resolve() == fleet_file.resolve():
         raise ConfigError([f"--resources-out: {path} must be a writable file other than the fleet file"])
 

@@ -47,7 +47,7 @@ async def show_all(
     """
     async with api_client(api, identity) as client:
         rows = await client.get("federations")
-    _report(rows, output)
+    _report_bundles(rows, output)
 
 
 @app.command()
@@ -72,7 +72,7 @@ async def refresh(
                 [f"{name}: there is no such Federation; see `gtm federation show`" for name in unknown]
             )
         rows = [await _refresh_federation(client, name) for name in names or known]
-    _report(rows, output)
+    _report_bundles(rows, output)
 
 
 async def _refresh_federation(client: ApiClient, name: str) -> Row:
@@ -143,7 +143,7 @@ async def check(
     rows = await asyncio.gather(
         *(_check_federation(document, endpoint_bundle_text) for document in federations)
     )
-    _report(rows, output)
+    _report_bundles(rows, output)
 
 
 async def _check_federation(document: "Federation", endpoint_bundle_text: str | None) -> Row:
@@ -193,7 +193,7 @@ def _endpoint_trust_bundle(
     )
 
 
-def _report(rows: list[Row], output: Output) -> None:
+def _report_bundles(rows: list[Row], output: Output) -> None:
     show(rows, output, lambda console: _print_bundles(rows, console))
     if any(row["alarm"] for row in rows):
         raise typer.Exit(EXIT_FAILED)

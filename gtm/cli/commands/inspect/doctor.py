@@ -5,7 +5,7 @@ import typer
 from rich.console import Console
 from rich.text import Text
 
-from gtm.cli.commands.inspect.status import print_database
+from gtm.cli.commands.inspect.status import print_etcd_size
 from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, OutputOption, api_command, make_grid, show
 
 DOCTOR_TIMEOUT_S = 1800.0
@@ -37,7 +37,7 @@ async def doctor(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
             )
         if not diagnosis["risks"]:
             console.print(f"nothing found ({', '.join(diagnosis['checked'])})")
-        print_database(diagnosis, console)
+        print_etcd_size(diagnosis, console)
 
     show(diagnosis, output, print_table)
     if diagnosis["risks"]:

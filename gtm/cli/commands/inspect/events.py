@@ -55,9 +55,9 @@ async def events(
     show(timeline, output, lambda console: _print_timeline(timeline["events"], since, console))
 
 
-def _print_timeline(timeline: list[Row], since: str, console: Console) -> None:
+def _print_timeline(timeline: list[Row], lookback_duration: str, console: Console) -> None:
     if not timeline:
-        console.print(f"No events in the last {since}.")
+        console.print(f"No events in the last {lookback_duration}.")
         return
     rows = [("time (UTC)", "kind", "event")]
     for event in timeline:

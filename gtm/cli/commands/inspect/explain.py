@@ -119,5 +119,5 @@ def print_explanation(lines: list[Row], console: Console) -> None:
     console.print(_make_line_grid(timing))
 
 
-def _make_line_grid(lines: list[Row]) -> Table:
-    return make_grid(*((f"{line['step']:<11}", line["subject"], line["text"]) for line in lines))
+def _make_line_grid(explanation_lines: list[Row]) -> Table:
+    return make_grid(*((f"{line['step']:<11}", line["subject"], line["text"]) for line in explanation_lines))

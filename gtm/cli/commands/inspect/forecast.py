@@ -52,16 +52,17 @@ async def forecast(
     )
 
 
-def _print_forecast(demand: DemandForecast, horizon: str, console: Console) -> None:
-    points = demand.points
-    now_s = demand.points[0].at
-    history_length = _format_duration(demand.history_until + STEP_S - demand.history_from)
+def _print_forecast(demand_forecast: DemandForecast, horizon: str, console: Console) -> None:
+    points = demand_forecast.points
+    now_s = demand_forecast.points[0].at
+    history_length = _format_duration(demand_forecast.history_until + STEP_S - demand_forecast.history_from)
     console.print(
-        f"{demand.service}: {history_length} of history, until {format_utc_minute(demand.history_until)}"
+        f"{demand_forecast.service}: {history_length} of history, "
+        f"until {format_utc_minute(demand_forecast.history_until)}"
     )
     peak = max(range(len(points)), key=lambda index: points[index].expected)
     table = make_table(
-        "ahead", "time (UTC)", "expected", f"{demand.interval_percent} % interval", "main model"
+        "ahead", "time (UTC)", "expected", f"{demand_forecast.interval_percent} % interval", "main model"
     )
     for index in sorted({peak, len(points) - 1, *(step for step in _SHOWN_STEPS if step < len(points))}):
         point = points[index]
@@ -72,11 +73,11 @@ def _print_forecast(demand: DemandForecast, horizon: str, console: Console) -> N
             ahead,
             format_utc_minute(point.at)[5:-4],
             f"{_format_rate(point.expected)}/s",
-            _format_interval(point),
+            _format_prediction_interval(point),
             point.model,
         )
     console.print(table)
-    if not demand.overloads:
+    if not demand_forecast.overloads:
         console.print("No limit is known. That needs spec.capacity, and endpoints in rotation.")
         return
 
@@ -86,7 +87,7 @@ def _print_forecast(demand: DemandForecast, horizon: str, console: Console) -> N
         return "now" if unix_s < now_s + STEP_S else f"in {_format_duration(unix_s - now_s)}"
 
     table = make_table("clusters", "limit", "overloaded", "at the earliest")
-    for overload in demand.overloads:
+    for overload in demand_forecast.overloads:
         name = {"fleet": "all", "without-largest": f"all but {overload.cluster}"}.get(
             overload.scope, overload.cluster
         )
@@ -100,11 +101,11 @@ def _print_forecast(demand: DemandForecast, horizon: str, console: Console) -> N
     console.print(table)
 
 
-def _format_rate(rate: float) -> str:
-    return f"{rate:.0f}" if rate >= 10 else f"{rate:.2g}"
+def _format_rate(requests_per_s: float) -> str:
+    return f"{requests_per_s:.0f}" if requests_per_s >= 10 else f"{requests_per_s:.2g}"
 
 
-def _format_interval(point: ForecastPoint) -> str:
+def _format_prediction_interval(point: ForecastPoint) -> str:
     return (
         "unknown"
         if point.low is None or point.high is None

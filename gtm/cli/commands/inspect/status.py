@@ -26,10 +26,10 @@ from gtm.cli.watch import (
     Row,
     WatchOption,
     cluster_lines,
-    describe_absences,
     describe_agent,
     describe_endpoints,
     describe_gateways,
+    describe_out_of_rotation,
     is_outdated,
     print_lines,
     service_lines,
@@ -76,7 +76,7 @@ def _print_status(fleet_status: Row, console: Console) -> None:
             f"  plan {fleet_status['digests']['plan']}",
         )
     )
-    print_database(fleet_status, console)
+    print_etcd_size(fleet_status, console)
     _print_incidents(fleet_status, console)
     if activity := fleet_status.get("activity"):
         console.print(Text("Activity", style="bold"))
@@ -127,11 +127,14 @@ def _print_incidents(fleet_status: Row, console: Console) -> None:
     console.print()
 
 
-def _print_targets(rows: list[Row], console: Console) -> None:
+def _print_targets(cluster_rows: list[Row], console: Console) -> None:
     table = make_table("cluster", "state", "targets", "out of rotation")
-    for row in rows:
+    for row in cluster_rows:
         table.add_row(
-            row["name"], row["state"], describe_endpoints(row), ", ".join(describe_absences(row)) or "-"
+            row["name"],
+            row["state"],
+            describe_endpoints(row),
+            ", ".join(describe_out_of_rotation(row)) or "-",
         )
     console.print(table)
 
@@ -146,7 +149,7 @@ def _store_summary(fleet_status: Row) -> Text:
     return Text("etcd ok")
 
 
-def print_database(response: Row, console: Console) -> None:
+def print_etcd_size(response: Row, console: Console) -> None:
     """Print the size of the etcd database, if the manager reports it."""
     if database := response.get("etcd_database"):
         size = describe_size(database["size_bytes"], database["quota_bytes"], database["full_in_s"])
@@ -168,7 +171,7 @@ def _print_clusters(rows: list[Row], console: Console) -> None:
             Text(liveness, style=_COLOURS.get(liveness, "")),
             Text(describe_gateways(row), style=style),
             Text(describe_endpoints(row), style=style),
-            ", ".join(describe_absences(row)) or "-",
+            ", ".join(describe_out_of_rotation(row)) or "-",
         )
     console.print(table)
     if joining := [row["name"] for row in rows if row["state"] == "joining"]:

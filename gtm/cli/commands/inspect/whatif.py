@@ -280,7 +280,7 @@ def _print_losses(forecast_by_loss: dict[str, Row], console: Console) -> None:
     for name, changes in forecast_by_loss.items():
         label = name.replace("+", " and ")
         moves = f"{changes['impact']['moved']['percent']:g} %"
-        summary.add_row(label, moves, *(_busiest_cells(name, changes) if has_limits else ()))
+        summary.add_row(label, moves, *(_busiest_cluster_cells(name, changes) if has_limits else ()))
         problems += [
             (f"without {label}", f"{kind}: {description}")
             for kind, description in problems_of(changes, changes["impact"])
@@ -298,7 +298,7 @@ def _print_losses(forecast_by_loss: dict[str, Row], console: Console) -> None:
 _BUSIEST_COLUMNS = ("busiest after", "load", "limit", "unserved")
 
 
-def _busiest_cells(lost_clusters: str, forecast: Row) -> tuple[str, ...]:
+def _busiest_cluster_cells(lost_clusters: str, forecast: Row) -> tuple[str, ...]:
     """Return the cells for the busiest remaining cluster and for the unserved requests."""
     remaining = [total for total in forecast["totals"] if total["cluster"] not in lost_clusters.split("+")]
     busiest = max(remaining, key=_utilization, default=None)

@@ -24,7 +24,7 @@ _EtcdCaOption = Annotated[
 ]
 
 
-def _connect(endpoint: str, identity_dir: Path, etcd_ca: Path | None) -> EtcdChannel:
+def _connect_etcd(endpoint: str, identity_dir: Path, etcd_ca: Path | None) -> EtcdChannel:
     address = dial_address("--endpoint", endpoint)
     identity = IdentityFiles(identity_dir).load()
     with invalid_value("--etcd-ca"):
@@ -44,12 +44,12 @@ async def remove(
 
     Example: gtm bootstrap remove-agent eu --endpoint etcd-1:2379 --identity root/
     """
-    connection = _connect(endpoint, identity, etcd_ca)
+    connection = _connect_etcd(endpoint, identity, etcd_ca)
     try:
         result = await remove_agent(connection.channel, cluster)
     finally:
         await connection.channel.close()
-    emit("".join(f"{change}\n" for change in result.changes or ("nothing to change",)))
+    emit("".join(f"{change}\n" for change in result.change_messages or ("nothing to change",)))
 
 
 @app.command()
@@ -78,11 +78,11 @@ async def etcd(
     """
     timeout_s = duration_s("--wait", wait)
     configure_logging("warning")  # each change is also logged, at level info
-    connection = _connect(endpoint, identity, etcd_ca)
+    connection = _connect_etcd(endpoint, identity, etcd_ca)
     try:
         result = await bootstrap_etcd(
             connection.channel, prefix, cluster or (), dns_nodes=dns_node or (), timeout_s=timeout_s
         )
     finally:
         await connection.channel.close()
-    emit("".join(f"{change}\n" for change in result.changes or ("nothing to change",)))
+    emit("".join(f"{change}\n" for change in result.change_messages or ("nothing to change",)))

@@ -74,7 +74,7 @@ def show_settings(file: FileArgument, output: OutputOption = Output.TABLE) -> No
             "path": row.path,
             "value": yaml.safe_load(row.value),
             "origin": row.origin.value,
-            "source": row.source,
+            "source": row.origin_name,
         }
         for row in rows
     ]
@@ -88,11 +88,11 @@ def show_settings(file: FileArgument, output: OutputOption = Output.TABLE) -> No
     show(entries, output, print_table)
 
 
-def _load(file: Path) -> LoadedSettings[ManagerSettings]:
+def _load(settings_file: Path) -> LoadedSettings[ManagerSettings]:
     try:
-        return load_with_origins(ManagerSettings, file, os.environ)
+        return load_with_origins(ManagerSettings, settings_file, os.environ)
     except ConfigError as error:
-        hint = _wrong_file_hint(file)
+        hint = _wrong_file_hint(settings_file)
         raise ConfigError([hint] if hint else error.faults) from error
 
 

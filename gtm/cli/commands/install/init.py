@@ -53,5 +53,5 @@ def init(
     emit(f"Wrote {path}. Run it with: gtm up -f {shlex.quote(str(path))}\n")
 
 
-def _template(name: str) -> str:
-    return files("gtm.standalone").joinpath(name).read_text(encoding="utf-8")
+def _template(file_name: str) -> str:
+    return files("gtm.standalone").joinpath(file_name).read_text(encoding="utf-8")

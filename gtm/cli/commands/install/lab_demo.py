@@ -81,9 +81,9 @@ def _print_progress(started_at: float, text: str) -> None:
     _print(lambda console: console.print(Text.assemble((clock, "dim"), text)))
 
 
-def _write_file(label: str, path: Path, content: bytes) -> None:
+def _write_file(printed_label: str, path: Path, content: bytes) -> None:
     path.write_bytes(content)
-    _print(lambda console: console.print(f"{label}: {path.absolute()}", soft_wrap=True))
+    _print(lambda console: console.print(f"{printed_label}: {path.absolute()}", soft_wrap=True))
 
 
 def _select_chapters(chapters: tuple[DemoStep, ...], chapter_names: list[str] | None) -> tuple[DemoStep, ...]:
@@ -111,18 +111,18 @@ async def _play_all(
     lab: Lab, chapters: tuple[DemoStep, ...], on_progress: Callable[[str], None], slack_factor: float
 ) -> tuple[list[StepResult], report.Timeline]:
     # The first manager dies with eu.
-    dashboard_url = lab.dashboard(lab.topology.managers[-1])
+    dashboard_url = lab.dashboard_url(lab.topology.managers[-1])
     _print(lambda console: console.print(f"\nDashboard: {dashboard_url}", soft_wrap=True))
     observer = Observer(lab.paths, lab.topology)
     observer_task = asyncio.create_task(observer.run())
-    stage = DemoRunner(lab, observer.observations, on_progress, slack_factor=slack_factor)
+    runner = DemoRunner(lab, observer.observations, on_progress, slack_factor=slack_factor)
     steps = []
-    starts = []
+    step_start_times = []
     try:
         for number, chapter in enumerate(chapters, start=1):
             _print(partial(_print_heading, f"Step {number} of {len(chapters)}: {chapter.name}"))
-            starts.append(time.monotonic())
-            step = await run_step_to_result(stage, chapter, observer_task)
+            step_start_times.append(time.monotonic())
+            step = await run_step_to_result(runner, chapter, observer_task)
             steps.append(step)
             print_step(step)
             if not step.ok:
@@ -135,7 +135,7 @@ async def _play_all(
     return steps, report.Timeline(
         clusters=clusters,
         requests=observer.observations.requests,
-        step_start_times=starts,
+        step_start_times=step_start_times,
         ended_at=time.monotonic(),
     )
 

@@ -31,6 +31,7 @@ _Samples = list[tuple[float, float]]
 
 class _RangeSeries(msgspec.Struct):
     values: list[tuple[float, str]]
+    """Prometheus's samples: each is a Unix time and a value as text."""
 
 
 class _RangeData(msgspec.Struct):
@@ -89,7 +90,7 @@ async def seed_demand(
         raise ConfigError(["pass one of --csv FILE, --prometheus URL with --query PROMQL, or --clear"])
     body: dict[str, object] = {"start": 0, "rates": []}
     if csv:
-        body = _seed_request(_read_file(csv, column, timezone), end_now=end_now)
+        body = _seed_request(_read_csv_samples(csv, column, timezone), end_now=end_now)
     elif prometheus:
         token = _read_token(prometheus_token) if prometheus_token else ""
         body = _seed_request(
@@ -102,7 +103,7 @@ async def seed_demand(
     show_line(response, output, "removed the imported history" if clear else message)
 
 
-def _read_file(path: Path, rate_column_title: str, timezone: str) -> _Samples:
+def _read_csv_samples(path: Path, rate_column_title: str, timezone: str) -> _Samples:
     try:
         zone = ZoneInfo(timezone)
     except (ZoneInfoNotFoundError, ValueError, OSError):

@@ -47,6 +47,7 @@ class _Analysis:
 
     documents: int
     rules: dict[str, str]
+    """The description of each rule that ran, by rule id."""
     findings: list[Finding]
 
 
@@ -110,11 +111,13 @@ def _analyze_offline(text: str) -> _Analysis:
     )
 
 
-def _report(analysis: _Analysis, files: list[Path], file_contents: list[str], output: FindingsFormat) -> None:
+def _report(
+    analysis: _Analysis, manifest_files: list[Path], file_contents: list[str], output: FindingsFormat
+) -> None:
     findings = analysis.findings
     located = []
     for finding in findings:
-        filename, line = _locate_line(files, file_contents, finding.line)
+        filename, line = _locate_line(manifest_files, file_contents, finding.line)
         located.append((filename, replace(finding, line=line)))
     rows = [
         {

@@ -57,7 +57,7 @@ async def audit(
     """
     async with access.connect() as client:
         records = await client.get("audit", limit=str(limit))
-    show(records, output, lambda console: _print_records(records, console))
+    show(records, output, lambda console: _print_audit_records(records, console))
 
 
 @break_glass_command
@@ -88,13 +88,13 @@ async def rollback(
     async with access.connect() as client:
         if not record:
             rows = await _latest_undoable(client)
-            show(rows, output, lambda console: _print_records(rows, console))
+            show(rows, output, lambda console: _print_audit_records(rows, console))
             return
         body = {"record": record, "dry_run": dry_run, "reason": reason, "force": force}
-        existing = await existing_findings(client, output, APPLY_TIMEOUT_S)
+        known_findings = await existing_findings(client, output, APPLY_TIMEOUT_S)
         with explain_lost_response("`gtm audit`", dry_run=dry_run):
             response = await client.post("rollback", body, within_s=APPLY_TIMEOUT_S)
-    show(response, output, lambda console: _print_changes(response, existing, console, dry_run=dry_run))
+    show(response, output, lambda console: _print_changes(response, known_findings, console, dry_run=dry_run))
     if dry_run and response["refused"]:
         raise typer.Exit(EXIT_REFUSED)
 
@@ -113,7 +113,7 @@ async def _latest_undoable(client: ApiClient) -> list[Row]:
     return [row for row in rows if row["undoable"]][:_DEFAULT_LIMIT]
 
 
-def _print_records(rows: list[Row], console: Console) -> None:
+def _print_audit_records(rows: list[Row], console: Console) -> None:
     table = make_table("record", "time (UTC)", "user", "action", "reason")
     for row in rows:
         timestamp = datetime.fromtimestamp(row["at"], UTC).strftime("%Y-%m-%d %H:%M:%S")
@@ -202,9 +202,9 @@ async def restore(
         raise ConfigError([f"{file}: isn't a backup: {error}"]) from error
     body = {"backup": content, "dry_run": not yes, "reason": reason, "force": force}
     async with access.connect() as client:
-        existing = await existing_findings(client, output, RESTORE_TIMEOUT_S)
+        known_findings = await existing_findings(client, output, RESTORE_TIMEOUT_S)
         with explain_lost_response("`gtm audit`", dry_run=not yes):
             response = await client.post("restore", body, within_s=RESTORE_TIMEOUT_S)
-    show(response, output, lambda console: _print_changes(response, existing, console, dry_run=not yes))
+    show(response, output, lambda console: _print_changes(response, known_findings, console, dry_run=not yes))
     if not yes and response["changes"]:
         raise typer.Exit(EXIT_FAILED)

@@ -62,7 +62,7 @@ ForceOption = Annotated[
 ]
 
 
-def _validate(files: list[Path], file_contents: list[str]) -> set[str]:
+def _validate_manifests(files: list[Path], file_contents: list[str]) -> set[str]:
     """Return the resources' keys. Raises ConfigError with every error, prefixed by its file."""
     from gtm.policy.load import load_documents
 
@@ -107,7 +107,9 @@ async def apply(
 
     gtm apply -f - < all.yaml
     """
-    response = await _send(access, file, namespace, output, dry_run=dry_run, reason=reason, force=force)
+    response = await _send_manifests(
+        access, file, namespace, output, dry_run=dry_run, reason=reason, force=force
+    )
     if dry_run and response["refused"]:
         raise typer.Exit(EXIT_REFUSED)
 
@@ -125,12 +127,12 @@ async def diff(
 
     Example: gtm diff -f web.yaml
     """
-    response = await _send(access, file, namespace, output, dry_run=True)
+    response = await _send_manifests(access, file, namespace, output, dry_run=True)
     if response["changes"]:
         raise typer.Exit(EXIT_FAILED)
 
 
-async def _send(
+async def _send_manifests(
     access: ApiAccess,
     paths: list[Path],
     namespace: str,
@@ -146,13 +148,13 @@ async def _send(
         raise ConfigError([f"the files together are larger than {MAX_BYTES} bytes; apply them separately"])
     if len(text) > _LARGE_CHARACTERS:
         Console(stderr=True).print(f"reading {len(text) / 1e6:.1f} MB", highlight=False)
-    keys = _validate(files, texts)
+    keys = _validate_manifests(files, texts)
     body = {"text": text, "dry_run": dry_run, "reason": reason, "force": force}
     async with access.connect() as client:
         is_large = len(text) > _LARGE_CHARACTERS or len(keys) > _LARGE_RESOURCES
         # A short zone file can still generate many records.
         timeout_s = APPLY_TIMEOUT_S if is_large or "$GENERATE" in text.upper() else REQUEST_TIMEOUT_S
-        existing = await existing_findings(client, output, timeout_s)
+        known_findings = await existing_findings(client, output, timeout_s)
         with explain_lost_response("`gtm diff` with the same files", dry_run=dry_run):
             if is_large:
                 response = await _post_large(client, body, len(keys))
@@ -162,7 +164,7 @@ async def _send(
     show(
         response,
         output,
-        lambda console: show_changes(response, existing, keys, "written", console, dry_run=dry_run),
+        lambda console: show_changes(response, known_findings, keys, "written", console, dry_run=dry_run),
     )
     return response
 
@@ -385,7 +387,7 @@ def _parse_targets(first_argument: str, more_arguments: list[str]) -> list[tuple
     return targets
 
 
-async def _qualify(
+async def _fill_in_namespace(
     client: ApiClient, resource_key: tuple[str, str, str], namespace: str
 ) -> tuple[str, str, str]:
     """Fill in a missing namespace from `--namespace`, or from the only resource with that name."""
@@ -426,7 +428,7 @@ async def delete(
     """
     targets = _parse_targets(kind, names or [])
     async with access.connect() as client:
-        targets = [await _qualify(client, target, namespace) for target in targets]
+        targets = [await _fill_in_namespace(client, target, namespace) for target in targets]
         body = {"documents": targets, "dry_run": dry_run, "reason": reason, "force": force}
         with explain_lost_response("`gtm get`", dry_run=dry_run):
             response = await client.delete("documents", body)

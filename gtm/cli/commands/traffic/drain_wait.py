@@ -170,12 +170,12 @@ class AddressDrainProgress(DrainProgress):
         with invalid_value("ADDRESS"):
             address = canonical_address(self._cluster)
         polled_at = time.monotonic()
-        addresses = dict[str, set[str]]()
+        addresses_by_service = dict[str, set[str]]()
         for row in await self._client.get("checks", service=self._service, find=address):
             if row["service"] and address in (row["address"], target_name(row["target"])):
-                addresses.setdefault(row["service"], set()).add(row["address"])
+                addresses_by_service.setdefault(row["service"], set()).add(row["address"])
         count = 0
-        for service, drained in addresses.items():
+        for service, drained in addresses_by_service.items():
             plan = msgspec.convert((await self._client.get(f"services/{service}"))["plan"], ServicePlan)
             if drained & answered_targets(plan):
                 self._note_answers(polled_at, plan.ttl_s)

@@ -128,7 +128,7 @@ async def status(
         if name is None:
             rows = await client.get("rollouts")
             rows = [row for row in rows if namespace in ("", row["name"].partition("/")[0])]
-            show(rows, output, partial(_print_list, rows))
+            show(rows, output, partial(_print_rollouts, rows))
         else:
             rows = [await client.get(await _rollout_path(client, name, namespace))]
             show(rows[0], output, partial(_print_details, rows[0]))
@@ -281,7 +281,7 @@ async def _post_idempotent(client: ApiClient, path: str, body: Mapping[str, obje
 
 async def _wait(
     client: ApiClient,
-    name: str,
+    rollout_name: str,
     namespace: str,
     output: Output,
     wait_limits_s: Mapping[str, float | None],
@@ -291,7 +291,7 @@ async def _wait(
 
     async def fetch() -> Row:
         nonlocal path
-        path = path or await _rollout_path(client, name, namespace)
+        path = path or await _rollout_path(client, rollout_name, namespace)
         row: Row = await client.get(path, _POLL_TIMEOUT_S)
         return row
 
@@ -303,18 +303,18 @@ async def _wait(
         fail(result.exit_code, result.message)
 
 
-def _show_result(row: Row, output: Output) -> None:
-    show_line(row, output, f"{row['name']}: {row['phase']}: {row['message']}")
+def _show_result(rollout: Row, output: Output) -> None:
+    show_line(rollout, output, f"{rollout['name']}: {rollout['phase']}: {rollout['message']}")
 
 
-def _describe_position(row: Row) -> str:
-    if not row["run_id"]:
+def _describe_position(rollout: Row) -> str:
+    if not rollout["run_id"]:
         return "-"
-    wave = f"wave {row['wave']}/{len(row['waves'])}, " if len(row["waves"]) > 1 else ""
-    return f"{wave}step {row['step']}/{len(row['steps'])}"
+    wave = f"wave {rollout['wave']}/{len(rollout['waves'])}, " if len(rollout["waves"]) > 1 else ""
+    return f"{wave}step {rollout['step']}/{len(rollout['steps'])}"
 
 
-def _print_list(rows: list[Row], console: Console) -> None:
+def _print_rollouts(rows: list[Row], console: Console) -> None:
     table = make_table("rollout", "service", "from", "to", "phase", "position", "weight")
     for row in rows:
         versions = (row["old"]["name"], row["new"]["name"])
@@ -329,35 +329,35 @@ def _print_list(rows: list[Row], console: Console) -> None:
     console.print(table if rows else "there are no rollouts")
 
 
-def _print_details(row: Row, console: Console) -> None:
+def _print_details(rollout: Row, console: Console) -> None:
     facts = [
-        ("rollout", row["name"]),
-        ("service", f"{row['service']}, from {row['old']['name']} to {row['new']['name']}"),
-        ("phase", ": ".join(filter(None, (row["phase"], row["message"])))),
+        ("rollout", rollout["name"]),
+        ("service", f"{rollout['service']}, from {rollout['old']['name']} to {rollout['new']['name']}"),
+        ("phase", ": ".join(filter(None, (rollout["phase"], rollout["message"])))),
     ]
-    if not row["run_id"]:
+    if not rollout["run_id"]:
         console.print(make_grid(*facts))
         return
-    bake_s = row["steps"][row["step"] - 1]["bake_s"]
+    bake_s = rollout["steps"][rollout["step"] - 1]["bake_s"]
     facts += [
-        ("position", _describe_position(row)),
-        ("bake time", f"{row['baked_s']:.0f} s of {bake_s:.0f} s"),
-        ("requests", f"{row['step_requests']} in this step, {row['checks']['min_requests']} needed"),
+        ("position", _describe_position(rollout)),
+        ("bake time", f"{rollout['baked_s']:.0f} s of {bake_s:.0f} s"),
+        ("requests", f"{rollout['step_requests']} in this step, {rollout['checks']['min_requests']} needed"),
         (
             "duration",
-            f"{humanize_duration(row['elapsed_s'])} ({humanize_duration(row['planned_s'])} planned)",
+            f"{humanize_duration(rollout['elapsed_s'])} ({humanize_duration(rollout['planned_s'])} planned)",
         ),
-        ("started by", ": ".join(filter(None, (row["owner"], row["reason"])))),
+        ("started by", ": ".join(filter(None, (rollout["owner"], rollout["reason"])))),
     ]
-    if actual := ", ".join(f"{name} {weight} %" for name, weight in row["actual_weights"].items()):
+    if actual := ", ".join(f"{name} {weight} %" for name, weight in rollout["actual_weights"].items()):
         facts.append(("actual weight", f"{actual}, because a subset lacks healthy endpoints"))
-    waves = make_table("wave", "clusters", f"assigned to {row['new']['name']}")
-    for number, wave in enumerate(row["waves"], start=1):
+    waves = make_table("wave", "clusters", f"assigned to {rollout['new']['name']}")
+    for number, wave in enumerate(rollout["waves"], start=1):
         waves.add_row(str(number), ", ".join(wave["clusters"]), f"{wave['weight']} %")
     versions = make_table(
-        "version", "compared requests", "success rate", f"p{row['checks']['latency_percentile']} latency"
+        "version", "compared requests", "success rate", f"p{rollout['checks']['latency_percentile']} latency"
     )
-    for version in (row["old"], row["new"]):
+    for version in (rollout["old"], rollout["new"]):
         rate = version["success_rate"]
         latency_ms = version["latency_ms"]
         versions.add_row(
@@ -367,7 +367,7 @@ def _print_details(row: Row, console: Console) -> None:
             "-" if latency_ms is None else f"{latency_ms:.0f} ms",
         )
     events = make_table("after", "event")
-    for event in row["events"]:
+    for event in rollout["events"]:
         events.add_row(f"{event['after_s']:.0f} s", event["message"])
     console.print(make_grid(*facts))
     for table in (waves, versions, events):

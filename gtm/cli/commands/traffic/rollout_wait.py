@@ -53,22 +53,26 @@ class RolloutWaiter:
         self._on_event = on_event
         self._timeout_s = timeout_s
         self._max_pause_s = max_pause_s
-        self._row: Row | None = None
-        self._outage = ""
+        self._last_seen_run: Row | None = None
+        self._outage_reason = ""
         self._last_event_number = 0
         self._paused_at: float | None = None
 
     async def wait(self, started_run: Row | None = None) -> WaitResult:
         """Follow the run `started_run`, or else the latest run. Raises ConfigError for an unknown rollout."""
-        self._row = started_run
+        self._last_seen_run = started_run
         try:
             async with asyncio.timeout(self._timeout_s):
                 return await self._follow()
         except TimeoutError:
-            if self._row is None:
-                return WaitResult(EXIT_UNREACHABLE, None, self._outage or "no manager responded in time")
-            state = self._outage or self._row["message"]
-            return WaitResult(EXIT_TIMED_OUT, self._row, f"timed out; the rollout continues: {state}")
+            if self._last_seen_run is None:
+                return WaitResult(
+                    EXIT_UNREACHABLE, None, self._outage_reason or "no manager responded in time"
+                )
+            state = self._outage_reason or self._last_seen_run["message"]
+            return WaitResult(
+                EXIT_TIMED_OUT, self._last_seen_run, f"timed out; the rollout continues: {state}"
+            )
 
     async def _follow(self) -> WaitResult:
         now = asyncio.get_running_loop().time
@@ -79,7 +83,7 @@ class RolloutWaiter:
                 if result := self._evaluate(row, answered_at):
                     return result
             elif self._timeout_s is None and now() - answered_at > MAX_OUTAGE_S:
-                return WaitResult(EXIT_UNREACHABLE, self._row, self._outage)
+                return WaitResult(EXIT_UNREACHABLE, self._last_seen_run, self._outage_reason)
             await asyncio.sleep(_POLL_S)
 
     async def _poll(self) -> Row | None:
@@ -93,17 +97,17 @@ class RolloutWaiter:
             outage = str(error)
         else:
             outage = "the manager cannot reach etcd" if row["stale"] else ""
-        if outage and not self._outage:
+        if outage and not self._outage_reason:
             self._on_event(f"{outage}; still waiting")
-        self._outage = outage
+        self._outage_reason = outage
         return None if outage else row
 
     def _evaluate(self, row: Row, now: float) -> WaitResult | None:
-        if self._row is not None and row["run_id"] != self._row["run_id"]:
+        if self._last_seen_run is not None and row["run_id"] != self._last_seen_run["run_id"]:
             return WaitResult(
-                EXIT_FAILED, self._row, "the run was replaced or removed, so its result is unknown"
+                EXIT_FAILED, self._last_seen_run, "the run was replaced or removed, so its result is unknown"
             )
-        self._row = row
+        self._last_seen_run = row
         if not row["run_id"]:
             return WaitResult(EXIT_USAGE, row, f"{row['name']} has not been started; see `gtm rollout start`")
         for event in row["events"]:

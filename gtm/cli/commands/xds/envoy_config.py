@@ -83,54 +83,54 @@ async def configuration(
     Example: gtm xds config eu-gw-1 --agent 10.0.0.8:18001 --identity /etc/gtm/gateway --diff
     """
     try:
-        rows = await fetch_resource_statuses(agent, IdentityFiles(identity), node)
+        statuses = await fetch_resource_statuses(agent, IdentityFiles(identity), node)
     except StatusUnreachable as error:
         raise ApiUnreachable(str(error)) from error
-    if rows is None:
+    if statuses is None:
         raise GtmError(f"{node} isn't connected to the agent at {agent}")
-    dumped = parse_config_dump(await _config_dump(admin)) if admin else None
-    import_named_types([resource.listener_json for resource in (dumped or {}).values()])
-    entries = [_resource_row(row, dumped) for row in rows]
-    if dumped is not None:
-        sent_keys = {(row.type_url, row.name) for row in rows}
+    config_dump = parse_config_dump(await _config_dump(admin)) if admin else None
+    import_named_types([resource.listener_json for resource in (config_dump or {}).values()])
+    entries = [_resource_row(row, config_dump) for row in statuses]
+    if config_dump is not None:
+        sent_keys = {(row.type_url, row.name) for row in statuses}
         # Secrets also come from files and other SDS servers, so they differ only while they are missing.
         entries += [
             _unsent_resource_row(*key)
-            for key in sorted(dumped.keys() - sent_keys)
-            if key[0] != SECRET or dumped[key].warming
+            for key in sorted(config_dump.keys() - sent_keys)
+            if key[0] != SECRET or config_dump[key].warming
         ]
     if diff:
         entries = [entry for entry in entries if entry["differs"]]
-    all_synced = f"{node} has all {len(rows)} resources that it was sent"
+    all_synced = f"{node} has all {len(statuses)} resources that it was sent"
     show(entries, output, lambda console: console.print(_resources_table(entries) if entries else all_synced))
     if diff and entries:
         raise typer.Exit(EXIT_FAILED)
 
 
-def _resource_row(row: ResourceStatus, dumped: DumpedResources | None) -> dict[str, str]:
+def _resource_row(status: ResourceStatus, config_dump: DumpedResources | None) -> dict[str, str]:
     state_descriptions = {ERROR: "refused", STALE: "not acknowledged yet", NOT_SENT: "not sent yet"}
-    differs = row.nack_message or state_descriptions.get(row.sync_state, "")
-    if dumped is not None and row.sync_state != ERROR and row.type_url in DUMPED:
-        differs = describe_difference(row, dumped.get((row.type_url, row.name)))
+    difference = status.nack_message or state_descriptions.get(status.sync_state, "")
+    if config_dump is not None and status.sync_state != ERROR and status.type_url in DUMPED:
+        difference = describe_difference(status, config_dump.get((status.type_url, status.name)))
     return {
-        "type": row.type_url.rpartition(".")[2],
-        "name": row.name,
-        "state": row.sync_state,
-        "sent": row.sent_version,
-        "wanted": row.latest_version,
-        "differs": differs,
+        "type": status.type_url.rpartition(".")[2],
+        "name": status.name,
+        "state": status.sync_state,
+        "sent": status.sent_version,
+        "wanted": status.latest_version,
+        "differs": difference,
     }
 
 
 def _unsent_resource_row(type_url: str, name: str) -> dict[str, str]:
     kind = type_url.rpartition(".")[2]
-    differs = "loaded by Envoy, but not sent on this stream"
+    difference = "loaded by Envoy, but not sent on this stream"
     if type_url == SECRET:
-        differs = (
+        difference = (
             "not received from its SDS server: check that the server is running, serves this name "
             "and is in the bootstrap"
         )
-    return {"type": kind, "name": name, "state": "", "sent": "", "wanted": "", "differs": differs}
+    return {"type": kind, "name": name, "state": "", "sent": "", "wanted": "", "differs": difference}
 
 
 def _resources_table(rows: list[dict[str, str]]) -> Table:
@@ -264,11 +264,20 @@ def bootstrap(
 
     Example: gtm xds bootstrap --cluster eu --secrets /etc/gtm/envoy-secrets > envoy.json
     """
-    metadata = {"service": service, "inbound": inbound, "outbound": outbound}
+    sidecar_options = {"service": service, "inbound": inbound, "outbound": outbound}
     if sidecar:
-        unused: dict[str, object] = {"--identity": identity, "--mounted-secret": mounted, "--spire": spire}
-        unused |= {"--metrics": metrics, "--public-sds": public_sds, "--region": region, "--zone": zone}
-        xds_sidecar.reject_options("cannot be combined with --sidecar", unused)
+        gateway_only_flags: dict[str, object] = {
+            "--identity": identity,
+            "--mounted-secret": mounted,
+            "--spire": spire,
+        }
+        gateway_only_flags |= {
+            "--metrics": metrics,
+            "--public-sds": public_sds,
+            "--region": region,
+            "--zone": zone,
+        }
+        xds_sidecar.reject_options("cannot be combined with --sidecar", gateway_only_flags)
         xds_sidecar.emit_sidecar_bootstrap(
             cluster=cluster,
             node_id=node,
@@ -278,20 +287,20 @@ def bootstrap(
             secrets_dir=secrets,
             bundle_file=bundle,
             token_file=workload_token,
-            sidecar_options=metadata,
+            sidecar_options=sidecar_options,
             memory_limit_bytes=_memory_limit_bytes(memory_limit),
         )
         return
-    _reject_sidecar_options(bundle, workload_token, metadata)
+    _reject_sidecar_options(bundle, workload_token, sidecar_options)
     source = _identity_source(identity, spire, uses_files=mounted or secrets is not None)
     trust_domain = trust_domain or _trust_domain(source, cluster)
     with invalid_value("--agent, --admin, --metrics"):
         text = render_bootstrap(
-            node_id=node or _assume("--node", f"{cluster}-gw-1"),
+            node_id=node or _announce_default("--node", f"{cluster}-gw-1"),
             cluster=cluster,
             trust_domain=trust_domain,
-            locality=Locality(region or _assume("--region", cluster), zone),
-            agent_address=agent or _assume("--agent", _DEFAULT_AGENT),
+            locality=Locality(region or _announce_default("--region", cluster), zone),
+            agent_address=agent or _announce_default("--agent", _DEFAULT_AGENT),
             identity_source=source,
             is_kubernetes_secret=mounted,
             admin_address=admin,
@@ -346,8 +355,8 @@ def _write_secrets(
         (directory / name).write_text(content)
 
 
-def _assume(option: str, value: str, note: str = "") -> str:
-    print_stderr(f"assuming {option} {value}" + (f" ({note})" if note else ""))
+def _announce_default(flag: str, value: str, note: str = "") -> str:
+    print_stderr(f"assuming {flag} {value}" + (f" ({note})" if note else ""))
     return value
 
 
@@ -360,11 +369,11 @@ def _trust_domain(identity_source: Path | SpireAgent, cluster: str) -> str:
         except ConfigError:
             reason = f"no usable identity is in {identity_source}"
         else:
-            return _assume(
+            return _announce_default(
                 "--trust-domain", spiffe_id.trust_domain, f"of the certificate in {identity_source}"
             )
     note = f"a guess, since {reason}; if it is wrong, Envoy rejects its agent"
-    return _assume("--trust-domain", f"{cluster}.example.com", note)
+    return _announce_default("--trust-domain", f"{cluster}.example.com", note)
 
 
 def _identity_source(
@@ -373,7 +382,7 @@ def _identity_source(
     """Return the source of the identity. `uses_files` is true if other options refer to identity files."""
     if spire_socket is None:
         note = "Envoy reloads a renewed identity only with --secrets"
-        return identity_dir or Path(_assume("--identity", _DEFAULT_IDENTITY, note))
+        return identity_dir or Path(_announce_default("--identity", _DEFAULT_IDENTITY, note))
     if identity_dir is not None or uses_files:
         raise ConfigError(["--spire: cannot be combined with --identity, --secrets or --mounted-secret"])
     return SpireAgent(spire_socket)

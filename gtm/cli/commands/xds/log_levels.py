@@ -64,12 +64,12 @@ async def log(
         raise ConfigError(["--for: needs --level"])
     override = None if level is None else {"levels": _parse_levels(level), "for_s": _parse_for(duration)}
     async with access.connect() as client:
-        path = await _log_path(client, gateway)
+        path = await _log_levels_api_path(client, gateway)
         if override:
             response = await client.post(path, {**override, "reason": reason})
         else:
             response = await (client.delete(path, {"reason": reason}) if reset else client.get(path))
-    show(response, output, lambda console: _print_levels(console, response))
+    show(response, output, lambda console: _print_log_levels(console, response))
     if any(replica["error"] for replica in response["replicas"].values()):
         raise typer.Exit(EXIT_FAILED)
 
@@ -93,7 +93,7 @@ def _parse_for(text: str | None) -> float:
     return for_s
 
 
-async def _log_path(client: ApiClient, gateway: str) -> str:
+async def _log_levels_api_path(client: ApiClient, gateway: str) -> str:
     gateways = [(row["cluster"], row["gateway"]) for row in await client.get("gateways")]
     matches = [(cluster, name) for cluster, name in gateways if gateway in {name, f"{cluster}/{name}"}]
     if not matches:
@@ -103,7 +103,7 @@ async def _log_path(client: ApiClient, gateway: str) -> str:
     return f"gateways/{'/'.join(map(quote, matches[0]))}/log"
 
 
-def _print_levels(console: Console, report: dict[str, Any]) -> None:
+def _print_log_levels(console: Console, report: dict[str, Any]) -> None:
     table = make_table("envoy", "level", "loggers")
     for node_id, replica in report["replicas"].items():
         loggers = defaultdict(list)

@@ -106,20 +106,20 @@ def apply_locality_rules(
     return {key: _with_locality_settings(document, index) for key, document in services.items()}
 
 
-def rule_for(document: GlobalService, rules: Iterable[DestinationRule]) -> DestinationRule | None:
+def rule_for(service: GlobalService, rules: Iterable[DestinationRule]) -> DestinationRule | None:
     """Return the highest-priority rule for a service."""
-    return next(iter(rules_for(document, rules)), None)
+    return next(iter(rules_for(service, rules)), None)
 
 
-def rules_for(document: GlobalService, rules: Iterable[DestinationRule]) -> list[DestinationRule]:
+def rules_for(service: GlobalService, rules: Iterable[DestinationRule]) -> list[DestinationRule]:
     """Return a service's rules: most specific host first, then its own namespace first, then by name.
 
     As in Istio, rules in other namespaces apply only to callers there. Gateways cannot identify callers, so
     those rules are skipped.
     """
-    own_namespace = document.metadata.namespace
-    in_scope = (rule for rule in rules if _is_in_scope(document, rule))
-    ranked = [(rank, rule) for rule in in_scope if (rank := host_match_rank(document, rule)) is not None]
+    own_namespace = service.metadata.namespace
+    in_scope = (rule for rule in rules if _is_in_scope(service, rule))
+    ranked = [(rank, rule) for rule in in_scope if (rank := host_match_rank(service, rule)) is not None]
     if len(ranked) > 1:
         ranked.sort(key=lambda entry: (entry[0], entry[1].metadata.namespace != own_namespace, entry[1].key))
     return [rule for _, rule in ranked]
@@ -142,25 +142,25 @@ class MergedTrafficPolicy:
     subsets: tuple[MergedSubsetPolicy, ...] = ()
 
 
-def merge_traffic_policies(document: GlobalService, rules: Iterable[DestinationRule]) -> MergedTrafficPolicy:
+def merge_traffic_policies(service: GlobalService, rules: Iterable[DestinationRule]) -> MergedTrafficPolicy:
     """Merge rules as Istio does: the first traffic policy and the first subset of each name win."""
-    matching = rules_for(document, rules)
-    if not matching or not document.spec.ports:
+    matching = rules_for(service, rules)
+    if not matching or not service.spec.ports:
         return MergedTrafficPolicy()
-    port = document.spec.ports[0].port
+    port = service.spec.ports[0].port
     policies = (rule.spec.traffic_policy for rule in matching if has_endpoint_policy(rule))
-    general = next(policies, None) or TrafficPolicyPart()
+    service_policy = next(policies, None) or TrafficPolicyPart()
     subsets: dict[str, SubsetPart] = {}
     for rule in matching:
         for subset in rule.spec.subsets or ():
             subsets.setdefault(subset.name, subset)
     return MergedTrafficPolicy(
-        policy=policy_for_port(general, port),
+        policy=policy_for_port(service_policy, port),
         subsets=tuple(
             MergedSubsetPolicy(
                 name=name,
                 labels=tuple(sorted((subset.labels or {}).items())),
-                policy=policy_for_subset(general, subset, port),
+                policy=policy_for_subset(service_policy, subset, port),
             )
             for name, subset in sorted(subsets.items())
         ),
@@ -180,16 +180,16 @@ def uses_destination_rule_locality(routing: Routing) -> bool:
 
 
 def _with_locality_settings(
-    document: GlobalService, rules: Index[GlobalService, DestinationRule]
+    service: GlobalService, rules: Index[GlobalService, DestinationRule]
 ) -> GlobalService:
-    if not uses_destination_rule_locality(document.spec.routing):
-        return document
-    rule = rule_for(document, rules.of(document))
+    if not uses_destination_rule_locality(service.spec.routing):
+        return service
+    rule = rule_for(service, rules.of(service))
     setting = rule.locality_setting if rule is not None else None
     if setting is None:
-        return document
-    routing = document.spec.routing.model_copy(update=_routing_updates(setting))
-    return document.model_copy(update={"spec": document.spec.model_copy(update={"routing": routing})})
+        return service
+    routing = service.spec.routing.model_copy(update=_routing_updates(setting))
+    return service.model_copy(update={"spec": service.spec.model_copy(update={"routing": routing})})
 
 
 def _routing_updates(setting: LocalityLbSettingPart) -> dict[str, object]:
@@ -202,11 +202,11 @@ def _routing_updates(setting: LocalityLbSettingPart) -> dict[str, object]:
     }
 
 
-def host_match_rank(document: GlobalService, rule: DestinationRule) -> int | None:
+def host_match_rank(service: GlobalService, rule: DestinationRule) -> int | None:
     """Return 0 for an exact host match, more for wider wildcards, and None if the rule does not match."""
     host = rule.spec.host
-    metadata = document.metadata
-    names = _service_host_names(document)
+    metadata = service.metadata
+    names = _service_host_names(service)
     if rule.metadata.namespace == metadata.namespace:
         names += (metadata.name,)
     if host in names:
@@ -232,13 +232,13 @@ def index_rules_by_host(
             rules,
             required_keys=lambda rule: [[rule.spec.host]],
             subject_keys=_service_index_keys,
-            matches=_host_matches,
+            is_match=_host_matches,
         )
     return Index(
         rules,
         required_keys=keys_by_rank or rule_index_keys,
         subject_keys=_service_index_keys,
-        matches=_rule_applies,
+        is_match=_rule_applies,
     )
 
 
@@ -249,27 +249,27 @@ def rule_index_keys(rule: DestinationRule) -> list[IndexKeys]:
     return [[host] if namespace == ROOT_NAMESPACE else [host, (namespace,)]]
 
 
-def _host_matches(document: GlobalService, rule: DestinationRule) -> bool:
-    return host_match_rank(document, rule) is not None
+def _host_matches(service: GlobalService, rule: DestinationRule) -> bool:
+    return host_match_rank(service, rule) is not None
 
 
-def _rule_applies(document: GlobalService, rule: DestinationRule) -> bool:
-    return _is_in_scope(document, rule) and _host_matches(document, rule)
+def _rule_applies(service: GlobalService, rule: DestinationRule) -> bool:
+    return _is_in_scope(service, rule) and _host_matches(service, rule)
 
 
-def _is_in_scope(document: GlobalService, rule: DestinationRule) -> bool:
-    return rule.metadata.namespace in {document.metadata.namespace, ROOT_NAMESPACE} and not rule.spec.callers
+def _is_in_scope(service: GlobalService, rule: DestinationRule) -> bool:
+    return rule.metadata.namespace in {service.metadata.namespace, ROOT_NAMESPACE} and not rule.spec.callers
 
 
-def _service_host_names(document: GlobalService) -> tuple[str, ...]:
-    short = f"{document.metadata.name}.{document.metadata.namespace}"
-    return short, f"{short}.svc", f"{short}.svc.cluster.local", *document.inner_hosts, *document.spec.hosts
+def _service_host_names(service: GlobalService) -> tuple[str, ...]:
+    short = f"{service.metadata.name}.{service.metadata.namespace}"
+    return short, f"{short}.svc", f"{short}.svc.cluster.local", *service.inner_hosts, *service.spec.hosts
 
 
-def _service_index_keys(document: GlobalService) -> IndexKeys:
-    names = (document.metadata.name, *_service_host_names(document))
+def _service_index_keys(service: GlobalService) -> IndexKeys:
+    names = (service.metadata.name, *_service_host_names(service))
     patterns = [pattern for name in names for pattern in _matching_wildcards(name.partition(".")[2])]
-    return (document.metadata.namespace,), _ANY_HOST, *names, *patterns
+    return (service.metadata.namespace,), _ANY_HOST, *names, *patterns
 
 
 @lru_cache(maxsize=1 << 12)

@@ -65,12 +65,12 @@ def claim_path(header_name: str) -> tuple[str, ...]:
     return tuple(rest[1:].split(".") if rest.startswith(".") else rest[1:-1].split("]["))
 
 
-def _check_header_operators(value: str) -> str:
-    if "%" in _OPERATORS.sub("", value):
+def _check_header_operators(header_value: str) -> str:
+    if "%" in _OPERATORS.sub("", header_value):
         raise ValueError(
             "has a % that does not start a supported operator; write %% for a literal percent sign"
         )
-    return value
+    return header_value
 
 
 _TOKEN = r"^[A-Za-z0-9!#$%&'*+.^_`|~-]+$"  # noqa: S105  # a header's name (RFC 9110, 5.6.2)
@@ -111,8 +111,8 @@ class StringMatchPart(Part):
         return self
 
 
-def _normalize_match_any(value: object) -> object:
-    return {} if value is None or value == {"regex": "*"} else value
+def _normalize_match_any(raw_string_match: object) -> object:
+    return {} if raw_string_match is None or raw_string_match == {"regex": "*"} else raw_string_match
 
 
 AnyText = Annotated[StringMatchPart, BeforeValidator(_normalize_match_any)]

@@ -20,11 +20,17 @@ def _check_egress_host(host: str) -> str:
     return host
 
 
-def _check_endpoint(endpoint: str) -> str:
-    match = _ENDPOINT.fullmatch(endpoint)
-    if endpoint and not endpoint.startswith(_UNIX) and not (match and 0 < int(match[2]) < 1 << 16):
-        raise ValueError(f"{endpoint!r} is not an address of the workload; write it like 127.0.0.1:8080")
-    return endpoint
+def _check_endpoint(application_address: str) -> str:
+    match = _ENDPOINT.fullmatch(application_address)
+    if (
+        application_address
+        and not application_address.startswith(_UNIX)
+        and not (match and 0 < int(match[2]) < 1 << 16)
+    ):
+        raise ValueError(
+            f"{application_address!r} is not an address of the workload; write it like 127.0.0.1:8080"
+        )
+    return application_address
 
 
 EgressHost = Annotated[

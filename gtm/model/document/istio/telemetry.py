@@ -49,10 +49,10 @@ def _check_log_format(value: str, info: ValidationInfo) -> str:
     return value
 
 
-def _reject_secret_header(value: str) -> str:
-    if value.lower() in access_log_format.SECRET_HEADERS:
-        raise ValueError(f"{value} carries secrets")
-    return value
+def _reject_secret_header(header_name: str) -> str:
+    if header_name.lower() in access_log_format.SECRET_HEADERS:
+        raise ValueError(f"{header_name} carries secrets")
+    return header_name
 
 
 Format = Annotated[str, Field(max_length=4096), AfterValidator(_check_log_format)]
@@ -130,10 +130,10 @@ class CustomTagPart(Part):
 
     @model_validator(mode="before")
     @classmethod
-    def _supported(cls, value: object) -> object:
-        if isinstance(value, dict) and "formatter" in value:
+    def _reject_formatter(cls, raw_tag: object) -> object:
+        if isinstance(raw_tag, dict) and "formatter" in raw_tag:
             raise ValueError("formatter: isn't supported; write literal, environment or header")
-        return value
+        return raw_tag
 
     @model_validator(mode="after")
     def _one_source(self) -> Self:

@@ -97,11 +97,11 @@ def _build_egress_cluster(
         return make_resource(CLUSTER, name, cluster)
     # An HTTP request names its service. Other protocols name it in the SNI.
     protocols = ("h2",) if _uses_http2(port, subset) else ()
-    host = "" if port.protocol == "http" else names.tcp_host(service.key, port.number, subset)
+    sni_override = "" if port.protocol == "http" else names.tcp_host(service.key, port.number, subset)
     _add_sidecar_socket(cluster, service, port, subset)
     cluster.MergeFromString(_local_socket_match(*_endpoint_settings(service, port, subset)))
     # Concatenating serialised messages merges them, which avoids parsing.
-    socket_matches = [_peer_socket_match(peer, protocols, host) for peer in peers]
+    socket_matches = [_peer_socket_match(peer, protocols, sni_override) for peer in peers]
     return resource_from_bytes(
         CLUSTER, name, [*socket_matches, cluster.SerializeToString(deterministic=True)]
     )
@@ -237,7 +237,7 @@ def _default_cluster(*, fail_open: bool) -> bytes:
 
 def _build_base_cluster(service: Service, port: Port, subset: str) -> cluster_pb2.Cluster:
     cluster = cluster_pb2.Cluster.FromString(_default_cluster(fail_open=port.backend.fail_open))
-    rule, http2 = port.backend.endpoint_policy(subset), _uses_http2(port, subset)
+    traffic_policy, http2 = port.backend.endpoint_policy(subset), _uses_http2(port, subset)
     is_external = port.backend.external_endpoints is not None
     if is_external:
         service_entries.set_external_connect_timeout(cluster)
@@ -248,16 +248,16 @@ def _build_base_cluster(service: Service, port: Port, subset: str) -> cluster_pb
     ):
         # With hedging, failover retries use the retry budget, so a dead endpoint must be ejected soon.
         tolerate_timeouts(cluster.outlier_detection)
-    destination_rule.apply_traffic_policy(cluster, rule)
+    destination_rule.apply_traffic_policy(cluster, traffic_policy)
     if http2 and not cluster.HasField("upstream_connection_options"):
         _enable_tcp_keepalive(cluster)
     if port.protocol == "http":
         options = explicit_http_options(http2=http2)
         options.common_http_protocol_options.max_headers_count.value = http_limits.MAX_HEADERS
-        destination_rule.apply_http_options(options, rule)
+        destination_rule.apply_http_options(options, traffic_policy)
         if http2:
-            _isolate_streams(options, rule, has_external_endpoints=is_external)
-        configure_error_responses(cluster.outlier_detection, options, rule.outlier_detection)
+            _isolate_streams(options, traffic_policy, has_external_endpoints=is_external)
+        configure_error_responses(cluster.outlier_detection, options, traffic_policy.outlier_detection)
         if port.backend.adaptive_concurrency is not None:
             settings = cluster.metadata.filter_metadata[names.CONCURRENCY_METADATA].fields["settings"]
             settings.string_value = port.backend.adaptive_concurrency.model_dump_json(exclude_none=True)
@@ -265,7 +265,7 @@ def _build_base_cluster(service: Service, port: Port, subset: str) -> cluster_pb
             service_entries.strip_internal_headers(
                 options, strip_caller_id=service.callers.workload_trust is not None
             )
-            wildcard_hosts.require_requested_name(options, service, port, subset)
+            wildcard_hosts.use_authority_as_sni(options, service, port, subset)
         pack_into(cluster.typed_extension_protocol_options[HTTP_OPTIONS], options)
     if service.has_multi_port_endpoints:
         # Tell the agent which of the endpoints' ports this cluster uses.
@@ -296,7 +296,7 @@ def _isolate_streams(
     # A replaced connection stays open for its last stream, so long streams would use up maxConnections.
     # An external server is no gateway or sidecar, and each new connection to it costs several round trips.
     if not has_external_endpoints and not (tcp is not None and tcp.max_connections):
-        http_limits.bound_cancellations(options)
+        http_limits.cap_connection_requests(options)
 
 
 def _enable_tcp_keepalive(cluster: cluster_pb2.Cluster) -> None:

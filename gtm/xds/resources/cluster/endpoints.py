@@ -63,7 +63,7 @@ class ClusterLocality:
     It is serialised once for each priority and weight, and shared by all services and source clusters.
     """
 
-    __slots__ = ("_groups", "_message", "addresses", "as_fallback")
+    __slots__ = ("_message", "_serialised_cache", "addresses", "as_fallback")
 
     def __init__(
         self,
@@ -71,13 +71,13 @@ class ClusterLocality:
         addresses: frozenset[GatewayAddress] = frozenset(),
     ) -> None:
         self._message = message
-        self._groups: dict[tuple[int, int, ShareReason], bytes] = {}
+        self._serialised_cache: dict[tuple[int, int, ShareReason], bytes] = {}
         self.addresses = addresses
         self.as_fallback = _FallbackCache(self)
 
     def serialise(self, priority: int, weight: int, reason: ShareReason) -> bytes:
         """Return a serialised partial assignment with this locality at the given priority and weight."""
-        serialised = self._groups.get((priority, weight, reason))
+        serialised = self._serialised_cache.get((priority, weight, reason))
         if serialised is None:
             message = endpoint_pb2.ClusterLoadAssignment()
             group = message.endpoints.add()
@@ -88,7 +88,7 @@ class ClusterLocality:
             for metadata in [endpoint.metadata for endpoint in group.lb_endpoints] or [group.metadata]:
                 if reason.reason:
                     _add_reason_metadata(metadata, reason)
-            serialised = self._groups[priority, weight, reason] = message.SerializeToString(
+            serialised = self._serialised_cache[priority, weight, reason] = message.SerializeToString(
                 deterministic=True
             )
         return serialised

@@ -87,7 +87,7 @@ def _cluster(pool: PeerPool, envoy_cluster_name: str, *, http2: bool) -> Resourc
         settings.connection_keepalive.interval.CopyFrom(seconds(PING_INTERVAL_S))
         settings.connection_keepalive.timeout.CopyFrom(seconds(max(PING_TIMEOUT_S, pool.connect_timeout_s)))
         # Replacing connections also spreads the load over the peer's workers and replicas.
-        http_limits.bound_cancellations(options)
+        http_limits.cap_connection_requests(options)
         cluster.preconnect_policy.per_upstream_preconnect_ratio.value = _PRECONNECT_RATIO
     else:
         options.explicit_http_config.http_protocol_options.SetInParent()

@@ -12,14 +12,16 @@ from gtm.xds.resources.route import client_locality
 
 
 def _build_filters(context: ChainContext) -> list[hcm_pb2.HttpFilter]:
-    clients = context.client_localities
+    localities = context.client_localities
     filters = []
-    if clients.ip_tags:
-        tagging = pack(client_locality.build_ip_tagging(clients.ip_tags))
+    if localities.ip_tags:
+        tagging = pack(client_locality.build_ip_tagging(localities.ip_tags))
         filters.append(hcm_pb2.HttpFilter(name="envoy.filters.http.ip_tagging", typed_config=tagging))
-    if clients.locality_names and context.telemetry.records(WorkloadMode.CLIENT):
-        copying = pack(client_locality.build_locality_metadata(clients.locality_names))
-        filters.append(hcm_pb2.HttpFilter(name="envoy.filters.http.header_to_metadata", typed_config=copying))
+    if localities.locality_names and context.telemetry.logs_and_metrics(WorkloadMode.CLIENT):
+        metadata_config = pack(client_locality.build_locality_metadata(localities.locality_names))
+        filters.append(
+            hcm_pb2.HttpFilter(name="envoy.filters.http.header_to_metadata", typed_config=metadata_config)
+        )
     return filters
 
 

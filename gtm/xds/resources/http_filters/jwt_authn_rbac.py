@@ -94,17 +94,19 @@ def _jwt_filters(policies: Iterable[ServiceSecurity], *, is_last_hop: bool) -> l
         {service.jwt_issuers for service in policies if service.jwt_issuers}, key=_jwt_filter_name
     )
     filters = []
-    for sources in issuer_sets:
+    for issuers in issuer_sets:
         config = jwt_pb2.JwtAuthentication(bypass_cors_preflight=True)
-        for source in sources:
+        for configured_issuer in issuers:
             issuer = (
-                source if is_last_hop or source.public_listener_only else replace(source, forward_token=True)
+                configured_issuer
+                if is_last_hop or configured_issuer.public_listener_only
+                else replace(configured_issuer, forward_token=True)
             )
-            config.providers[source.name].CopyFrom(_provider(issuer))
+            config.providers[configured_issuer.name].CopyFrom(_provider(issuer))
             # Routes can match on claims, so Envoy must select the route again after this filter.
-            config.providers[source.name].clear_route_cache = not is_last_hop
-        config.requirement_map[_REQUIREMENT].CopyFrom(_jwt_requirement(sources))
-        name, disabled = _jwt_filter_name(sources), _writes_headers(sources)
+            config.providers[configured_issuer.name].clear_route_cache = not is_last_hop
+        config.requirement_map[_REQUIREMENT].CopyFrom(_jwt_requirement(issuers))
+        name, disabled = _jwt_filter_name(issuers), _writes_headers(issuers)
         filters.append(hcm_pb2.HttpFilter(name=name, typed_config=pack(config), disabled=disabled))
     # This idle filter marks the position, so that patches and plugins get the same place without any issuer.
     marker = hcm_pb2.HttpFilter(
@@ -185,17 +187,20 @@ def _per_route_rbac(security: ServiceSecurity) -> any_pb2.Any:
 
 
 def override_route_security(
-    target: RouteTarget, security: ServiceSecurity, host_security: ServiceSecurity, rewrite: RequestRewrite
+    target: RouteTarget,
+    route_security: ServiceSecurity,
+    host_security: ServiceSecurity,
+    rewrite: RequestRewrite,
 ) -> None:
     """Override the virtual host's policy on a route that changes the request or its service."""
     rbac_rewrites.precompute_rewrite(target, rewrite)
-    if security.jwt_issuers != host_security.jwt_issuers and host_security.jwt_issuers:
+    if route_security.jwt_issuers != host_security.jwt_issuers and host_security.jwt_issuers:
         # The virtual host's JWT filter would reject tokens from the other service's issuers.
         disabled = jwt_pb2.PerRouteConfig(disabled=True)
         target.typed_per_filter_config[_jwt_filter_name(host_security.jwt_issuers)].CopyFrom(pack(disabled))
-    if host_security.has_access_policies and not security.has_access_policies:
+    if host_security.has_access_policies and not route_security.has_access_policies:
         target.typed_per_filter_config[ACCESS_FILTER].CopyFrom(_UNRESTRICTED)
-    apply_security(target, security)
+    apply_security(target, route_security)
 
 
 def build_network_rbac(security: ServiceSecurity) -> network_rbac_pb2.RBAC:
@@ -307,25 +312,27 @@ def _fill_rbac(rbac_config: rbac_pb2.RBAC | network_rbac_pb2.RBAC, security: Ser
 def _fill_matcher(
     matcher: matcher_pb2.Matcher, policy_action_pairs: Sequence[tuple[AccessPolicy, int]], default_action: int
 ) -> None:
-    last = _action("nothing-fits", default_action)
-    for access, action in policy_action_pairs:
-        if access.condition == NEVER:
+    no_match_action = _action("nothing-fits", default_action)
+    for policy, action in policy_action_pairs:
+        if policy.condition == NEVER:
             continue
-        if access.condition == ALWAYS:
+        if policy.condition == ALWAYS:
             # Later rules are unreachable.
-            last = _action(access.name, action)
+            no_match_action = _action(policy.name, action)
             break
         entry = matcher.matcher_list.matchers.add()
-        _fill_predicate(entry.predicate, access.condition)
-        entry.on_match.MergeFromString(_action(access.name, action))
-    matcher.on_no_match.MergeFromString(last)
+        _fill_predicate(entry.predicate, policy.condition)
+        entry.on_match.MergeFromString(_action(policy.name, action))
+    matcher.on_no_match.MergeFromString(no_match_action)
 
 
 @lru_cache(maxsize=1 << 6)
-def _action(name: str, rbac_action: int) -> bytes:
+def _action(policy_name: str, rbac_action: int) -> bytes:
     """Serialise an RBAC action. The cache shares it between a service's listeners."""
     on_match = matcher_pb2.Matcher.OnMatch()
-    _set_extension_config(on_match.action, name, action_pb2.Action(name=name, action=rbac_action))
+    _set_extension_config(
+        on_match.action, policy_name, action_pb2.Action(name=policy_name, action=rbac_action)
+    )
     return bytes(on_match.SerializeToString())
 
 
@@ -344,31 +351,33 @@ def _fill_predicate(predicate: matcher_pb2.Matcher.MatcherList.Predicate, condit
 
 
 @lru_cache(maxsize=1 << 8)
-def _single_predicate(check: AttributeMatch) -> bytes:
+def _single_predicate(attribute_match: AttributeMatch) -> bytes:
     """Serialise the predicate for one check. The cache shares it between a service's listeners."""
-    predicate = _Predicate.FromString(_predicate_input(check.attribute, check.key))
+    predicate = _Predicate.FromString(
+        _predicate_input(attribute_match.attribute, attribute_match.header_or_claim_path)
+    )
     single = predicate.single_predicate
-    if check.attribute in _ADDRESSES:
-        _set_extension_config(single.custom_match, "ip", _cidr(check.match_value))
-    elif check.attribute is RequestAttribute.CLAIM:
-        _set_extension_config(single.custom_match, "claim", _claim_metadata_matcher(check))
-    elif check.attribute is RequestAttribute.NEW_PATH:
+    if attribute_match.attribute in _ADDRESSES:
+        _set_extension_config(single.custom_match, "ip", _cidr(attribute_match.match_value))
+    elif attribute_match.attribute is RequestAttribute.CLAIM:
+        _set_extension_config(single.custom_match, "claim", _claim_metadata_matcher(attribute_match))
+    elif attribute_match.attribute is RequestAttribute.NEW_PATH:
         value = metadata_pb2.Metadata()
-        value.value.string_match.safe_regex.regex = _path_regex(check)
+        value.value.string_match.safe_regex.regex = _path_regex(attribute_match)
         _set_extension_config(single.custom_match, "path", value)
-    elif check.attribute in _CALLER_KEYS:
+    elif attribute_match.attribute in _CALLER_KEYS:
         value = metadata_pb2.Metadata()
-        if check.match_type == "exact":
-            value.value.string_match.exact = check.match_value
+        if attribute_match.match_type == "exact":
+            value.value.string_match.exact = attribute_match.match_value
         else:
             value.value.string_match.safe_regex.regex = (
-                check.match_value if check.match_type == "regex" else ".+"
+                attribute_match.match_value if attribute_match.match_type == "regex" else ".+"
             )
         _set_extension_config(single.custom_match, "identity", value)
-    elif check.attribute is RequestAttribute.PATH:
-        _set_string_matcher(single.value_match, "regex", f"(?:{_path_regex(check)})(?:[?#].*)?")
+    elif attribute_match.attribute is RequestAttribute.PATH:
+        _set_string_matcher(single.value_match, "regex", f"(?:{_path_regex(attribute_match)})(?:[?#].*)?")
     else:
-        _set_string_matcher(single.value_match, check.match_type, check.match_value)
+        _set_string_matcher(single.value_match, attribute_match.match_type, attribute_match.match_value)
     return bytes(predicate.SerializeToString())
 
 
@@ -408,12 +417,16 @@ def _metadata_input(filter_name: str, *path: str) -> network_inputs_pb2.DynamicM
     return network_inputs_pb2.DynamicMetadataInput(filter=filter_name, path=[{"key": step} for step in path])
 
 
-def _path_regex(check: AttributeMatch) -> str:
+def _path_regex(attribute_match: AttributeMatch) -> str:
     """Return a regular expression that matches the path without its query string."""
     any_rest = "[^?#]*"
-    text = check.match_value if check.match_type == "regex" else re.escape(check.match_value)
-    before = any_rest if check.match_type in {"suffix", "present"} else ""
-    return before + text + (any_rest if check.match_type == "prefix" else "")
+    text = (
+        attribute_match.match_value
+        if attribute_match.match_type == "regex"
+        else re.escape(attribute_match.match_value)
+    )
+    before = any_rest if attribute_match.match_type in {"suffix", "present"} else ""
+    return before + text + (any_rest if attribute_match.match_type == "prefix" else "")
 
 
 def _set_extension_config(config: extension_pb2.TypedExtensionConfig, name: str, message: Message) -> None:
@@ -430,11 +443,11 @@ def _set_string_matcher(matcher: xds_string_pb2.StringMatcher, match_type: str, 
         setattr(matcher, match_type, pattern)
 
 
-def _claim_metadata_matcher(check: AttributeMatch) -> metadata_pb2.Metadata:
+def _claim_metadata_matcher(attribute_match: AttributeMatch) -> metadata_pb2.Metadata:
     string_matcher = (
         None
-        if check.match_type == "present"
-        else string_pb2.StringMatcher(**{check.match_type: check.match_value})
+        if attribute_match.match_type == "present"
+        else string_pb2.StringMatcher(**{attribute_match.match_type: attribute_match.match_value})
     )
     return metadata_pb2.Metadata(value=_claim_value_matcher(string_matcher))
 

@@ -61,8 +61,10 @@ def read_config(resource: Resource) -> JwtAuthentication:
     return JwtAuthentication.FromString(TypedExtensionConfig.FromString(resource.body).typed_config.value)
 
 
-def write_config(name: str, config: JwtAuthentication) -> Resource:
-    return make_resource(EXTENSION_CONFIG, name, TypedExtensionConfig(name=name, typed_config=pack(config)))
+def write_config(filter_name: str, config: JwtAuthentication) -> Resource:
+    return make_resource(
+        EXTENSION_CONFIG, filter_name, TypedExtensionConfig(name=filter_name, typed_config=pack(config))
+    )
 
 
 @lru_cache(maxsize=6)
@@ -73,22 +75,27 @@ def move_providers_to_ecds(
     names = [f"{JWT_FILTER}.{listener.name}"]
     if listener.name != ListenerName.INGRESS:
         names.append(f"{names[0]}.rerouted")
-    message, filters = Listener.FromString(listener.body), dict[str, list[JwtAuthentication]]()
+    message, configs_by_filter = Listener.FromString(listener.body), dict[str, list[JwtAuthentication]]()
     for network_filter in (
         network_filter for chain in message.filter_chains for network_filter in chain.filters
     ):
         manager = HttpConnectionManager()
         if network_filter.typed_config.Unpack(manager):
-            filters |= _replace_filters(manager, names)
+            configs_by_filter |= _replace_filters(manager, names)
             network_filter.typed_config.CopyFrom(pack(manager))
-    required: dict[str, set[_FilterNames]] = {name: set() for name in names}
+    requirements_by_filter: dict[str, set[_FilterNames]] = {name: set() for name in names}
     if _SET_PREFIX.encode() in route_config.body:
         table = RouteConfiguration.FromString(route_config.body)
         for host in table.virtual_hosts:
-            _configure_host(host, filters, required)
+            _configure_host(host, configs_by_filter, requirements_by_filter)
         route_config = make_resource(ROUTE, route_config.name, table)
     configs = [
-        write_config(name, _merge_filters(required[name], filters, is_reroute_filter=name != names[0]))
+        write_config(
+            name,
+            _merge_filters(
+                requirements_by_filter[name], configs_by_filter, is_reroute_filter=name != names[0]
+            ),
+        )
         for name in names
     ]
     return make_resource(LISTENER, listener.name, message), route_config, configs
@@ -98,21 +105,23 @@ def _replace_filters(
     connection_manager: HttpConnectionManager, fixed_filter_names: Sequence[str]
 ) -> dict[str, list[JwtAuthentication]]:
     """Put the fixed filters in place of the JWT filters, and return the configs of those."""
-    current = [http_filter.name for http_filter in connection_manager.http_filters]
+    filter_names = [http_filter.name for http_filter in connection_manager.http_filters]
     # Managers of 0.2.0 do not mark the position, which is before RBAC.
-    position = next((i for i, name in enumerate(current) if name.startswith((JWT_FILTER, ACCESS_FILTER))), -1)
+    position = next(
+        (i for i, name in enumerate(filter_names) if name.startswith((JWT_FILTER, ACCESS_FILTER))), -1
+    )
     if position < 0:
         return {}  # a filter chain from an EnvoyFilter
     configs: dict[str, list[JwtAuthentication]] = {}
-    for index in reversed(range(len(current))):
-        if current[index].startswith(JWT_FILTER):
+    for index in reversed(range(len(filter_names))):
+        if filter_names[index].startswith(JWT_FILTER):
             config = JwtAuthentication.FromString(
                 connection_manager.http_filters.pop(index).typed_config.value
             )
-            configs.setdefault(current[index], []).insert(0, config)
-    idle = pack(header_mutation_pb2.HeaderMutation())
+            configs.setdefault(filter_names[index], []).insert(0, config)
+    empty_config = pack(header_mutation_pb2.HeaderMutation())
     connection_manager.http_filters.insert(
-        position, HttpFilter(name=_HEADERS_FILTER, disabled=True, typed_config=idle)
+        position, HttpFilter(name=_HEADERS_FILTER, disabled=True, typed_config=empty_config)
     )
     for name in reversed(fixed_filter_names):
         reference = HttpFilter(name=name, disabled=name != fixed_filter_names[0])
@@ -150,7 +159,9 @@ def _enabled_filter_names(
 
 
 def _configure_host(
-    host: VirtualHost, filters: _ConfigsByFilter, requirements_by_filter: Mapping[str, set[_FilterNames]]
+    host: VirtualHost,
+    configs_by_filter: _ConfigsByFilter,
+    requirements_by_filter: Mapping[str, set[_FilterNames]],
 ) -> None:
     """Configure the fixed filters on a virtual host, and add its requirements to `requirements_by_filter`.
 
@@ -168,11 +179,15 @@ def _configure_host(
     reroutes = len(used) > 1 and any(route.match.dynamic_metadata for route in host.routes)
     for name in list(requirements_by_filter)[: 2 if reroutes else 1]:
         requirements_by_filter[name].update(filter(None, used))
-        for level, sets, inherited in levels:
-            if level is host or sets != inherited:
-                chosen = {"requirement_name": _requirement_name(sets)} if sets else {"disabled": True}
+        for level, filter_names, inherited in levels:
+            if level is host or filter_names != inherited:
+                chosen = (
+                    {"requirement_name": _requirement_name(filter_names)}
+                    if filter_names
+                    else {"disabled": True}
+                )
                 level.typed_per_filter_config[name].CopyFrom(pack(PerRouteConfig(**chosen)))
-    configs = (config for sets in used for name in sets for config in filters.get(name, ()))
+    configs = (config for sets in used for name in sets for config in configs_by_filter.get(name, ()))
     headers = {
         name
         for config in configs
@@ -183,9 +198,9 @@ def _configure_host(
         host.typed_per_filter_config[_HEADERS_FILTER].CopyFrom(pack(_move_headers(sorted(headers))))
 
 
-def _requirement_name(sets: _FilterNames) -> str:
+def _requirement_name(filter_names: _FilterNames) -> str:
     """Return a name that contains no other requirement's name, so that a byte search can find it."""
-    return f"[{', '.join(name.removeprefix(_SET_PREFIX) for name in sorted(sets))}]"
+    return f"[{', '.join(name.removeprefix(_SET_PREFIX) for name in sorted(filter_names))}]"
 
 
 def _output_headers(provider: JwtProvider) -> list[str]:
@@ -210,14 +225,14 @@ def _move_headers(header_names: Sequence[str]) -> header_mutation_pb2.HeaderMuta
 
 
 def _merge_filters(
-    required_filter_sets: set[_FilterNames], filters: _ConfigsByFilter, *, is_reroute_filter: bool
+    required_filter_sets: set[_FilterNames], configs_by_filter: _ConfigsByFilter, *, is_reroute_filter: bool
 ) -> JwtAuthentication:
     """Build one config with these requirements. One that lacks a filter is omitted, so it fails closed."""
     merged = JwtAuthentication(bypass_cors_preflight=True)
-    for sets in (sets for sets in required_filter_sets if sets <= filters.keys()):
-        name, requirements = _requirement_name(sets), []
+    for filter_names in (sets for sets in required_filter_sets if sets <= configs_by_filter.keys()):
+        name, requirements = _requirement_name(filter_names), []
         for index, config in enumerate(
-            config for filter_name in sorted(sets) for config in filters[filter_name]
+            config for filter_name in sorted(filter_names) for config in configs_by_filter[filter_name]
         ):
             (requirement,) = config.requirement_map.values()
             requirements.append(JwtRequirement.FromString(requirement.SerializeToString()))
@@ -226,7 +241,7 @@ def _merge_filters(
                 reference.provider_name += f" {name}{index}"
                 if reference.provider_name not in merged.providers:
                     merged.providers[reference.provider_name].CopyFrom(provider)
-                    _share_provider(
+                    _adapt_to_shared_filter(
                         merged.providers[reference.provider_name], is_reroute_filter=is_reroute_filter
                     )
                 if is_reroute_filter and not provider.forward:
@@ -239,7 +254,7 @@ def _merge_filters(
     return merged
 
 
-def _share_provider(provider: JwtProvider, *, is_reroute_filter: bool) -> None:
+def _adapt_to_shared_filter(provider: JwtProvider, *, is_reroute_filter: bool) -> None:
     """Adapt a provider to a filter that all services share."""
     if provider.HasField("remote_jwks"):
         # A replaced config lives until its last stream ends on a worker thread, so it must not own a
@@ -256,8 +271,8 @@ def _share_provider(provider: JwtProvider, *, is_reroute_filter: bool) -> None:
         claim.header_name = _internal_header(claim.header_name)
 
 
-def _make_optional(reference: JwtRequirement) -> None:
-    name, either = reference.provider_name, reference.requires_any.requirements
+def _make_optional(provider_requirement: JwtRequirement) -> None:
+    name, either = provider_requirement.provider_name, provider_requirement.requires_any.requirements
     either.add(provider_name=name)
     either.add().allow_missing.SetInParent()
 

@@ -58,8 +58,8 @@ def build_partner_filter() -> hcm_pb2.HttpFilter:
 
 
 def allow_partners(host: route_components_pb2.VirtualHost, allowed_spiffe_ids: Iterable[str]) -> None:
-    if known := set(allowed_spiffe_ids):
-        rules = rbac_pb2.RBACPerRoute(rbac=rbac_pb2.RBAC(**allow_only_identities(known)))
+    if unique_ids := set(allowed_spiffe_ids):
+        rules = rbac_pb2.RBACPerRoute(rbac=rbac_pb2.RBAC(**allow_only_identities(unique_ids)))
         host.typed_per_filter_config[PARTNERS_FILTER].CopyFrom(pack(rules))
 
 
@@ -67,8 +67,8 @@ def allow_only_identities(allowed_spiffe_ids: Iterable[str]) -> dict[str, Messag
     """Return the fields of an HTTP or network RBAC filter that allows only these SPIFFE IDs."""
     # Match the whole list of URI SANs, so that a certificate with a second name is denied. An RBAC principal
     # would accept it.
-    known = sorted(set(allowed_spiffe_ids))
-    if not known:
+    unique_ids = sorted(set(allowed_spiffe_ids))
+    if not unique_ids:
         # Envoy rejects an empty matcher. An ALLOW rule set without policies denies everyone.
         return {"rules": action_pb2.RBAC(action=action_pb2.RBAC.ALLOW)}
     allow = _action("gateway", action_pb2.RBAC.ALLOW)
@@ -77,14 +77,14 @@ def allow_only_identities(allowed_spiffe_ids: Iterable[str]) -> dict[str, Messag
     tree = matcher.matcher_tree
     tree.input.name = "envoy.matching.inputs.uri_san"
     pack_into(tree.input.typed_config, ssl_inputs_pb2.UriSanInput())
-    for caller in known:
+    for caller in unique_ids:
         tree.exact_match_map.map[caller].action.CopyFrom(allow)
     return {"matcher": matcher}
 
 
-def _action(name: str, rbac_action: int) -> extension_pb2.TypedExtensionConfig:
+def _action(action_name: str, rbac_action: int) -> extension_pb2.TypedExtensionConfig:
     return extension_pb2.TypedExtensionConfig(
-        name=name, typed_config=pack(action_pb2.Action(name=name, action=rbac_action))
+        name=action_name, typed_config=pack(action_pb2.Action(name=action_name, action=rbac_action))
     )
 
 

@@ -94,7 +94,9 @@ class RequestRewrite:
 
     def _translated(self, security: ServiceSecurity) -> ServiceSecurity:
         def translate(policies: tuple[AccessPolicy, ...]) -> tuple[AccessPolicy, ...]:
-            return tuple(replace(policy, condition=self._condition(policy.condition)) for policy in policies)
+            return tuple(
+                replace(policy, condition=self._translate_condition(policy.condition)) for policy in policies
+            )
 
         allow = translate(security.allow) if security.allow is not None else None
         deny = translate(security.deny)
@@ -102,23 +104,31 @@ class RequestRewrite:
             deny = (_DENY_UNSAFE_PATH, *deny)
         return replace(security, deny=deny, allow=allow, audit=translate(security.audit))
 
-    def _condition(self, condition: Condition) -> Condition:
+    def _translate_condition(self, condition: Condition) -> Condition:
         if isinstance(condition, AttributeMatch):
-            return self._check(condition)
+            return self._translate_match(condition)
         if isinstance(condition, Not):
-            return negate_condition(self._condition(condition.condition))
-        operands = [self._condition(operand) for operand in condition.conditions]
+            return negate_condition(self._translate_condition(condition.condition))
+        operands = [self._translate_condition(operand) for operand in condition.conditions]
         return all_of_conditions(operands) if isinstance(condition, All) else any_of_conditions(operands)
 
-    def _check(self, check: AttributeMatch) -> Condition:
+    def _translate_match(self, check: AttributeMatch) -> Condition:
         if check.attribute is RequestAttribute.PATH and self.constant_path is not None:
             return _evaluate_check(check, self.constant_path)
         if check.attribute is RequestAttribute.PATH and self.path_regex_rewrite is not None:
             return replace(check, attribute=RequestAttribute.NEW_PATH)
-        if check.attribute is RequestAttribute.HEADER and check.key[0] in self.constant_headers:
-            return _evaluate_check(check, self.constant_headers[check.key[0]])
-        if check.attribute is RequestAttribute.HEADER and check.key[0] in self.computed_headers:
-            return replace(check, key=(rewritten_header_name(check.key[0]),))
+        if (
+            check.attribute is RequestAttribute.HEADER
+            and check.header_or_claim_path[0] in self.constant_headers
+        ):
+            return _evaluate_check(check, self.constant_headers[check.header_or_claim_path[0]])
+        if (
+            check.attribute is RequestAttribute.HEADER
+            and check.header_or_claim_path[0] in self.computed_headers
+        ):
+            return replace(
+                check, header_or_claim_path=(rewritten_header_name(check.header_or_claim_path[0]),)
+            )
         return check
 
 
@@ -154,10 +164,10 @@ def rewritten_header_name(name: str) -> str:
     return f"{REWRITTEN_HEADER_PREFIX}{name}"
 
 
-def request_rewrite_of(route: route_components_pb2.Route, target: RouteTarget) -> RequestRewrite:
+def request_rewrite_of(route: route_components_pb2.Route, route_or_cluster: RouteTarget) -> RequestRewrite:
     """Return the changes that a route and one of its weighted clusters make to a request."""
     steps: dict[str, list[HeaderMutationStep]] = {}
-    levels = (route,) if target is route else (target, route)
+    levels = (route,) if route_or_cluster is route else (route_or_cluster, route)
     for level in levels:
         for name, step in _header_mutation_steps(level):
             steps.setdefault(name, []).append(step)
@@ -171,12 +181,12 @@ def request_rewrite_of(route: route_components_pb2.Route, target: RouteTarget) -
     return RequestRewrite(path, rewrite, headers, computed)
 
 
-def _header_mutation_steps(target: RouteTarget) -> Iterator[tuple[str, HeaderMutationStep]]:
+def _header_mutation_steps(route_or_cluster: RouteTarget) -> Iterator[tuple[str, HeaderMutationStep]]:
     """Yield the header mutations in Envoy's order, except those of gtm's internal headers."""
-    for name in target.request_headers_to_remove:
+    for name in route_or_cluster.request_headers_to_remove:
         if not name.startswith(RESERVED_HEADER_PREFIX):
             yield name, HeaderMutationStep()
-    for option in target.request_headers_to_add:
+    for option in route_or_cluster.request_headers_to_add:
         if not option.header.key.startswith(RESERVED_HEADER_PREFIX):
             yield option.header.key, HeaderMutationStep(option.header.value, option.append_action)
 
@@ -212,14 +222,16 @@ _OVERWRITE = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
 
 def build_rewrite_filters() -> list[hcm_pb2.HttpFilter]:
     """Build the two filters, which go directly before the RBAC filter."""
-    idle = {
+    empty_configs = {
         COPY_FILTER: header_mutation_pb2.HeaderMutation(),
         REWRITTEN_PATH_FILTER: header_to_metadata_pb2.Config(),
     }
-    return [hcm_pb2.HttpFilter(name=name, typed_config=pack(config)) for name, config in idle.items()]
+    return [
+        hcm_pb2.HttpFilter(name=name, typed_config=pack(config)) for name, config in empty_configs.items()
+    ]
 
 
-def precompute_rewrite(target: RouteTarget, rewrite: RequestRewrite) -> None:
+def precompute_rewrite(route_or_cluster: RouteTarget, rewrite: RequestRewrite) -> None:
     """Configure the two filters to compute the rewritten request for a route or weighted cluster."""
     per_route = header_mutation_pb2.HeaderMutationPerRoute()
     steps = per_route.mutations.request_mutations
@@ -235,15 +247,15 @@ def precompute_rewrite(target: RouteTarget, rewrite: RequestRewrite) -> None:
                 steps.add().append.CopyFrom(
                     _header_value_option(copy, mutation.value, mutation.append_action)
                 )
-        target.request_headers_to_remove.append(copy)
+        route_or_cluster.request_headers_to_remove.append(copy)
     if rewrite.path_regex_rewrite is not None:
         steps.add().append.CopyFrom(_header_value_option(PATH_HEADER, "%PATH(NQ:PATH)%", _OVERWRITE))
         config = header_to_metadata_pb2.Config(
             request_rules=[_path_rewrite_rule(*rewrite.path_regex_rewrite)]
         )
-        target.typed_per_filter_config[REWRITTEN_PATH_FILTER].CopyFrom(pack(config))
+        route_or_cluster.typed_per_filter_config[REWRITTEN_PATH_FILTER].CopyFrom(pack(config))
     if steps:
-        target.typed_per_filter_config[COPY_FILTER].CopyFrom(pack(per_route))
+        route_or_cluster.typed_per_filter_config[COPY_FILTER].CopyFrom(pack(per_route))
 
 
 def _path_rewrite_rule(path_regex: str, substitution: str) -> header_to_metadata_pb2.Config.Rule:

@@ -179,15 +179,17 @@ def _destination_security(
 
 
 @lru_cache(maxsize=1 << 6)
-def _public_security(security: ServiceSecurity, gateway_security: ServiceSecurity) -> ServiceSecurity:
+def _public_security(
+    destination_security: ServiceSecurity, gateway_security: ServiceSecurity
+) -> ServiceSecurity:
     """Return the policies for unmodified public requests. Cached, because every route needs them."""
-    return UNCHANGED.for_original_request(security).combined_with(gateway_security).for_clients()
+    return UNCHANGED.for_original_request(destination_security).combined_with(gateway_security).for_clients()
 
 
 @lru_cache(maxsize=1 << 6)
-def _egress_security(security: ServiceSecurity, trust: WorkloadTrust | None) -> ServiceSecurity:
+def _egress_security(destination_security: ServiceSecurity, trust: WorkloadTrust | None) -> ServiceSecurity:
     """Return the policies for unmodified requests from local callers."""
-    return UNCHANGED.for_original_request(for_egress(security, trust))
+    return UNCHANGED.for_original_request(for_egress(destination_security, trust))
 
 
 FEATURE = HttpFeature(

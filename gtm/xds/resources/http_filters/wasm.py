@@ -45,7 +45,7 @@ class PluginSettings(msgspec.Struct, frozen=True, kw_only=True):
         return PLUGIN_PREFIX + self.key
 
     @property
-    def guard_name(self) -> str:
+    def bypass_blocker_name(self) -> str:
         return f"{WASM_FILTERS}.guard/{self.key}"
 
     @property
@@ -70,10 +70,10 @@ def _allow_or_503_config(*, allow_requests: bool) -> HTTPFault:
     return fault
 
 
-def build_placeholder(plugin: PluginSettings, *, disabled: bool) -> HttpFilter:
+def build_placeholder(plugin: PluginSettings, *, disabled_by_default: bool) -> HttpFilter:
     fault = _allow_or_503_config(allow_requests=plugin.fails_open)
     fault.filter_metadata[_SETTINGS] = msgspec.json.encode(plugin).decode()
-    return HttpFilter(name=plugin.name, disabled=disabled, typed_config=pack(fault))
+    return HttpFilter(name=plugin.name, disabled=disabled_by_default, typed_config=pack(fault))
 
 
 def build_bypass_blocker(plugin: PluginSettings) -> HttpFilter:
@@ -83,7 +83,9 @@ def build_bypass_blocker(plugin: PluginSettings) -> HttpFilter:
     the plugin enable the guard with a config that does nothing. Routes with the plugin lack that config.
     """
     return HttpFilter(
-        name=plugin.guard_name, disabled=True, typed_config=pack(_allow_or_503_config(allow_requests=False))
+        name=plugin.bypass_blocker_name,
+        disabled=True,
+        typed_config=pack(_allow_or_503_config(allow_requests=False)),
     )
 
 
@@ -118,9 +120,9 @@ def build_module_config(plugin: PluginSettings, module: bytes) -> Resource:
     return _extension_config(plugin.name, Wasm(config=config))
 
 
-def build_fallback_config(name: str, *, allow_requests: bool) -> Resource:
+def build_fallback_config(filter_name: str, *, allow_requests: bool) -> Resource:
     """Build the extension config of a plugin without a module. It allows requests or responds with 503."""
-    return _extension_config(name, _allow_or_503_config(allow_requests=allow_requests))
+    return _extension_config(filter_name, _allow_or_503_config(allow_requests=allow_requests))
 
 
 @lru_cache(maxsize=4)
@@ -142,5 +144,7 @@ def _module_of(resource: Resource) -> Wasm | None:
     return module if TypedExtensionConfig.FromString(resource.body).typed_config.Unpack(module) else None
 
 
-def _extension_config(name: str, config: Message) -> Resource:
-    return make_resource(EXTENSION_CONFIG, name, TypedExtensionConfig(name=name, typed_config=pack(config)))
+def _extension_config(filter_name: str, config: Message) -> Resource:
+    return make_resource(
+        EXTENSION_CONFIG, filter_name, TypedExtensionConfig(name=filter_name, typed_config=pack(config))
+    )

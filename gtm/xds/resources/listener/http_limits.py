@@ -68,7 +68,7 @@ def set_flow_control_windows(options: protocol_pb2.Http2ProtocolOptions, stream_
     options.initial_connection_window_size.value = _CONNECTION_WINDOW
 
 
-def bound_cancellations(options: http_protocol_options_pb2.HttpProtocolOptions) -> None:
+def cap_connection_requests(options: http_protocol_options_pb2.HttpProtocolOptions) -> None:
     """Replace a cluster's HTTP/2 connections before cancelled requests make the server close them."""
     common = options.common_http_protocol_options
     configured = common.max_requests_per_connection.value or REQUESTS_PER_CONNECTION

@@ -107,7 +107,7 @@ def allow_redirected(cluster: cluster_pb2.Cluster) -> None:
     cluster.transport_socket_matches.insert(0, match)
 
 
-def owner_of(endpoint: endpoint_components_pb2.LbEndpoint) -> str:
+def peer_label_of(endpoint: endpoint_components_pb2.LbEndpoint) -> str:
     """Return the peer cluster that an endpoint belongs to, or the mark of the local cluster."""
     return str(endpoint.metadata.filter_metadata[SOCKET_MATCH].fields[PEER_LABEL].string_value)
 

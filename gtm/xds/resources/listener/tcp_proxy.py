@@ -170,7 +170,7 @@ def _routing_chains(
 
 def _wildcard_filters(service: Service, port: Port, destinations: Sequence[Destination]) -> list[Filter]:
     resolver = wildcard_hosts.build_sni_resolver(service, port, destinations)
-    return [] if resolver is None else [_filter("sni_dynamic_forward_proxy", resolver)]
+    return [] if resolver is None else [_network_filter("sni_dynamic_forward_proxy", resolver)]
 
 
 def _shares_port(service: Service, port: Port) -> bool:
@@ -225,8 +225,10 @@ def _authorized_ingress_chain(
 ) -> FilterChain:
     """Build a dedicated version of the wildcard ingress chain for a service with authorization policies."""
     host = names.tcp_host(service.key, port.number, subset)
-    checks = _rbac_filters(port, has_certificate=True)
-    return _peer_gateway_chain(host, gateway_spiffe_ids, [*checks, _proxy_to_local(service, port, subset)])
+    rbac_filters = _rbac_filters(port, has_certificate=True)
+    return _peer_gateway_chain(
+        host, gateway_spiffe_ids, [*rbac_filters, _proxy_to_local(service, port, subset)]
+    )
 
 
 @lru_cache(maxsize=2)
@@ -239,8 +241,8 @@ def wildcard_ingress_chain(gateway_spiffe_ids: tuple[str, ...]) -> bytes:
     state = config.on_new_connection.add(object_key="envoy.tcp_proxy.cluster")
     state.format_string.text_format_source.inline_string = names.local_tcp_name("%REQUESTED_SERVER_NAME%")
     filters = [
-        _filter("set_filter_state", config),
-        _filter("tcp_proxy", _proxy("arriving", _BLACKHOLE_CLUSTER)),
+        _network_filter("set_filter_state", config),
+        _network_filter("tcp_proxy", _tcp_proxy_config("arriving", _BLACKHOLE_CLUSTER)),
     ]
     return (
         _serialise_chains(_peer_gateway_chain(f"*.{names.TCP_DOMAIN}", gateway_spiffe_ids, filters))
@@ -250,7 +252,7 @@ def wildcard_ingress_chain(gateway_spiffe_ids: tuple[str, ...]) -> bytes:
 
 
 def _peer_gateway_chain(
-    server_name: str, gateway_spiffe_ids: Collection[str], filters: list[Filter]
+    server_name: str, gateway_spiffe_ids: Collection[str], filters_after_rbac: list[Filter]
 ) -> FilterChain:
     access = rbac_pb2.RBAC(
         stat_prefix=peer_rbac.TCP_STAT_PREFIX, **peer_rbac.allow_only_identities(gateway_spiffe_ids)
@@ -260,7 +262,7 @@ def _peer_gateway_chain(
         filter_chain_match=FilterChainMatch(server_names=[server_name]),
         transport_socket=transport_socket.tcp_ingress_downstream_socket(),
         transport_socket_connect_timeout=seconds(5.0),
-        filters=[_filter("rbac", access), *filters],
+        filters=[_network_filter("rbac", access), *filters_after_rbac],
     )
 
 
@@ -269,7 +271,7 @@ def _rbac_filters(port: Port, *, has_certificate: bool = False) -> list[Filter]:
     if not port.security.connections.has_access_policies:
         return []
     security = port.security.connections if has_certificate else port.security.connections.for_clients()
-    return [_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
+    return [_network_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
 
 
 def _without_closed_ports(service: Service, destinations: Sequence[Destination]) -> list[Destination]:
@@ -296,17 +298,19 @@ def _egress_rbac_filters(service: Service, port: Port, destinations: Sequence[De
     # Changing a filter chain closes its connections, so omit a filter that would deny nothing.
     if security.admits_all_of(ServiceSecurity()):
         return []
-    return [_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
+    return [_network_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
 
 
 def _proxy_to_local(service: Service, port: Port, subset: str) -> Filter:
-    return _filter("tcp_proxy", _proxy(str(service.key), local_cluster_name(service, port, subset)))
+    return _network_filter(
+        "tcp_proxy", _tcp_proxy_config(str(service.key), local_cluster_name(service, port, subset))
+    )
 
 
 def _proxy_to_destinations(
     service: Service, port: Port, destinations: Sequence[Destination], *, is_public_listener: bool
 ) -> Filter:
-    proxy = _proxy(str(service.key), "")
+    proxy = _tcp_proxy_config(str(service.key), "")
     listener = names.ListenerName.PUBLIC if is_public_listener else names.ListenerName.EGRESS
     proxy.access_log.extend(
         access_logs_metrics.connection_logs(
@@ -329,7 +333,7 @@ def _proxy_to_destinations(
     if port.backend.consistent_hash() is not None:
         source = hash_policy_pb2.HashPolicy.SourceIp()
         proxy.hash_policy.append(hash_policy_pb2.HashPolicy(source_ip=source))
-    return _filter("tcp_proxy", proxy)
+    return _network_filter("tcp_proxy", proxy)
 
 
 def _destination_cluster(destination: Destination) -> str:
@@ -338,7 +342,7 @@ def _destination_cluster(destination: Destination) -> str:
     return names.egress_cluster(destination.service, destination.subset, destination.port.number)
 
 
-def _proxy(stat_prefix: str, envoy_cluster_name: str) -> tcp_proxy_pb2.TcpProxy:
+def _tcp_proxy_config(stat_prefix: str, envoy_cluster_name: str) -> tcp_proxy_pb2.TcpProxy:
     return tcp_proxy_pb2.TcpProxy(
         stat_prefix=stat_prefix,
         cluster=envoy_cluster_name,
@@ -348,5 +352,5 @@ def _proxy(stat_prefix: str, envoy_cluster_name: str) -> tcp_proxy_pb2.TcpProxy:
     )
 
 
-def _filter(name_suffix: str, config: Message) -> Filter:
+def _network_filter(name_suffix: str, config: Message) -> Filter:
     return Filter(name=GTM_FILTER_PREFIX + name_suffix, typed_config=pack(config))

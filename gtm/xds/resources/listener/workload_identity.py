@@ -188,13 +188,16 @@ def _record_caller(
 
 
 def _metadata_rule(
-    metadata_key: str, pattern: str, substitution: str, header_name: str = WORKLOAD_HEADER
+    metadata_key: str, header_value_regex: str, substitution: str, header_name: str = WORKLOAD_HEADER
 ) -> _Rule:
     """Build a rule that stores a rewritten header value. Envoy stores nothing if the result is empty."""
     rule = _Rule(header=header_name)
     entry = rule.on_header_present
     entry.metadata_namespace, entry.key = CALLER_METADATA, metadata_key
-    entry.regex_value_rewrite.pattern.regex, entry.regex_value_rewrite.substitution = pattern, substitution
+    entry.regex_value_rewrite.pattern.regex, entry.regex_value_rewrite.substitution = (
+        header_value_regex,
+        substitution,
+    )
     return rule
 
 

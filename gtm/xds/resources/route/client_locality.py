@@ -67,14 +67,18 @@ class CountedLocalities:
 def read_client_localities(
     client_map: ClientMap | None,
     client_ranges: ClientAddressRanges | None = None,
-    before: CountedLocalities | None = None,
+    previous_localities: CountedLocalities | None = None,
 ) -> CountedLocalities:
-    """Compute the client localities for gateways. Return `before` if the inputs are unchanged.
+    """Compute the client localities for gateways. Return `previous_localities` if the inputs are unchanged.
 
     The longest prefix wins, as in DNS. A map with a MaxMind file needs `client_ranges`.
     """
-    if before is not None and before.client_map is client_map and before.client_ranges is client_ranges:
-        return before
+    if (
+        previous_localities is not None
+        and previous_localities.client_map is client_map
+        and previous_localities.client_ranges is client_ranges
+    ):
+        return previous_localities
     if client_map is None:
         return CountedLocalities()
     spec = client_map.spec
@@ -163,12 +167,12 @@ def _networks(ip_version: int, first_address: int, last_address: int) -> Iterato
     return summarize_address_range(IPv6Address(first_address), IPv6Address(last_address))
 
 
-def build_ip_tagging(tags: Tags) -> ip_tagging_pb2.IPTagging:
+def build_ip_tagging(networks_by_locality: Tags) -> ip_tagging_pb2.IPTagging:
     """Build the ip_tagging config that sets the locality header, replacing any value from the client."""
     config = ip_tagging_pb2.IPTagging()
     config.ip_tag_header.header = names.CLIENTS_HEADER
     config.ip_tag_header.action = ip_tagging_pb2.IPTagging.IpTagHeader.SANITIZE
-    for name, networks in tags:
+    for name, networks in networks_by_locality:
         config.ip_tags.add(ip_tag_name=name, ip_list=map(_cidr_range, networks))
     return config
 

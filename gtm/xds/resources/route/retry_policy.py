@@ -52,7 +52,9 @@ def outbound_retry_routes(
     A partial route holds only the method matcher and the retry settings.
     """
     methods = frozenset(field.value_match.value for field in match.headers if _is_exact_method(field))
-    return _cached_retry_routes(rule.retry, timeouts.try_s(rule.timeout_s), timeouts.hedge_methods, methods)
+    return _cached_retry_routes(
+        rule.retry, timeouts.hedge_delay_s(rule.timeout_s), timeouts.hedge_methods, methods
+    )
 
 
 @cache
@@ -61,7 +63,7 @@ def ingress_retry_policy(*, behind_internal_listener: bool = False) -> bytes:
 
     An internal listener in front of the endpoints reports such failures in a header.
     """
-    policy = _policy(_NOT_SENT, 2, _MIN_BACKOFF_S)
+    policy = _retry_policy(_NOT_SENT, 2, _MIN_BACKOFF_S)
     if behind_internal_listener:
         _retry_on_headers(policy, [UNSERVED_HEADER])
     return bytes(policy.SerializeToString())
@@ -94,15 +96,15 @@ def _routes_by_method(
     if hedge_delay_s is None or (retry is not None and retry.per_try_timeout_s is not None):
         hedge_delay_s, hedged_methods = None, frozenset()
     safe = SAFE_METHODS - hedged_methods
-    if hedge_delay_s is not None and _overlaps(hedged_methods, rule_methods):
+    if hedge_delay_s is not None and _rule_matches_any_method(hedged_methods, rule_methods):
         yield "idempotent", _for_methods(_hedged_route(retry, hedge_delay_s), hedged_methods)
-    if _overlaps(safe, rule_methods):
+    if _rule_matches_any_method(safe, rule_methods):
         yield "idempotent", _for_methods(_default_retry_route(retry, is_safe_to_resend=True), safe)
     if not rule_methods & (safe | hedged_methods):
         yield "other", _default_retry_route(retry, is_safe_to_resend=False)
 
 
-def _overlaps(methods: frozenset[str], rule_methods: frozenset[str]) -> bool:
+def _rule_matches_any_method(methods: frozenset[str], rule_methods: frozenset[str]) -> bool:
     """Return whether a rule matches any of `methods`. A rule that names no method matches all."""
     return bool(methods & rule_methods) if rule_methods else bool(methods)
 
@@ -123,7 +125,7 @@ def _default_retry_route(retry: Retry | None, *, is_safe_to_resend: bool) -> Rou
     per_try_s = retry.per_try_timeout_s if retry is not None else None
     # Envoy treats a per-try timeout as a reset, and a timeout alone does not ask for retries.
     conditions = (*_NOT_SENT, *(["reset"] if is_safe_to_resend and not per_try_s else []))
-    policy = _policy(conditions, _FAILOVER_RETRIES, _RETRY_BACKOFF_S, per_try_s)
+    policy = _retry_policy(conditions, _FAILOVER_RETRIES, _RETRY_BACKOFF_S, per_try_s)
     return _cross_cluster_retry_route(policy, retry_after_reset=is_safe_to_resend)
 
 
@@ -131,7 +133,7 @@ def _explicit_retry_route(
     retry: Retry, retry_on: Iterable[str], retriable_status_codes: tuple[int, ...]
 ) -> Route:
     retry_on = (*retry_on, *(["retriable-status-codes"] if retriable_status_codes else []))
-    policy = _policy(
+    policy = _retry_policy(
         retry_on, retry.max_retries, retry.backoff_s or _RETRY_BACKOFF_S, retry.per_try_timeout_s
     )
     policy.retriable_status_codes.extend(retriable_status_codes)
@@ -195,7 +197,7 @@ def _is_exact_method(header_match: FieldMatch) -> bool:
     )
 
 
-def _policy(
+def _retry_policy(
     retry_on: Iterable[str], num_retries: int, backoff_s: float, per_try_timeout_s: float | None = None
 ) -> RetryPolicy:
     policy = RetryPolicy(

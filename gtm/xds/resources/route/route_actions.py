@@ -73,10 +73,12 @@ def authority_matcher(authority_regex: str) -> parts.HeaderMatcher:
     return header_matcher(FieldMatch(":authority", TextMatch("regex", authority_regex)))
 
 
-def _query_parameter_matcher(field: FieldMatch) -> parts.QueryParameterMatcher:
-    if field.value_match.kind == "present":
-        return parts.QueryParameterMatcher(name=field.name, present_match=True)
-    return parts.QueryParameterMatcher(name=field.name, string_match=string_match(field.value_match))
+def _query_parameter_matcher(parameter_match: FieldMatch) -> parts.QueryParameterMatcher:
+    if parameter_match.value_match.kind == "present":
+        return parts.QueryParameterMatcher(name=parameter_match.name, present_match=True)
+    return parts.QueryParameterMatcher(
+        name=parameter_match.name, string_match=string_match(parameter_match.value_match)
+    )
 
 
 def string_match(text: TextMatch) -> string_pb2.StringMatcher:
@@ -97,7 +99,7 @@ def set_route_destinations(
     for mirror in rule.mirrors:
         action.request_mirror_policies.append(_mirror(mirror))
     if len(destinations) == 1:
-        action.cluster = _cluster(destinations[0])
+        action.cluster = _egress_cluster_name(destinations[0])
         _set_next_hop_headers(
             route,
             destinations[0],
@@ -107,13 +109,13 @@ def set_route_destinations(
         action.weighted_clusters.SetInParent()
         for target in destinations:
             weighted = action.weighted_clusters.clusters.add(
-                name=_cluster(target), weight=uint32(target.weight)
+                name=_egress_cluster_name(target), weight=uint32(target.weight)
             )
             _set_next_hop_headers(
                 weighted, target, needs_service_header=_needs_service_header(rule, target, host_owner)
             )
     if rule.rewrite is not None:
-        _rewrite(action, rule.rewrite)
+        _apply_rewrite(action, rule.rewrite)
 
 
 def _needs_service_header(rule: Rule, destination: Destination, host_owner: ServiceKey | None) -> bool:
@@ -142,7 +144,7 @@ def _set_next_hop_headers(
             message.request_headers_to_remove.append(name)
 
 
-def _cluster(destination: Destination) -> str:
+def _egress_cluster_name(destination: Destination) -> str:
     assert destination.service is not None
     return names.egress_cluster(destination.service, destination.subset, destination.port.number)
 
@@ -179,7 +181,7 @@ def remove_forbidden_mirrors(
                 del mirrors[index]
 
 
-def _rewrite(action: parts.RouteAction, rewrite: Rewrite) -> None:
+def _apply_rewrite(action: parts.RouteAction, rewrite: Rewrite) -> None:
     if rewrite.prefix is not None:
         action.prefix_rewrite = rewrite.prefix
     if rewrite.full_path is not None:

@@ -81,14 +81,14 @@ def _hashed_route_variants(route: parts.Route, service: Service, port: Port) -> 
         if policy.cookie.HasField("ttl")
     }
     for name, cookie in cookies.items():
-        first_request = _with_hash_policies(route, service, port, new_cookie=name)
+        first_request = _with_hash_policies(route, service, port, new_cookie_name=name)
         cookie_match = TextMatch("regex", rf"(?:.*[;,])?\s*{re.escape(name)}=[^;].*")
         first_request.match.headers.append(
             route_actions.header_matcher(FieldMatch("cookie", cookie_match, invert=True))
         )
         first_request.response_headers_to_add.append(
             route_actions.header_value_option(
-                "set-cookie", _set_cookie(cookie), _Append.APPEND_IF_EXISTS_OR_ADD
+                "set-cookie", _set_cookie_value(cookie), _Append.APPEND_IF_EXISTS_OR_ADD
             )
         )
         yield first_request
@@ -96,13 +96,13 @@ def _hashed_route_variants(route: parts.Route, service: Service, port: Port) -> 
 
 
 def _with_hash_policies(
-    original: parts.Route, service: Service, port: Port, new_cookie: str = ""
+    original: parts.Route, service: Service, port: Port, new_cookie_name: str = ""
 ) -> parts.Route:
     route = parts.Route()
     route.CopyFrom(original)
     for target, policy in _hashed_targets(route, service, port):
         key = "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%" if policy.HasField("connection_properties") else ""
-        if new_cookie and policy.cookie.name == new_cookie:
+        if new_cookie_name and policy.cookie.name == new_cookie_name:
             policy, key = _Hash(header=_Hash.Header(header_name=_REQUEST_ID)), f"%REQ({_REQUEST_ID})%"
         elif policy.HasField("cookie"):
             policy = _Hash(cookie=_Hash.Cookie(name=policy.cookie.name))
@@ -114,7 +114,7 @@ def _with_hash_policies(
     return route
 
 
-def _set_cookie(cookie: parts.RouteAction.HashPolicy.Cookie) -> str:
+def _set_cookie_value(cookie: parts.RouteAction.HashPolicy.Cookie) -> str:
     """Format a Set-Cookie value as Envoy does for the cookies that it generates."""
     attributes = [
         *([f"Max-Age={cookie.ttl.seconds}"] if cookie.ttl.seconds else []),

@@ -68,14 +68,15 @@ def clusters_of(host: route_components_pb2.VirtualHost) -> list[str]:
 class VirtualHosts:
     """A service's virtual hosts, which are the same in every cluster.
 
-    Each is a serialised RouteConfiguration with no other fields. `public` is empty without public hosts.
-    `attached_hosts` has a virtual host for each unowned host whose rules are attached to this service.
+    Each is a serialised RouteConfiguration with no other fields. `serialised_public` is empty without public
+    hosts. `serialised_attached` has a virtual host for each unowned host whose rules are attached to this
+    service.
     """
 
-    egress: bytes
-    public: bytes
-    ingress: bytes
-    attached_hosts: bytes = b""
+    serialised_egress: bytes
+    serialised_public: bytes
+    serialised_ingress: bytes
+    serialised_attached: bytes = b""
 
 
 def build_virtual_hosts(service: Service) -> VirtualHosts:
@@ -98,10 +99,10 @@ def build_virtual_hosts(service: Service) -> VirtualHosts:
         session_persistence.add_pinned_routes(host, service.session_persistence.clusters)
     attached = [_attached_virtual_host(service, domain) for domain in _attached_domains(service)]
     return VirtualHosts(
-        egress=serialise_host(hosts[ListenerName.EGRESS]),
-        public=serialise_host(hosts[ListenerName.PUBLIC]) if service.hosts.public else b"",
-        ingress=serialise_host(hosts[ListenerName.INGRESS]),
-        attached_hosts=b"".join(map(serialise_host, attached)),
+        serialised_egress=serialise_host(hosts[ListenerName.EGRESS]),
+        serialised_public=serialise_host(hosts[ListenerName.PUBLIC]) if service.hosts.public else b"",
+        serialised_ingress=serialise_host(hosts[ListenerName.INGRESS]),
+        serialised_attached=b"".join(map(serialise_host, attached)),
     )
 
 
@@ -119,7 +120,7 @@ def _attached_domains(service: Service) -> list[str]:
 def _attached_virtual_host(service: Service, domain: str) -> route_components_pb2.VirtualHost:
     context = HostContext(ListenerName.PUBLIC, service, service.ports[0], is_attached_host=True)
     rule_groups = _applicable_rules(context, (domain,))
-    host = _host(domain, (domain,), _outbound_routes(context, rule_groups))
+    host = _virtual_host(domain, (domain,), _outbound_routes(context, rule_groups))
     if domain in service.hosts.without_backend:
         context = _without_own_policies(context, host)
     table.configure_virtual_host(host, context)
@@ -166,8 +167,10 @@ def _hosts_for_port(service: Service, port: Port) -> _Hosts:
         public_routes = _outbound_routes(public, public_rules)
     name = str(service.key)
     hosts = {
-        ListenerName.EGRESS: _host(name, service.hosts.domains, _serialised_loop_guard() + egress_routes),
-        ListenerName.PUBLIC: _host(name, service.hosts.public, public_routes),
+        ListenerName.EGRESS: _virtual_host(
+            name, service.hosts.domains, _serialised_loop_guard() + egress_routes
+        ),
+        ListenerName.PUBLIC: _virtual_host(name, service.hosts.public, public_routes),
         ListenerName.INGRESS: _ingress_host(service, port),
     }
     for context in (egress, public, ingress):
@@ -219,7 +222,7 @@ def build_egress_routes(
 
     `partner_virtual_hosts` holds the serialised virtual hosts of partners.
     """
-    hosts = [*(service.egress for service in service_hosts), *partner_virtual_hosts]
+    hosts = [*(service.serialised_egress for service in service_hosts), *partner_virtual_hosts]
     return _assemble_route_config(_outbound_configuration(ListenerName.EGRESS, cluster), hosts)
 
 
@@ -230,8 +233,8 @@ def build_public_routes(service_hosts: Iterable[VirtualHosts], cluster: ClusterN
     return _assemble_route_config(
         message,
         [
-            *(service.public for service in service_hosts),
-            *(service.attached_hosts for service in service_hosts),
+            *(service.serialised_public for service in service_hosts),
+            *(service.serialised_attached for service in service_hosts),
         ],
     )
 
@@ -246,11 +249,11 @@ def build_ingress_routes(
     message.vhost_header = SERVICE_HEADER
     message.request_headers_to_remove.append(CALLER_HEADER)
     message.response_headers_to_add.append(route_actions.header_value_option(CLUSTER_HEADER, cluster))
-    return _assemble_route_config(message, [service.ingress for service in service_hosts])
+    return _assemble_route_config(message, [service.serialised_ingress for service in service_hosts])
 
 
-def _outbound_configuration(name: str, cluster: ClusterName) -> route_pb2.RouteConfiguration:
-    message = _bare_configuration(name)
+def _outbound_configuration(route_config_name: str, cluster: ClusterName) -> route_pb2.RouteConfiguration:
+    message = _bare_configuration(route_config_name)
     message.request_headers_to_add.append(route_actions.header_value_option(SOURCE_HEADER, cluster))
     # Keep the value if a remote ingress listener has already set it.
     message.response_headers_to_add.append(
@@ -259,9 +262,9 @@ def _outbound_configuration(name: str, cluster: ClusterName) -> route_pb2.RouteC
     return message
 
 
-def _bare_configuration(name: str) -> route_pb2.RouteConfiguration:
+def _bare_configuration(route_config_name: str) -> route_pb2.RouteConfiguration:
     return route_pb2.RouteConfiguration(
-        name=name,
+        name=route_config_name,
         # Match the authority without its port, but forward it unchanged.
         ignore_port_in_host_matching=True,
         # CDS and RDS update separately. The rollout phases ensure that clusters arrive first.
@@ -282,7 +285,7 @@ def _assemble_route_config(message: route_pb2.RouteConfiguration, serialised_hos
     return resource_from_bytes(ROUTE, name, [head, *serialised_hosts, rest])
 
 
-def _host(
+def _virtual_host(
     name: str, domains: tuple[str, ...], serialised_routes: bytes = b""
 ) -> route_components_pb2.VirtualHost:
     """Build a virtual host. `serialised_routes` is a serialised VirtualHost that holds only routes."""
@@ -411,7 +414,7 @@ def _ingress_host(service: Service, port: Port) -> route_components_pb2.VirtualH
     if service.longest_route_timeout_s is not None:
         timeouts_s.append(service.longest_route_timeout_s)
     longest_s = 0.0 if 0.0 in timeouts_s else max(timeouts_s)
-    host = _host(str(service.key), service.hosts.domains)
+    host = _virtual_host(str(service.key), service.hosts.domains)
     host.request_headers_to_remove.extend((SERVICE_HEADER, SUBSET_HEADER))
     has_limiter = port.backend.adaptive_concurrency is not None
     if has_limiter:
@@ -433,13 +436,13 @@ def _ingress_host(service: Service, port: Port) -> route_components_pb2.VirtualH
     return host
 
 
-def _direct_response(name: str, status: int, body: str | bytes) -> route_components_pb2.Route:
+def _direct_response(route_name: str, status: int, body: str | bytes) -> route_components_pb2.Route:
     message = route_components_pb2.DirectResponseAction(status=status)
     if isinstance(body, bytes):
         message.body.inline_bytes = body
     elif body:
         message.body.inline_string = body
-    return route_components_pb2.Route(name=name, direct_response=message)
+    return route_components_pb2.Route(name=route_name, direct_response=message)
 
 
 def loop_guard() -> route_components_pb2.Route:

@@ -188,8 +188,8 @@ def add_listener_telemetry(
     fleet_telemetry: FleetTelemetry,
 ) -> None:
     direction = LISTENER_DIRECTIONS[listener]
-    unrouted = fleet_telemetry.unrouted.of(direction).enabled_records
-    records = sorted(fleet_telemetry.records(direction), key=_logger_id)
+    unrouted = fleet_telemetry.unrouted_requests.of(direction).enabled_logs_and_metrics
+    records = sorted(fleet_telemetry.logs_and_metrics(direction), key=_logger_id)
     for record in records:
         entry = connection_manager.access_log.add(
             filter=_access_log_filter(record, direction, include_unrouted=record in unrouted)
@@ -210,7 +210,7 @@ def connection_logs(
 ) -> Iterator[accesslog_pb2.AccessLog]:
     """Yield the access logs of a TCP or TLS service. Envoy does not trace connections."""
     for record in sorted(
-        (record for record in telemetry.enabled_records if isinstance(record, Log)), key=_logger_id
+        (record for record in telemetry.enabled_logs_and_metrics if isinstance(record, Log)), key=_logger_id
     ):
         entry = accesslog_pb2.AccessLog()
         if record.when:
@@ -219,27 +219,35 @@ def connection_logs(
         yield entry
 
 
-def _set_log_sink(entry: accesslog_pb2.AccessLog, log: Log, default_fields: Mapping[str, str]) -> None:
+def _set_log_sink(
+    envoy_access_log: accesslog_pb2.AccessLog, log_settings: Log, default_fields: Mapping[str, str]
+) -> None:
     """Configure an access log's sink. `default_fields` holds the fields to use if the log sets no format."""
-    if log.target in _STREAMS:
-        entry.name, stream = _STREAMS[log.target]
-        entry.typed_config.CopyFrom(pack(stream(log_format=_log_format(log.form, default_fields))))
-    elif log.collector is None:
-        entry.name = "envoy.access_loggers.file"
-        config = file_pb2.FileAccessLog(path=log.target, log_format=_log_format(log.form, default_fields))
-        entry.typed_config.CopyFrom(pack(config))
+    if log_settings.target in _STREAMS:
+        envoy_access_log.name, stream = _STREAMS[log_settings.target]
+        envoy_access_log.typed_config.CopyFrom(
+            pack(stream(log_format=_log_format(log_settings.form, default_fields)))
+        )
+    elif log_settings.collector is None:
+        envoy_access_log.name = "envoy.access_loggers.file"
+        config = file_pb2.FileAccessLog(
+            path=log_settings.target, log_format=_log_format(log_settings.form, default_fields)
+        )
+        envoy_access_log.typed_config.CopyFrom(pack(config))
     else:
-        entry.name = "envoy.access_loggers.open_telemetry"
-        entry.typed_config.CopyFrom(pack(_otlp_log_config(log, log.collector, default_fields)))
+        envoy_access_log.name = "envoy.access_loggers.open_telemetry"
+        envoy_access_log.typed_config.CopyFrom(
+            pack(_otlp_log_config(log_settings, log_settings.collector, default_fields))
+        )
 
 
 def enable_host_telemetry(host: route_components_pb2.VirtualHost, telemetry: ListenerTelemetry) -> None:
     """Enable a service's access logs and metrics on its virtual host, and set its trace sampling."""
-    if telemetry.enabled_records:
+    if telemetry.enabled_logs_and_metrics:
         selected = host.metadata.filter_metadata[TELEMETRY_METADATA].fields
-        for record in sorted(telemetry.enabled_records, key=_logger_id):
+        for record in sorted(telemetry.enabled_logs_and_metrics, key=_logger_id):
             selected[_logger_id(record)].bool_value = True
-        if any(isinstance(record, IstioMetrics) for record in telemetry.enabled_records):
+        if any(isinstance(record, IstioMetrics) for record in telemetry.enabled_logs_and_metrics):
             istio_metrics.describe_destinations(host)
     tracing.set_route_sampling(host, telemetry.sampling)
 
@@ -254,29 +262,31 @@ def collector_clusters(fleet_telemetry: FleetTelemetry) -> Iterator[Resource]:
 
 
 @lru_cache(maxsize=1 << 10)
-def _logger_id(record: LogOrMetrics) -> str:
+def _logger_id(log_or_metrics: LogOrMetrics) -> str:
     """Return an ID for a logger that is the same on all manager replicas."""
-    kind = record.provider if isinstance(record, Log) else "metrics"
-    return f"{kind}-{hashlib.sha256(repr(record).encode()).hexdigest()[:8]}"
+    kind = log_or_metrics.provider if isinstance(log_or_metrics, Log) else "metrics"
+    return f"{kind}-{hashlib.sha256(repr(log_or_metrics).encode()).hexdigest()[:8]}"
 
 
 def _access_log_filter(
-    record: LogOrMetrics, direction: WorkloadMode, *, include_unrouted: bool
+    log_or_metrics: LogOrMetrics, direction: WorkloadMode, *, include_unrouted: bool
 ) -> accesslog_pb2.AccessLogFilter:
-    when = record.when if isinstance(record, Log) else ""
-    if isinstance(record, IstioMetrics):
+    cel_condition = log_or_metrics.when if isinstance(log_or_metrics, Log) else ""
+    if isinstance(log_or_metrics, IstioMetrics):
         include_unrouted = False
-        if record.reporter == "destination" and direction is WorkloadMode.CLIENT:
-            when = istio_metrics.REACHED_LOCAL_ENDPOINT
-    selected = f"'{_logger_id(record)}' in xds.virtual_host_metadata.filter_metadata['{TELEMETRY_METADATA}']"
-    enabled = cel_filter(f"{selected} && ({when})" if when else selected)
+        if log_or_metrics.reporter == "destination" and direction is WorkloadMode.CLIENT:
+            cel_condition = istio_metrics.REACHED_LOCAL_ENDPOINT
+    selected = (
+        f"'{_logger_id(log_or_metrics)}' in xds.virtual_host_metadata.filter_metadata['{TELEMETRY_METADATA}']"
+    )
+    enabled = cel_filter(f"{selected} && ({cel_condition})" if cel_condition else selected)
     if not include_unrouted:
         return enabled
     no_route = accesslog_pb2.AccessLogFilter(
         response_flag_filter=accesslog_pb2.ResponseFlagFilter(flags=["NR"])
     )
-    if when:
-        both = accesslog_pb2.AndFilter(filters=[no_route, cel_filter(when)])
+    if cel_condition:
+        both = accesslog_pb2.AndFilter(filters=[no_route, cel_filter(cel_condition)])
         no_route = accesslog_pb2.AccessLogFilter(and_filter=both)
     return accesslog_pb2.AccessLogFilter(or_filter=accesslog_pb2.OrFilter(filters=[enabled, no_route]))
 
@@ -319,7 +329,7 @@ def _otlp_log_config(
 def _stats_logger_config(metrics_config: Metrics | IstioMetrics, listener: ListenerName) -> stats_pb2.Config:
     if isinstance(metrics_config, IstioMetrics):
         scope, prefix = istio_metrics.STAT_NAMESPACE, "istio_"
-        labels = istio_metrics.labels(listener, metrics_config.reporter)
+        labels = istio_metrics.label_formats(listener, metrics_config.reporter)
     else:
         scope, prefix, labels = "gtm", "", default_metric_labels(listener)
     # This is the only form that both Envoy 1.37 and 1.40 accept.

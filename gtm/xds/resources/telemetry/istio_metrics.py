@@ -43,7 +43,7 @@ _EMPTY_MODULE = (
 """The smallest module that Proxy-Wasm loads."""
 
 
-def labels(listener: ListenerName, reporter: Reporter) -> dict[str, str]:
+def label_formats(listener: ListenerName, reporter: Reporter) -> dict[str, str]:
     """Return each label's format string."""
     is_ingress = listener is ListenerName.INGRESS
     own_cluster = "%CEL(xds.node.cluster)%"

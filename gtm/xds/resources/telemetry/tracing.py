@@ -119,9 +119,9 @@ def _endpoint_metadata_tag(
 
 
 def _tag(tag: SpanTag) -> custom_tag_pb2.CustomTag:
-    if tag.kind == "literal":
+    if tag.value_source == "literal":
         return _Tag(tag=tag.name, literal=_Tag.Literal(value=tag.literal_or_source_name))
-    if tag.kind == "environment":
+    if tag.value_source == "environment":
         return _Tag(
             tag=tag.name,
             environment=_Tag.Environment(name=tag.literal_or_source_name, default_value=tag.default),

@@ -31,13 +31,13 @@ Protocols = Sequence[str]
 
 
 def peer_upstream_socket(
-    cluster: ClusterName, protocols: Protocols, sni_override: str = ""
+    cluster: ClusterName, alpn_protocols: Protocols, sni_override: str = ""
 ) -> base_pb2.TransportSocket:
     """Build the upstream mutual TLS socket that accepts only one cluster's gateways.
 
     `sni_override` overrides the SNI.
     """
-    return _mutual_upstream(peer_trust_secret(cluster), sni_override or gateway_host(cluster), protocols)
+    return _mutual_upstream(peer_trust_secret(cluster), sni_override or gateway_host(cluster), alpn_protocols)
 
 
 def partner_upstream_socket(trust_secret_name: str, server_name: str) -> base_pb2.TransportSocket:
@@ -49,7 +49,9 @@ SYSTEM_CA_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
 """The system CA bundle on the gateway's host."""
 
 
-def endpoint_upstream_socket(tls: ClientTlsPart | None, protocols: Protocols) -> base_pb2.TransportSocket:
+def endpoint_upstream_socket(
+    tls: ClientTlsPart | None, alpn_protocols: Protocols
+) -> base_pb2.TransportSocket:
     """Build the socket for a service's endpoints: plaintext, or TLS if a DestinationRule requires it."""
     if tls is None or tls.mode not in {"SIMPLE", "MUTUAL"}:
         return base_pb2.TransportSocket(
@@ -60,7 +62,7 @@ def endpoint_upstream_socket(tls: ClientTlsPart | None, protocols: Protocols) ->
             tls_minimum_protocol_version=common_pb2.TlsParameters.TLSv1_2,
             tls_maximum_protocol_version=common_pb2.TlsParameters.TLSv1_3,
         ),
-        alpn_protocols=protocols,
+        alpn_protocols=alpn_protocols,
     )
     if tls.mode == "MUTUAL":
         # These are files on the gateway, so gtm never handles the key.
@@ -77,11 +79,11 @@ _ISTIO_PROTOCOLS = {"h2": "istio-h2", "http/1.1": "istio-http/1.1"}
 
 
 def workload_upstream_socket(
-    spiffe_id_patterns: Sequence[str], sni: str, protocols: Protocols
+    spiffe_id_patterns: Sequence[str], sni: str, alpn_protocols: Protocols
 ) -> base_pb2.TransportSocket:
     """Build the ISTIO_MUTUAL socket. The endpoint's SPIFFE ID must match one of `spiffe_id_patterns`."""
     # An Istio sidecar in PERMISSIVE mode terminates TLS only if the client offers one of Istio's protocols.
-    offered = [*(_ISTIO_PROTOCOLS[protocol] for protocol in protocols), *protocols] or ["istio"]
+    offered = [*(_ISTIO_PROTOCOLS[protocol] for protocol in alpn_protocols), *alpn_protocols] or ["istio"]
     common = _allow_tls_1_2(
         _common_tls_context(
             certificate_secret_name=GATEWAY_CERTIFICATE, trust_secret_name=None, alpn_protocols=offered
@@ -176,11 +178,11 @@ def _socket(context: tls_pb2.UpstreamTlsContext | tls_pb2.DownstreamTlsContext) 
     return base_pb2.TransportSocket(name="envoy.transport_sockets.tls", typed_config=pack(context))
 
 
-def _mutual_upstream(trust_secret_name: str, sni: str, protocols: Protocols) -> base_pb2.TransportSocket:
+def _mutual_upstream(trust_secret_name: str, sni: str, alpn_protocols: Protocols) -> base_pb2.TransportSocket:
     common = _common_tls_context(
         certificate_secret_name=GATEWAY_CERTIFICATE,
         trust_secret_name=trust_secret_name,
-        alpn_protocols=protocols,
+        alpn_protocols=alpn_protocols,
     )
     return _socket(tls_pb2.UpstreamTlsContext(common_tls_context=common, sni=sni, max_session_keys=uint32(0)))
 

@@ -29,7 +29,7 @@ from gtm.dns.dnssec.key_timing import (
     phase_of,
     signing_ends_at,
 )
-from gtm.dns.dnssec.keyfile import KeyPair, generate_key_pair, read_pair, with_times, write_private
+from gtm.dns.dnssec.keyfile import KeyPair, generate_key_pair, private_file_text, read_pair, with_times
 from gtm.dns.dnssec.records import Algorithm, ds_rdata, key_tag
 from gtm.dns.dnssec.signer_loader import SignerLoader
 from gtm.dns.table import compile_table
@@ -62,7 +62,7 @@ def test_rfc_6605s_key_is_read_and_has_its_tag_and_ds() -> None:
         "d9600d02b4c8c1fe2e7477127b27115656ad6256f424625bf5c1e2770ce6d6e37df61d17"
     )  # fmt: skip
     assert pair.key.times.activate == 1767312000
-    assert read_pair(pair.stem.replace("+", "_"), write_private(pair)) == pair
+    assert read_pair(pair.stem.replace("+", "_"), private_file_text(pair)) == pair
 
 
 def test_a_key_without_times_is_active() -> None:

@@ -7,7 +7,7 @@ from ipaddress import ip_address
 import pytest
 
 from gtm.dns.table import compile_table
-from gtm.dns.tools.check_server import ServerView, check_servers_agree
+from gtm.dns.tools.check_server import ServerCheckResult, check_servers_agree
 from gtm.dns.tools.check_zone import Level, check_table, check_zone, document_findings
 from gtm.dns.tools.export_zone import rdata_text, zone_text
 from gtm.dns.tools.trace import TraceInputs, trace
@@ -62,7 +62,7 @@ def test_warnings_of_a_zone_and_a_table_are_told() -> None:
 
 def test_servers_that_differ_are_named() -> None:
     views = [
-        ServerView(server=name, soa=soa, ns_targets=("ns1",), findings=())
+        ServerCheckResult(server=name, soa=soa, ns_targets=("ns1",), findings=())
         for name, soa in (("a", "1"), ("b", "2"), ("away", ""))
     ]
     assert [finding.message for finding in check_servers_agree("e.test", views)] == [

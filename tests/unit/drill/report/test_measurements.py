@@ -93,7 +93,7 @@ def report(outcome: Outcome = Outcome.PASSED, **changes: object) -> Report:
         why="\x00 odd" if outcome is not Outcome.PASSED else "",
         clusters=("eu",),
         times=Times(decided=0.1, moved_99=1.0, gateways={"eu-gw-1": 0.2}),
-        requests=measurements.count(samples),
+        requests=measurements.count_requests(samples),
         shares=measurements.measured_shares(samples),
         expectations=(Expectation(what="moved", wanted="w", measured="m", holds=False),),
         events=(Event(1.0, "phase <1>"),),

@@ -186,12 +186,15 @@ def test_sequences_never_go_back(theirs: Bundle) -> None:
     """SPIFFE Trust Domain and Bundle 4.1.1: an older answer confirms nothing either."""
     assert read(key(theirs), spiffe_sequence=2**63).sequence == 2**63
     newer, older = (Bundle(THEIRS, theirs.x509_authorities, number) for number in (5, 4))
-    stored = apply_fetched_bundle(None, newer, "https://x/", 10.0).stored
+    stored = apply_fetched_bundle(None, newer, "https://x/", 10.0).bundle_to_store
     outcome = apply_fetched_bundle(stored, older, "https://x/", 99.0)
-    assert outcome.stored is stored
+    assert outcome.bundle_to_store is stored
     assert "older than 5" in outcome.alert
     revoked = apply_fetched_bundle(stored, Bundle(THEIRS, (), 5), "https://x/", 99.0)
-    assert (revoked.stored.bundle.trusts_nobody, "still has sequence" in revoked.alert) == (True, True)
+    assert (revoked.bundle_to_store.bundle.trusts_nobody, "still has sequence" in revoked.alert) == (
+        True,
+        True,
+    )
     assert (
         classify_bundle_update(Bundle(THEIRS, ()), Bundle(THEIRS, theirs.x509_authorities))
         is BundleUpdate.REPLACE
@@ -245,7 +248,7 @@ def test_a_stale_first_bundle_never_comes_back_by_itself(theirs: Bundle) -> None
     by_hand = manual_bundle_record(theirs, first, 1.0)
     fetched = apply_fetched_bundle(
         by_hand, Bundle(THEIRS, theirs.x509_authorities, 9), "https://x/", 2.0
-    ).stored
+    ).bundle_to_store
     kept = parse_stored_bundle(render_stored_bundle(fetched), THEIRS)
     assert kept == fetched
     assert not must_seed(kept, first)
@@ -263,7 +266,7 @@ def test_failures_wait_longer_each_time_and_never_longer_than_an_interval() -> N
 def test_bundles_of_two_domains_never_mix(theirs: Bundle, tmp_path: Path) -> None:
     """SPIFFE Trust Domain and Bundle 3.3: neither by name nor by what an authority calls itself."""
     other = Authority.create(tmp_path / "other", "other.example.org").bundle()
-    stored = apply_fetched_bundle(None, theirs, "https://x/", 0.0).stored
+    stored = apply_fetched_bundle(None, theirs, "https://x/", 0.0).bundle_to_store
     assert not verdict(lambda: apply_fetched_bundle(stored, other, "https://x/", 0.0))
     mixed = Bundle(THEIRS, (*theirs.x509_authorities, *other.x509_authorities), 9)
     assert not verdict(lambda: apply_fetched_bundle(stored, mixed, "https://x/", 0.0))

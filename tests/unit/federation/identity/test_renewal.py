@@ -28,23 +28,23 @@ def request(tmp_path: Path, name: str, ttl_s: float = 3600) -> IdentityRequest:
 def test_only_identities_that_are_due_are_renewed(authority: Path, tmp_path: Path) -> None:
     requests = [request(tmp_path, "m1"), request(tmp_path, "m2")]
     first = renew_due(authority, requests)
-    assert first.issued == tuple(requests)
+    assert first.renewed_requests == tuple(requests)
     assert 0 < first.next_due_in_s <= 1800
     again = renew_due(authority, requests)
-    assert (again.issued, again.errors) == ((), ())
+    assert (again.renewed_requests, again.errors) == ((), ())
     assert 1500 < again.next_due_in_s <= 1800
 
     (tmp_path / "m1" / "svid.pem").unlink()
-    assert renew_due(authority, requests).issued == (requests[0],)
+    assert renew_due(authority, requests).renewed_requests == (requests[0],)
     other = identity_request(DOMAIN, "manager", "m3", tmp_path / "m2")
-    assert renew_due(authority, [other]).issued == (other,)
+    assert renew_due(authority, [other]).renewed_requests == (other,)
 
 
 def test_one_failure_leaves_the_others_alone(authority: Path, tmp_path: Path) -> None:
     (tmp_path / "m1").write_text("a file where the folder should be")
     requests = [request(tmp_path, "m1"), request(tmp_path, "m2")]
     renewed = renew_due(authority, requests)
-    assert renewed.issued == (requests[1],)
+    assert renewed.renewed_requests == (requests[1],)
     assert len(renewed.errors) == 1
     assert str(tmp_path / "m1") in renewed.errors[0]
 

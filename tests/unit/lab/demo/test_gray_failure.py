@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.lab.demo.gray_failure import GrayFailureResult, caller_view, evaluate_shift
+from gtm.lab.demo.gray_failure import GrayFailureResult, evaluate_shift, summarize_caller_traffic
 from gtm.lab.demo.results import StepResult
 from gtm.lab.load import Request
 
@@ -34,7 +34,7 @@ def records(*, served=5, answered=5, failed=2):
     ],
 )
 def test_each_missed_target_fails_the_step(traffic, shifted_s, faults):
-    during, result = caller_view(traffic, "ap", ["10.0.0.1"]), StepResult(name="gray")
+    during, result = summarize_caller_traffic(traffic, "ap", ["10.0.0.1"]), StepResult(name="gray")
     evaluate_shift(
         result,
         GrayFailureResult(
@@ -49,7 +49,7 @@ def test_each_missed_target_fails_the_step(traffic, shifted_s, faults):
     ("returned_s", "notes"), [(42, ["the return took 42.0 s from the end of the fault"]), (None, [])]
 )
 def test_the_return_is_printed_if_it_was_measured(returned_s, notes):
-    during, result = caller_view(records(), "ap", ["10.0.0.1"]), StepResult(name="gray")
+    during, result = summarize_caller_traffic(records(), "ap", ["10.0.0.1"]), StepResult(name="gray")
     evaluate_shift(
         result,
         GrayFailureResult(

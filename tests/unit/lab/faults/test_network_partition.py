@@ -32,7 +32,7 @@ class Peer:
         return await asyncio.create_subprocess_exec(
             *("bash", "-c", script.format(port=self.port)),
             stdout=asyncio.subprocess.PIPE,
-            group=self.links.group(site),
+            group=self.links.unix_group_id(site),
         )
 
 

@@ -41,7 +41,7 @@ async def lab():
             names=lambda site, role: ["eu-a"] if site in {"", "eu"} and role == "backend" else [],
         )
         server = FaultServer(host)
-        await server.start(folder.faults)
+        await server.start(folder.fault_socket)
         yield host
         await server.close()
         await table.kill("eu-a")
@@ -87,7 +87,7 @@ async def caller(lab):
     )
     (root / "load.json").write_bytes(msgspec.json.encode(config))
     traffic = LabTraffic(root / "load.json", {"web.shop.global": "shop/web"}, {})
-    faults = LabFaults(lab.paths.faults, traffic)
+    faults = LabFaults(lab.paths.fault_socket, traffic)
     running = asyncio.create_task(traffic.run())
 
     async def finish():
@@ -102,7 +102,7 @@ async def caller(lab):
 
 
 async def test_backend_faults_combine_and_end_with_the_drill(lab):
-    status, faults = await start_backend(lab), LabFaults(lab.paths.faults)
+    status, faults = await start_backend(lab), LabFaults(lab.paths.fault_socket)
     await faults.inject(fault("fault: backend, path: /a, errorRate: 100%"))
     await faults.inject(fault("fault: backend, cluster: eu, path: /b, errorRate: 100%, status: 500"))
     assert [await status(path) for path in ("/a", "/b", "/")] == [503, 500, 200]
@@ -111,8 +111,8 @@ async def test_backend_faults_combine_and_end_with_the_drill(lab):
 
 
 async def test_a_fault_can_select_one_version_or_one_service(lab):
-    status = await start_backend(lab, lab.topology.backend("eu-a").versions["v2"])
-    faults = LabFaults(lab.paths.faults)
+    status = await start_backend(lab, lab.topology.backend("eu-a").address_by_version["v2"])
+    faults = LabFaults(lab.paths.fault_socket)
     await faults.inject(fault("fault: backend, subset: v1, errorRate: 100%, status: 501"))
     await faults.inject(fault("fault: backend, service: shop/checkout, errorRate: 100%, status: 502"))
     hosts = ("web.shop.global", "checkout.shop.global", "checkout.shop.example.com")
@@ -123,7 +123,7 @@ async def test_a_fault_can_select_one_version_or_one_service(lab):
 
 
 async def test_a_backend_that_was_killed_during_its_fault_comes_back_healthy(lab):
-    status, faults = await start_backend(lab), LabFaults(lab.paths.faults)
+    status, faults = await start_backend(lab), LabFaults(lab.paths.fault_socket)
     await faults.inject(fault("fault: backend, errorRate: 100%"))
     await faults.inject(fault("fault: kill, process: backend"))
     await faults.lift()
@@ -152,7 +152,7 @@ async def test_load_never_retries_and_checks_the_expected_status(caller, expecte
 
 
 async def test_unknown_clusters_are_rejected_before_anything_changes(lab):
-    faults = LabFaults(lab.paths.faults)
+    faults = LabFaults(lab.paths.fault_socket)
     wanted = ["fault: backend, cluster: us, errorRate: 1%", "fault: load, source: moon, requestsPerSecond: 1"]
     with pytest.raises(GuardRefused, match=r"backend: no backend runs in us\nload: .* named moon"):
         await faults.check([fault(each) for each in wanted])

@@ -87,11 +87,11 @@ def test_an_implicit_service_does_not_make_each_cycle_sort_all_resources() -> No
 
 def test_replanning_one_service_costs_the_same_with_any_number_of_services() -> None:
     def lines(world: World) -> int:
-        memory, changed = replan(None, world).memory, _report(world, healthy=0)
+        memory, changed = replan(None, world).plan_cache, _report(world, healthy=0)
         memory.digest()
         assert replan(memory, changed).changed_services == {FIRST}
         work = partial(replan, memory, changed, removals_only=True)
-        return lines_run(work) + lines_run(work().memory.digest)
+        return lines_run(work) + lines_run(work().plan_cache.digest)
 
     assert lines(_fleet(MANY)) == lines(_fleet(FEW))
 

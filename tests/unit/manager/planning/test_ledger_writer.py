@@ -156,14 +156,14 @@ async def test_time_is_advanced_once_at_a_time_and_the_second_comer_gives_way(
 ) -> None:
     store = SlowStore()
     recorder = LedgerWriter(store, registry)
-    recorder.advance(ClockAdvance(plan_time=5.0, mod_revision=0))
-    recorder.advance(ClockAdvance(plan_time=6.0, mod_revision=0))
+    recorder.advance_plan_time(ClockAdvance(plan_time=5.0, mod_revision=0))
+    recorder.advance_plan_time(ClockAdvance(plan_time=6.0, mod_revision=0))
     await until(lambda: store.commits == 1)
     assert store.commits == 1
     assert recorder.idle  # time is no fact
     store.gate.set()
     await _done(recorder)
-    recorder.advance(ClockAdvance(plan_time=7.0, mod_revision=0))
+    recorder.advance_plan_time(ClockAdvance(plan_time=7.0, mod_revision=0))
     await _done(recorder)
     (entry,) = (await store.list(keys.CLOCK)).entries
     assert codec.decode(keys.CLOCK, entry.value) == 5.0

@@ -5,7 +5,12 @@ import pytest
 
 from gtm.model.document import GlobalService
 from gtm.model.rate_limit import RateLimitRule, ServiceLimits
-from gtm.model.syntax.mixer_expression import Attribute, AttributeComparison, parse_condition, parse_value
+from gtm.model.syntax.mixer_expression import (
+    AttributeComparison,
+    MixerAttribute,
+    parse_condition,
+    parse_value,
+)
 from gtm.model.traffic import TextMatch
 from gtm.policy.analysis.rules import analyze
 from gtm.policy.load import load_documents
@@ -87,7 +92,7 @@ def test_unsupported_fields_are_rejected_with_their_path(text: str, path: str) -
 
 
 def test_expressions_are_read_and_never_guessed() -> None:
-    header, cookie = Attribute("request.headers", "x-a"), Attribute("request.headers", "cookie")
+    header, cookie = MixerAttribute("request.headers", "x-a"), MixerAttribute("request.headers", "cookie")
     assert parse_value('(request.headers["X-A"] | "none")') == (header, "none")
     assert parse_condition('match(request.headers["cookie"], "a=*") == false && !(true == false)') == (
         AttributeComparison((cookie,), TextMatch("prefix", "a="), should_match=False),

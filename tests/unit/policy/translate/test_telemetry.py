@@ -54,7 +54,7 @@ def service(name: str = "web", **labels: str) -> GlobalService:
 def logs(*documents: Telemetry, way: WorkloadMode = WorkloadMode.CLIENT) -> dict[str, str]:
     """Providers that lines of shop/web go to, with their condition."""
     told = telemetry_of(documents, read_providers([providers()]), service(app="web")).of(way)
-    return {one.provider: one.when for one in told.enabled_records if isinstance(one, Log)}
+    return {one.provider: one.when for one in told.enabled_logs_and_metrics if isinstance(one, Log)}
 
 
 def test_the_closest_document_counts_field_by_field() -> None:
@@ -86,7 +86,7 @@ def test_a_side_and_an_older_document() -> None:
 def test_disabled_telemetry_stays_configured_on_listeners() -> None:
     off = telemetry("{accessLogging: [{providers: [{name: file}], disabled: true}]}")
     told = telemetry_of([off], read_providers([providers()]), service()).client
-    assert (len(told.declared_records), told.enabled_records) == (1, frozenset())
+    assert (len(told.declared_logs_and_metrics), told.enabled_logs_and_metrics) == (1, frozenset())
 
 
 def test_sampling_and_tags() -> None:
@@ -114,7 +114,7 @@ def test_metrics_and_their_labels() -> None:
     )
     found = telemetry(f"{{metrics: [{{providers: [{{name: prometheus}}], overrides: [{rules}]}}]}}")
     told = telemetry_of([found], read_providers([]), service())
-    (inside,), (arriving,) = told.client.enabled_records, told.server.enabled_records
+    (inside,), (arriving,) = told.client.enabled_logs_and_metrics, told.server.enabled_logs_and_metrics
     assert isinstance(inside, Metrics)
     assert isinstance(arriving, Metrics)
     assert [metric.name for metric in inside.metrics] == [
@@ -154,7 +154,7 @@ def test_ineffective_settings_are_reported(spec: str, path: str, message: str) -
 def test_labels_may_be_written_as_istios_own_examples_are() -> None:
     rule = "tagOverrides: {port: {value: 'string(destination.port)'}, host: {value: request.host}}"
     found = telemetry(f"{{metrics: [{{overrides: [{{match: {{metric: REQUEST_COUNT}}, {rule}}}]}}]}}")
-    (told,) = telemetry_of([found], read_providers([]), service()).client.enabled_records
+    (told,) = telemetry_of([found], read_providers([]), service()).client.enabled_logs_and_metrics
     assert isinstance(told, Metrics)
     assert told.metrics[0].tags == (("host", "request.host"), ("port", "destination.port"))
 

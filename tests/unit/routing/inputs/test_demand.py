@@ -123,7 +123,7 @@ def test_clients_of_a_cluster_that_is_lost_for_long_are_counted_where_they_lande
     assert due <= NOW + LOST_DEMAND_EXPIRY_S
     later = now.evolve(clock=NOW + LOST_DEMAND_EXPIRY_S)
     assert offered_load(demand_of(later, demand_of(now)), str(WEB))["clients:eu"] == 38.0
-    assert replan(first.memory, later).plan == compute_plan(later)[0]
+    assert replan(first.plan_cache, later).plan == compute_plan(later)[0]
     alone = shop(
         loads=reports(eu={"eu": 40.0}),
         cluster_ledgers=Map({"eu": LOST}),
@@ -141,7 +141,7 @@ def test_callers_of_a_cluster_that_is_lost_for_long_hold_no_capacity() -> None:
     assert first.plan.next_change_at == NOW + LOST_DEMAND_EXPIRY_S
     assert [load.demand for load in plan_loads(now, first.plan).values()] == [250.0]
     later = now.evolve(clock=NOW + LOST_DEMAND_EXPIRY_S)
-    second = replan(first.memory, later)
+    second = replan(first.plan_cache, later)
     assert second.plan == compute_plan(later)[0]
     assert [load.demand for load in plan_loads(later, second.plan).values()] == [160.0]
     assert shares(later, cluster_source("us")) == {"us": 100}

@@ -35,7 +35,7 @@ from gtm.routing.inputs.distance import (
     Regions,
     latency_ring_cost,
     nearest_first,
-    price_ms,
+    path_cost_ms,
     traffic_sources,
 )
 from tests.support.fleet_records import CLIENTS, WEB, profile, report
@@ -118,7 +118,7 @@ def test_senseless_coordinates_are_none(senseless: float) -> None:
     assert from_eu(now)[0] == "eu"
     for origin in traffic_sources(now, view_fleet(now)):
         for view in view_fleet(now).values():
-            price, tie = price_ms(origin, view)
+            price, tie = path_cost_ms(origin, view)
             assert 0 <= price <= MAX_COST_MS
             assert 0 <= tie <= 1
 
@@ -157,7 +157,7 @@ def test_the_most_exact_pair_counts_and_the_way_back_where_none_is_said_for_the_
 
 def test_one_measurement_changes_one_entry_and_the_plan_of_those_that_stand_in_another_order() -> None:
     now = world(Routing(), vantages=measured(us=30.0, ap=60.0))
-    memory = replan(None, now).memory
+    memory = replan(None, now).plan_cache
     assert replan(memory, now.evolve(vantages=measured(us=35.0, ap=60.0))).changed_services == frozenset()
     assert replan(memory, now.evolve(vantages=measured(us=60.0, ap=30.0))).changed_services == {WEB}
     fleet = view_fleet(now)

@@ -214,14 +214,14 @@ def test_planning_again_under_ceilings_is_planning_anew(
     at_once: bool,
 ) -> None:
     first, second = shop({"web": web, "cart": cart}, limits), shop({"web": later, "cart": cart}, other)
-    memory = replan(None, first).memory
+    memory = replan(None, first).plan_cache
     if at_once:
-        memory = replan(memory, second, removals_only=True).memory
+        memory = replan(memory, second, removals_only=True).plan_cache
     found = replan(memory, second)
     assert found.plan == compute_plan(second)[0]
-    assert found.memory.digest() == found.plan.digest()
+    assert found.plan_cache.digest() == found.plan.digest()
     third = second.evolve(documents=second.documents.delete(second.global_services()[CART].key))
-    assert replan(found.memory, third).plan == compute_plan(third)[0]
+    assert replan(found.plan_cache, third).plan == compute_plan(third)[0]
 
 
 @pytest.mark.parametrize("ap_limit", [1000, 10])

@@ -23,7 +23,11 @@ RECORDS: frozenset[LogOrMetrics] = frozenset(
     {Log(provider="file", target="/var/log/access"), Metrics(metrics=(Metric(name="REQUEST_COUNT"),))}
 )
 TOLD = FleetTelemetry(
-    services=(ServiceTelemetry(client=ListenerTelemetry(declared_records=RECORDS, enabled_records=RECORDS)),)
+    services=(
+        ServiceTelemetry(
+            client=ListenerTelemetry(declared_logs_and_metrics=RECORDS, enabled_logs_and_metrics=RECORDS)
+        ),
+    )
 )
 
 

@@ -99,7 +99,7 @@ def test_each_port_gets_the_endpoints_ports_for_it(fleet: Fleet) -> None:
     )
     one = LocalEndpoint(address="10.1.0.2", port=8080, target_by_service_port={80: 8080})
     filled = add_local_endpoints(snapshot(with_ports(fleet, HTTP, RPC, SQL)), {KEY: (both, one)})
-    found = replace(filled.assignment, resources={ENDPOINT: filled.load_assignments})
+    found = replace(filled.manager_assignment, resources={ENDPOINT: filled.load_assignments})
     assert addresses(found, f"{WEB}|local") == {("10.1.0.1", 8080), ("10.1.0.2", 8080)}
     assert addresses(found, f"{WEB}@9090|local") == {("10.1.0.1", 9000)}
     assert addresses(found, "5432._.web.shop.tcp.gtm.internal|local") == {("10.1.0.1", 5433)}
@@ -114,7 +114,7 @@ def test_the_only_port_of_a_service_is_found_among_several_of_a_cluster(
     told = replace(fleet, reports={(WEB, "eu"): report(*known)})
     endpoint = LocalEndpoint(address="10.1.0.1", port=9000, target_by_service_port={9100: 9000, 80: 8080})
     filled = add_local_endpoints(snapshot(told), {KEY: (endpoint,)})
-    found = replace(filled.assignment, resources={ENDPOINT: filled.load_assignments})
+    found = replace(filled.manager_assignment, resources={ENDPOINT: filled.load_assignments})
     assert addresses(found, f"{WEB}|local") == {("10.1.0.1", port)}
 
 
@@ -124,7 +124,7 @@ def test_a_change_of_an_endpoint_s_ports_reaches_every_port(fleet: Fleet) -> Non
     before = add_local_endpoints(assignment, {KEY: (endpoint,)})
     moved = replace(endpoint, target_by_service_port={80: 8080, 9090: 9001})
     after = add_local_endpoints(assignment, {KEY: (moved,)}, before, {KEY})
-    found = replace(after.assignment, resources={ENDPOINT: after.load_assignments})
+    found = replace(after.manager_assignment, resources={ENDPOINT: after.load_assignments})
     assert addresses(found, f"{WEB}@9090|local") == {("10.1.0.1", 9001)}
 
 
