@@ -233,7 +233,9 @@ async def _read_removed_cluster(
     raise ConfigError(
         [
             f"cluster {removed_member.name} was removed from the fleet file, and its context {problem}",
-            f"Restore access to remove it cleanly. "
-            f"If it is gone for good, pass `--forget {removed_member.name}`.",
+            (
+                f"Restore access to remove it cleanly. "
+                f"If it is gone for good, pass `--forget {removed_member.name}`."
+            ),
         ]
     )

@@ -7,18 +7,14 @@ Sources that see the same candidates in the same order share one solution.
 import dataclasses
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 
 import msgspec
 from msgspec.structs import replace
 
-from gtm.health.fleet import gateways_with_listener
-from gtm.health.rotation_status import Access, usable_gateways
-from gtm.health.target_quorum import ClusterDestinations
+from gtm.health.rotation_status import Access
 from gtm.model.document import AllDownFallback
-from gtm.model.ids import Side
 from gtm.model.ledger import BudgetedShares
-from gtm.model.plan import Fallback, Route, ServiceCluster, ServicePlan, SourceKind
+from gtm.model.plan import Fallback, Route, ServicePlan
 from gtm.model.reason import Because, Reason
 from gtm.model.rollout import RolloutRecord
 from gtm.routing.eligibility import CandidateClusters, RoutingCandidate
@@ -27,7 +23,7 @@ from gtm.routing.inputs.cluster_limits import Ceiling, Meter, cost_per_request
 from gtm.routing.inputs.demand import knows_clients, offered_load
 from gtm.routing.inputs.distance import TrafficSource
 from gtm.routing.inputs.fleet import FleetInputs
-from gtm.routing.inputs.service import EndpointCounts, ServiceInputs, reported_hosts
+from gtm.routing.inputs.service import ServiceInputs, reported_hosts
 from gtm.routing.optimizer.bulk_sources import group_uniform_sources
 from gtm.routing.optimizer.load_cost import load_limits_of
 from gtm.routing.optimizer.problem import (
@@ -39,6 +35,7 @@ from gtm.routing.optimizer.problem import (
     optimize_routes,
     optimizer_source_of,
 )
+from gtm.routing.service_clusters import client_routes, service_cluster, unreachable_last_resorts
 from gtm.routing.shares.change_budget import BudgetedRoutes, within_budget
 from gtm.routing.shares.fast_failover import remove_failed_clusters
 from gtm.routing.shares.panic import is_in_panic
@@ -95,16 +92,16 @@ def plan_service(
         )
     times = [at for at in (next_change_at(service, candidates), budgeted.next_step_at) if at is not None]
     clusters = {
-        name: _service_cluster(service, name)
+        name: service_cluster(service, name)
         for name in service.cluster_names
         if service.counts_by_cluster[name].is_service_exported
     }
     plan = ServicePlan(
         hosts=spec.hosts or reported_hosts(service.report_by_cluster),
-        routes=_client_routes(budgeted.routes)
+        routes=client_routes(budgeted.routes)
         if spec.targets and not (spec.ports and service.report_by_cluster)
         else budgeted.routes,
-        clusters=clusters | _unreachable_last_resorts(service, clusters, budgeted.routes),
+        clusters=clusters | unreachable_last_resorts(service, clusters, budgeted.routes),
         ttl_s=ttl_s(service, candidates),
         max_answers=spec.dns.max_answers,
         fallback_addresses=all_down.addresses if isinstance(all_down, AllDownFallback) else (),
@@ -148,11 +145,6 @@ def _cluster_rollout_routes(
         if capacity is not None
     }
     return move_between_clusters(rollout, routes, inputs_per_route, context.rps_by_source_row, limits)
-
-
-def _client_routes(routes: Sequence[Route]) -> tuple[Route, ...]:
-    """Return the routes of DNS clients, which come first. Gateways do not forward requests to targets."""
-    return tuple([route for route in routes if route.source.kind is SourceKind.CLIENTS])
 
 
 def _routes_without_failed(
@@ -454,71 +446,3 @@ def _weight_override_reasons(service: ServiceInputs) -> Mapping[str, Because]:
         for name, overrides in service.active_overrides.items()
         if overrides.weight is not None
     }
-
-
-def _service_cluster(service: ServiceInputs, cluster_name: str) -> ServiceCluster:
-    view = service.cluster_views[cluster_name]
-    report = service.report_by_cluster.get(cluster_name)
-    destinations = service.destinations_by_cluster.get(cluster_name)
-    cluster = _cached_service_cluster(
-        service.counts_by_cluster[cluster_name]
-        if report is not None or destinations is None
-        else _health_counts(destinations),
-        usable_gateways(view, report, Side.INGRESS) if report is not None else (),
-        usable_gateways(view, report, Side.PUBLIC) if report is not None else (),
-    )
-    if destinations is None or not (
-        destinations.are_targets or 0 < destinations.healthy < len(destinations.all)
-    ):
-        return cluster
-    cluster = replace(cluster, weights=destinations.weights() or msgspec.UNSET)
-    if cnames := destinations.answers(want_cnames=True):
-        return replace(cluster, cnames=cnames)
-    return replace(
-        cluster,
-        addresses=destinations.answers(want_cnames=False),
-        failed_addresses=destinations.failed_family() or msgspec.UNSET,
-        failed_family_is_drained=destinations.failed_family_is_drained or msgspec.UNSET,
-    )
-
-
-def _unreachable_last_resorts(
-    service: ServiceInputs, clusters: Mapping[str, ServiceCluster], routes: Sequence[Route]
-) -> dict[str, ServiceCluster]:
-    """Give all their public gateways to the clusters that DNS answers although none is usable."""
-    without_addresses = [
-        name
-        for name, cluster in clusters.items()
-        if not (cluster.public_gateways or cluster.addresses or cluster.cnames)
-    ]
-    if not without_addresses:
-        return {}
-    answered = {name for route in _client_routes(routes) if route.outcome for name in route.weights}
-    return {
-        name: replace(
-            clusters[name],
-            public_gateways=gateways_with_listener(service.cluster_views[name].verdict.gateways, Side.PUBLIC),
-        )
-        for name in answered.intersection(without_addresses)
-    }
-
-
-def _health_counts(targets: ClusterDestinations) -> EndpointCounts:
-    """Count targets by health alone, so that a drained one is not reported as unhealthy."""
-    return EndpointCounts(
-        is_service_exported=True, total=len(targets.all), healthy=targets.healthy, degraded=0
-    )
-
-
-@lru_cache(maxsize=1 << 14)
-def _cached_service_cluster(
-    counts: EndpointCounts, ingress_gateways: tuple[str, ...], public_gateways: tuple[str, ...]
-) -> ServiceCluster:
-    """Return a cached value that services with the same counts and gateways share."""
-    return ServiceCluster(
-        total=counts.total,
-        healthy=counts.healthy,
-        degraded=counts.degraded,
-        ingress_gateways=ingress_gateways,
-        public_gateways=public_gateways,
-    )

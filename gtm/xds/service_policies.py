@@ -492,11 +492,7 @@ def _translate_http_routes(
     if not (istio_rules and gateway_api_rules):
         return istio_rules or gateway_api_rules
     # Clients arrive through Gateways, so routes attached to one precede a VirtualService that names none.
-    return {
-        **istio_rules,
-        **gateway_api_rules,
-        **{
-            key: gateway_api_rules[key] + istio_rules[key]
-            for key in gateway_api_rules.keys() & istio_rules.keys()
-        },
-    }
+    combined_rules = {**istio_rules, **gateway_api_rules}
+    for key in gateway_api_rules.keys() & istio_rules.keys():
+        combined_rules[key] = gateway_api_rules[key] + istio_rules[key]
+    return combined_rules

@@ -81,7 +81,7 @@ class AckCounter:
         self.all_acked = asyncio.Event()
 
     def on_status(self, _view: str, node_id: str, status: ClientStatus) -> None:
-        version = status.acked_versions_by_type.get(ENDPOINT, {}).get(CHANGING)
+        version = status.acked_by_type.get(ENDPOINT, {}).get(CHANGING)
         if version and version != self._versions.get(node_id):
             self._versions[node_id] = version
             self._counts[version] += 1

@@ -142,8 +142,8 @@ class GatewayReplicas:
         # Envoy subscribes to one type after another on every new stream, and to runtime before listeners.
         if (
             client_status.connected
-            and LISTENER in client_status.acked_versions_by_type
-            and RUNTIME not in client_status.acked_versions_by_type
+            and LISTENER in client_status.acked_by_type
+            and RUNTIME not in client_status.acked_by_type
         ):
             self._without_runtime.add(node_id)
         else:

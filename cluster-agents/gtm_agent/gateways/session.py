@@ -168,7 +168,7 @@ class GatewaySession:
             return
         self.close()
         loop = asyncio.get_running_loop()
-        acknowledged: AckedVersions = self._client.acked_versions_by_type
+        acknowledged: AckedVersions = self._client.acked_by_type
         target, self.nack_state = revert_rejected(self._target, self.nack_state)
         step = advance_rollout(
             self._state, target, acknowledged, loop.time(), rejected_virtual_hosts(self.nack_state)
@@ -195,12 +195,12 @@ class GatewaySession:
 
     def _update_serving(self) -> None:
         """Update `serving` for each listener that has acknowledged routes from this run."""
-        served = services_served(self._state, self._client.acked_versions_by_type)
+        served = services_served(self._state, self._client.acked_by_type)
         for listener, services in ((Side.INGRESS, served.ingress), (Side.PUBLIC, served.public)):
             routes = self._state.route_states.get(listener.value)
             withdrawn = self._target is not None and listener.value not in self._target.of(ROUTE)
             acknowledged = routes is not None and routes.acked is not None
-            if withdrawn or (acknowledged and self._client.acked_versions_by_type.get(ROUTE)):
+            if withdrawn or (acknowledged and self._client.acked_by_type.get(ROUTE)):
                 self._confirmed_listeners.add(listener)
                 self.serving = replace(self.serving, **{listener.value: services})
 
@@ -237,8 +237,7 @@ class GatewaySession:
     def _build_status(self) -> GatewayStatus:
         now = round(time.time(), 3)
         all_types_acknowledged = bool(self._client.synced_version_by_type) and all(
-            type_url in self._client.synced_version_by_type
-            for type_url in self._client.acked_versions_by_type
+            type_url in self._client.synced_version_by_type for type_url in self._client.acked_by_type
         )
         status = GatewayStatus(
             connected=self._client.connected,

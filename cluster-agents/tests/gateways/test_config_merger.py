@@ -268,7 +268,7 @@ class Stage:
         }
         versions = {type_url: self.published[-1].version(type_url) for type_url in held}
         self.desk.record_status(
-            ClientStatus(connected=True, acked_versions_by_type=held, synced_version_by_type=versions)
+            ClientStatus(connected=True, acked_by_type=held, synced_version_by_type=versions)
         )
 
 
@@ -298,7 +298,7 @@ async def test_a_restart_inherits_until_the_gateway_is_heard(parts: Parts) -> No
     stage.desk.set_target(stage.target)
     # The gateway holds routes of the earlier run.
     old = {type_url: {"ingress": "old", "public": "old"} for type_url in (LISTENER, ROUTE)}
-    stage.desk.record_status(ClientStatus(connected=True, acked_versions_by_type=old))
+    stage.desk.record_status(ClientStatus(connected=True, acked_by_type=old))
     assert stage.desk.serving == before
     stage.acknowledge()
     stage.acknowledge()

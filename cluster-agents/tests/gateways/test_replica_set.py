@@ -70,7 +70,7 @@ class Stage:
             versions = {url: given.version(url) for url in TYPES}
             self.gateway.record_status(
                 node_id,
-                ClientStatus(connected=True, acked_versions_by_type=held, synced_version_by_type=versions),
+                ClientStatus(connected=True, acked_by_type=held, synced_version_by_type=versions),
             )
 
 
@@ -164,9 +164,7 @@ async def test_an_envoy_that_is_still_subscribing_is_not_taken_for_one_without_f
     stage: Stage,
 ) -> None:
     def lacks_fault_injection(*subscribed: str) -> bool:
-        status = ClientStatus(
-            connected=True, acked_versions_by_type={type_url: {} for type_url in subscribed}
-        )
+        status = ClientStatus(connected=True, acked_by_type={type_url: {} for type_url in subscribed})
         stage.gateway.record_status("eu-gw", status)
         return "eu-gw" in stage.gateway.without_fault_injection
 

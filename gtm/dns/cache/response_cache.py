@@ -276,13 +276,8 @@ class ResponseCache:
             )
             if wire is not None:
                 return wire[:-2] + shape.options_without_scope
-            entry = self._create_entry(
-                b"\0\0" + key,
-                qname_end,
-                ecs_address or self._locate_client(client_ip)[1],
-                transport,
-                locality,
-            )
+            address = ecs_address or self._locate_client(client_ip)[1]
+            entry = self._create_entry(b"\0\0" + key, qname_end, address, transport, locality)
             if entry is None:
                 return self._answer_uncached(query, client_ip, transport)
             self._store(pool, key, entry)
@@ -305,9 +300,8 @@ class ResponseCache:
                 (int.from_bytes(options[:2], "big") + ede_size).to_bytes(2, "big") + options[2:] + ede_option
             )
         if len(body) - ede_size + len(options) > shape.max_response_bytes:
-            response = self._respond(
-                query, self._locate_client(client_ip)[1], transport, entry.cycle.draw_by_variant[index]
-            )
+            draw = entry.cycle.draw_by_variant[index]
+            response = self._respond(query, self._locate_client(client_ip)[1], transport, draw)
             return response.wire if response else None
         return query[:2] + body[:10] + query[12:qname_end] + body[qname_end - 2 : -2 - ede_size] + options
 
@@ -420,9 +414,8 @@ class ResponseCache:
 
     def render_variant(self, entry: CacheEntry, index: int) -> Variant | None:
         """Render and cache the variant at `index`."""
-        response = self._respond(
-            entry.query, entry.client, entry.transport, entry.cycle.draw_by_variant[index]
-        )
+        draw = entry.cycle.draw_by_variant[index]
+        response = self._respond(entry.query, entry.client, entry.transport, draw)
         return None if response is None else self._render(entry, index, response)
 
     def _render(self, entry: CacheEntry, variant_index: int, response: Response) -> Variant:
@@ -468,9 +461,8 @@ class ResponseCache:
                 variant_cycle, next_index = self._rotation(result, variant_cycle)
                 index = next_index()
                 label = variant_cycle.metric_labels[index]
-                response = (
-                    self._respond(query, client, transport, variant_cycle.draw_by_variant[index]) or response
-                )
+                draw = variant_cycle.draw_by_variant[index]
+                response = self._respond(query, client, transport, draw) or response
             elif variant_cycle.metric_labels:
                 label = variant_cycle.metric_labels[0]
         elif self.removed_name_queries:

@@ -211,11 +211,9 @@ def service_sets(
             answered_weights[locality], weights[locality] = fail_over_families(
                 weights[locality], records, failed_families, route, route_settings
             )
-    in_use = (
-        [*weights, *(family for families in answered_weights for family in families.values())]
-        if ttl_by_cluster
-        else []
-    )
+    in_use = []
+    if ttl_by_cluster:
+        in_use = [*weights, *(family for families in answered_weights for family in families.values())]
     flattened_ttls = [
         ttl
         for name, ttl in ttl_by_cluster.items()

@@ -213,6 +213,11 @@ class DemoRunner:
             ("xds_ms", rerouted_at),
         ):
             setattr(result, name, None if at is None else round((at - step.fault_at) * 1000, 1))
+        self._check_times(step, expected_effects)
+
+    def _check_times(self, step: MeasuredStep, expected_effects: ExpectedFaultEffects) -> None:
+        """Expect that the fault was reported, and that traffic followed the report in time."""
+        result = step.result
         result.expect(result.detect_ms is not None, "detect_ms: the fault was never reported in etcd")
         result.expect(result.decide_ms is not None, "decide_ms: the plan never changed")
         limit_ms = FOLLOW_WITHIN_MS * self._slack_factor + (

@@ -71,7 +71,7 @@ def record_acks_and_nacks(
 ) -> NackRecoveryState:
     for type_url in MESSAGE_TYPES:
         sent = published.of(type_url)
-        acked_versions = client.acked_versions_by_type.get(type_url, {})
+        acked_versions = client.acked_by_type.get(type_url, {})
         nack = client.nacks_by_type.get(type_url)
         if type_url in client.synced_version_by_type and (sent or type_url == EXTENSION_CONFIG):
             state = _record_ack(state, type_url, sent, {})

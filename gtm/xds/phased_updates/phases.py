@@ -18,16 +18,13 @@ The module is pure. The caller keeps one `PhaseState` per gateway and passes the
 One service never delays another.
 """
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
-from functools import lru_cache
 from itertools import filterfalse
 
-from envoy.config.listener.v3 import listener_pb2
-from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
-
 from gtm.model.ids import ServiceKey, Side
+from gtm.xds.phased_updates.listener_updates import select_listeners, tcp_proxy_clusters
 from gtm.xds.phased_updates.route_tables import (
     ParsedRouteConfig,
     ParsedVirtualHost,
@@ -143,7 +140,7 @@ class AckedServices:
 def advance_rollout(
     state: PhaseState,
     desired_snapshot: XdsSnapshot,
-    acked_versions_by_type: AckedVersions,
+    acked_by_type: AckedVersions,
     now_s: float,
     rejected_host_bodies: Collection[bytes] = (),
 ) -> RolloutStep:
@@ -162,7 +159,7 @@ def advance_rollout(
             state,
             name,
             resource,
-            acked_versions_by_type,
+            acked_by_type,
             retained_hosts if name == ListenerName.INGRESS else [],
             now_s,
         )
@@ -175,15 +172,13 @@ def advance_rollout(
     listeners, delayed_listeners = select_listeners(
         state.published,
         desired_snapshot,
-        lambda name: _clusters_acked([name], acked_versions_by_type, state.published),
+        lambda name: _clusters_acked([name], acked_by_type, state.published),
         overdue_listeners,
     )
     waiting |= {
         (_LISTENER, name): state.waiting_since_s.get((_LISTENER, name), now_s) for name in delayed_listeners
     }
-    snapshot_to_publish = _snapshot_to_publish(
-        state, desired_snapshot, routes, listeners, acked_versions_by_type
-    )
+    snapshot_to_publish = _snapshot_to_publish(state, desired_snapshot, routes, listeners, acked_by_type)
     overdue_switches = tuple(
         sorted(key for key, since in waiting.items() if now_s - since >= PHASE_TIMEOUT_S)
     )
@@ -216,50 +211,39 @@ def _drop_rejected_hosts(state: PhaseState, rejected_host_bodies: Collection[byt
     return replace(state, route_states=routes)
 
 
-def services_served(state: PhaseState, acked_versions_by_type: AckedVersions) -> AckedServices:
+def services_served(state: PhaseState, acked_by_type: AckedVersions) -> AckedServices:
     """Return the services whose virtual host and Envoy clusters have been ACKed."""
     return AckedServices(
-        ingress=_acked_services(state, acked_versions_by_type, Side.INGRESS),
-        public=_acked_services(state, acked_versions_by_type, Side.PUBLIC),
+        ingress=_acked_services(state, acked_by_type, Side.INGRESS),
+        public=_acked_services(state, acked_by_type, Side.PUBLIC),
     )
 
 
-def _acked_services(
-    state: PhaseState, acked_versions_by_type: AckedVersions, listener: Side
-) -> frozenset[ServiceKey]:
+def _acked_services(state: PhaseState, acked_by_type: AckedVersions, listener: Side) -> frozenset[ServiceKey]:
     routes = state.route_states.get(listener.value)
-    if (
-        routes is None
-        or routes.acked is None
-        or listener.value not in acked_versions_by_type.get(LISTENER, {})
-    ):
+    if routes is None or routes.acked is None or listener.value not in acked_by_type.get(LISTENER, {}):
         return frozenset()
     acked = routes.acked
-    if _clusters_acked(acked.clusters, acked_versions_by_type, state.published):
+    if _clusters_acked(acked.clusters, acked_by_type, state.published):
         return acked.services
     return frozenset(
-        key
-        for key in acked.services
-        if _is_host_ready(acked.hosts[str(key)], acked_versions_by_type, state.published)
+        key for key in acked.services if _is_host_ready(acked.hosts[str(key)], acked_by_type, state.published)
     )
 
 
 def _is_host_ready(
-    host: ParsedVirtualHost, acked_versions_by_type: AckedVersions, published: XdsSnapshot | None
+    host: ParsedVirtualHost, acked_by_type: AckedVersions, published: XdsSnapshot | None
 ) -> bool:
     """Return whether all clusters of a virtual host have been ACKed."""
-    return _clusters_acked(host.clusters, acked_versions_by_type, published)
+    return _clusters_acked(host.clusters, acked_by_type, published)
 
 
 def _clusters_acked(
-    envoy_cluster_names: Collection[str], acked_versions_by_type: AckedVersions, published: XdsSnapshot | None
+    envoy_cluster_names: Collection[str], acked_by_type: AckedVersions, published: XdsSnapshot | None
 ) -> bool:
     """Return whether these Envoy clusters have been ACKed, with their endpoints if they use EDS."""
     load_assignments = published.of(ENDPOINT) if published is not None else {}
-    clusters, endpoints = (
-        acked_versions_by_type.get(CLUSTER, {}).keys(),
-        acked_versions_by_type.get(ENDPOINT, {}).keys(),
-    )
+    clusters, endpoints = (acked_by_type.get(CLUSTER, {}).keys(), acked_by_type.get(ENDPOINT, {}).keys())
     without_endpoints = filterfalse(endpoints.__contains__, envoy_cluster_names)
     return all(map(clusters.__contains__, envoy_cluster_names)) and load_assignments.keys().isdisjoint(
         without_endpoints
@@ -286,16 +270,14 @@ def _route_step(
     state: PhaseState,
     route_config_name: str,
     resource: Resource,
-    acked_versions_by_type: AckedVersions,
+    acked_by_type: AckedVersions,
     retained_host_names: list[str],
     now_s: float,
 ) -> tuple[RouteState, list[SwitchKey]]:
     previous_state = state.route_states.get(route_config_name)
     desired_config = _parse_desired_config(previous_state, resource)
-    presence = _route_presence(
-        acked_versions_by_type, route_config_name, was_published=previous_state is not None
-    )
-    version = acked_versions_by_type.get(ROUTE, {}).get(route_config_name)
+    presence = _route_presence(acked_by_type, route_config_name, was_published=previous_state is not None)
+    version = acked_by_type.get(ROUTE, {}).get(route_config_name)
     if previous_state is not None:
         previous_state = _record_route_ack(previous_state, presence, version)
     if previous_state is None or presence is RoutePresence.EMPTY:
@@ -308,7 +290,7 @@ def _route_step(
 
         def ready(host: ParsedVirtualHost) -> bool:
             if (
-                _is_host_ready(host, acked_versions_by_type, state.published)
+                _is_host_ready(host, acked_by_type, state.published)
                 and host.clusters <= published_clusters.keys()
             ):
                 return True
@@ -336,9 +318,9 @@ def _route_step(
 
 
 def _route_presence(
-    acked_versions_by_type: AckedVersions, route_config_name: str, *, was_published: bool
+    acked_by_type: AckedVersions, route_config_name: str, *, was_published: bool
 ) -> RoutePresence:
-    routes, clusters = acked_versions_by_type.get(ROUTE), acked_versions_by_type.get(CLUSTER)
+    routes, clusters = acked_by_type.get(ROUTE), acked_by_type.get(CLUSTER)
     if routes is not None:
         return RoutePresence.HOLDS if route_config_name in routes else RoutePresence.EMPTY
     # A reconnecting gateway reports its resources one type at a time, starting with clusters.
@@ -426,7 +408,7 @@ def _snapshot_to_publish(
     desired_snapshot: XdsSnapshot,
     route_states: Mapping[str, RouteState],
     listeners: Mapping[str, Resource],
-    acked_versions_by_type: AckedVersions,
+    acked_by_type: AckedVersions,
 ) -> XdsSnapshot:
     configs = _extension_configs(state, desired_snapshot, route_states)
     resources: dict[str, Mapping[str, Resource]] = {
@@ -440,7 +422,7 @@ def _snapshot_to_publish(
         before = state.published.of(type_url) if state.published is not None else {}
         removed = removed_names(before, wanted)
         referenced = _referenced_clusters(route_states, listeners, configs) if removed else frozenset()
-        acked, pools = acked_versions_by_type.get(type_url, {}), set(filter(is_pool_cluster, removed))
+        acked, pools = acked_by_type.get(type_url, {}), set(filter(is_pool_cluster, removed))
         if pools and any(acked.get(name) != cluster.version for name, cluster in wanted.items()):
             referenced |= pools
         retained = {name: before[name] for name in referenced.intersection(removed)}
@@ -483,43 +465,3 @@ def _referenced_clusters(
 
 
 # TCP proxy filters refer to clusters directly, so a changed listener must also wait for its clusters.
-
-
-@lru_cache(maxsize=1 << 12)
-def tcp_proxy_clusters(listener: Resource) -> frozenset[str]:
-    clusters: set[str] = set()
-    for chain in listener_pb2.Listener.FromString(listener.body).filter_chains:
-        for network_filter in chain.filters:
-            proxy = tcp_proxy_pb2.TcpProxy()
-            if network_filter.typed_config.Unpack(proxy):
-                clusters |= {proxy.cluster, *(cluster.name for cluster in proxy.weighted_clusters.clusters)}
-    return frozenset(clusters - {""})
-
-
-def select_listeners(
-    published: XdsSnapshot | None,
-    desired_snapshot: XdsSnapshot,
-    is_cluster_ready: Callable[[str], bool],
-    overdue_listeners: Collection[str],
-) -> tuple[Mapping[str, Resource], frozenset[str]]:
-    """Return the listeners to publish, and the names of those held back until their clusters are ready.
-
-    An overdue listener stops waiting, because it also carries other services' filter chains.
-    """
-    wanted = desired_snapshot.of(LISTENER)
-    before = published.of(LISTENER) if published is not None else {}
-    target_clusters = desired_snapshot.of(CLUSTER)
-    delayed = frozenset(
-        name
-        for name, listener in wanted.items()
-        if name in before
-        and name not in overdue_listeners
-        and before[name] is not listener
-        and before[name] != listener
-        and not all(
-            is_cluster_ready(cluster)
-            for cluster in tcp_proxy_clusters(listener)
-            if cluster in target_clusters
-        )
-    )
-    return {name: before[name] if name in delayed else listener for name, listener in wanted.items()}, delayed

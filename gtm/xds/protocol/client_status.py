@@ -51,13 +51,13 @@ class ResourceVersions(Mapping[str, str]):
 class ClientStatus:
     """One client's status, from its newest ADS stream or its newest stream of each type.
 
-    All mappings are keyed by type URL. `acked_versions_by_type` maps resource names to ACKed versions; for
+    All mappings are keyed by type URL. `acked_by_type` maps resource names to ACKed versions; for
     state of the world, these are the contents of the ACKed responses. `nacks_by_type` keeps a type's last
     NACK until its next ACK.
     """
 
     connected: bool
-    acked_versions_by_type: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    acked_by_type: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     synced_version_by_type: Mapping[str, str] = field(default_factory=dict)
     """The snapshot version of each fully synced type. Pending and NACKed types are omitted."""
     nacks_by_type: Mapping[str, XdsNack] = field(default_factory=dict)
@@ -69,7 +69,7 @@ def stream_client_status(
     subscriptions = state.subscriptions_by_type.values()
     return ClientStatus(
         connected=connected,
-        acked_versions_by_type={
+        acked_by_type={
             subscription.type_url: ResourceVersions(subscription.acked_resources)
             for subscription in subscriptions
         },
@@ -93,7 +93,7 @@ def merge_statuses(statuses: Iterable[ClientStatus]) -> ClientStatus:
     for status in rest:
         merged = ClientStatus(
             connected=merged.connected or status.connected,
-            acked_versions_by_type={**merged.acked_versions_by_type, **status.acked_versions_by_type},
+            acked_by_type={**merged.acked_by_type, **status.acked_by_type},
             synced_version_by_type={**merged.synced_version_by_type, **status.synced_version_by_type},
             nacks_by_type={**merged.nacks_by_type, **status.nacks_by_type},
         )

@@ -97,29 +97,20 @@ def build_service_parts(
         for subset, port in _subsets_and_ports(service)
     }
     own_patches = patches.of(service.key)
-    if (
-        previous_parts is not None
-        and previous_parts.service == service
-        and previous_parts.applied_patches == own_patches
-    ):
-        has_same_exporters = (
+    if previous_parts is not None and previous_parts.service != service:
+        previous_parts = None
+    if previous_parts is not None and previous_parts.applied_patches == own_patches:
+        previously_unavailable = {
+            (variant.subset, variant.port): variant.unavailable_clusters
+            for variant in previous_parts.subset_and_port_parts
+        }
+        if (
             previous_parts.exporting_clusters == exporters
             and previous_parts.trusted_exporters == trusted_exporters
-        )
-        if (
-            has_same_exporters
-            and {
-                (variant.subset, variant.port): variant.unavailable_clusters
-                for variant in previous_parts.subset_and_port_parts
-            }
-            == unavailable
+            and previously_unavailable == unavailable
         ):
             return previous_parts
-    if (
-        previous_parts is not None
-        and previous_parts.service == service
-        and not previous_parts.applied_patches
-    ):
+    if previous_parts is not None and not previous_parts.applied_patches:
         hosts = previous_parts.hosts
     else:
         hosts = virtual_hosts.build_virtual_hosts(service)
@@ -145,9 +136,8 @@ def build_service_parts(
         ),
         subset_and_port_parts=tuple(_subset_and_port_parts(service, trusted_exporters, unavailable)),
     )
-    parts = (
-        _apply_patches(parts, own_patches, patches.targets_by_service[service.key]) if own_patches else parts
-    )
+    if own_patches:
+        parts = _apply_patches(parts, own_patches, patches.targets_by_service[service.key])
     return _with_pinned_clusters(parts) if service.session_persistence.sessions else parts
 
 

@@ -194,14 +194,14 @@ class Site:
 
     def served(self) -> AckedServices:
         """What the gateway has acknowledged to serve."""
-        return services_served(self.state, self.status.acked_versions_by_type)
+        return services_served(self.state, self.status.acked_by_type)
 
     def _step(self) -> None:
         target, self.memory = revert_rejected(self.target, self.memory)
         done = advance_rollout(
             self.state,
             target,
-            self.status.acked_versions_by_type,
+            self.status.acked_by_type,
             asyncio.get_running_loop().time(),
             rejected_virtual_hosts(self.memory),
         )
@@ -286,7 +286,7 @@ class Mesh:
         def settled() -> bool:
             return all(
                 all(
-                    site.status.acked_versions_by_type.get(url, {}).get(name) == resource.version
+                    site.status.acked_by_type.get(url, {}).get(name) == resource.version
                     for url, found in site.state.published.resources.items()
                     for name, resource in found.items()
                 )

@@ -142,7 +142,7 @@ class Taster(Site):
 
     def _has_all(self) -> bool:
         return all(
-            self.status.acked_versions_by_type.get(url, {}).get(name) == resource.version
+            self.status.acked_by_type.get(url, {}).get(name) == resource.version
             for url in (CLUSTER, LISTENER, ROUTE)
             for name, resource in self.target.of(url).items()
         )

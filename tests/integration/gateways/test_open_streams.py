@@ -253,5 +253,5 @@ async def test_streams_survive_a_new_connect_timeout(mesh, session):
         await hold(mesh, policy_document(CONNECT_TIMEOUT % "40s"))
         await until_answered(lambda: uses_pool("us|40000ms|peer"))
         await hold(mesh)
-        await until(lambda: "us|40000ms|peer" not in eu.status.acked_versions_by_type[CLUSTER])
+        await until(lambda: "us|40000ms|peer" not in eu.status.acked_by_type[CLUSTER])
         assert (await ask(session, eu, host="chat.talk.global", path="/body"))[0] == 200

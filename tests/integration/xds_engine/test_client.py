@@ -110,7 +110,7 @@ async def test_a_whole_assignment_arrives_and_follows_changes() -> None:
             assert await holder.until(at(2)) == manager.board.get(VIEW)
             await eventually(
                 lambda: (
-                    manager.statuses.latest["eu"].acked_versions_by_type[ASSIGNMENT]
+                    manager.statuses.latest["eu"].acked_by_type[ASSIGNMENT]
                     == {"assignment": assignment(2, a="2", c="1").digest()}
                 ),
                 "the marker is acknowledged",
@@ -249,9 +249,7 @@ async def test_resources_sent_with_the_marker_are_acked_or_nacked_with_it(refuse
             await manager.statuses.until("eu", lambda status: ASSIGNMENT in status.synced_version_by_type)
             holder.refuse = refuse
             manager.board.publish(VIEW, assignment(2, a="2"))
-            status = await manager.statuses.until(
-                "eu", lambda it: it.acked_versions_by_type[ENDPOINT] == {"a": "2"}
-            )
+            status = await manager.statuses.until("eu", lambda it: it.acked_by_type[ENDPOINT] == {"a": "2"})
             assert list(status.nacks_by_type) == ([ASSIGNMENT] if refuse else [])
             assert (ASSIGNMENT in status.synced_version_by_type) is not refuse
 

@@ -82,7 +82,7 @@ async def test_client_status_shows_acked_nacked_and_pending_resources() -> None:
             await stream.nack(await stream.receive(), "bad has no virtual host")
             await stream.ack(await stream.receive())
             await harness.statuses.until(
-                "n1", lambda s: ROUTE in s.nacks_by_type and "good" in s.acked_versions_by_type[ROUTE]
+                "n1", lambda s: ROUTE in s.nacks_by_type and "good" in s.acked_by_type[ROUTE]
             )
             (config,) = (await fetch(harness.target)).config
             rows = {row.name: row for row in read_resource_statuses(config)}
@@ -159,7 +159,7 @@ async def test_envoys_config_dump_is_compared_with_the_resources_sent(tmp_path: 
             good[2] = drained_listener(good[2])
             harness.board.publish(VIEW, snapshot(2, *good, route("web", "c1")))
             await harness.statuses.until(
-                "gw", lambda status: status.acked_versions_by_type[LISTENER]["web"] == good[2].version
+                "gw", lambda status: status.acked_by_type[LISTENER]["web"] == good[2].version
             )
             await eventually(none, "Envoy holds the updated listener")
             ((_, rows),) = harness.server.clients()

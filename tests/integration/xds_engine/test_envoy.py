@@ -140,7 +140,7 @@ async def test_a_refusal_is_shown_and_cleared(tmp_path: Path, delta: bool) -> No
         status = await harness.statuses.until("gw", lambda s: CLUSTER in s.nacks_by_type)
         assert "HealthCheck" in status.nacks_by_type[CLUSTER].message
         assert status.nacks_by_type[CLUSTER].rejected_version_by_name.get("bad") == bad.version
-        assert "bad" not in status.acked_versions_by_type[CLUSTER]
+        assert "bad" not in status.acked_by_type[CLUSTER]
         assert CLUSTER not in status.synced_version_by_type
         assert await get(http, port) == (200, "one")
 
@@ -176,7 +176,7 @@ async def test_reconnects_after_a_restart_of_the_server(tmp_path: Path, delta: b
         await harness.restart()
         await until_answered(http, port, "two")
         status = await harness.statuses.until("gw", _holds(harness, *ALL))
-        assert set(status.acked_versions_by_type[CLUSTER]) == {"c2"}
+        assert set(status.acked_by_type[CLUSTER]) == {"c2"}
 
 
 @both

@@ -161,7 +161,7 @@ async def test_a_grpc_client_calls_follows_endpoint_changes_and_nacks_invalid_re
             held = {LISTENER: {SERVICE}, ROUTE: {"routes"}, CLUSTER: {"c1"}, ENDPOINT: {"c1"}}
             await harness.statuses.until(
                 "caller",
-                lambda status: {t: set(named) for t, named in status.acked_versions_by_type.items()} == held,
+                lambda status: {t: set(named) for t, named in status.acked_by_type.items()} == held,
             )
             node = harness.seen[0][1]
             assert node.client_kind is ClientKind.GRPC
@@ -201,7 +201,7 @@ async def test_a_grpc_client_calls_follows_endpoint_changes_and_nacks_invalid_re
             assert set(await client.until("two")) <= {"one"}
             harness.board.publish(VIEW, snapshot(6, *newer))
             await harness.statuses.until(
-                "caller", lambda status: set(status.acked_versions_by_type.get(CLUSTER, ())) == {"c2"}
+                "caller", lambda status: set(status.acked_by_type.get(CLUSTER, ())) == {"c2"}
             )
             assert await client.call() == "two"
 
@@ -246,11 +246,9 @@ async def test_a_grpc_client_finds_a_host_that_was_away(program: Sequence[str]) 
         assert await client.call() == "one"
         away = build_grpc_client_snapshot(snapshot(2), gateways, (), there)
         harness.board.publish(VIEW, away)
-        await harness.statuses.until("caller", lambda status: not status.acked_versions_by_type.get(LISTENER))
+        await harness.statuses.until("caller", lambda status: not status.acked_by_type.get(LISTENER))
         harness.board.publish(
             VIEW, build_grpc_client_snapshot(snapshot(3, routes), gateways, {SERVICE}, away)
         )
-        await harness.statuses.until(
-            "caller", lambda status: bool(status.acked_versions_by_type.get(LISTENER))
-        )
+        await harness.statuses.until("caller", lambda status: bool(status.acked_by_type.get(LISTENER)))
         await client.until("one")

@@ -38,7 +38,7 @@ async def test_point_36_delta_a_lifetime_is_renewed_and_ends_with_the_server(tmp
         await eventually(lambda: harness.metric(BEATS, type="Cluster") >= 5, "more than a lifetime passes")
         assert await get(http, port) == (200, "one")
         status = await harness.statuses.until("gw", lambda status: CLUSTER in status.synced_version_by_type)
-        assert status.acked_versions_by_type[CLUSTER] == {"c1": mortal.version}
+        assert status.acked_by_type[CLUSTER] == {"c1": mortal.version}
         sent = harness.metric("gtm_xds_server_responses_total", type="Cluster")
         assert sent == 1, "a heartbeat is no change"
 
@@ -80,7 +80,7 @@ async def test_point_36_clients_without_ttl_support_get_no_ttl(tmp_path: Path, d
         harness.board.publish(VIEW, snapshot(2, *standing, plain))
         # Without its lifetime it is another version.
         await harness.statuses.until(
-            "gw", lambda status: status.acked_versions_by_type.get(ROUTE) == {"web": plain.version}
+            "gw", lambda status: status.acked_by_type.get(ROUTE) == {"web": plain.version}
         )
         assert harness.total(BEATS) == 0
         assert await get(http, port) == (200, "one")

@@ -39,7 +39,7 @@ async def test_point_01_the_node_is_remembered_from_the_first_request(delta: boo
             await stream.send(SECRET, ["a"])
             await stream.receive()
             await stream.send(ROUTE, ["r"])
-            await harness.statuses.until("n1", lambda status: ROUTE in status.acked_versions_by_type)
+            await harness.statuses.until("n1", lambda status: ROUTE in status.acked_by_type)
         (peer, node) = harness.seen[0]
         assert (node.id, node.snapshot_position, node.metadata["rack"]) == ("n1", Position(1, 2), "r7")
         assert peer.spiffe_ids == ()
@@ -135,7 +135,7 @@ async def test_point_10_a_refusal_is_not_answered_by_the_same(delta: bool) -> No
         second = await stream.receive()
         await stream.ack(second, [] if delta else ["a"])
         status = await harness.statuses.until("test", lambda status: not status.nacks_by_type)
-        assert status.acked_versions_by_type[SECRET] == {"a": "2"}
+        assert status.acked_by_type[SECRET] == {"a": "2"}
         assert harness.metric("gtm_xds_server_nacks_total", type="Secret") == 1
         assert harness.metric("gtm_xds_server_responses_total", type="Secret") == 2
 
@@ -211,9 +211,7 @@ async def test_the_newest_stream_speaks_for_its_client() -> None:
             async with open_stream(harness.target, delta=True) as new:
                 await new.send(SECRET, ["a"])
                 await new.ack(await new.receive())
-                await harness.statuses.until(
-                    "test", lambda s: s.acked_versions_by_type.get(SECRET) == {"a": "1"}
-                )
+                await harness.statuses.until("test", lambda s: s.acked_by_type.get(SECRET) == {"a": "1"})
                 old.call.cancel()
                 await eventually(lambda: harness.board.watch_count == 1, "the old stream has ended")
                 assert harness.statuses.latest["test"].connected
@@ -231,14 +229,12 @@ async def test_a_client_is_there_as_long_as_any_of_its_streams() -> None:
             async with open_stream(harness.target, delta=True) as brief:
                 await brief.send(SECRET, ["b"])
                 await brief.ack(await brief.receive())
-                await harness.statuses.until(
-                    "test", lambda s: s.acked_versions_by_type.get(SECRET) == {"b": "1"}
-                )
-            await harness.statuses.until("test", lambda s: s.acked_versions_by_type.get(SECRET) == {"a": "1"})
+                await harness.statuses.until("test", lambda s: s.acked_by_type.get(SECRET) == {"b": "1"})
+            await harness.statuses.until("test", lambda s: s.acked_by_type.get(SECRET) == {"a": "1"})
             assert harness.statuses.latest["test"].connected
             harness.board.publish(VIEW, secrets(2, a="2"))
             await lasting.ack(await lasting.receive())
-            await harness.statuses.until("test", lambda s: s.acked_versions_by_type.get(SECRET) == {"a": "2"})
+            await harness.statuses.until("test", lambda s: s.acked_by_type.get(SECRET) == {"a": "2"})
             assert list(harness.server.status()) == [(VIEW, "test")]
             assert [node for node, _ in harness.server.clients()] == ["test"]
         await harness.statuses.until("test", lambda status: not status.connected)
@@ -246,7 +242,7 @@ async def test_a_client_is_there_as_long_as_any_of_its_streams() -> None:
 
 
 def _accepted(name: str, version: str) -> Callable[[ClientStatus], bool]:
-    return lambda status: status.acked_versions_by_type.get(SECRET, {}).get(name) == version
+    return lambda status: status.acked_by_type.get(SECRET, {}).get(name) == version
 
 
 async def test_point_40_a_stalled_client_delays_no_other_and_then_gets_the_latest_state() -> None:

@@ -68,9 +68,7 @@ async def test_point_02_each_type_has_a_service_where_it_goes_without_saying(
         assert response.type_url == type_url
         assert len(response.resources) == 1
         await stream.ack(response, ["x"] if not delta else [])
-        await harness.statuses.until(
-            "n1", lambda status: status.acked_versions_by_type.get(type_url) == {"x": "1"}
-        )
+        await harness.statuses.until("n1", lambda status: status.acked_by_type.get(type_url) == {"x": "1"})
         stream.call.cancel()
 
 
@@ -93,9 +91,9 @@ async def test_a_clients_streams_add_up_to_one_status(delta: bool) -> None:
             await stream.send("", ["x"])
             await stream.ack(await stream.receive(), ["x"] if not delta else [])
         held = {SECRET: {"x": "1"}, ROUTE: {"x": "1"}}
-        await harness.statuses.until("n1", lambda status: status.acked_versions_by_type == held)
+        await harness.statuses.until("n1", lambda status: status.acked_by_type == held)
         streams[0].call.cancel()
-        await harness.statuses.until("n1", lambda status: status.acked_versions_by_type.keys() == {ROUTE})
+        await harness.statuses.until("n1", lambda status: status.acked_by_type.keys() == {ROUTE})
         assert harness.statuses.latest["n1"].connected
         streams[1].call.cancel()
         await harness.statuses.until("n1", lambda status: not status.connected)

@@ -148,14 +148,14 @@ async def test_points_39_and_40_eighteen_of_twenty_go_on_beside_a_stopped_and_a_
                 again = await refusing.receive()
                 assert {r.name for r in again.resources} == versions.keys() - {"s0"}
                 await refusing.ack(again)
-        assert harness.statuses.latest["stopped"].acked_versions_by_type.get(SECRET, {}) == {}
+        assert harness.statuses.latest["stopped"].acked_by_type.get(SECRET, {}) == {}
         status = await harness.statuses.until(
             "refusing",
             lambda s: (
                 SECRET in s.nacks_by_type and s.nacks_by_type[SECRET].rejected_version_by_name == {"s0": "5"}
             ),
         )
-        assert len(status.acked_versions_by_type[SECRET]) == 7
+        assert len(status.acked_by_type[SECRET]) == 7
         assert {r.version for r in (await stopped.receive()).resources} == {"1"}
 
 
@@ -174,7 +174,7 @@ async def test_a_storm_of_refusals_is_answered_only_by_changes() -> None:
             assert await _accept(stream) == "good"
         for number in range(50):
             await harness.statuses.until(
-                f"n{number}", lambda s: not s.nacks_by_type and s.acked_versions_by_type[SECRET] != {}
+                f"n{number}", lambda s: not s.nacks_by_type and s.acked_by_type[SECRET] != {}
             )
         nacks = harness.metric("gtm_xds_server_nacks_total", type="Secret")
         responses = harness.metric("gtm_xds_server_responses_total", type="Secret")

@@ -265,7 +265,9 @@ def live_installation(**flags):
     )
 
 
-@pytest.mark.parametrize(("flags", "names"), [({"force": True}, ["us", "ap"]), ({"wait": False}, [])])
+@pytest.mark.parametrize(
+    ("flags", "names"), [({"force": True}, ["us", "ap"]), ({"wait_for_ready": False}, [])]
+)
 def test_only_no_wait_skips_the_wait_for_other_etcd_members(flags, names):
     installation = live_installation(**flags)
     peers = etcd_peers_to_await(installation, installation.clusters[0], MANAGER)

@@ -266,18 +266,9 @@ def bootstrap(
     """
     sidecar_options = {"service": service, "inbound": inbound, "outbound": outbound}
     if sidecar:
-        gateway_only_flags: dict[str, object] = {
-            "--identity": identity,
-            "--mounted-secret": mounted,
-            "--spire": spire,
-        }
-        gateway_only_flags |= {
-            "--metrics": metrics,
-            "--public-sds": public_sds,
-            "--region": region,
-            "--zone": zone,
-        }
-        xds_sidecar.reject_options("cannot be combined with --sidecar", gateway_only_flags)
+        flags: dict[str, object] = {"--identity": identity, "--mounted-secret": mounted, "--spire": spire}
+        flags |= {"--metrics": metrics, "--public-sds": public_sds, "--region": region, "--zone": zone}
+        xds_sidecar.reject_options("cannot be combined with --sidecar", flags)
         xds_sidecar.emit_sidecar_bootstrap(
             cluster=cluster,
             node_id=node,

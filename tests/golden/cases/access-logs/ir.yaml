@@ -1,20 +1,20 @@
 shop/web:
   telemetry:
     client:
-      declared_records:
+      declared_logs_and_metrics:
       - provider: stdout-json
         target: /dev/stdout
         when: response.code >= 400
-      enabled_records:
+      enabled_logs_and_metrics:
       - provider: stdout-json
         target: /dev/stdout
         when: response.code >= 400
     server:
-      declared_records:
+      declared_logs_and_metrics:
       - provider: stdout-json
         target: /dev/stdout
         when: response.code >= 400
-      enabled_records:
+      enabled_logs_and_metrics:
       - provider: stdout-json
         target: /dev/stdout
         when: response.code >= 400

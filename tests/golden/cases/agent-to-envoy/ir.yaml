@@ -1,7 +1,7 @@
 shop/web:
   telemetry:
     client:
-      declared_records:
+      declared_logs_and_metrics:
       - collector:
           host: otel.example
           port: 4317
@@ -9,7 +9,7 @@ shop/web:
         target: gtm_access_log
       - provider: stdout-json
         target: /dev/stdout
-      enabled_records:
+      enabled_logs_and_metrics:
       - collector:
           host: otel.example
           port: 4317
@@ -18,7 +18,7 @@ shop/web:
       - provider: stdout-json
         target: /dev/stdout
     server:
-      declared_records:
+      declared_logs_and_metrics:
       - collector:
           host: otel.example
           port: 4317
@@ -26,7 +26,7 @@ shop/web:
         target: gtm_access_log
       - provider: stdout-json
         target: /dev/stdout
-      enabled_records:
+      enabled_logs_and_metrics:
       - collector:
           host: otel.example
           port: 4317

@@ -7,7 +7,7 @@ shop/web:
           - condition:
               All:
               - attribute: HEADER
-                key:
+                header_or_claim_path:
                 - :method
                 match_type: regex
                 match_value: (?i:POST)

@@ -1,7 +1,7 @@
 shop/web:
   telemetry:
     client:
-      declared_records:
+      declared_logs_and_metrics:
       - metrics:
         - name: REQUEST_COUNT
           tags:
@@ -14,7 +14,7 @@ shop/web:
           - - response_flags
             - ''
         reporter: source
-      enabled_records:
+      enabled_logs_and_metrics:
       - metrics:
         - name: REQUEST_COUNT
           tags:
@@ -28,14 +28,14 @@ shop/web:
             - ''
         reporter: source
     server:
-      declared_records:
+      declared_logs_and_metrics:
       - metrics:
         - name: REQUEST_COUNT
           tags:
           - - response_flags
             - ''
         reporter: destination
-      enabled_records:
+      enabled_logs_and_metrics:
       - metrics:
         - name: REQUEST_COUNT
           tags:

@@ -13,7 +13,7 @@ WWW = "www.shop.test"
 def publish(service, before=None, weights="aws", **more):
     part = {"folder": "/unused", "weights": weights}
     spec = DnsPublicationSpec.model_validate({"zone": "shop.test", "owner": "o", "dnsEndpoint": part} | more)
-    published = {before.name: before.body} if before else {}
+    published = {before.object_name: before.body} if before else {}
     inputs = PublicationInputs(plan=plan(web=service))
     objects, findings = endpoint_objects("p", spec, spec.dns_endpoint, inputs, published)
     (made,) = objects.values()

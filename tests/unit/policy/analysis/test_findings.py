@@ -153,7 +153,7 @@ def test_nothing_is_said_about_sound_documents() -> None:
             "PeerAuthentication/shop/a is STRICT",
             id="mTLS that can't meet",
         ),
-        pytest.param(written("AuthorizationPolicy", "{}"), "so it denies all", id="nobody is allowed"),
+        pytest.param(written("AuthorizationPolicy", "{}"), "it denies every request", id="nobody is allowed"),
         pytest.param(
             written("AuthorizationPolicy", "{action: DENY, rules: [{}]}"),
             "denies every request",

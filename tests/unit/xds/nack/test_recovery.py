@@ -43,9 +43,7 @@ def hear(
     return record_acks_and_nacks(
         memory,
         published,
-        ClientStatus(
-            connected=True, acked_versions_by_type=held, synced_version_by_type=whole, nacks_by_type=nacks
-        ),
+        ClientStatus(connected=True, acked_by_type=held, synced_version_by_type=whole, nacks_by_type=nacks),
     )
 
 
@@ -169,9 +167,7 @@ class Gateway:
         sound = {name: one for name, one in sent.of(kind).items() if b"broken" not in one.body}
         self.held[kind] |= sound
         self.taken += sound.values()
-        status = ClientStatus(
-            connected=True, acked_versions_by_type={kind: ResourceVersions(self.held[kind])}
-        )
+        status = ClientStatus(connected=True, acked_by_type={kind: ResourceVersions(self.held[kind])})
         told = [
             replace(status, nacks_by_type=refusal(sent, kind, name))
             for name in sent.of(kind)

@@ -49,13 +49,13 @@ def test_a_status_tells_what_is_held_wholly_refused_and_under_way() -> None:
     clusters, endpoints = client.heard(), client.heard()
     under_way = stream_client_status(client.state, client.view, connected=True)
     assert under_way.synced_version_by_type == {}
-    assert under_way.acked_versions_by_type == {CLUSTER: {}, ENDPOINT: {}}
+    assert under_way.acked_by_type == {CLUSTER: {}, ENDPOINT: {}}
     client.nack(clusters)
     client.ack(endpoints)
     status = stream_client_status(client.state, client.view, connected=True)
     assert client.view is not None
     assert status.synced_version_by_type == {ENDPOINT: client.view.of(ENDPOINT).version}
-    assert status.acked_versions_by_type == {CLUSTER: {}, ENDPOINT: {"a": "1"}}
+    assert status.acked_by_type == {CLUSTER: {}, ENDPOINT: {"a": "1"}}
     assert status.nacks_by_type[CLUSTER].rejected_version_by_name == {"a": "1"}
     client.publish({CLUSTER: {"a": "2"}, ENDPOINT: {"a": "1"}})
     client.ack(client.heard())

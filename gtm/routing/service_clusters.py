@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Builds the entry for each cluster in a service's plan: its endpoint counts, gateways and addresses."""
+
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+
+import msgspec
+from msgspec.structs import replace
+
+from gtm.health.fleet import gateways_with_listener
+from gtm.health.rotation_status import usable_gateways
+from gtm.health.target_quorum import ClusterDestinations
+from gtm.model.ids import Side
+from gtm.model.plan import Route, ServiceCluster, SourceKind
+from gtm.routing.inputs.service import EndpointCounts, ServiceInputs
+
+
+def client_routes(routes: Sequence[Route]) -> tuple[Route, ...]:
+    """Return the routes of DNS clients, which come first. Gateways do not forward requests to targets."""
+    return tuple([route for route in routes if route.source.kind is SourceKind.CLIENTS])
+
+
+def service_cluster(service: ServiceInputs, cluster_name: str) -> ServiceCluster:
+    view = service.cluster_views[cluster_name]
+    report = service.report_by_cluster.get(cluster_name)
+    destinations = service.destinations_by_cluster.get(cluster_name)
+    cluster = _cached_service_cluster(
+        service.counts_by_cluster[cluster_name]
+        if report is not None or destinations is None
+        else _health_counts(destinations),
+        usable_gateways(view, report, Side.INGRESS) if report is not None else (),
+        usable_gateways(view, report, Side.PUBLIC) if report is not None else (),
+    )
+    if destinations is None or not (
+        destinations.are_targets or 0 < destinations.healthy < len(destinations.all)
+    ):
+        return cluster
+    cluster = replace(cluster, weights=destinations.weights() or msgspec.UNSET)
+    if cnames := destinations.answers(want_cnames=True):
+        return replace(cluster, cnames=cnames)
+    return replace(
+        cluster,
+        addresses=destinations.answers(want_cnames=False),
+        failed_addresses=destinations.failed_family() or msgspec.UNSET,
+        failed_family_is_drained=destinations.failed_family_is_drained or msgspec.UNSET,
+    )
+
+
+def unreachable_last_resorts(
+    service: ServiceInputs, clusters: Mapping[str, ServiceCluster], routes: Sequence[Route]
+) -> dict[str, ServiceCluster]:
+    """Give all their public gateways to the clusters that DNS answers although none is usable."""
+    without_addresses = [
+        name
+        for name, cluster in clusters.items()
+        if not (cluster.public_gateways or cluster.addresses or cluster.cnames)
+    ]
+    if not without_addresses:
+        return {}
+    answered = {name for route in client_routes(routes) if route.outcome for name in route.weights}
+    return {
+        name: replace(
+            clusters[name],
+            public_gateways=gateways_with_listener(service.cluster_views[name].verdict.gateways, Side.PUBLIC),
+        )
+        for name in answered.intersection(without_addresses)
+    }
+
+
+def _health_counts(targets: ClusterDestinations) -> EndpointCounts:
+    """Count targets by health alone, so that a drained one is not reported as unhealthy."""
+    return EndpointCounts(
+        is_service_exported=True, total=len(targets.all), healthy=targets.healthy, degraded=0
+    )
+
+
+@lru_cache(maxsize=1 << 14)
+def _cached_service_cluster(
+    counts: EndpointCounts, ingress_gateways: tuple[str, ...], public_gateways: tuple[str, ...]
+) -> ServiceCluster:
+    """Return a cached value that services with the same counts and gateways share."""
+    return ServiceCluster(
+        total=counts.total,
+        healthy=counts.healthy,
+        degraded=counts.degraded,
+        ingress_gateways=ingress_gateways,
+        public_gateways=public_gateways,
+    )
