@@ -45,7 +45,7 @@ class ContainedResult:
 
 
 @dataclass(frozen=True, slots=True)
-class _Failure:
+class _TaskFailure:
     at_s: float
     recent_count: int
     error_summary: str
@@ -80,7 +80,7 @@ class TaskSupervisor:
         self._clock = clock
         self._group: asyncio.TaskGroup | None = None
         self._essential: set[str] = set()
-        self._failures: dict[str, _Failure] = {}
+        self._failures: dict[str, _TaskFailure] = {}
         self._counter = Counter(
             "gtm_part_failures", "Failures of background tasks", ["part"], registry=registry
         )
@@ -194,15 +194,15 @@ class TaskSupervisor:
 
     def _record_failure(
         self, task_name: str, task_or_item_name: str, error: Exception, *, restarted: bool
-    ) -> _Failure:
+    ) -> _TaskFailure:
         self._counter.labels(task_name).inc()
         failures = self._recent_failures()
         count = failures[task_or_item_name].recent_count + 1 if task_or_item_name in failures else 1
-        failures[task_or_item_name] = _Failure(self._clock(), count, _summary(error), restarted)
+        failures[task_or_item_name] = _TaskFailure(self._clock(), count, _summary(error), restarted)
         self._failures = failures
         return failures[task_or_item_name]
 
-    def _recent_failures(self) -> dict[str, _Failure]:
+    def _recent_failures(self) -> dict[str, _TaskFailure]:
         since_s = self._clock() - _HEALTHY_AFTER_S
         return {name: failure for name, failure in sorted(self._failures.items()) if failure.at_s > since_s}
 

@@ -25,7 +25,7 @@ Lookup = Callable[[str], list[str]]
 """Blocks, and returns a name's addresses, or an empty list if it has none. Raises OSError if unsure."""
 
 
-class Resolution(NamedTuple):
+class HostResolution(NamedTuple):
     """A name's addresses. With an `error`, some or all of them are the last known addresses."""
 
     addresses: tuple[str, ...] = ()
@@ -39,7 +39,7 @@ def system_lookup(hostname: str) -> list[str]:
     ]
 
 
-def system_resolve(hostname: str, known_addresses: tuple[str, ...]) -> Resolution:
+def system_resolve(hostname: str, known_addresses: tuple[str, ...]) -> HostResolution:
     """Look a name up again.
 
     A family whose lookup fails keeps its `known_addresses`. Blocks; raises OSError.
@@ -57,7 +57,7 @@ def system_resolve(hostname: str, known_addresses: tuple[str, ...]) -> Resolutio
             except OSError:
                 addresses += last_known
                 error = f"{RESOLVER_FAILED} for {family_name}"
-    return Resolution(tuple(addresses), error)
+    return HostResolution(tuple(addresses), error)
 
 
 def _getaddrinfo(hostname: str, family: int = socket.AF_UNSPEC) -> list[str]:
@@ -84,7 +84,10 @@ class Resolver:
         self._slots = asyncio.Semaphore(_SLOTS)
 
     async def watch(
-        self, hostname: str, on_resolution: Callable[[Resolution], None], known_addresses: Iterable[str] = ()
+        self,
+        hostname: str,
+        on_resolution: Callable[[HostResolution], None],
+        known_addresses: Iterable[str] = (),
     ) -> None:
         """Report the result of each lookup until cancelled. `known_addresses` lists the addresses so far."""
         backoff = Backoff(first_delay_s=RESOLVE_EVERY_S / 10, max_delay_s=RESOLVE_EVERY_S)
@@ -95,12 +98,12 @@ class Resolver:
                 lookup = asyncio.wrap_future(self._start(hostname, known_addresses))
                 await asyncio.wait([lookup], timeout=_SLOT_S)
             if not lookup.done() and not (await asyncio.wait([lookup], timeout=RESOLVE_TIMEOUT_S))[0]:
-                on_resolution(Resolution(known_addresses, "name resolution timed out"))
+                on_resolution(HostResolution(known_addresses, "name resolution timed out"))
             addresses, error = await lookup
             is_missing = not addresses and not error
             if was_missing or not is_missing:  # one negative answer is not enough
                 known_addresses = _limit_per_family(addresses)
-                on_resolution(Resolution(known_addresses, error))
+                on_resolution(HostResolution(known_addresses, error))
             was_missing = is_missing
             if addresses and not error:
                 backoff.reset()
@@ -113,8 +116,8 @@ class Resolver:
         resolution = await asyncio.wrap_future(self._start(hostname, ()))
         return None if resolution.error else list(resolution.addresses)
 
-    def _start(self, hostname: str, known_addresses: tuple[str, ...]) -> Future[Resolution]:
-        result: Future[Resolution] = Future()
+    def _start(self, hostname: str, known_addresses: tuple[str, ...]) -> Future[HostResolution]:
+        result: Future[HostResolution] = Future()
         result.set_running_or_notify_cancel()
 
         def run() -> None:
@@ -123,21 +126,21 @@ class Resolver:
         try:
             threading.Thread(target=run, name=f"resolve {hostname}", daemon=True).start()
         except RuntimeError:  # the process may start no more threads
-            result.set_result(Resolution(known_addresses, RESOLVER_FAILED))
+            result.set_result(HostResolution(known_addresses, RESOLVER_FAILED))
         return result
 
-    def _resolve(self, hostname: str, known_addresses: tuple[str, ...]) -> Resolution:
+    def _resolve(self, hostname: str, known_addresses: tuple[str, ...]) -> HostResolution:
         try:
             with unexpected_errors_are_local(OSError):
                 return (
-                    Resolution(tuple(self._lookup(hostname)))
+                    HostResolution(tuple(self._lookup(hostname)))
                     if self._lookup
                     else system_resolve(hostname, known_addresses)
                 )
         except OSError:
-            return Resolution(known_addresses, RESOLVER_FAILED)
+            return HostResolution(known_addresses, RESOLVER_FAILED)
         except LocalCheckError as error:
-            return Resolution(known_addresses, f"{RESOLVER_FAILED}: {error}")
+            return HostResolution(known_addresses, f"{RESOLVER_FAILED}: {error}")
 
 
 def _of_family(addresses: Iterable[str], family: int) -> list[str]:

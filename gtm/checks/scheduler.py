@@ -14,7 +14,7 @@ import structlog
 
 from gtm.checks.address_state import AddressState, apply_group_result, apply_result
 from gtm.checks.checker import AddressCheck, Checker
-from gtm.checks.resolver import Lookup, Resolution, Resolver
+from gtm.checks.resolver import HostResolution, Lookup, Resolver
 from gtm.checks.settings import CheckSettings
 from gtm.checks.target import UNRESOLVED, AddressHealth, CheckTarget, LocalCheckError
 from gtm.health.hysteresis import Thresholds
@@ -49,7 +49,7 @@ class _Target:
 class _WatchedHost(Generic[Key]):
     resolve_task: "asyncio.Task[None]"
     target_keys: set[Key] = field(default_factory=set)
-    resolution: Resolution | None = None
+    resolution: HostResolution | None = None
 
 
 class CheckScheduler(Generic[Key]):
@@ -213,7 +213,7 @@ class CheckScheduler(Generic[Key]):
         for host in [host for host, name in self._watched_hosts.items() if not name.target_keys]:
             self._watched_hosts.pop(host).resolve_task.cancel()
 
-    def _on_resolution(self, host: str, resolution: Resolution) -> None:
+    def _on_resolution(self, host: str, resolution: HostResolution) -> None:
         watched_host = self._watched_hosts[host]
         if resolution.error:
             self._log_local_error(resolution.error, host)

@@ -27,7 +27,7 @@ from gtm.model.syntax.printable import escape_controls
 from gtm.model.syntax.quantity import parse_duration
 from gtm.settings.address import DialAddress
 from gtm.standalone.discovery import (
-    Instance,
+    RunningInstance,
     instance_at,
     nearby_instances,
     running_instances,
@@ -161,7 +161,7 @@ def _saved_fleet_client(identity_dir: Path | None, token_file: Path | None) -> "
     return FleetClient(fleet, identity_dir, token_file)
 
 
-def local_instance(api_addresses: Sequence[str] = ()) -> Instance | None:
+def local_instance(api_addresses: Sequence[str] = ()) -> RunningInstance | None:
     """Return the `gtm up` that a command is meant for, or None. Raises ConfigError if that is ambiguous.
 
     `api_addresses` from --api decide first, then GTM_STATE_DIR, then the current directory, then a running

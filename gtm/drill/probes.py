@@ -9,7 +9,7 @@ from typing import Protocol
 import aiohttp
 
 from gtm.drill.http_traffic import send_http_probe
-from gtm.drill.report.measurements import GatewayCounts, Sample
+from gtm.drill.report.measurements import GatewayCounts, RequestSample
 from gtm.model.document.drill_plan import (
     DrainFault,
     FaultPart,
@@ -50,7 +50,7 @@ class FaultInjector(Protocol):
 class TrafficGenerator(Protocol):
     """Generates requests during a drill."""
 
-    samples: list[Sample]
+    samples: list[RequestSample]
 
     async def run(self) -> None: ...
 
@@ -93,7 +93,7 @@ class Probes:
         session: aiohttp.ClientSession,
         get_unserved_sources: GetUnservedSources,
     ) -> None:
-        self.samples: list[Sample] = []
+        self.samples: list[RequestSample] = []
         self._probes = tuple(probes)
         self._session = session
         self._get_unserved_sources = get_unserved_sources

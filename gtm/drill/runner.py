@@ -419,7 +419,7 @@ class Runner:
             return dict(await self._fault_injector.gateway_counts())
         return {}
 
-    def _samples(self, drill: "_Drill") -> list[measurements.Sample]:
+    def _samples(self, drill: "_Drill") -> list[measurements.RequestSample]:
         return [*(self._traffic.samples if self._traffic else ()), *drill.probes.samples]
 
     def _record_event(self, description: str, occurred_at: float | None = None) -> None:

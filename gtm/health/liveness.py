@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, LedgerWrite
 from gtm.model.plan import Liveness
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 from gtm.store import keys
 
@@ -32,7 +32,7 @@ def liveness(world: World, cluster: str) -> Liveness:
 
 @dataclass(slots=True)
 class _LastHeartbeat:
-    heartbeat: Heartbeat | None
+    heartbeat: WitnessHeartbeat | None
     age_s: float = 0.0
 
 
@@ -164,13 +164,13 @@ class ClockWatch:
         self._last_proposal = (advance.plan_time, self._unchanged_s)
         return advance
 
-    def _restart_timer(self, plan_time: float, revision: int) -> None:
+    def _restart_timer(self, plan_time: float, clock_mod_revision: int) -> None:
         """Restart the timer. If this watch proposed the current value, count from that proposal."""
         if self._last_proposal is not None and self._last_proposal[0] == plan_time:
             self._unchanged_s -= self._last_proposal[1]
         else:
             self._unchanged_s = 0.0
-        self._last_clock = (plan_time, revision)
+        self._last_clock = (plan_time, clock_mod_revision)
         self._last_proposal = None
 
 

@@ -39,7 +39,7 @@ class Electorate:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Tally:
+class VoteTally:
     """The result of one vote. `has_quorum` means that a quorum voted unreachable."""
 
     voted_unreachable: tuple[str, ...]
@@ -162,7 +162,7 @@ def tally(
     *,
     is_cluster_stale: bool,
     heartbeat_loss: HeartbeatLoss | None,
-) -> Tally:
+) -> VoteTally:
     """Count one vote. `probe_result_of` returns a witness's probe result, or None if it has none.
 
     For a silent cluster, only probe rounds that began after the silence was recorded count.
@@ -180,7 +180,7 @@ def tally(
             unreachable.append(witness)
         elif is_reachable:
             reachable.append(witness.name)
-    return Tally(
+    return VoteTally(
         voted_unreachable=tuple(witness.name for witness in unreachable),
         voted_reachable=tuple(reachable),
         counted_witness_count=len(witnesses),

@@ -12,7 +12,7 @@ from immutables import Map
 from msgspec.structs import replace
 
 from gtm.health.fleet import ClusterView, gateways_with_listener, reachable
-from gtm.health.quorum import Electorate, Tally, counted_witnesses, electorate, tally
+from gtm.health.quorum import Electorate, VoteTally, counted_witnesses, electorate, tally
 from gtm.model.ids import Side
 from gtm.model.ledger import LedgerWrite, Withdrawal
 from gtm.model.plan import Liveness
@@ -105,7 +105,7 @@ class _ClusterVoteCounter:
             else None
         )
 
-    def count(self, gateway_names: tuple[str, ...], side: Side) -> Tally:
+    def count(self, gateway_names: tuple[str, ...], side: Side) -> VoteTally:
         return tally(
             self.electorate,
             self.counted_witnesses,
@@ -167,7 +167,7 @@ def _cluster_ledger_write(
 
 
 def _listener_withdrawals(
-    vote_counter: _ClusterVoteCounter, tallies: Mapping[Side, Tally]
+    vote_counter: _ClusterVoteCounter, tallies: Mapping[Side, VoteTally]
 ) -> dict[str, Withdrawal]:
     return _update_withdrawals(
         vote_counter,
@@ -189,7 +189,7 @@ def _gateway_withdrawals(vote_counter: _ClusterVoteCounter) -> dict[str, Withdra
 def _update_withdrawals(
     vote_counter: _ClusterVoteCounter,
     previous_withdrawals: dict[str, Withdrawal],
-    tally_by_ledger_key: Mapping[str, Tally],
+    tally_by_ledger_key: Mapping[str, VoteTally],
 ) -> dict[str, Withdrawal]:
     """Return the withdrawals after the vote, dropping those whose subject does not exist any more."""
     withdrawals = {}
@@ -236,7 +236,9 @@ def _link_withdrawals(
     return withdrawals
 
 
-def _lost_withdrawal(vote_counter: _ClusterVoteCounter, tallies: Mapping[Side, Tally]) -> Withdrawal | None:
+def _lost_withdrawal(
+    vote_counter: _ClusterVoteCounter, tallies: Mapping[Side, VoteTally]
+) -> Withdrawal | None:
     view = vote_counter.cluster_view
     if view.ledger.lost is not None:
         if view.ledger.silent is None and view.name in vote_counter.world.heartbeats:

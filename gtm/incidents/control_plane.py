@@ -10,7 +10,7 @@ from gtm.incidents.facts import ProcessFacts
 from gtm.incidents.wording import FILE_REJECTED, RUNBOOK, as_sentence, fingerprint
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import Liveness, RoutingPlan
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 
 ALERT_CLOCK_SKEW_S = 60.0
@@ -129,7 +129,7 @@ def dead_process_incidents(
             )
 
 
-def unserved_s(heartbeat: Heartbeat) -> float:
+def unserved_s(heartbeat: WitnessHeartbeat) -> float:
     """Return how long an agent has had no manager, by the agent's clock."""
     return 0.0 if heartbeat.unserved_since_s is UNSET else heartbeat.wall_time_s - heartbeat.unserved_since_s
 
@@ -154,7 +154,7 @@ class _HeartbeatProblem(NamedTuple):
 
 
 def _heartbeat_problems(
-    process_name: str, heartbeat: Heartbeat, process_facts: ProcessFacts
+    process_name: str, heartbeat: WitnessHeartbeat, process_facts: ProcessFacts
 ) -> Iterator[_HeartbeatProblem]:
     """Yield the problems that a process's heartbeat shows."""
     ahead_s = (

@@ -2,7 +2,7 @@
 """A lab backend: an HTTP server for the endpoint addresses of one zone.
 
 Every response names the cluster, zone and endpoint that served it. By default the backend responds at once
-and never fails. A `Behavior` adds service time, a concurrency limit or errors. Health checks are exempt.
+and never fails. A `BackendBehavior` adds service time, a concurrency limit or errors. Health checks are exempt.
 """
 
 import argparse
@@ -23,7 +23,7 @@ MAX_COUNTED_PATHS = 1000
 _SHUTDOWN_S = 0.1
 
 
-class Behavior(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class BackendBehavior(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """How a backend serves requests. Its capacity is `concurrency / service_time_s` requests a second."""
 
     service_time_s: float = 0.0
@@ -62,7 +62,7 @@ class Behavior(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         )
 
 
-class Counters(msgspec.Struct):
+class RequestCounters(msgspec.Struct):
     """Requests since the backend started, without health checks."""
 
     seen: int = 0
@@ -82,7 +82,7 @@ class WorkQueue:
     and a busy machine does not lower the capacity.
     """
 
-    def __init__(self, behavior: Behavior) -> None:
+    def __init__(self, behavior: BackendBehavior) -> None:
         self.behavior = behavior
         self._busy_until: list[float] = []
 
@@ -100,15 +100,15 @@ class WorkQueue:
 class Backend:
     """One backend. All of its endpoints share its queues and counters."""
 
-    def __init__(self, cluster: str, zone: str = "", *behaviors: Behavior) -> None:
-        self.counters = Counters()
+    def __init__(self, cluster: str, zone: str = "", *behaviors: BackendBehavior) -> None:
+        self.counters = RequestCounters()
         self._identity = {"cluster": cluster, "zone": zone}
         self._queues: list[WorkQueue] = []
         self._random = random.SystemRandom()
         self._runners: list[web.AppRunner] = []
         self.configure(*behaviors)
 
-    def configure(self, *behaviors: Behavior) -> None:
+    def configure(self, *behaviors: BackendBehavior) -> None:
         """Replace all behaviors; the last one for a selector wins.
 
         An unchanged behavior keeps its queue. Requests that are already queued complete as scheduled.
@@ -136,7 +136,7 @@ class Backend:
 
         async def put_behaviors(request: web.Request) -> web.Response:
             try:
-                self.configure(*msgspec.json.decode(await request.read(), type=list[Behavior]))
+                self.configure(*msgspec.json.decode(await request.read(), type=list[BackendBehavior]))
             except msgspec.DecodeError as error:
                 raise web.HTTPBadRequest(text=str(error)) from error
             return web.Response(status=204)
@@ -199,7 +199,7 @@ async def serve(
     cluster: str,
     zone: str,
     endpoints: list[tuple[str, int]],
-    behaviors: Sequence[Behavior] = (),
+    behaviors: Sequence[BackendBehavior] = (),
     control_socket: Path | None = None,
 ) -> None:
     """Serve all endpoints until cancelled."""
@@ -230,7 +230,7 @@ def main() -> None:
     parser.add_argument("endpoints", nargs="+", metavar="ADDRESS:PORT")
     arguments = parser.parse_args()
     try:
-        behavior = Behavior(
+        behavior = BackendBehavior(
             service_time_s=arguments.service_time,
             concurrency=arguments.concurrency,
             error_rate=arguments.error_rate,

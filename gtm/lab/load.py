@@ -75,7 +75,7 @@ class LoadConfig(msgspec.Struct, frozen=True, kw_only=True):
     max_pending: int = MAX_PENDING
 
 
-class Request(msgspec.Struct, kw_only=True, omit_defaults=True):
+class LoggedRequest(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The record of one request or DNS query. Times are CLOCK_MONOTONIC."""
 
     at: float
@@ -145,7 +145,7 @@ class LoadGenerator:
             number += 1
             await asyncio.sleep(max(0.0, started_at + number / requests_per_second - time.monotonic()))
             if len(self._pending) >= self._config.max_pending:
-                dropped = Request(at=time.monotonic(), kind="dropped", source="", target="")
+                dropped = LoggedRequest(at=time.monotonic(), kind="dropped", source="", target="")
                 dropped.error = f"{self._config.max_pending} requests were in flight"
                 self._write(dropped)
                 continue
@@ -153,7 +153,7 @@ class LoadGenerator:
             self._pending.add(task)
             task.add_done_callback(self._pending.discard)
 
-    def _write(self, request: Request) -> None:
+    def _write(self, request: LoggedRequest) -> None:
         request.took_ms = round((time.monotonic() - request.at) * 1000, 2)
         self._request_log.write(msgspec.json.encode(request).decode() + "\n")
         self._request_log.flush()
@@ -165,7 +165,9 @@ class LoadGenerator:
             if os.path.exists(caller.paused):  # noqa: ASYNC240  # a look-up on tmpfs
                 return
             authority = caller.authorities[request_index % len(caller.authorities)]
-            request = Request(at=time.monotonic(), kind="egress", source=caller.source, target=authority)
+            request = LoggedRequest(
+                at=time.monotonic(), kind="egress", source=caller.source, target=authority
+            )
             turn = request_index % len(caller.gateways)
             gateways = (*caller.gateways[turn:], *caller.gateways[:turn])
             hops = [f"http://{gateway}{caller.path}" for gateway in gateways]
@@ -189,7 +191,7 @@ class LoadGenerator:
 
         async def visit(_number: int) -> None:
             kind = "pinned" if client.pinned else "public"
-            request = Request(at=time.monotonic(), kind=kind, source=client.source, target=client.host)
+            request = LoggedRequest(at=time.monotonic(), kind=kind, source=client.source, target=client.host)
             for attempt in range(2):  # resolve again after a failure, as a browser's reload would
                 addresses = [client.pinned] if client.pinned else await resolver.addresses(client.host)
                 hops = [
@@ -211,7 +213,7 @@ class LoadGenerator:
         async def look_up(query_index: int) -> None:
             source, address = sources[query_index % len(sources)]
             host = self._config.dns_hosts[query_index // len(sources) % len(self._config.dns_hosts)]
-            request = Request(at=time.monotonic(), kind="dns", source=source, target=host)
+            request = LoggedRequest(at=time.monotonic(), kind="dns", source=source, target=host)
             resolver = self._resolver(address)
             reply = await resolver.query(host, first_server_index=query_index % len(self._config.nameservers))
             request.hops = reply.tried_servers
@@ -235,7 +237,7 @@ class LoadGenerator:
 
     async def _try_gateways(
         self,
-        request: Request,
+        request: LoggedRequest,
         session: aiohttp.ClientSession,
         gateway_urls: list[str],
         host: str,
@@ -275,7 +277,7 @@ class LoadGenerator:
         request.error = request.error or "no address"
 
     @staticmethod
-    def note_backend(request: Request, response_body: bytes) -> bool:
+    def note_backend(request: LoggedRequest, response_body: bytes) -> bool:
         """Record the responding cluster, zone and endpoint. Return whether a backend responded."""
         try:
             backend = msgspec.json.decode(response_body, type=dict[str, str])

@@ -56,7 +56,7 @@ class ImportedPort(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     at: int | None = None
 
 
-class Conflict(msgspec.Struct, frozen=True):
+class ExportConflict(msgspec.Struct, frozen=True):
     """A property on which exports disagree. `reason` is from KEP-1645, and `message` names the clusters."""
 
     reason: str
@@ -78,7 +78,7 @@ class PublicGatewayPort(msgspec.Struct, frozen=True, kw_only=True):
     addresses: tuple[str, ...]
 
 
-class Import(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class ImportedService(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A service as every cluster imports it.
 
     `clusters` are the exporters, sorted. `direct` has endpoints by cluster, for headless services only.
@@ -95,6 +95,6 @@ class Import(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     ip_families: tuple[str, ...] = ()
     internal_traffic_policy: str = ""
     traffic_distribution: str = ""
-    conflicts: tuple[Conflict, ...] = ()
+    conflicts: tuple[ExportConflict, ...] = ()
     direct: dict[str, DirectEndpoints] = {}
     public: dict[str, tuple[PublicGatewayPort, ...]] = {}

@@ -160,7 +160,7 @@ class EndpointAddress(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     hostname: str
 
 
-class EndpointShard(msgspec.Struct, frozen=True, kw_only=True):
+class HeadlessEndpointShard(msgspec.Struct, frozen=True, kw_only=True):
     """`clusters/<c>/endpoints/<ns>/<svc>/<shard>`: ready endpoints of a headless service, at most 500."""
 
     endpoints: tuple[EndpointAddress, ...] = ()

@@ -15,7 +15,7 @@ class LocalAnswer(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
 
 
-class Heartbeat(msgspec.Struct, frozen=True, kw_only=True):
+class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """`witnesses/<w>/heartbeat`, written every few seconds under the witness's lease."""
 
     instance: str

@@ -30,10 +30,10 @@ from gtm.model.document.target import ServiceTargetPart
 from gtm.model.ids import DocumentKey, Position, ServiceKey
 from gtm.model.ledger import ClusterLedger, ServiceLedger
 from gtm.model.override import ClearedOverrides, Override
-from gtm.model.report import ClusterProfile, EndpointShard, GatewayStatus, LoadReport, ServiceReport
+from gtm.model.report import ClusterProfile, GatewayStatus, HeadlessEndpointShard, LoadReport, ServiceReport
 from gtm.model.rollout import RolloutRecord
 from gtm.model.signals import Signal, SignalReport
-from gtm.model.vote import Heartbeat, TargetVotes, Vantage
+from gtm.model.vote import TargetVotes, Vantage, WitnessHeartbeat
 
 Kind = TypeVar(
     "Kind",
@@ -81,7 +81,7 @@ class World:
     profiles: Map[str, ClusterProfile] = field(default_factory=Map)
     services: Map[ServiceKey, Map[str, ServiceReport]] = field(default_factory=Map)
     """The service reports, by service and then by cluster."""
-    endpoints: Map[ServiceKey, Map[tuple[str, str], EndpointShard]] = field(default_factory=Map)
+    endpoints: Map[ServiceKey, Map[tuple[str, str], HeadlessEndpointShard]] = field(default_factory=Map)
     """The endpoint shards, by service and then by (cluster, shard)."""
     loads: Map[str, Map[str, LoadReport]] = field(default_factory=Map)
     """The load reports, by cluster and then by shard."""
@@ -92,7 +92,7 @@ class World:
     """The gateway statuses, by cluster and then by node."""
     bundles: Map[str, str] = field(default_factory=Map)
     """Each cluster's trust bundle."""
-    heartbeats: Map[str, Heartbeat] = field(default_factory=Map)
+    heartbeats: Map[str, WitnessHeartbeat] = field(default_factory=Map)
     vantages: Map[str, Map[str, Vantage]] = field(default_factory=Map)
     """Gateway probe results, by witness and then by cluster."""
     target_votes: Map[ServiceKey, Map[str, TargetVotes]] = field(default_factory=Map)

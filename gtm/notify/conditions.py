@@ -32,7 +32,7 @@ class ConditionKind(StrEnum):
     ADDRESS = "address"
 
 
-class Condition(NamedTuple):
+class AlertCondition(NamedTuple):
     """One kind of trouble in one cluster. `address` is set for a single failing address."""
 
     trouble: ConditionKind
@@ -40,7 +40,7 @@ class Condition(NamedTuple):
     address: str = ""
 
 
-Conditions = Mapping[Condition, frozenset[str]]
+Conditions = Mapping[AlertCondition, frozenset[str]]
 """The affected services of each condition."""
 _NONE: frozenset[str] = frozenset()
 _OVERRIDES = (Reason.DRAINED, Reason.FORCED_DOWN)
@@ -71,7 +71,7 @@ class ConditionChanges(msgspec.Struct, frozen=True, kw_only=True):
     active: Conditions = {}
     unreported_began: Conditions = {}
     unreported_ended: Conditions = {}
-    reasons: Mapping[Condition, tuple[str, ...]] = {}
+    reasons: Mapping[AlertCondition, tuple[str, ...]] = {}
     """Why conditions began, recorded at once because the plan forgets it when they end."""
 
     def unreported_by_cluster(self) -> dict[str, list[object]]:
@@ -115,7 +115,7 @@ def take_cluster_messages(
     changes: ConditionChanges, cluster: str, plan: RoutingPlan
 ) -> tuple[ConditionChanges, list[Message]]:
     """Return the changes without one cluster's, and that cluster's messages. They end with its state now."""
-    out_of_rotation = Condition(ConditionKind.OUT, cluster)
+    out_of_rotation = AlertCondition(ConditionKind.OUT, cluster)
     failed_over = _NONE.union(
         *(
             conditions.get(out_of_rotation, _NONE)
@@ -182,26 +182,26 @@ def _message(
 
 def _conditions(world: World, plan: RoutingPlan, before: ConditionChanges) -> tuple[Conditions, Conditions]:
     """Return the current conditions, and the failovers since `before`, even those that are over."""
-    active = defaultdict[Condition, set[str]](set)
-    failed = defaultdict[Condition, set[str]](set)
+    active = defaultdict[AlertCondition, set[str]](set)
+    failed = defaultdict[AlertCondition, set[str]](set)
     for key, ledger in world.service_ledgers.items():
         if (name := str(key)) not in plan.services:
             continue
         for cluster_and_listener, out_of_rotation in ledger.out.items():
-            out = Condition(ConditionKind.OUT, cluster_and_listener.partition("/")[0])
+            out = AlertCondition(ConditionKind.OUT, cluster_and_listener.partition("/")[0])
             # An override is no failure, but a failed cluster that is then drained has not recovered.
             if out_of_rotation.reason not in _OVERRIDES or name in before.active.get(out, _NONE):
                 active[out].add(name)
         # A flap penalty has the time of the last failure, and outlasts it by several minutes.
         for cluster_and_listener, (failed_at, _) in ledger.penalty.items():
             if before.plan_time < failed_at <= world.clock:
-                failed[Condition(ConditionKind.OUT, cluster_and_listener.partition("/")[0])].add(name)
+                failed[AlertCondition(ConditionKind.OUT, cluster_and_listener.partition("/")[0])].add(name)
         for address in ledger.failed or ():
             if cluster := _cluster_of(address, name, world, plan):
-                active[Condition(ConditionKind.ADDRESS, cluster, address)].add(name)
+                active[AlertCondition(ConditionKind.ADDRESS, cluster, address)].add(name)
         for cluster, impairment in (ledger.impaired or {}).items():
             if impairment.is_confirmed:
-                active[Condition(ConditionKind.IMPAIRED, cluster)].add(name)
+                active[AlertCondition(ConditionKind.IMPAIRED, cluster)].add(name)
     return (
         {condition: frozenset(names) for condition, names in active.items()},
         {condition: frozenset(names) for condition, names in failed.items()},
@@ -221,7 +221,7 @@ def _cluster_of(address: str, service: str, world: World, plan: RoutingPlan) -> 
     return ""
 
 
-def _still_declared(condition: Condition, service: str, world: World, plan: RoutingPlan) -> bool:
+def _still_declared(condition: AlertCondition, service: str, world: World, plan: RoutingPlan) -> bool:
     """Return False if the condition ended only because its service, cluster or address was deleted."""
     if service not in plan.services or condition.cluster not in plan.services[service].clusters:
         return False
@@ -229,7 +229,7 @@ def _still_declared(condition: Condition, service: str, world: World, plan: Rout
 
 
 def _explain_condition(
-    condition: Condition, affected_services: frozenset[str], plan: RoutingPlan
+    condition: AlertCondition, affected_services: frozenset[str], plan: RoutingPlan
 ) -> Iterator[str]:
     """Yield the plan's own sentences for the first few services."""
     for name in sorted(affected_services)[:_MAX_EXPLAINED]:

@@ -14,7 +14,7 @@ _MAX_PER_READ = 4
 _AUDIT_HEAD = keys.audit("_head")
 
 
-class _Verdict(msgspec.Struct):
+class _DrillVerdict(msgspec.Struct):
     """The part of a drill report that a message quotes."""
 
     why: str = ""
@@ -56,7 +56,7 @@ class DrillResults:
             entry = await read_entry(store, listed_entry.key)
             state = decode(entry, State)
             if entry and entry.mod_revision == listed_entry.mod_revision and state and state.outcome:
-                verdict = decode(await read_entry(store, report_key(state.id)), _Verdict)
+                verdict = decode(await read_entry(store, report_key(state.id)), _DrillVerdict)
                 last_event = state.events[-1].what if state.events else ""
                 reason = verdict.why if verdict else last_event
                 messages.append(_message(state, state.outcome, reason))

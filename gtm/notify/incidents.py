@@ -12,7 +12,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from gtm.model.incident import Incident, IncidentSeverity
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.notify.incident_messages import (
     ROTATION_KINDS,
     are_related,
@@ -55,7 +55,7 @@ class IncidentAnnouncer:
         current_incidents: Sequence[Incident],
         outgoing_messages: Sequence[Message],
         *,
-        heartbeats: Mapping[str, Heartbeat],
+        heartbeats: Mapping[str, WitnessHeartbeat],
         changing_clusters: Collection[str],
         is_plan_settled: bool,
         now: float,
@@ -139,7 +139,7 @@ class _PendingIncidents:
         stored_incidents: Mapping[str, OpenIncident],
         current_incidents: Sequence[Incident],
         manager_name: str,
-        heartbeats: Mapping[str, Heartbeat],
+        heartbeats: Mapping[str, WitnessHeartbeat],
     ) -> None:
         self._current = {incident.id: incident for incident in current_incidents}
         self._name = manager_name

@@ -14,7 +14,7 @@ from gtm.model.errors import ConfigError, StaleWrite, StoreUnavailable
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.notify.recorder import ListIncidents, Recorder
-from gtm.notify.records import CURSORS, Cursor, decode
+from gtm.notify.records import CURSORS, DeliveryCursor, decode
 from gtm.notify.rollouts import replaces_a_run
 from gtm.notify.sender import Sender
 from gtm.notify.settings import NotificationSettings
@@ -118,7 +118,7 @@ class Notifier:
         stored = {entry.key: entry for entry in (await self._store.list(CURSORS)).entries}
         alerts = []
         for name, sender in self._senders.items():
-            cursor = decode(stored.get(CURSORS + name), Cursor) or Cursor(sequence=0)
+            cursor = decode(stored.get(CURSORS + name), DeliveryCursor) or DeliveryCursor(sequence=0)
             backlog = max(0, self._recorder.sequence - cursor.sequence)
             self._backlog.labels(name).set(backlog)
             sender.note_newest(self._recorder.sequence)

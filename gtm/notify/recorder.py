@@ -27,7 +27,7 @@ from gtm.notify.records import (
     HEAD,
     INCIDENTS,
     LOG,
-    Cursor,
+    DeliveryCursor,
     LogHead,
     OpenIncident,
     OpenIncidents,
@@ -205,7 +205,9 @@ class Recorder:
         puts = []
         if head is None:
             logged = (await self._store.list(LOG, keys_only=True)).entries
-            delivered = (cursor.sequence for entry in cursors.values() if (cursor := decode(entry, Cursor)))
+            delivered = (
+                cursor.sequence for entry in cursors.values() if (cursor := decode(entry, DeliveryCursor))
+            )
             head = LogHead(
                 sequence=max([0, *map(sequence_of, logged), *delivered]),
                 position=Position(world.position.epoch, world.position.revision - 1),
@@ -216,7 +218,7 @@ class Recorder:
             puts.append(Put(HEAD, msgspec.json.encode(head)))
         cursor_keys = (CURSORS + destination.name for destination in self._settings.destinations)
         new_cursors = [
-            Put(key, msgspec.json.encode(Cursor(sequence=head.sequence)))
+            Put(key, msgspec.json.encode(DeliveryCursor(sequence=head.sequence)))
             for key in cursor_keys
             if key not in cursors
         ]

@@ -8,7 +8,7 @@ import msgspec
 
 from gtm.model.ids import Position
 from gtm.model.incident import Incident
-from gtm.notify.conditions import Condition, ConditionChanges, Conditions
+from gtm.notify.conditions import AlertCondition, ConditionChanges, Conditions
 from gtm.store import keys
 from gtm.store.protocol import Entry
 
@@ -17,7 +17,7 @@ INCIDENTS = keys.NOTIFICATIONS + "incidents"
 LOG = keys.NOTIFICATIONS + "log/"
 CURSORS = keys.NOTIFICATIONS + "cursors/"
 _T = TypeVar("_T")
-_Rows = tuple[tuple[Condition, Annotated[str, msgspec.Meta(pattern="^[0-9a-f]+$")]], ...]
+_Rows = tuple[tuple[AlertCondition, Annotated[str, msgspec.Meta(pattern="^[0-9a-f]+$")]], ...]
 
 
 class StoredChanges(msgspec.Struct, frozen=True, kw_only=True):
@@ -31,7 +31,7 @@ class StoredChanges(msgspec.Struct, frozen=True, kw_only=True):
     active: _Rows = ()
     began: _Rows = ()
     ended: _Rows = ()
-    reasons: tuple[tuple[Condition, tuple[str, ...]], ...] = ()
+    reasons: tuple[tuple[AlertCondition, tuple[str, ...]], ...] = ()
 
 
 class LogHead(msgspec.Struct, frozen=True, kw_only=True):
@@ -81,7 +81,7 @@ class SetAside(msgspec.Struct, frozen=True, kw_only=True):
     at_s: float
 
 
-class Cursor(msgspec.Struct, frozen=True, kw_only=True):
+class DeliveryCursor(msgspec.Struct, frozen=True, kw_only=True):
     """`notifications/cursors/<destination>`: the last delivered entry, and why the next one is not."""
 
     sequence: int
@@ -130,7 +130,7 @@ def pack(changes: ConditionChanges) -> StoredChanges:
 
 
 def unpack(stored: StoredChanges) -> ConditionChanges:
-    def sets(rows: _Rows) -> Mapping[Condition, frozenset[str]]:
+    def sets(rows: _Rows) -> Mapping[AlertCondition, frozenset[str]]:
         digits = ((key, reversed(f"{int(mask, 16):b}")) for key, mask in rows)
         return {
             key: frozenset(name for name, bit in zip(stored.services, bits, strict=False) if bit == "1")

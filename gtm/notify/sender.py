@@ -16,7 +16,7 @@ from prometheus_client import Counter
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.notify.message import Message, Notification
-from gtm.notify.records import CURSORS, LOG, Cursor, SetAside, decode, log_key, sequence_of
+from gtm.notify.records import CURSORS, LOG, DeliveryCursor, SetAside, decode, log_key, sequence_of
 from gtm.notify.webhook import NotDelivered, Rejected, Webhook
 from gtm.retry import Backoff
 from gtm.store.leader_election import Election
@@ -112,7 +112,7 @@ class Sender:
         stored = await read_entry(self._store, CURSORS + self._name)
         if stored is None:
             return False
-        cursor = decode(stored, Cursor) or Cursor(sequence=0)
+        cursor = decode(stored, DeliveryCursor) or DeliveryCursor(sequence=0)
         entry = await self._read_after(cursor.sequence)
         if entry is None:
             return False
@@ -139,7 +139,9 @@ class Sender:
             notification = _gap_notice(previous_sequence, sequence, notification)
         return sequence, notification
 
-    async def _send_from(self, cursor: Cursor, log_sequence: int, notification: Notification) -> Cursor:
+    async def _send_from(
+        self, cursor: DeliveryCursor, log_sequence: int, notification: Notification
+    ) -> DeliveryCursor:
         """Deliver the oldest waiting entry, or a later one in its place. Return the new cursor."""
         self._rejections = {
             number: count for number, count in self._rejections.items() if number >= log_sequence
@@ -178,7 +180,9 @@ class Sender:
                 rejected.append(notification)
         return None, []
 
-    def _skip_rejected(self, accepted_sequence: int, rejected: list[Notification], error: Rejected) -> Cursor:
+    def _skip_rejected(
+        self, accepted_sequence: int, rejected: list[Notification], error: Rejected
+    ) -> DeliveryCursor:
         """Report the rejected notifications as set aside, and return the cursor that skips them."""
         self._set_aside_counter.inc(len(rejected))
         for notification in rejected:
@@ -192,7 +196,7 @@ class Sender:
             )
         first = rejected[0].message
         set_aside = SetAside(count=len(rejected), type=first.type, error=str(error), at_s=round(time.time()))
-        return Cursor(sequence=accepted_sequence, set_aside=set_aside)
+        return DeliveryCursor(sequence=accepted_sequence, set_aside=set_aside)
 
     async def _deliver(self, log_sequence: int, notification: Notification) -> None:
         if self._last_delivered == (notification.id, log_sequence):
@@ -211,7 +215,7 @@ class Sender:
             self._dropped_counter.inc(dropped)
             _log.error("notifications_dropped", destination=self._name, count=dropped)
 
-    async def _write(self, expected_revision: int, cursor: Cursor) -> None:
+    async def _write(self, expected_revision: int, cursor: DeliveryCursor) -> None:
         key = CURSORS + self._name
         await self._store.commit([Compare(key, expected_revision)], [Put(key, msgspec.json.encode(cursor))])
 

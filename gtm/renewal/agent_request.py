@@ -22,7 +22,7 @@ from gtm.renewal.ca_secret import CaSecret
 from gtm.renewal.identity_secret import IdentitySecret
 
 
-class Exchange(msgspec.Struct, frozen=True, omit_defaults=True):
+class CertificateExchange(msgspec.Struct, frozen=True, omit_defaults=True):
     """The stored value: a signing request or the resulting certificate, in PEM. Neither is secret."""
 
     request: str = ""
@@ -52,7 +52,7 @@ def with_pending_key(identity_secret: IdentitySecret) -> IdentitySecret:
 def build_signing_request(key: ec.EllipticCurvePrivateKey) -> bytes:
     """Return the value to store. The request has no names, because the signer would ignore them."""
     request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([])).sign(key, hashes.SHA256())
-    return msgspec.json.encode(Exchange(request=request.public_bytes(Encoding.PEM).decode()))
+    return msgspec.json.encode(CertificateExchange(request=request.public_bytes(Encoding.PEM).decode()))
 
 
 def sign_request(
@@ -81,7 +81,9 @@ def sign_request(
             content = x509.SubjectKeyIdentifier.from_public_key(public_key)
         builder = builder.add_extension(content, extension.critical)
     certificate = builder.sign(ca.signer(now).key, hashes.SHA256())
-    return msgspec.json.encode(Exchange(certificate=certificate.public_bytes(Encoding.PEM).decode()))
+    return msgspec.json.encode(
+        CertificateExchange(certificate=certificate.public_bytes(Encoding.PEM).decode())
+    )
 
 
 def accept_response(
@@ -102,9 +104,9 @@ def accept_response(
     return replace(identity_secret, chain=(certificate,), key=identity_secret.pending_key, pending_key=None)
 
 
-def _decode(encoded_exchange: bytes) -> Exchange:
+def _decode(encoded_exchange: bytes) -> CertificateExchange:
     try:
-        return msgspec.json.decode(encoded_exchange, type=Exchange)
+        return msgspec.json.decode(encoded_exchange, type=CertificateExchange)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise WireError(f"not a certificate signing request: {error}") from error
 

@@ -36,7 +36,7 @@ _SHOWN_ERRORS = 5
 _log = structlog.get_logger()
 
 
-class _Applied(msgspec.Struct, frozen=True):
+class _AppliedFile(msgspec.Struct, frozen=True):
     """The stored record of the last good version."""
 
     file: str = ""
@@ -91,7 +91,7 @@ class FileSync:
         self._store = store
         self._get_world = get_world
         self._actor = transactions.Actor(name=audit_user, reason=f"loaded {path}", auth_method="file")
-        self._applied = _Applied()
+        self._applied = _AppliedFile()
         self._applied_text = ""
         self.watcher = FileWatcher(path)
         self.owned = frozenset[DocumentKey]()
@@ -146,7 +146,7 @@ class FileSync:
         change = await asyncio.to_thread(plan_file_change, world, self._applied.resources, text)
         if not await self.watcher.confirm(may_be_partial=self._may_be_partial(change, text)):
             return False
-        applied = _Applied(str(self._path), change.owned_keys)
+        applied = _AppliedFile(str(self._path), change.owned_keys)
         record = Put(OWNED_KEY, msgspec.json.encode(applied))
         if change.documents_to_write or change.keys_to_delete:
             await transactions.write_documents(
@@ -182,7 +182,7 @@ class FileSync:
 
     async def _read_record(self) -> None:
         if entry := await read_entry(self._store, OWNED_KEY):
-            self._applied = msgspec.json.decode(entry.value, type=_Applied)
+            self._applied = msgspec.json.decode(entry.value, type=_AppliedFile)
             self.owned = frozenset(self._applied.resources)
 
     async def _current_world(self) -> World:

@@ -22,11 +22,11 @@ from gtm.model.errors import RecordError
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ClusterLedger, ServiceLedger
 from gtm.model.override import ClearedOverrides, Override
-from gtm.model.report import ClusterProfile, EndpointShard, GatewayStatus, LoadReport, ServiceReport
+from gtm.model.report import ClusterProfile, GatewayStatus, HeadlessEndpointShard, LoadReport, ServiceReport
 from gtm.model.rollout import RolloutRecord
 from gtm.model.signals import LATENCY_BOUNDS_MS, Signal, SignalReport, signal_shard
 from gtm.model.syntax.ip_prefix import is_address
-from gtm.model.vote import UNRESOLVED, Heartbeat, TargetVotes, Vantage
+from gtm.model.vote import UNRESOLVED, TargetVotes, Vantage, WitnessHeartbeat
 from gtm.store.protocol import Entry
 
 
@@ -37,7 +37,7 @@ class Epoch(msgspec.Struct, frozen=True, kw_only=True):
     cluster_id: int
 
 
-class Confirm(msgspec.Struct, frozen=True, kw_only=True):
+class DeletionApproval(msgspec.Struct, frozen=True, kw_only=True):
     """`confirm`: an operator's approval of all bulk deletions at or before revision `at`."""
 
     owner: str
@@ -59,12 +59,12 @@ class LeaderRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 Record = (
     Document
-    | Heartbeat
+    | WitnessHeartbeat
     | Vantage
     | TargetVotes
     | ClusterProfile
     | ServiceReport
-    | EndpointShard
+    | HeadlessEndpointShard
     | LoadReport
     | SignalReport
     | GatewayStatus
@@ -74,7 +74,7 @@ Record = (
     | ServiceLedger
     | RolloutRecord
     | Epoch
-    | Confirm
+    | DeletionApproval
     | LeaderRecord
     | float
     | str
@@ -117,12 +117,12 @@ class ParsedKey:
 # The pattern, kind and JSON type of each key. `_decode_record` decodes the kinds that have no type here.
 _RULES: tuple[tuple[str, KeyKind, type | None], ...] = (
     ("config/*/*/*", KeyKind.DOCUMENT, None),
-    ("witnesses/*/heartbeat", KeyKind.HEARTBEAT, Heartbeat),
+    ("witnesses/*/heartbeat", KeyKind.HEARTBEAT, WitnessHeartbeat),
     ("witnesses/*/vantage/*", KeyKind.VANTAGE, Vantage),
     ("witnesses/*/targets/*/*", KeyKind.TARGET_VOTES, TargetVotes),
     ("clusters/*/profile", KeyKind.PROFILE, ClusterProfile),
     ("clusters/*/services/*/*", KeyKind.SERVICE, ServiceReport),
-    ("clusters/*/endpoints/*/*/*", KeyKind.ENDPOINTS, EndpointShard),
+    ("clusters/*/endpoints/*/*/*", KeyKind.ENDPOINTS, HeadlessEndpointShard),
     ("clusters/*/load/*", KeyKind.LOAD, LoadReport),
     ("clusters/*/signals/*", KeyKind.SIGNALS, SignalReport),
     ("clusters/*/gateways/*", KeyKind.GATEWAY, GatewayStatus),
@@ -136,7 +136,7 @@ _RULES: tuple[tuple[str, KeyKind, type | None], ...] = (
     ("trust/*", KeyKind.TRUST, None),
     ("clock", KeyKind.CLOCK, float),
     ("epoch", KeyKind.EPOCH, Epoch),
-    ("confirm", KeyKind.CONFIRM, Confirm),
+    ("confirm", KeyKind.CONFIRM, DeletionApproval),
     ("elections/*", KeyKind.ELECTION, LeaderRecord),
 )
 
@@ -292,7 +292,7 @@ def _validate_record(parsed_key: ParsedKey, record: Record) -> str | None:
         )
     if isinstance(record, ServiceReport):
         return _validate_service_report(record)
-    if isinstance(record, EndpointShard):
+    if isinstance(record, HeadlessEndpointShard):
         return _validate_endpoints(record)
     if isinstance(record, SignalReport):
         return _validate_signals(record, parsed_key.variable_segments[1])
@@ -357,7 +357,7 @@ def _validate_votes(record: TargetVotes) -> str | None:
     return None
 
 
-def _validate_endpoints(record: EndpointShard) -> str | None:
+def _validate_endpoints(record: HeadlessEndpointShard) -> str | None:
     """Check the shard size, and that each endpoint has a valid DNS label and IP address."""
     if len(record.endpoints) > MAX_ENDPOINTS_PER_SHARD:
         return f"endpoints: has {len(record.endpoints)}, more than {MAX_ENDPOINTS_PER_SHARD}"

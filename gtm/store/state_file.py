@@ -26,7 +26,7 @@ _ENTRIES_PER_PART = 500
 """One call of the JSON encoder holds the GIL throughout, so large objects are encoded in parts."""
 
 
-class _Body(msgspec.Struct, frozen=True, kw_only=True):
+class _StateFileBody(msgspec.Struct, frozen=True, kw_only=True):
     epoch: int
     revision: int
     epoch_cluster_id: int
@@ -136,7 +136,7 @@ def load_world(data: bytes) -> World:
     if hashlib.sha256(body).hexdigest() != words[2]:
         raise RecordError("saved state: checksum mismatch, the file is truncated or modified; remove it")
     try:
-        saved = msgspec.json.decode(body, type=_Body)
+        saved = msgspec.json.decode(body, type=_StateFileBody)
     except msgspec.MsgspecError as error:
         raise RecordError(f"saved state: {error}") from error
     records_by_key: dict[str, Record] = {}

@@ -11,7 +11,7 @@ from gtm.model.ids import DocumentKey, Position, ServiceKey
 from gtm.model.signals import SignalReport
 from gtm.model.world import World
 from gtm.store import codec, keys
-from gtm.store.codec import Confirm, Epoch, KeyKind, ParsedKey, Record
+from gtm.store.codec import DeletionApproval, Epoch, KeyKind, ParsedKey, Record
 
 _FIELDS: dict[KeyKind, str] = {
     KeyKind.DOCUMENT: "documents",
@@ -121,7 +121,7 @@ class WorldBuilder:
             record = codec.decode(keys.CONFIRM, confirm_json)
         except RecordError:
             return
-        if isinstance(record, Confirm):
+        if isinstance(record, DeletionApproval):
             for key, deleted_revision in self.finished_map("held").items():
                 if (
                     isinstance(deleted_revision, int)

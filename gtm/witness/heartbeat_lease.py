@@ -16,7 +16,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm import __version__
 from gtm.model.errors import FatalError, StaleWrite
-from gtm.model.vote import Heartbeat, LocalAnswer
+from gtm.model.vote import LocalAnswer, WitnessHeartbeat
 from gtm.store import keys
 from gtm.store.codec import decode_if_valid, encode
 from gtm.store.protocol import Committed, Compare, Operation, Put, Store
@@ -68,7 +68,7 @@ class HeartbeatLease:
         """The alert for each failing secondary DNS server, by address."""
         self.local_answers: tuple[LocalAnswer, ...] = ()
         """How this process's DNS answers differ from the plan."""
-        self.previous: Heartbeat | None = None
+        self.previous: WitnessHeartbeat | None = None
         """The heartbeat that was stored when this process claimed the name."""
         self.claim_count = 0
         """How often the name was claimed. More than once means that etcd lost the heartbeat."""
@@ -157,7 +157,7 @@ class HeartbeatLease:
         self._sequence += 1
         since_s, until_s = self.identity_validity_s or (UNSET, UNSET)
         unserved_since_s = self.unserved_since_s()
-        heartbeat = Heartbeat(
+        heartbeat = WitnessHeartbeat(
             instance=self.instance,
             sequence=self._sequence,
             round=self.round,
@@ -190,7 +190,7 @@ class HeartbeatLease:
         """Return the heartbeat key's current revision and whether this instance wrote it."""
         listing = await self._store.list(self._key)
         entry = next((entry for entry in listing.entries if entry.key == self._key), None)
-        heartbeat = decode_if_valid(entry, Heartbeat)
+        heartbeat = decode_if_valid(entry, WitnessHeartbeat)
         if entry and heartbeat and heartbeat.instance == self.instance:
             self._revision = self._last_own_revision = entry.mod_revision
             return entry.mod_revision, True

@@ -15,7 +15,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.checks.allow_list import why_forbidden
-from gtm.checks.resolver import Lookup, Resolution, Resolver
+from gtm.checks.resolver import HostResolution, Lookup, Resolver
 from gtm.checks.scheduler import CheckScheduler
 from gtm.checks.settings import CheckSettings
 from gtm.checks.target import AddressHealth as CheckResult
@@ -208,7 +208,7 @@ class TargetChecker:
             watch = self._resolver.watch(hosts_to_resolve[key], partial(self._on_resolution, key), known)
             self._lookups[key] = group.create_task(watch)
 
-    def _on_resolution(self, key: _ServiceAndTarget, resolution: Resolution) -> None:
+    def _on_resolution(self, key: _ServiceAndTarget, resolution: HostResolution) -> None:
         addresses, error = resolution
         self._record_error(key, error)
         if addresses:

@@ -15,7 +15,7 @@ from gtm.model.plan import RoutingPlan
 from gtm.model.security import ServiceSecurity
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
-from gtm.xds.assignment.receiver import Marker, marker_of, write_marker
+from gtm.xds.assignment.receiver import AssignmentMarker, marker_of, write_marker
 from gtm.xds.resource import (
     ASSIGNMENT,
     CLUSTER,
@@ -76,7 +76,7 @@ class AssembledAssignment:
     scoped_catalog: ScopedCatalog | None = None
     unscoped_translation: TranslationInput | None = None
     """The input before it was narrowed to the cluster's scope."""
-    marker: Marker | None = None
+    marker: AssignmentMarker | None = None
 
 
 def build_snapshot(world: World, plan: RoutingPlan, cluster: ClusterName) -> XdsSnapshot:
@@ -171,7 +171,7 @@ def _with_new_shares(
     old = resources[ENDPOINT]
     if changed := changed_load_assignments(narrowed, cluster, replanned, old):
         digest = updated_digest(marker.resources_digest, old, changed)
-        marker = Marker(
+        marker = AssignmentMarker(
             position=position,
             resources_digest=digest,
             imports_digest=marker.imports_digest,
@@ -218,14 +218,14 @@ def add_marker(position: Position, resources_by_type: Mapping[str, ResourcesByNa
     )
 
 
-def _with_marker(marker: Marker, resources_by_type: Mapping[str, ResourcesByName]) -> XdsSnapshot:
+def _with_marker(marker: AssignmentMarker, resources_by_type: Mapping[str, ResourcesByName]) -> XdsSnapshot:
     with_marker = {**resources_by_type, ASSIGNMENT: {names.MARKER: write_marker(marker)}}
     return XdsSnapshot(position=marker.position, resources=with_marker)
 
 
 def _finish_snapshot(
     position: Position, resources_by_type: Mapping[str, ResourcesByName], previous: AssembledAssignment | None
-) -> tuple[XdsSnapshot, Marker | None]:
+) -> tuple[XdsSnapshot, AssignmentMarker | None]:
     # A type that is absent now, such as SIDECAR, is a change too.
     if (
         previous is not None

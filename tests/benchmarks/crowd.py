@@ -24,7 +24,7 @@ from gtm.lab.topology import DNS_ORIGIN
 from gtm.model.document import GlobalService
 from gtm.model.errors import StoreUnavailable
 from gtm.model.report import ClusterProfile, ServiceReport
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.store import keys
 from gtm.store.codec import Record, encode
 from gtm.store.protocol import Put, Store
@@ -57,7 +57,7 @@ class Crowd:
     async def beat(self, store: Store) -> None:
         """Until cancelled."""
         for number in itertools.count(10):
-            beat = Heartbeat(
+            beat = WitnessHeartbeat(
                 instance="crowd",
                 sequence=number,
                 round=number,

@@ -50,7 +50,7 @@ from gtm.lab.setup.manifests import render_services
 from gtm.lab.topology import DNS_ORIGIN
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.report import ServiceReport
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.store import keys
 from gtm.store.codec import decode, encode
 from gtm.store.etcd.channel import EtcdOptions, TlsFiles
@@ -250,7 +250,7 @@ class Speaker:
     async def run(self) -> None:
         """Beat until cancelled."""
         key = keys.heartbeat("eu")
-        beat = Heartbeat(instance="benchmark", sequence=0)
+        beat = WitnessHeartbeat(instance="benchmark", sequence=0)
         while True:
             beat = msgspec.structs.replace(beat, sequence=beat.sequence + 1, wall_time_s=time.time())
             await self.store.commit((), [Put(key, encode(beat))])

@@ -22,7 +22,7 @@ from gtm.model.document_base import CoordinatesPart, LocalityPart, Metadata
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.report import LoadReport, LocalityHealth, Served, ServiceLoad, ServiceReport
-from gtm.model.vote import GatewayReachability, Heartbeat, Vantage
+from gtm.model.vote import GatewayReachability, Vantage, WitnessHeartbeat
 from gtm.model.world import World
 from gtm.store import keys
 from tests.support.fleet_records import gateways, profile
@@ -60,7 +60,7 @@ def large_world(size: Size) -> World:
         services=Map(reports),
         loads=_loads(names, reports, size, rng) if size.load is not None else Map(),
         heartbeats=Map(
-            {name: Heartbeat(instance="i", sequence=1, round=9, connected_round=9) for name in names}
+            {name: WitnessHeartbeat(instance="i", sequence=1, round=9, connected_round=9) for name in names}
         ),
         vantages=Map({name: _sights(names, rng) for name in names}),
         revisions=Map(revisions),

@@ -20,7 +20,7 @@ from pathlib import Path
 import aiohttp
 import msgspec
 
-from gtm.lab.load import EgressCaller, LoadConfig, LoadGenerator, Request
+from gtm.lab.load import EgressCaller, LoadConfig, LoadGenerator, LoggedRequest
 from tests.endurance.world import AWAY, GATEWAYS, HOME, World, is_whole, running_world
 from tests.support.gateway_world import service_document
 from tests.support.waiting import until_answered
@@ -188,7 +188,7 @@ def count_requests(records: Path, outcome: Outcome, began: float) -> None:
     reasons: dict[str, list[float]] = {}
     with records.open("rb") as lines:
         for line in lines:
-            request = msgspec.json.decode(line, type=Request)
+            request = msgspec.json.decode(line, type=LoggedRequest)
             kind = f"{request.source or request.kind} {request.target}".strip()
             requests[kind] += 1
             outcome.slowest_ms = max(outcome.slowest_ms, request.took_ms)

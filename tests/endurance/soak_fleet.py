@@ -11,7 +11,7 @@ from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import Source, SourceKind
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.store import codec, keys
 from gtm.store.protocol import Put
 from gtm.witness.settings import WitnessTiming
@@ -55,7 +55,7 @@ def periodic_writes(hour, start_s):
     """The records that the fleet rewrites on a timer, at their default intervals."""
     beat_s = WitnessTiming().heartbeat_interval_s
     rounds = round(hour * HOUR_S / WitnessTiming().probe_interval_s)
-    heartbeat = Heartbeat(
+    heartbeat = WitnessHeartbeat(
         instance="0" * 32,
         sequence=round(hour * HOUR_S / beat_s),
         round=rounds,

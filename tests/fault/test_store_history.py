@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.model.world import World
 from gtm.store import codec, keys
-from gtm.store.codec import Confirm
+from gtm.store.codec import DeletionApproval
 from gtm.store.etcd.store import EtcdOptions, EtcdStore
 from gtm.store.follower import Follower
 from gtm.store.protocol import Put
@@ -97,7 +97,9 @@ async def test_a_wiped_etcd_is_held_until_somebody_confirms() -> None:
         assert (after.documents, after.services, after.clock) == (before.documents, before.services, 77.5)
         assert not after.heartbeats
         assert len(after.held) == 3
-        confirm = Confirm(owner="ann", reason="wiped on purpose", at=follower.world.position.revision)
+        confirm = DeletionApproval(
+            owner="ann", reason="wiped on purpose", at=follower.world.position.revision
+        )
         await store.commit([], [Put(keys.CONFIRM, codec.encode(confirm))])
         world = await seen.until(lambda world: not world.held)
         assert not world.documents

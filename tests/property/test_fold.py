@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gtm.model.ids import Position
-from gtm.model.report import EndpointShard
+from gtm.model.report import HeadlessEndpointShard
 from gtm.model.world import World
 from gtm.store import codec
 from gtm.store.codec import Epoch, Record
@@ -26,8 +26,11 @@ _VALUES: dict[str, list[Record]] = {
     "witnesses/us-1/heartbeat": [heartbeat(1), heartbeat(2)],
     "clusters/us-1/services/shop/web": [report(0), report(4)],
     "clusters/us-1/services/shop/api": [report(1)],
-    "clusters/us-1/endpoints/shop/web/0": [_EXAMPLES["clusters/eu-1/endpoints/shop/web/0"], EndpointShard()],
-    "clusters/eu-1/endpoints/shop/web/1": [EndpointShard()],
+    "clusters/us-1/endpoints/shop/web/0": [
+        _EXAMPLES["clusters/eu-1/endpoints/shop/web/0"],
+        HeadlessEndpointShard(),
+    ],
+    "clusters/eu-1/endpoints/shop/web/1": [HeadlessEndpointShard()],
     "clusters/eu-1/load/1": [_EXAMPLES["clusters/eu-1/load/0"]],
     "witnesses/eu-1/vantage/ap-1": [_EXAMPLES["witnesses/eu-1/vantage/us-1"]],
     "audit/0001": ["not read by anybody"],

@@ -40,7 +40,7 @@ from gtm.model.override import Action, Override
 from gtm.model.plan import RoutingPlan, Source, SourceKind
 from gtm.model.reason import Reason
 from gtm.model.report import LoadReport, LocalityHealth, Served, ServiceLoad, ServiceReport
-from gtm.model.vote import GatewayReachability, Heartbeat, Vantage
+from gtm.model.vote import GatewayReachability, Vantage, WitnessHeartbeat
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
 from gtm.routing.explain import explain_service
@@ -246,7 +246,7 @@ def worlds(
         loads=draw(loads()) if demand else Map(),
         services=Map({WEB: Map({name: draw(reports(name)) for name in exported})}),
         heartbeats=Map(
-            {name: Heartbeat(instance="i", sequence=1, round=9, connected_round=9) for name in beating}
+            {name: WitnessHeartbeat(instance="i", sequence=1, round=9, connected_round=9) for name in beating}
         ),
         vantages=Map(vantages),
         overrides=Map(some(st.dictionaries(st.sampled_from("xyz"), overrides(at), max_size=3))),

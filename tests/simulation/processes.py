@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry
 from gtm.checks.settings import CheckSettings
 from gtm.health.hysteresis import UNKNOWN, Thresholds, next_probe_state
 from gtm.model.ids import Side
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.store import keys
 from gtm.witness.settings import WitnessTiming
 from gtm.witness.target_checker import TargetChecker
@@ -51,7 +51,7 @@ class Witness:
         if is_first or (now_s + self._phase_s) % TIMING.probe_interval_s == 0:
             self._probe_gateways(conditions)
         if is_first or (now_s + self._phase_s) % TIMING.heartbeat_interval_s == 0:
-            heartbeat = Heartbeat(
+            heartbeat = WitnessHeartbeat(
                 instance=f"{self.name}-{self._started_s}",
                 sequence=now_s - self._started_s + 1,
                 round=self._round,

@@ -52,12 +52,12 @@ from gtm.model.override import Action, ClearedOverrides, Override
 from gtm.model.report import (
     ClusterProfile,
     EndpointAddress,
-    EndpointShard,
     Exposure,
     FailingEndpoint,
     GatewayLimits,
     GatewayPorts,
     GatewayStatus,
+    HeadlessEndpointShard,
     LoadReport,
     LocalityHealth,
     Nack,
@@ -76,10 +76,10 @@ from gtm.model.rollout import (
     RolloutWave,
 )
 from gtm.model.signals import Signal, SignalReport
-from gtm.model.vote import AddressVote, GatewayReachability, Heartbeat, TargetVotes, Vantage
+from gtm.model.vote import AddressVote, GatewayReachability, TargetVotes, Vantage, WitnessHeartbeat
 from gtm.policy.load import load_documents
 from gtm.store import keys
-from gtm.store.codec import Confirm, Epoch, LeaderRecord, Record
+from gtm.store.codec import DeletionApproval, Epoch, LeaderRecord, Record
 from tests.support.bookinfo import LEGACY_QUOTAS, QUOTAS
 from tests.support.gateway_records import gateway_kinds
 
@@ -224,9 +224,9 @@ def service(name: str, *hosts: str, namespace: str = "shop") -> GlobalService:
     )
 
 
-def heartbeat(sequence: int = 1) -> Heartbeat:
+def heartbeat(sequence: int = 1) -> WitnessHeartbeat:
     """A heartbeat of a witness that may vote."""
-    return Heartbeat(
+    return WitnessHeartbeat(
         instance="i-1",
         sequence=sequence,
         round=7,
@@ -416,7 +416,7 @@ def reported_records() -> dict[str, Record]:
         "clusters/eu-1/services/shop/web": report(subset="v1"),
         "clusters/ap-1/profile": ClusterProfile(gateways=(foreign,)),
         "clusters/ap-1/services/shop/web": replace(report(), exposure=Exposure(hosts=("*.example.com",))),
-        "clusters/eu-1/endpoints/shop/web/0": EndpointShard(
+        "clusters/eu-1/endpoints/shop/web/0": HeadlessEndpointShard(
             endpoints=(
                 EndpointAddress(address="10.1.0.1", hostname="web-0"),
                 EndpointAddress(address="2001:db8::1", hostname="web-0"),
@@ -466,7 +466,7 @@ def decision_records() -> dict[str, Record]:
         "trust/eu-1.example.internal": "any text at all",
         "clock": 12.5,
         "epoch": Epoch(number=1, cluster_id=17_000_000_000_000_000_001),
-        "confirm": Confirm(owner="ann", reason="the old zone goes", at=41),
+        "confirm": DeletionApproval(owner="ann", reason="the old zone goes", at=41),
         "elections/publisher": LeaderRecord(name="manager-1", instance="5f1c", notes=("corporate: in step",)),
     }
 

@@ -12,7 +12,7 @@ from statistics import NormalDist
 from gtm import __version__
 from gtm.model.ids import ServiceKey
 from gtm.model.signals import LATENCY_BOUNDS_MS, signal_shard
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.store import codec, keys
 from gtm.witness.settings import WitnessTiming
 from gtm.xds.server.load_reports import INTERVAL_S, AttemptCounts, GatewayLoad
@@ -157,7 +157,7 @@ def steady_state_writes(seed, services, warm_up_s, measure_s, noise=0.15):
         agent.take(load)
         others.now_s = agent.store.now_s
         tracker.record("gw-1", load, others.now_s)
-    heartbeat = Heartbeat(
+    heartbeat = WitnessHeartbeat(
         instance="0" * 32, sequence=1, round=1, connected_round=1, wall_time_s=1.0, version=__version__
     )
     heartbeat_store, timer_store = CountingStore(), CountingStore()

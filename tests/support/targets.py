@@ -4,7 +4,7 @@
 from gtm.model.document import Cluster, GlobalService, Witness
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import Source, SourceKind
-from gtm.model.vote import AddressVote, Heartbeat, TargetVotes
+from gtm.model.vote import AddressVote, TargetVotes, WitnessHeartbeat
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
 from gtm.routing.simulation.scenarios import settle_ledgers
@@ -42,7 +42,7 @@ def fleet(*documents, sites=("a", "b", "c")):
     records = {
         keys.document(document.key): document for document in (*(documents or [service()]), *witnesses)
     }
-    records |= {keys.heartbeat(f"w-{site}"): Heartbeat(instance="one", sequence=1) for site in sites}
+    records |= {keys.heartbeat(f"w-{site}"): WitnessHeartbeat(instance="one", sequence=1) for site in sites}
     return restore_world(World(clock=1000.0), records)
 
 

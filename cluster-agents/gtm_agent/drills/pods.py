@@ -23,12 +23,12 @@ class _Endpoint(msgspec.Struct, rename="camel"):
     target_ref: _TargetRef | None = None
 
 
-class _Slice(msgspec.Struct):
+class _EndpointSlice(msgspec.Struct):
     endpoints: list[_Endpoint] | None = None
 
 
-class _Slices(msgspec.Struct):
-    items: list[_Slice] = []
+class _EndpointSliceList(msgspec.Struct):
+    items: list[_EndpointSlice] = []
 
 
 async def kill_pods(api: KubernetesApi, services: Iterable[ServiceKey], *, only_one: bool) -> list[str]:
@@ -59,7 +59,9 @@ def _describe_deleted(deleted_pods: list[str]) -> str:
 
 async def _pods(api: KubernetesApi, service: ServiceKey) -> list[tuple[str, str]]:
     path = f"/apis/discovery.k8s.io/v1/namespaces/{service.namespace}/endpointslices"
-    slices = await api.get(f"{path}?labelSelector=kubernetes.io/service-name%3D{service.name}", _Slices)
+    slices = await api.get(
+        f"{path}?labelSelector=kubernetes.io/service-name%3D{service.name}", _EndpointSliceList
+    )
     targets = [
         endpoint.target_ref for endpoint_slice in slices.items for endpoint in endpoint_slice.endpoints or ()
     ]

@@ -29,8 +29,8 @@ import msgspec
 from gtm.model.locality import Locality, topology_labels
 from gtm.model.report import (
     EndpointAddress,
-    EndpointShard,
     FailingEndpoint,
+    HeadlessEndpointShard,
     LocalityHealth,
     Served,
     ServiceReport,
@@ -207,7 +207,7 @@ def _count_by_locality(
     ]
 
 
-def ready_endpoints(evaluated_endpoints: Sequence[EvaluatedEndpoint]) -> tuple[EndpointShard, ...]:
+def ready_endpoints(evaluated_endpoints: Sequence[EvaluatedEndpoint]) -> tuple[HeadlessEndpointShard, ...]:
     """Return the healthy endpoints of a headless service, sorted by name and split into shards."""
     ready = sorted(
         (_hostname(evaluated.endpoint), evaluated.endpoint.address)
@@ -216,7 +216,7 @@ def ready_endpoints(evaluated_endpoints: Sequence[EvaluatedEndpoint]) -> tuple[E
     )
     addresses = [EndpointAddress(address=address, hostname=name) for name, address in dict.fromkeys(ready)]
     return tuple(
-        EndpointShard(endpoints=tuple(addresses[start : start + MAX_ENDPOINTS_PER_SHARD]))
+        HeadlessEndpointShard(endpoints=tuple(addresses[start : start + MAX_ENDPOINTS_PER_SHARD]))
         for start in range(0, len(addresses), MAX_ENDPOINTS_PER_SHARD)
     )
 

@@ -18,7 +18,7 @@ from gtm.kubernetes.informer import Informer, InformerMetrics, InformerState, Wa
 from gtm.kubernetes.objects import Object, ObjectChange
 from gtm.model.errors import WireError
 from gtm.model.ids import ServiceKey
-from gtm.model.multicluster_service import Conflict, Import
+from gtm.model.multicluster_service import ExportConflict, ImportedService
 from gtm.retry import Backoff
 from gtm.waiting import wait_for_event
 from gtm.xds.assignment.receiver import includes_imports, read_import
@@ -54,7 +54,7 @@ _PATHS = {
 _NAMESPACES = WatchedResource(
     "namespaces", ("/api/v1/namespaces",), Object, metadata_only=True, never_empty=True
 )
-Conflicts = Mapping[ServiceKey, Sequence[Conflict]]
+Conflicts = Mapping[ServiceKey, Sequence[ExportConflict]]
 
 
 class Importer:
@@ -73,7 +73,7 @@ class Importer:
         self._api = api
         self._egress_endpoints = egress_endpoints
         self._on_conflicts = on_conflicts
-        self._imports: dict[ServiceKey, tuple[Resource, Import]] | None = None
+        self._imports: dict[ServiceKey, tuple[Resource, ImportedService]] | None = None
         self._import_resources: Mapping[str, Resource] | None = None
         self._existing: dict[ServiceKey, dict[ImportObjectKind, dict[str, ImportedObject]]] = {}
         self._namespace_names: set[str] = set()
@@ -110,7 +110,7 @@ class Importer:
         if resources is self._import_resources:
             return
         before = self._imports or {}
-        imports: dict[ServiceKey, tuple[Resource, Import]] = {}
+        imports: dict[ServiceKey, tuple[Resource, ImportedService]] = {}
         try:
             if not includes_imports(assignment):
                 return

@@ -2,7 +2,7 @@
 """Computes a ServiceExport's conditions, and the labels and annotations for its imports (KEP-1645).
 
 `Valid` means that a Service of that name can be exported. `Ready` means that its endpoints are reported to
-other clusters. `Conflict` means that a manager found differences between the clusters' exports.
+other clusters. `ExportConflict` means that a manager found differences between the clusters' exports.
 """
 
 import re
@@ -12,7 +12,7 @@ import msgspec
 
 from gtm.kubernetes.objects import Object
 from gtm.model.document_base import OBJECT
-from gtm.model.multicluster_service import Conflict
+from gtm.model.multicluster_service import ExportConflict
 
 _MAX_MESSAGE = 32768
 MAX_METADATA_BYTES = 100_000
@@ -107,7 +107,7 @@ def export_conditions(
     service_exists: bool,
     is_exported: bool,
     errors: Sequence[str],
-    conflicts: Sequence[Conflict] | None = None,
+    conflicts: Sequence[ExportConflict] | None = None,
     now_timestamp: str,
 ) -> tuple[Condition, ...] | None:
     """Return the desired conditions, or None if they are current. `now_timestamp` dates a transition.

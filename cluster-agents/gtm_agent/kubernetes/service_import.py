@@ -16,7 +16,7 @@ import msgspec
 
 from gtm.kubernetes.objects import Object
 from gtm.model.ids import ServiceKey
-from gtm.model.multicluster_service import DirectEndpoints, Import, ImportedPort, PublicGatewayPort
+from gtm.model.multicluster_service import DirectEndpoints, ImportedPort, ImportedService, PublicGatewayPort
 from gtm_agent.kubernetes.service_export import Condition, with_transition_time
 
 JsonObject = dict[str, object]
@@ -108,7 +108,7 @@ class ImportWrite:
 
 def plan_import_writes(
     key: ServiceKey,
-    service_import: Import | None,
+    service_import: ImportedService | None,
     existing_objects: Objects,
     egress_endpoints: EgressEndpoints,
     api_version: str,
@@ -143,7 +143,7 @@ def plan_import_writes(
                 )
 
 
-def _waits_for_gateway(service_import: Import, egress_endpoints: EgressEndpoints) -> bool:
+def _waits_for_gateway(service_import: ImportedService, egress_endpoints: EgressEndpoints) -> bool:
     """Return whether the import needs a local gateway and none is ready."""
     return not service_import.headless and egress_endpoints == ()
 
@@ -156,7 +156,7 @@ def _needs_recreation(existing: ImportedObject, desired_manifest: JsonObject) ->
 
 def _wanted_manifests(
     key: ServiceKey,
-    service_import: Import,
+    service_import: ImportedService,
     existing_objects: Objects,
     egress_endpoints: EgressEndpoints,
     api_version: str,
@@ -196,7 +196,7 @@ def _wanted_manifests(
 
 
 def _ready_condition(
-    service_import: Import,
+    service_import: ImportedService,
     derived_service: ImportedObject | None,
     existing_slices: Iterable[ImportedObject] | None,
 ) -> JsonObject:
@@ -248,7 +248,11 @@ def derived_service_name(import_name: str) -> str:
 
 
 def build_service_import(
-    key: ServiceKey, service_import: Import, api_version: str, address_fields: JsonObject, status: JsonObject
+    key: ServiceKey,
+    service_import: ImportedService,
+    api_version: str,
+    address_fields: JsonObject,
+    status: JsonObject,
 ) -> JsonObject:
     """Build the ServiceImport with the `address_fields` of its Service."""
     policies = {
@@ -279,7 +283,9 @@ def build_service_import(
     )
 
 
-def build_service(key: ServiceKey, service_import: Import, owner_reference: JsonObject) -> JsonObject:
+def build_service(
+    key: ServiceKey, service_import: ImportedService, owner_reference: JsonObject
+) -> JsonObject:
     """Build the Service through which callers reach the import."""
     spec: JsonObject = {
         "ports": [_port(port, _port_name(port, service_import)) for port in service_import.ports],
@@ -301,7 +307,10 @@ def build_service(key: ServiceKey, service_import: Import, owner_reference: Json
 
 
 def build_slices(
-    key: ServiceKey, service_import: Import, owner_reference: JsonObject, egress_endpoints: EgressEndpoints
+    key: ServiceKey,
+    service_import: ImportedService,
+    owner_reference: JsonObject,
+    egress_endpoints: EgressEndpoints,
 ) -> dict[str, JsonObject]:
     """Build the EndpointSlices by name. Each has one source cluster and one IP family."""
     manifests = {}
@@ -416,12 +425,12 @@ def _port(port: ImportedPort, port_name: str) -> JsonObject:
     return fields
 
 
-def _port_name(port: ImportedPort, service_import: Import) -> str:
+def _port_name(port: ImportedPort, service_import: ImportedService) -> str:
     """Return the port name, or generate one if the Service has several ports and it is unnamed."""
     return port.name or (f"port-{port.port}" if len(service_import.ports) > 1 else "")
 
 
-def _affinity(service_import: Import) -> JsonObject:
+def _affinity(service_import: ImportedService) -> JsonObject:
     if not service_import.affinity_s or service_import.headless:
         return {"sessionAffinity": "None"}
     config = {"clientIP": {"timeoutSeconds": service_import.affinity_s}}
@@ -433,7 +442,7 @@ _SliceContent = tuple[str, int, list[JsonObject], list[JsonObject]]
 
 
 def _gateway_slices(
-    service_import: Import, gateway_ports: Sequence[PublicGatewayPort]
+    service_import: ImportedService, gateway_ports: Sequence[PublicGatewayPort]
 ) -> Iterator[_SliceContent]:
     """Yield the slices for the gateways, without the ports that they cannot carry."""
     for number, gateway_port in enumerate(gateway_ports):
@@ -453,7 +462,7 @@ def _gateway_slices(
 
 
 def _direct_slices(
-    service_import: Import, direct_endpoints: DirectEndpoints | None
+    service_import: ImportedService, direct_endpoints: DirectEndpoints | None
 ) -> Iterator[_SliceContent]:
     if direct_endpoints is not None:
         ports: list[JsonObject] = [

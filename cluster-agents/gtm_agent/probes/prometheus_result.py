@@ -28,7 +28,7 @@ class NoData(ProbeInconclusive):
     """Prometheus ran the query, and the result has no number. That is normal for an idle service."""
 
 
-class _Sample(msgspec.Struct):
+class _PrometheusSample(msgspec.Struct):
     """`value` is missing where the series is a histogram."""
 
     metric: dict[str, str] = {}
@@ -37,14 +37,14 @@ class _Sample(msgspec.Struct):
     """The Unix time of the sample, and its value as text."""
 
 
-class _Data(msgspec.Struct, rename="camel"):
+class _PrometheusData(msgspec.Struct, rename="camel"):
     result_type: str
     result: msgspec.Raw
 
 
-class _Response(msgspec.Struct, rename="camel"):
+class _PrometheusResponse(msgspec.Struct, rename="camel"):
     status: str
-    data: _Data | None = None
+    data: _PrometheusData | None = None
     error: str = ""
     warnings: list[str] | None = None
 
@@ -67,7 +67,7 @@ def evaluate_query_response(http_status: int, body: bytes, bounds: Bounds) -> st
 def read_series(http_status: int, body: bytes) -> list[tuple[float, dict[str, str]]]:
     """Return each value with its labels. Raises ProbeInconclusive unless at least one is a number."""
     try:
-        response = msgspec.json.decode(body, type=_Response)
+        response = msgspec.json.decode(body, type=_PrometheusResponse)
         if http_status != 200 or response.status != "success" or response.data is None:
             raise ProbeInconclusive(
                 f"Prometheus: HTTP {http_status}: {response.error[:_MAX_SHOWN] or 'no data'}"
@@ -85,7 +85,7 @@ def read_series(http_status: int, body: bytes) -> list[tuple[float, dict[str, st
     return samples
 
 
-def _samples(data: _Data) -> list[tuple[float, dict[str, str]]]:
+def _samples(data: _PrometheusData) -> list[tuple[float, dict[str, str]]]:
     if data.result_type == "scalar":
         _, text = msgspec.json.decode(data.result, type=tuple[float, str])
         return [(float(text), {})]
@@ -94,7 +94,7 @@ def _samples(data: _Data) -> list[tuple[float, dict[str, str]]]:
             f"Prometheus: the query gives a {data.result_type[:_MAX_SHOWN]}, "
             "not a scalar or an instant vector"
         )
-    samples = msgspec.json.decode(data.result, type=list[_Sample])
+    samples = msgspec.json.decode(data.result, type=list[_PrometheusSample])
     return [(float(sample.value[1]), sample.metric) for sample in samples if sample.value]
 
 

@@ -41,20 +41,20 @@ _TAR_ERRORS = (
 )
 
 
-class _Descriptor(msgspec.Struct, rename="camel"):
+class _OciDescriptor(msgspec.Struct, rename="camel"):
     digest: Annotated[str, msgspec.Meta(pattern=r"^sha256:[a-f0-9]{64}\Z")]
     media_type: str = ""
     platform: dict[str, object] = {}
 
 
-class _Manifest(msgspec.Struct):
+class _OciManifest(msgspec.Struct):
     """An image manifest, or an index of `manifests`."""
 
-    layers: list[_Descriptor] = []
-    manifests: list[_Descriptor] = []
+    layers: list[_OciDescriptor] = []
+    manifests: list[_OciDescriptor] = []
 
 
-class _Token(msgspec.Struct):
+class _RegistryToken(msgspec.Struct):
     token: str = ""
     access_token: str = ""
 
@@ -94,10 +94,10 @@ class _Repository:
         self._image = image
         self._token = ""
 
-    async def manifest(self, tag_or_digest: str) -> _Manifest:
+    async def manifest(self, tag_or_digest: str) -> _OciManifest:
         body = await self.get("manifests", tag_or_digest, _MAX_METADATA_BYTES)
         try:
-            return msgspec.json.decode(body, type=_Manifest)
+            return msgspec.json.decode(body, type=_OciManifest)
         except _JSON_ERRORS as error:
             raise FetchError(f"{self._image.registry} sent an invalid manifest: {error}") from None
 
@@ -126,7 +126,7 @@ class _Repository:
         query = {"service": fields.get("service", ""), "scope": f"repository:{self._image.repository}:pull"}
         try:
             body = await self._http.get(str(URL(fields["realm"]).update_query(query)), _MAX_METADATA_BYTES)
-            response = msgspec.json.decode(body, type=_Token)
+            response = msgspec.json.decode(body, type=_RegistryToken)
         except _JSON_ERRORS:
             raise FetchError(f"{self._image.registry} sent an invalid token or token URL") from None
         return response.token or response.access_token

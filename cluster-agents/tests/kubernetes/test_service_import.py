@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from gtm.model.ids import ServiceKey
-from gtm.model.multicluster_service import DirectEndpoints, Import, ImportedPort, PublicGatewayPort
+from gtm.model.multicluster_service import DirectEndpoints, ImportedPort, ImportedService, PublicGatewayPort
 from gtm_agent.kubernetes.service_import import (
     EgressEndpoints,
     ImportedObject,
@@ -20,8 +20,8 @@ KEY = ServiceKey("shop", "db")
 PORT = ImportedPort(name="http", port=80, at=0)
 OPEN = (PublicGatewayPort(port=9080, addresses=("10.244.8.1",)),)
 EARLY, LATE = "2026-01-01T00:00:00Z", "2026-02-01T00:00:00Z"
-PLAIN = Import(clusters=("us",), ports=(PORT,))
-HEADLESS = Import(clusters=("us",), ports=(PORT,), headless=True)
+PLAIN = ImportedService(clusters=("us",), ports=(PORT,))
+HEADLESS = ImportedService(clusters=("us",), ports=(PORT,), headless=True)
 
 
 class Cluster:
@@ -31,7 +31,9 @@ class Cluster:
         self.families = families
         self.held: dict[ImportObjectKind, dict[str, ImportedObject]] = {kind: {} for kind in ImportObjectKind}
 
-    def write(self, told: Import, doors: EgressEndpoints, now: str = EARLY) -> Iterator[tuple[str, str, str]]:
+    def write(
+        self, told: ImportedService, doors: EgressEndpoints, now: str = EARLY
+    ) -> Iterator[tuple[str, str, str]]:
         """Write all that there is to write; each Ready on the way: status, reason, since when."""
         while step := next(plan_import_writes(KEY, told, self.held, doors, "v1beta1"), None):
             if step.manifest is None:
@@ -73,7 +75,7 @@ def test_an_import_is_ready_once_all_of_it_is_there() -> None:
     ids=["none open", "none at all", "no common family", "one common family", "headless, without endpoints"],
 )
 def test_an_import_reports_why_it_is_not_ready(
-    told: Import, doors: EgressEndpoints, families: Sequence[str], reason: str
+    told: ImportedService, doors: EgressEndpoints, families: Sequence[str], reason: str
 ) -> None:
     *_, (status, why, _) = Cluster(*families).write(told, doors)
     assert (status, why) == (str(reason == "Ready"), reason)

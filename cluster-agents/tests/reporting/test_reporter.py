@@ -4,7 +4,7 @@
 from dataclasses import dataclass, field
 
 from gtm.model.ids import ServiceKey
-from gtm.model.report import EndpointShard, ServicePort
+from gtm.model.report import HeadlessEndpointShard, ServicePort
 from gtm.store.codec import decode
 from gtm_agent.addresses.load_balancers import LoadBalancerTracker
 from gtm_agent.health.observer import ObservedService
@@ -34,7 +34,7 @@ class Wanted:
         for key, value in self.values.items():
             if key.startswith(SHARD):
                 shard = decode(key, value)
-                assert isinstance(shard, EndpointShard)
+                assert isinstance(shard, HeadlessEndpointShard)
                 found[key.removeprefix(SHARD)] = len(shard.endpoints)
         return found
 

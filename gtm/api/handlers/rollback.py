@@ -26,7 +26,7 @@ from gtm.model.ids import DocumentKey
 from gtm.model.world import World
 from gtm.store import codec
 from gtm.store.bulk import staging
-from gtm.store.bulk.stored_format import Previous
+from gtm.store.bulk.stored_format import UndoEntry
 from gtm.store.protocol import Entry
 from gtm.store.ranges import read_entry, read_values
 
@@ -248,7 +248,7 @@ def plan_rollback(world: World, audit_entry: Entry) -> RollbackPlan:
     return rollback_plan
 
 
-def _undo_bulk(world: World, previous_values: Sequence[Previous], change_revisions: range) -> RollbackPlan:
+def _undo_bulk(world: World, previous_values: Sequence[UndoEntry], change_revisions: range) -> RollbackPlan:
     rollback_plan = RollbackPlan()
     for previous_value in previous_values:
         _undo_key(

@@ -25,7 +25,7 @@ RELAPSE_S = 600.0
 _OVERRIDDEN = (Reason.DRAINED, Reason.FORCED_DOWN)
 
 
-class _Topic(NamedTuple):
+class _EventTopic(NamedTuple):
     """A kind of health change. `undoes_topic` names the topic that it ends."""
 
     kind: EventKind
@@ -34,16 +34,16 @@ class _Topic(NamedTuple):
 
 
 _TOPICS = {
-    "cluster.failover": _Topic(EventKind.FAILOVER, "{cluster} was taken out of rotation for {services}"),
-    "cluster.recovered": _Topic(
+    "cluster.failover": _EventTopic(EventKind.FAILOVER, "{cluster} was taken out of rotation for {services}"),
+    "cluster.recovered": _EventTopic(
         EventKind.RETURN, "{cluster} returned to rotation for {services}", "cluster.failover"
     ),
-    "cluster.impaired": _Topic(EventKind.SHIFT, "{cluster} became impaired for {services}"),
-    "cluster.unimpaired": _Topic(
+    "cluster.impaired": _EventTopic(EventKind.SHIFT, "{cluster} became impaired for {services}"),
+    "cluster.unimpaired": _EventTopic(
         EventKind.RETURN, "{cluster} is no longer impaired for {services}", "cluster.impaired"
     ),
-    "address.failed": _Topic(EventKind.FAILOVER, "An address of {cluster} failed for {services}"),
-    "address.recovered": _Topic(
+    "address.failed": _EventTopic(EventKind.FAILOVER, "An address of {cluster} failed for {services}"),
+    "address.recovered": _EventTopic(
         EventKind.RETURN, "An address of {cluster} recovered for {services}", "address.failed"
     ),
 }

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from gtm.control.timeline.events import TimelineUpdate, event_ids_to_prune
 from gtm.control.timeline.health import record_changes, record_stages
 from gtm.control.timeline.operations import AuditRecord, record_audit, record_overrides, record_rollouts
-from gtm.control.timeline.storage import EVENTS, HEAD, Head, StoredTimeline, TimelineReader
+from gtm.control.timeline.storage import EVENTS, HEAD, StoredTimeline, TimelineHead, TimelineReader
 from gtm.control.writes import audit_log, audit_store
 from gtm.drill.records import State, state_key
 from gtm.model.plan import RoutingPlan
@@ -58,7 +58,7 @@ class TimelineRecorder:
         if stored.head and world.position < stored.head.position:
             return False
         last_sequence = (await audit_store.read_head(self._store)).sequence
-        head = stored.head or Head(
+        head = stored.head or TimelineHead(
             position=world.position,
             audit_sequence=max(0, last_sequence - _AUDIT_BACKFILL),
             changes=pack(ConditionChanges(plan_time=world.clock)),
@@ -108,7 +108,7 @@ def _same_sources(before: World, after: World) -> bool:
 
 def _operations(
     stored_timeline: StoredTimeline,
-    head: Head,
+    head: TimelineHead,
     audit_entries: Sequence[_Audited],
     world: World,
     plan: RoutingPlan,

@@ -17,7 +17,7 @@ HEAD = keys.TIMELINE + "head"
 EVENTS = keys.TIMELINE + "events/"
 
 
-class Head(msgspec.Struct, frozen=True, kw_only=True):
+class TimelineHead(msgspec.Struct, frozen=True, kw_only=True):
     """`timeline/head`: how far each source is recorded. It changes in one transaction with the events."""
 
     position: Position
@@ -40,7 +40,7 @@ class StoredTimeline:
     `bytes_by_event_id` has the bytes of each event by ID, including the unreadable ones.
     """
 
-    head: Head | None
+    head: TimelineHead | None
     head_revision: int
     events_by_id: Mapping[str, StoredEvent]
     bytes_by_event_id: Mapping[str, int]
@@ -73,4 +73,4 @@ class TimelineReader:
         }
         sizes = {event_id: len(entry.value) for event_id, entry in stored.items()}
         # A write after the listing makes its revision of the head stale, so a compare with it fails.
-        return StoredTimeline(decode(entries.get(HEAD), Head), revisions.get(HEAD, 0), events, sizes)
+        return StoredTimeline(decode(entries.get(HEAD), TimelineHead), revisions.get(HEAD, 0), events, sizes)

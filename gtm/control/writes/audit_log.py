@@ -24,7 +24,7 @@ _DIGITS = 12
 
 
 @dataclass(frozen=True, slots=True)
-class Head:
+class AuditLogHead:
     """The end of the chain. `mod_revision` is that of the head key, or 0 if there is no record yet."""
 
     sequence: int = 0
@@ -33,7 +33,7 @@ class Head:
 
 
 @dataclass(frozen=True, slots=True)
-class Checkpoint:
+class AuditCheckpoint:
     """The number and hash of the last record that retention removed; 0 if it has removed none."""
 
     sequence: int = 0
@@ -48,27 +48,27 @@ class Link:
     digest: str
 
 
-def read_head(stored_head: bytes, mod_revision: int) -> Head:
+def read_head(stored_head: bytes, mod_revision: int) -> AuditLogHead:
     """Decode the stored head. Raises ValueError if it is unreadable."""
     try:
         sequence, digest = msgspec.json.decode(stored_head, type=tuple[int, str])
     except msgspec.DecodeError as error:
         raise ValueError(f"{HEAD}: {error}") from error
-    return Head(sequence, digest, mod_revision)
+    return AuditLogHead(sequence, digest, mod_revision)
 
 
-def head_after_break(last_key: str, mod_revision: int) -> Head:
+def head_after_break(last_key: str, mod_revision: int) -> AuditLogHead:
     """Return a head that continues after the key `last_key` ("" for none), in place of an unreadable head."""
     digits = last_key[-_DIGITS:]
-    return Head(int(digits) if digits.isdecimal() else 0, "unreadable", mod_revision)
+    return AuditLogHead(int(digits) if digits.isdecimal() else 0, "unreadable", mod_revision)
 
 
-def is_behind(head: Head, last_key: str) -> bool:
+def is_behind(head: AuditLogHead, last_key: str) -> bool:
     """Return whether a record exists beyond the head."""
     return last_key > key_of(head.sequence)
 
 
-def next_records(head: Head, record_fields: Mapping[str, object]) -> list[Put]:
+def next_records(head: AuditLogHead, record_fields: Mapping[str, object]) -> list[Put]:
     """Return the puts that append one record after `head`."""
     sequence = head.sequence + 1
     value = msgspec.json.encode({"sequence": sequence, "previous": head.digest, **record_fields})
@@ -144,7 +144,7 @@ def check_start(stored_checkpoint: bytes | None, first_sequence: int, link: Link
     """
     name = keys.AUDIT_CHECKPOINT
     try:
-        checkpoint = msgspec.json.decode(stored_checkpoint or b"{}", type=Checkpoint)
+        checkpoint = msgspec.json.decode(stored_checkpoint or b"{}", type=AuditCheckpoint)
     except msgspec.DecodeError as error:
         return [f"{name}: is unreadable, so the start of the audit log can't be checked: {error}"]
     if not first_sequence:
@@ -173,13 +173,13 @@ def sequence_of(key: str) -> int:
 def link_of(encoded_record: bytes) -> Link:
     """The hashes of a stored record."""
     try:
-        previous = msgspec.json.decode(encoded_record, type=_Chained).previous
+        previous = msgspec.json.decode(encoded_record, type=_AuditChainLink).previous
     except (msgspec.DecodeError, UnicodeDecodeError):
         previous = None
     return Link(previous, _digest(encoded_record))
 
 
-class _Chained(msgspec.Struct):
+class _AuditChainLink(msgspec.Struct):
     previous: str
     """The digest of the previous audit record."""
 

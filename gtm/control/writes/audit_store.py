@@ -12,7 +12,7 @@ from gtm.store.ranges import key_after, read_entry, read_range
 PREFIX = keys.audit("")
 
 
-async def read_head(store: Store) -> audit_log.Head:
+async def read_head(store: Store) -> audit_log.AuditLogHead:
     """Where the next record goes.
 
     A head that is missing, unreadable or set back must not block a change or cause a record to be
@@ -21,7 +21,7 @@ async def read_head(store: Store) -> audit_log.Head:
     entry = await read_entry(store, audit_log.HEAD)
     revision = entry.mod_revision if entry else 0
     try:
-        head = audit_log.read_head(entry.value, revision) if entry else audit_log.Head()
+        head = audit_log.read_head(entry.value, revision) if entry else audit_log.AuditLogHead()
     except ValueError:
         head = audit_log.head_after_break("", revision)
     beyond = (await store.list(PREFIX, start=audit_log.key_of(head.sequence + 1), keys_only=True)).entries

@@ -19,7 +19,7 @@ from gtm.model.world import World
 from gtm.store import keys
 from gtm.store.bulk import staging
 from gtm.store.bulk.staging import Progress, StagedChange
-from gtm.store.bulk.stored_format import Previous, Write
+from gtm.store.bulk.stored_format import UndoEntry, Write
 from gtm.store.protocol import Store
 from gtm.waiting import cancel_and_wait, until_tick_s
 
@@ -27,7 +27,7 @@ RECOVER_EVERY_S = 5.0
 _VISIBLE_WITHIN_S = 20.0
 _AUDITED_NAME_BYTES = 500_000
 
-Check = Callable[[audit_log.Head], Awaitable[None]]
+Check = Callable[[audit_log.AuditLogHead], Awaitable[None]]
 """Runs before each attempt to append to the audit log. Raises StaleWrite to stop the change."""
 
 _log = structlog.get_logger()
@@ -36,7 +36,7 @@ _log = structlog.get_logger()
 async def write_bulk(
     store: Store,
     writes: Sequence[Write],
-    previous_values: Sequence[Previous],
+    previous_values: Sequence[UndoEntry],
     commit: Callable[[StagedChange, Check], Awaitable[object]],
     *,
     deletion_actor_and_reason: tuple[str, str] | None,
@@ -84,7 +84,7 @@ class _ConflictCheck:
         self._expected_revisions = expected_revisions
         self._checked_audit_sequence: int | None = None
 
-    async def __call__(self, head: audit_log.Head) -> None:
+    async def __call__(self, head: audit_log.AuditLogHead) -> None:
         if self._checked_audit_sequence is None or await self._resources_changed_since(
             self._checked_audit_sequence
         ):

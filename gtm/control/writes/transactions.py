@@ -23,8 +23,8 @@ from gtm.routing.guards.overrides import check_switch
 from gtm.routing.guards.wait_period import override_end_records
 from gtm.store import codec, keys
 from gtm.store.bulk.staging import Progress, StagedChange, finish, no_progress
-from gtm.store.bulk.stored_format import MAX_INLINE_BYTES, PENDING, Previous, Write, size_of
-from gtm.store.codec import Confirm
+from gtm.store.bulk.stored_format import MAX_INLINE_BYTES, PENDING, UndoEntry, Write, size_of
+from gtm.store.codec import DeletionApproval
 from gtm.store.fold import fold_batch
 from gtm.store.protocol import Change, Committed, Compare, Delete, Put, Store
 
@@ -240,7 +240,7 @@ async def write_documents(
 
 def _encode(
     world: World, documents_to_write: Sequence[Document], keys_to_delete: Sequence[DocumentKey]
-) -> tuple[list[Write], list[Previous], str | None]:
+) -> tuple[list[Write], list[UndoEntry], str | None]:
     """The new and previous values, and the audit record's `before`, which is None for a bulk change."""
     values = [
         *((document.key, codec.encode(document)) for document in documents_to_write),
@@ -248,7 +248,7 @@ def _encode(
     ]
     writes: list[Write] = [(keys.document(key), value) for key, value in values]
     previous = [
-        Previous(
+        UndoEntry(
             stored,
             _stored_value(world, key),
             world.revisions.get(stored, 0),
@@ -389,7 +389,7 @@ async def confirm_deletions(store: Store, world: World, actor: Actor) -> int:
 
 async def accept_deletions(store: Store, world: World, revision: int, actor: Actor, key_count: int) -> None:
     """Tell all followers that the bulk deletions up to revision `revision` are intended."""
-    record = Confirm(owner=actor.name, reason=actor.reason, at=revision)
+    record = DeletionApproval(owner=actor.name, reason=actor.reason, at=revision)
     put = Put(keys.CONFIRM, codec.encode(record))
     await commit(store, world, [], [put], actor, "confirm", {"keys": key_count, "revision": revision})
 

@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
-from gtm.model.report import EndpointShard
+from gtm.model.report import HeadlessEndpointShard
 
-ReportedEndpoints = Mapping[ServiceKey, Mapping[tuple[str, str], EndpointShard]]
+ReportedEndpoints = Mapping[ServiceKey, Mapping[tuple[str, str], HeadlessEndpointShard]]
 """Ready endpoints by service, then by cluster and shard, as in the fleet state."""
 
 
@@ -89,7 +89,9 @@ def service_dns(
     return dns_by_service
 
 
-def _endpoints(shards: Mapping[tuple[str, str], EndpointShard] | None) -> tuple[HeadlessEndpoint, ...]:
+def _endpoints(
+    shards: Mapping[tuple[str, str], HeadlessEndpointShard] | None,
+) -> tuple[HeadlessEndpoint, ...]:
     endpoints = {
         HeadlessEndpoint(cluster, endpoint.hostname, endpoint.address)
         for (cluster, _), shard in (shards or {}).items()

@@ -52,7 +52,7 @@ class _RouteReasons(NamedTuple):
     `distinct_reasons` lists the distinct reasons, usually one.
     """
 
-    by_route: tuple[Mapping[str, str], ...]
+    steering_reasons_by_route: tuple[Mapping[str, str], ...]
     distinct_reasons: tuple[str, ...]
 
     @property
@@ -408,7 +408,7 @@ def _with_shares(
             continue
         reasons = b""
         if route_reasons.has_several:
-            cluster_reasons = route_reasons.by_route[locality]
+            cluster_reasons = route_reasons.steering_reasons_by_route[locality]
             reasons = bytes(
                 [
                     reason_indices.setdefault(

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Network
 
-from gtm.dns.geo.ranges import ClientLocalities, Intervals, IPAddress, unmapped
+from gtm.dns.geo.ranges import AddressIntervals, ClientLocalities, IPAddress, unmapped
 from gtm.dns.geo.record_layouts import Place
 from gtm.model.document import ClientMapSpec
 from gtm.model.syntax.ip_prefix import parse_prefix
@@ -25,8 +25,8 @@ class Geography:
     lists the location fields that the database lacks.
     """
 
-    v4: Intervals = Intervals(32, (0,), (NO_LOCALITY,))
-    v6: Intervals = Intervals(128, (0,), (NO_LOCALITY,))
+    v4: AddressIntervals = AddressIntervals(32, (0,), (NO_LOCALITY,))
+    v6: AddressIntervals = AddressIntervals(128, (0,), (NO_LOCALITY,))
     warnings: tuple[str, ...] = ()
 
 
@@ -60,7 +60,9 @@ def places_of(spec: ClientMapSpec) -> PlaceLocalityIndex:
 def geography_of_place(spec: ClientMapSpec, place: Place) -> Geography:
     """Return a geography that puts every address in one place, to explain the answer for one client."""
     locality_index = places_of(spec).find(*place)
-    return Geography(Intervals(32, (0,), (locality_index,)), Intervals(128, (0,), (locality_index,)))
+    return Geography(
+        AddressIntervals(32, (0,), (locality_index,)), AddressIntervals(128, (0,), (locality_index,))
+    )
 
 
 def describe_client_rule(spec: ClientMapSpec | None, client: IPAddress, place: Place | None = None) -> str:
@@ -154,8 +156,8 @@ def _flatten_prefixes(
 
 
 def _overlay_intervals(
-    base: Intervals, interval_starts: Sequence[tuple[int, int]], default_locality_index: int
-) -> Intervals:
+    base: AddressIntervals, interval_starts: Sequence[tuple[int, int]], default_locality_index: int
+) -> AddressIntervals:
     """Overlay the prefix intervals on `base`, and assign unmatched addresses to `default_locality_index`."""
     return merge_intervals(
         base.address_bits,
@@ -164,7 +166,7 @@ def _overlay_intervals(
 
 
 def _overlay_points(
-    base: Intervals, overlay: Intervals, default_locality_index: int
+    base: AddressIntervals, overlay: AddressIntervals, default_locality_index: int
 ) -> Iterator[tuple[int, int]]:
     position = 0
     for index, (start, locality_index) in enumerate(
@@ -186,7 +188,7 @@ def _overlay_points(
             base_index += 1
 
 
-def merge_intervals(address_bits: int, interval_starts: Iterable[tuple[int, int]]) -> Intervals:
+def merge_intervals(address_bits: int, interval_starts: Iterable[tuple[int, int]]) -> AddressIntervals:
     """Turn sorted points into intervals, merging neighbors with one owner. The later of equal starts wins."""
     starts: list[int] = []
     locality_indices: list[int] = []
@@ -197,4 +199,4 @@ def merge_intervals(address_bits: int, interval_starts: Iterable[tuple[int, int]
         if not locality_indices or locality_indices[-1] != locality_index:
             starts.append(start)
             locality_indices.append(locality_index)
-    return Intervals(address_bits, tuple(starts), tuple(locality_indices))
+    return AddressIntervals(address_bits, tuple(starts), tuple(locality_indices))

@@ -17,7 +17,7 @@ _MAPPED = 0xFFFF << 32
 
 
 @dataclass(frozen=True, slots=True)
-class Intervals:
+class AddressIntervals:
     """Maximal address intervals.
 
     `starts` ascends from 0, and `locality_indices` holds each interval's locality.
@@ -53,8 +53,8 @@ class ClientLocalities:
     """The locality names and their IPv4 and IPv6 intervals. Without a map there is one unnamed locality."""
 
     names: tuple[str, ...] = ("",)
-    v4: Intervals = field(default=Intervals(32))
-    v6: Intervals = field(default=Intervals(128))
+    v4: AddressIntervals = field(default=AddressIntervals(32))
+    v6: AddressIntervals = field(default=AddressIntervals(128))
 
     def locate(self, client: IPAddress) -> int:
         """Return the index of the client's locality. An IPv4-mapped address counts as IPv4."""
@@ -81,7 +81,7 @@ def unmapped(client: IPAddress) -> IPAddress:
     return client
 
 
-def pack_intervals(intervals: Intervals) -> bytes:
+def pack_intervals(intervals: AddressIntervals) -> bytes:
     """Encode intervals as big-endian starts followed by 16-bit owners."""
     if intervals.address_bits == 32:
         body = struct.pack(f"!{len(intervals.starts)}I", *intervals.starts)
@@ -90,7 +90,7 @@ def pack_intervals(intervals: Intervals) -> bytes:
     return body + struct.pack(f"!{len(intervals.locality_indices)}H", *intervals.locality_indices)
 
 
-def unpack_intervals(address_bits: int, data: bytes) -> Intervals:
+def unpack_intervals(address_bits: int, data: bytes) -> AddressIntervals:
     """Decode the output of `pack_intervals`."""
     width = address_bits // 8
     count = len(data) // (width + 2)
@@ -103,4 +103,4 @@ def unpack_intervals(address_bits: int, data: bytes) -> Intervals:
                 for offset in range(0, count * width, width)
             ]
         )
-    return Intervals(address_bits, starts, struct.unpack_from(f"!{count}H", data, count * width))
+    return AddressIntervals(address_bits, starts, struct.unpack_from(f"!{count}H", data, count * width))

@@ -109,14 +109,14 @@ def siphash24(key: bytes, data: bytes) -> bytes:
     padded = data + bytes(7 - len(data) % 8) + bytes((len(data) & 0xFF,))
     for (word,) in struct.iter_unpack("<Q", padded):
         a, b, c, d = state
-        a, b, c, d = _rounds(a, b, c, d ^ word, 2)
+        a, b, c, d = _sip_rounds(a, b, c, d ^ word, 2)
         state = (a ^ word, b, c, d)
     a, b, c, d = state
-    a, b, c, d = _rounds(a, b, c ^ 0xFF, d, 4)
+    a, b, c, d = _sip_rounds(a, b, c ^ 0xFF, d, 4)
     return (a ^ b ^ c ^ d).to_bytes(8, "little")
 
 
-def _rounds(a: int, b: int, c: int, d: int, count: int) -> tuple[int, int, int, int]:
+def _sip_rounds(a: int, b: int, c: int, d: int, count: int) -> tuple[int, int, int, int]:
     mask = _MASK
     for _ in range(count):
         a = (a + b) & mask

@@ -13,7 +13,13 @@ import msgspec
 from gtm.dns.answer_table.table import Records
 from gtm.dns.protocol.message import Type
 from gtm.dns.protocol.name import InvalidNameError, name_from_text, name_to_text
-from gtm.dns.publish.cloudflare_records import MAX_BATCH, Batch, Record, parse_records, with_valid_ttls
+from gtm.dns.publish.cloudflare_records import (
+    MAX_BATCH,
+    CloudflareBatch,
+    CloudflareRecord,
+    parse_records,
+    with_valid_ttls,
+)
 from gtm.dns.publish.credentials import parse_api_token, read_credentials
 from gtm.dns.publish.desired import DesiredName
 from gtm.dns.publish.diff import NameChange
@@ -35,27 +41,27 @@ class _PageInfo(msgspec.Struct):
     total_count: int
 
 
-class _Response(msgspec.Struct, Generic[_T]):
+class _CloudflareResponse(msgspec.Struct, Generic[_T]):
     result: _T
     result_info: _PageInfo | None = None
 
 
-class _Zone(msgspec.Struct):
+class _CloudflareZone(msgspec.Struct):
     id: str
     name: str
 
 
 class _BatchResult(msgspec.Struct):
-    posts: list[Record]
+    posts: list[CloudflareRecord]
 
 
-class _Error(msgspec.Struct):
+class _CloudflareError(msgspec.Struct):
     code: int
     message: str
 
 
-class _Failure(msgspec.Struct):
-    errors: list[_Error]
+class _CloudflareFailure(msgspec.Struct):
+    errors: list[_CloudflareError]
 
 
 class Cloudflare(Provider):
@@ -70,11 +76,11 @@ class Cloudflare(Provider):
         self._client: object = None
         self._lease_name = lease_name(spec.zone, spec.owner)
         self._lease_name_text = name_to_text(self._lease_name).removesuffix(".")
-        self._lease: list[Record] = []
-        self._records: dict[tuple[bytes, int], list[Record]] = {}
+        self._lease: list[CloudflareRecord] = []
+        self._records: dict[tuple[bytes, int], list[CloudflareRecord]] = {}
 
     async def read_zone(self) -> Contents:
-        groups: dict[tuple[bytes, int], list[Record]] = {}
+        groups: dict[tuple[bytes, int], list[CloudflareRecord]] = {}
         for record in await self._list():
             try:
                 name = name_from_text(record.name + ".").lower()
@@ -96,32 +102,34 @@ class Cloudflare(Provider):
         return {name: with_valid_ttls(name, names[name], self._records, label, ttl) for name in names}
 
     def batch_share(self, change: NameChange) -> float:
-        batch = Batch()
+        batch = CloudflareBatch()
         batch.add(change, self._records)
         return len(batch) / MAX_BATCH
 
     async def write(self, changes: Sequence[NameChange], lease_rdata: bytes) -> None:
-        batch = Batch()
+        batch = CloudflareBatch()
         for change in changes:
             batch.add(change, self._records)
         batch.replace_txt(self._lease_name, self._lease, lease_rdata)
         operations = {key: bodies for key, bodies in asdict(batch).items() if bodies}
         zone_id = await self._find_zone()
         send = partial(self._send, "dns.records.with_raw_response.batch", zone_id=zone_id, **operations)
-        self._lease = self._lease_records((await self._request(send, _Response[_BatchResult])).result.posts)
+        self._lease = self._lease_records(
+            (await self._request(send, _CloudflareResponse[_BatchResult])).result.posts
+        )
         if not self._lease:
             raise self._invalid_response()
 
-    def _lease_records(self, records: Sequence[Record]) -> list[Record]:
+    def _lease_records(self, records: Sequence[CloudflareRecord]) -> list[CloudflareRecord]:
         return [record for record in records if (record.name, record.type) == (self._lease_name_text, "TXT")]
 
-    async def _list(self, **filters: object) -> list[Record]:
+    async def _list(self, **filters: object) -> list[CloudflareRecord]:
         zone_id = await self._find_zone()
         send = partial(self._send, "dns.records.with_raw_response.list", zone_id=zone_id, **filters)
-        records: dict[str, Record] = {}
+        records: dict[str, CloudflareRecord] = {}
         for page_number in range(1, MAX_PAGES):
             request = partial(send, page=page_number, per_page=_PAGE_SIZE, order="name")
-            page = await self._request(request, _Response[list[Record]])
+            page = await self._request(request, _CloudflareResponse[list[CloudflareRecord]])
             records |= {record.id: record for record in page.result}
             if page.result_info is None:
                 break
@@ -136,7 +144,7 @@ class Cloudflare(Provider):
         if not self._zone_id:
             name = self._spec.zone
             send = partial(self._send, "zones.with_raw_response.list", name=name)
-            zones = (await self._request(send, _Response[list[_Zone]])).result
+            zones = (await self._request(send, _CloudflareResponse[list[_CloudflareZone]])).result
             ids = [zone.id for zone in zones if zone.name == name]
             if len(ids) != 1:
                 fix = "check zone, and give the token access to exactly one zone of that name"
@@ -183,7 +191,7 @@ class Cloudflare(Provider):
 
 def _error_text(body: bytes) -> str:
     try:
-        errors = msgspec.json.decode(body, type=_Failure).errors
+        errors = msgspec.json.decode(body, type=_CloudflareFailure).errors
     except (msgspec.MsgspecError, ValueError):
         return ""
     return "; ".join(f"{error.message} (code {error.code})" for error in errors)

@@ -29,7 +29,7 @@ _PROXIED_COMMENT = "gtm: the name is proxied"
 _SRV_FIELDS = ("priority", "weight", "port", "target")
 
 
-class Record(msgspec.Struct, frozen=True):
+class CloudflareRecord(msgspec.Struct, frozen=True):
     id: str
     name: str
     type: str
@@ -40,12 +40,12 @@ class Record(msgspec.Struct, frozen=True):
     data: dict[str, object] | None = None
 
 
-Zone = Mapping[tuple[bytes, int], Sequence[Record]]
+Zone = Mapping[tuple[bytes, int], Sequence[CloudflareRecord]]
 Body = dict[str, object]
 
 
 @dataclass(slots=True)
-class Batch:
+class CloudflareBatch:
     """Cloudflare runs the deletes first, so a CNAME can replace addresses."""
 
     deletes: list[Body] = field(default_factory=list)
@@ -56,7 +56,11 @@ class Batch:
         return len(self.deletes) + len(self.patches) + len(self.posts)
 
     def replace_txt(
-        self, name: bytes, existing_records: Sequence[Record], rdata: bytes | None, comment: str = ""
+        self,
+        name: bytes,
+        existing_records: Sequence[CloudflareRecord],
+        rdata: bytes | None,
+        comment: str = "",
     ) -> None:
         """Add a compare-and-swap: the batch fails if another writer has already deleted a record's ID."""
         self.deletes += [{"id": record.id} for record in existing_records]
@@ -75,7 +79,13 @@ class Batch:
         self.replace_txt(change.registry_name, owner_records, claim, _PROXIED_COMMENT if proxied else "")
 
     def _replace_set(
-        self, name: bytes, rtype: int, existing_records: Sequence[Record], records: Records, *, proxied: bool
+        self,
+        name: bytes,
+        rtype: int,
+        existing_records: Sequence[CloudflareRecord],
+        records: Records,
+        *,
+        proxied: bool,
     ) -> None:
         missing, surplus = list(records.rdatas), []
         for record in existing_records:
@@ -95,7 +105,7 @@ class Batch:
         self.deletes += [{"id": record.id} for record in surplus]
 
 
-def parse_records(rtype: int, records: Sequence[Record]) -> Records:
+def parse_records(rtype: int, records: Sequence[CloudflareRecord]) -> Records:
     """Merge the records of one name and type. Differing TTLs give 0, which no desired TTL equals."""
     ttls = {record.ttl for record in records}
     rdatas = (_rdata(rtype, record) for record in records)
@@ -131,7 +141,7 @@ def _is_proxied(name: bytes, registry_record_name: bytes, zone_records: Zone) ->
     )
 
 
-def _rdata(rtype: int, record: Record) -> bytes | None:
+def _rdata(rtype: int, record: CloudflareRecord) -> bytes | None:
     text = record.content or ""
     if rtype == Type.SRV and record.data:
         text = " ".join(str(record.data.get(key)) for key in _SRV_FIELDS)

@@ -19,7 +19,7 @@ from gtm.dns.publish.desired import DesiredName, WeightedRecords
 from gtm.dns.publish.txt_registry import (
     Contents,
     OwnerClaim,
-    Registration,
+    TxtRegistration,
     registrations,
     registry_name,
     render_claim,
@@ -158,7 +158,7 @@ def _diff_name(
     name: bytes,
     desired: DesiredName | None,
     contents: Contents,
-    registration: Registration | None,
+    registration: TxtRegistration | None,
     owner_id: str,
     registry_label: str,
     *,

@@ -69,7 +69,7 @@ class EndpointObject:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Endpoint:
+class ExternalDnsEndpoint:
     """One RRset of a host. `weight` is None if it is the only RRset of its address family."""
 
     rtype: str
@@ -96,7 +96,7 @@ class Endpoint:
         return f"{self.rtype} {self.ttl} {share}{' '.join(self.targets)}"
 
 
-class _Property(msgspec.Struct):
+class _ProviderProperty(msgspec.Struct):
     name: str
     value: str
 
@@ -106,7 +106,7 @@ class _StoredEndpoint(msgspec.Struct, rename="camel"):
     targets: Targets
     ttl: int = msgspec.field(default=0, name="recordTTL")
     set_identifier: str = ""
-    provider_specific: tuple[_Property, ...] = ()
+    provider_specific: tuple[_ProviderProperty, ...] = ()
 
 
 def endpoint_objects(
@@ -192,10 +192,10 @@ def _endpoints(
     plan: RoutingPlan,
     table: AnswerTable,
     node: Node,
-    previous_endpoints: Sequence[Endpoint],
-) -> tuple[str, list[Endpoint]]:
+    previous_endpoints: Sequence[ExternalDnsEndpoint],
+) -> tuple[str, list[ExternalDnsEndpoint]]:
     """Return the host's service and endpoints."""
-    endpoints: list[Endpoint] = []
+    endpoints: list[ExternalDnsEndpoint] = []
     service = ""
     ttl = int(spec.ttl) if spec.ttl is not None else node.steered_ttl or 0
     for rdtype, shares, steered in steered_shares(table, node, spec.clusters):
@@ -208,7 +208,7 @@ def _endpoints(
             known_addresses = _known_addresses(spec, plan, service, rtype)
             endpoints += _weighted_endpoints(rtype, ttl, shares, limit, known_addresses, previous_endpoints)
         elif chosen := choose_addresses(shares, float(spec.least_share), limit):
-            endpoints.append(Endpoint(rtype=rtype, ttl=ttl, targets=_texts(chosen, rtype)))
+            endpoints.append(ExternalDnsEndpoint(rtype=rtype, ttl=ttl, targets=_texts(chosen, rtype)))
     return service, endpoints
 
 
@@ -218,8 +218,8 @@ def _weighted_endpoints(
     shares: Sequence[PublishedShare],
     max_answers: int,
     known_addresses: Mapping[str, Targets],
-    previous_endpoints: Sequence[Endpoint],
-) -> list[Endpoint]:
+    previous_endpoints: Sequence[ExternalDnsEndpoint],
+) -> list[ExternalDnsEndpoint]:
     weights = percentages({set_identifier(share.cluster): share.weight for share in shares})
     current = {
         **known_addresses,
@@ -229,7 +229,7 @@ def _weighted_endpoints(
         (endpoint.cluster, endpoint.targets) for endpoint in previous_endpoints if endpoint.rtype == rtype
     ]
     return [
-        Endpoint(
+        ExternalDnsEndpoint(
             rtype=rtype, ttl=ttl, targets=targets[:max_answers], cluster=name, weight=weights.get(name, 0)
         )
         for name, targets in with_departed_clusters(current, published)
@@ -275,8 +275,8 @@ def _endpoint_object(
     spec: DnsPublicationSpec,
     settings: DnsEndpointPart,
     service: str,
-    endpoints: Sequence[Endpoint],
-    previous_endpoints: Sequence[Endpoint],
+    endpoints: Sequence[ExternalDnsEndpoint],
+    previous_endpoints: Sequence[ExternalDnsEndpoint],
 ) -> EndpointObject:
     name = object_name(publication_name, host)
     annotations = {OWNER: spec.owner, "gtm.internal/service": service}
@@ -345,20 +345,20 @@ def metadata_of(body: Body) -> Body:
     return metadata
 
 
-def endpoints_of(body: Body) -> list[Endpoint]:
+def endpoints_of(body: Body) -> list[ExternalDnsEndpoint]:
     """Return an object's valid A, AAAA and CNAME endpoints."""
     spec = body.get("spec")
     return _parse_endpoints(spec.get("endpoints") if isinstance(spec, dict) else None)
 
 
-def _withdrawn_endpoints(body: Body) -> list[Endpoint]:
+def _withdrawn_endpoints(body: Body) -> list[ExternalDnsEndpoint]:
     try:
         return _parse_endpoints(json.loads(body["metadata"]["annotations"][WITHDRAWN]))
     except (KeyError, TypeError, ValueError):
         return []
 
 
-def _parse_endpoints(items: object) -> list[Endpoint]:
+def _parse_endpoints(items: object) -> list[ExternalDnsEndpoint]:
     if not isinstance(items, list):
         return []
     endpoints = []
@@ -366,7 +366,7 @@ def _parse_endpoints(items: object) -> list[Endpoint]:
         with suppress(msgspec.ValidationError, KeyError, ValueError):
             stored = msgspec.convert(item, _StoredEndpoint)
             weights = [int(entry.value) for entry in stored.provider_specific if entry.name == "aws/weight"]
-            endpoint = Endpoint(
+            endpoint = ExternalDnsEndpoint(
                 rtype=stored.record_type,
                 ttl=stored.ttl,
                 targets=_of_type(stored.targets, stored.record_type),

@@ -28,7 +28,7 @@ FLEET = NodeIdentity("fleet", "elected")
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class Lease:
+class PublisherLease:
     holder: NodeIdentity
     duration_s: int
     renewal_count: int
@@ -38,7 +38,7 @@ class Lease:
 class LeaseObservation:
     """The lease as one node last read it."""
 
-    lease: Lease | None
+    lease: PublisherLease | None
     unchanged_since: float
     is_initial: bool
     """Whether the lease is still the first one that this node read."""
@@ -56,7 +56,7 @@ def lease_name(zone: str, owner_id: str) -> bytes:
     return name_from_text(f"{owner_id}._gtm-lease.{zone}.").lower()
 
 
-def render_lease(lease: Lease) -> bytes:
+def render_lease(lease: PublisherLease) -> bytes:
     """Encode a lease as TXT RDATA."""
     holder = f"node={lease.holder.name},process={lease.holder.process_id}"
     text = f"heritage=gtm,{holder},seconds={lease.duration_s},renewal={lease.renewal_count}".encode()
@@ -72,7 +72,9 @@ def observe_lease(
     """
     matches = (_FORMAT.fullmatch(b"".join(character_strings(rdata)).decode("latin-1")) for rdata in rdatas)
     leases = [
-        Lease(NodeIdentity(match[1], match[2]), int(match[3]), int(match[4])) for match in matches if match
+        PublisherLease(NodeIdentity(match[1], match[2]), int(match[3]), int(match[4]))
+        for match in matches
+        if match
     ]
     lease = min(leases, default=None)
     if previous is not None and previous.lease == lease:
@@ -94,5 +96,7 @@ def active_peer(observation: LeaseObservation, local_node: NodeIdentity, now: fl
     return None if now - observation.unchanged_since >= lease.duration_s else lease.holder.name
 
 
-def next_lease(current_lease: Lease | None, local_node: NodeIdentity, duration_s: int) -> Lease:
-    return Lease(local_node, duration_s, current_lease.renewal_count + 1 if current_lease else 1)
+def next_lease(
+    current_lease: PublisherLease | None, local_node: NodeIdentity, duration_s: int
+) -> PublisherLease:
+    return PublisherLease(local_node, duration_s, current_lease.renewal_count + 1 if current_lease else 1)

@@ -25,7 +25,7 @@ _MAX_VALUES, _MAX_CHARACTERS = 1000, 32_000
 _PLAIN_BYTES = frozenset(b"abcdefghijklmnopqrstuvwxyz0123456789-_*")
 
 
-class Value(msgspec.Struct, rename="pascal"):
+class RecordValue(msgspec.Struct, rename="pascal"):
     value: str
 
 
@@ -35,7 +35,7 @@ class RecordSetFields(msgspec.Struct, rename="pascal"):
     name: str
     type: str
     ttl: int = msgspec.field(default=0, name="TTL")
-    resource_records: tuple[Value, ...] = ()
+    resource_records: tuple[RecordValue, ...] = ()
     set_identifier: str = ""
     weight: int | None = None
 

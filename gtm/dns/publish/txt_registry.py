@@ -36,7 +36,7 @@ class OwnerClaim:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Registration:
+class TxtRegistration:
     """The registry records of one name. `claim` is None if gtm did not write them."""
 
     rdatas: tuple[bytes, ...]
@@ -88,7 +88,7 @@ def parse_claim(rdata: bytes) -> OwnerClaim | None:
     )
 
 
-def registrations(contents: Contents, registry_label: str) -> dict[bytes, Registration]:
+def registrations(contents: Contents, registry_label: str) -> dict[bytes, TxtRegistration]:
     """Return the registry records of every registered name in the zone."""
     prefix = bytes((len(registry_label),)) + registry_label.encode()
     by_name = {}
@@ -96,7 +96,7 @@ def registrations(contents: Contents, registry_label: str) -> dict[bytes, Regist
         if owner.startswith(prefix) and Type.TXT in sets:
             rdatas = sets[Type.TXT].rdatas
             claim = parse_claim(rdatas[0]) if len(rdatas) == 1 else None  # several records are ambiguous
-            by_name[owner[len(prefix) :]] = Registration(rdatas=rdatas, claim=claim)
+            by_name[owner[len(prefix) :]] = TxtRegistration(rdatas=rdatas, claim=claim)
     return by_name
 
 

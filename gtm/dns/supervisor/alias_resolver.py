@@ -13,7 +13,7 @@ import structlog
 
 from gtm.dns.answer_table.provenance import Outside
 from gtm.dns.protocol.name import name_to_text
-from gtm.dns.tools.client import QueryFailed, Reply, query
+from gtm.dns.tools.client import DnsReply, QueryFailed, query
 from gtm.model.errors import ConfigError
 from gtm.retry import Backoff
 from gtm.waiting import wait_for_event
@@ -96,7 +96,7 @@ class AliasResolver:
         target.error = ""
         target.backoff.reset()
 
-    async def _query(self, name: bytes, rtype: str) -> Reply:
+    async def _query(self, name: bytes, rtype: str) -> DnsReply:
         """Return the first NOERROR response from the resolvers. Raises QueryFailed."""
         reasons = []
         for resolver in self._resolvers:
@@ -121,7 +121,7 @@ def _has_resolution_changed(old_addresses: Outside, new_addresses: Outside) -> b
     )
 
 
-def _addresses(reply: Reply, rtype: str) -> tuple[bytes, ...]:
+def _addresses(reply: DnsReply, rtype: str) -> tuple[bytes, ...]:
     """Return sorted addresses, so that round-robin order does not count as a change."""
     addresses = {ip_address(record.data).packed for record in reply.answer if record.type == rtype}
     return tuple(sorted(addresses)[:_MAX_ADDRESSES])

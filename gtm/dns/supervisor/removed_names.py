@@ -33,7 +33,7 @@ def names_with_addresses(table: AnswerTable) -> dict[bytes, bool]:
 
 
 @dataclass(slots=True)
-class _Removal:
+class _RemovedName:
     removed_at: float
     query_count: int = 0
     last_queried_at: float = 0.0
@@ -53,7 +53,7 @@ class RemovedNames:
 
     def __init__(self) -> None:
         self._is_steered_by_name: dict[bytes, bool] = {}
-        self._removals: dict[bytes, _Removal] = {}
+        self._removals: dict[bytes, _RemovedName] = {}
 
     @property
     def watched(self) -> tuple[bytes, ...]:
@@ -84,7 +84,7 @@ class RemovedNames:
         """
         self._is_steered_by_name = dict.fromkeys(last_answered_names, True)
         self._removals = {
-            removal.name: _Removal(
+            removal.name: _RemovedName(
                 removal.removed_at - unix_offset_s, removal.query_count, removal.queried_at - unix_offset_s
             )
             for removal in saved_removals[:MAX_NAMES]
@@ -100,7 +100,7 @@ class RemovedNames:
             name: removal for name, removal in self._removals.items() if name not in is_steered_by_name
         }
         in_use = {name: removal for name, removal in still_removed.items() if removal.query_count}
-        removals = in_use | {name: _Removal(now) for name in newly_removed[:MAX_NAMES]} | still_removed
+        removals = in_use | {name: _RemovedName(now) for name in newly_removed[:MAX_NAMES]} | still_removed
         self._is_steered_by_name, self._removals = (
             is_steered_by_name,
             dict(list(removals.items())[:MAX_NAMES]),

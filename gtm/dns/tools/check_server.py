@@ -10,7 +10,7 @@ from ipaddress import ip_address
 
 from gtm.dns.tools.check_dnssec import check_signed
 from gtm.dns.tools.check_zone import Level, ZoneFinding
-from gtm.dns.tools.client import QueryFailed, Reply, query
+from gtm.dns.tools.client import DnsReply, QueryFailed, query
 from gtm.dns.tools.parent_ds import ParentDsRecords
 
 _SUBNET = ip_address("198.51.100.1")
@@ -48,7 +48,7 @@ class _ServerCheck:
 
     async def send_query(
         self, rtype: str, *, subdomain: str = "", transport: str = "udp", with_ecs: bool = False
-    ) -> Reply | None:
+    ) -> DnsReply | None:
         name = f"{subdomain}.{self.origin.removeprefix('.')}" if subdomain else self.origin
         client = _SUBNET if with_ecs else None
         try:
@@ -94,7 +94,7 @@ class _ServerCheck:
             self.report(Level.WARNING, f"the SOA's scope is {with_ecs.scope}, not 0 (RFC 7871 section 7.4)")
 
 
-def _answer_values(reply: Reply | None, rtype: str) -> tuple[str, ...]:
+def _answer_values(reply: DnsReply | None, rtype: str) -> tuple[str, ...]:
     return tuple(sorted(record.data for record in reply.answer if record.type == rtype)) if reply else ()
 
 

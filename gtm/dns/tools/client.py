@@ -41,7 +41,7 @@ class ReplyRecord:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Reply:
+class DnsReply:
     """A parsed response. `scope` is the ECS scope prefix length, or None without an ECS option."""
 
     rcode: str
@@ -98,7 +98,7 @@ def _subnet_option(client_subnet: Subnet) -> bytes:
     return struct.pack("!HH", ECS, len(data)) + data
 
 
-def parse_reply(wire: bytes, *, elapsed_s: float = 0.0, transport: str = "udp") -> Reply:
+def parse_reply(wire: bytes, *, elapsed_s: float = 0.0, transport: str = "udp") -> DnsReply:
     """Parse a response. Raises QueryFailed if it is malformed."""
     try:
         message = dnslib.DNSRecord.parse(wire)
@@ -121,7 +121,7 @@ def parse_reply(wire: bytes, *, elapsed_s: float = 0.0, transport: str = "udp") 
                 nsid = data.decode("ascii", "backslashreplace")
             elif option.code == EDE and len(data) >= 2:
                 errors.append(int.from_bytes(data[:2], "big"))
-    return Reply(
+    return DnsReply(
         rcode=Rcode(rcode).name if rcode in set(Rcode) else f"RCODE{rcode}",
         flags=tuple(name for bit, name in _FLAGS if flags & bit),
         answer=_records(message.rr),
@@ -157,7 +157,7 @@ async def query(
     timeout_s: float = 2.0,
     recursion_desired: bool = False,
     source_address: str | None = None,
-) -> Reply:
+) -> DnsReply:
     """Query one server.
 
     `recursion_desired` sets the RD flag. `transport` is udp, tcp or auto, which falls back to TCP if the
@@ -186,4 +186,4 @@ async def query(
     return parse_reply(reply, elapsed_s=time.monotonic() - started_at, transport=used_transport)
 
 
-__all__ = ["IPAddress", "QueryFailed", "Reply", "ReplyRecord", "build_query", "parse_reply", "query"]
+__all__ = ["DnsReply", "IPAddress", "QueryFailed", "ReplyRecord", "build_query", "parse_reply", "query"]

@@ -67,7 +67,7 @@ class TraceInputs:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Trace:
+class QueryTrace:
     """The explanation of one answer. `scope` is the ECS scope prefix length, `variants` is the number of
     answers in one rotation, and `caveat` is a note that accompanies the answer.
     """
@@ -90,7 +90,7 @@ class Trace:
 
 def trace(
     table: AnswerTable, qname: str, qtype: str, client: IPAddress, inputs: TraceInputs | None = None
-) -> Trace:
+) -> QueryTrace:
     """Explain the answer to a query from `client`. Raises InvalidNameError or RdataError if it is invalid."""
     trace_inputs = inputs or TraceInputs()
     name = name_from_text(qname if qname.endswith(".") else qname + ".")
@@ -113,7 +113,7 @@ def trace(
     service_plan = trace_inputs.plan.services.get(service or "") if trace_inputs.plan else None
     uses_ecs = result.selection is not None and table.uses_ecs(name.lower())
     ttl_s = min((rrset.ttl for rrset in result.answer or result.authority), default=None)
-    return Trace(
+    return QueryTrace(
         locality=table.locate(client),
         rule=rule,
         zone=name_to_text(result.zone.origin) if result.zone is not None else None,

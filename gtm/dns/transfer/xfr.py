@@ -40,7 +40,7 @@ _TRANSFER_TYPES = (b"\0\xfb", b"\0\xfc")
 
 
 @dataclass(frozen=True, slots=True)
-class _Request:
+class _TransferRequest:
     """A valid transfer request. `ixfr_serial` is the client's serial for IXFR, or None for AXFR."""
 
     question: Question
@@ -101,7 +101,7 @@ def transfer(
     return messages()
 
 
-def _request_from_wire(message: bytes) -> _Request:
+def _request_from_wire(message: bytes) -> _TransferRequest:
     """Parse a transfer request. Raises MalformedMessageError if it is malformed."""
     question = question_from_wire(message)
     counts = HEADER.unpack_from(message)
@@ -115,12 +115,12 @@ def _request_from_wire(message: bytes) -> _Request:
     if edns is not None and (edns.error or edns.version):
         raise MalformedMessageError("invalid EDNS options")
     if question.qtype == Type.AXFR:
-        return _Request(question, edns, None)
+        return _TransferRequest(question, edns, None)
     if len(serials) != 1:
         raise MalformedMessageError(
             "an IXFR query without the SOA record that the client has (RFC 1995 section 3)"
         )
-    return _Request(question, edns, int.from_bytes(serials[0], "big"))
+    return _TransferRequest(question, edns, int.from_bytes(serials[0], "big"))
 
 
 def _can_sign(signing: Signing, signer: Signer | None) -> bool:

@@ -23,7 +23,7 @@ _Z_SCORE_99 = 2.6
 """The z-score of a 99 % confidence interval."""
 
 
-class Sample(msgspec.Struct, frozen=True, kw_only=True):
+class RequestSample(msgspec.Struct, frozen=True, kw_only=True):
     """One request or DNS query. `label` is `service from source`, or a probe's name.
 
     `clusters` served the request or appear in the DNS answer. `answered` is false if no response arrived.
@@ -81,7 +81,7 @@ class Second(msgspec.Struct, frozen=True, kw_only=True):
         return self.at_s if self.start_s is None else self.start_s
 
 
-def count_requests(samples: Iterable[Sample]) -> Counts:
+def count_requests(samples: Iterable[RequestSample]) -> Counts:
     """Count the requests, excluding DNS queries."""
     requests = [sample for sample in samples if sample.kind != "dns"]
     return Counts(
@@ -93,7 +93,7 @@ def count_requests(samples: Iterable[Sample]) -> Counts:
 
 
 def moved_after(
-    samples: Sequence[Sample],
+    samples: Sequence[RequestSample],
     fault_at: float,
     affected_clusters: Collection[str],
     moved_fraction: float,
@@ -124,7 +124,7 @@ def moved_after(
 
 
 def shifted_after(
-    samples: Sequence[Sample], fault_at: float, affected_clusters: Collection[str]
+    samples: Sequence[RequestSample], fault_at: float, affected_clusters: Collection[str]
 ) -> float | None:
     """Return the seconds from the fault until 90 % of the requests and of the DNS answers had moved.
 
@@ -138,7 +138,7 @@ def shifted_after(
 
 
 def dns_changed_after(
-    samples: Iterable[Sample], fault_at: float, affected_clusters: Collection[str]
+    samples: Iterable[RequestSample], fault_at: float, affected_clusters: Collection[str]
 ) -> float | None:
     """Return the seconds from the fault to the first DNS answer after the last that included the clusters.
 
@@ -156,7 +156,7 @@ def dns_changed_after(
     return round(new_answer_times[0] - fault_at, 3) if new_answer_times else None
 
 
-def measured_shares(samples: Iterable[Sample]) -> dict[str, dict[str, float]]:
+def measured_shares(samples: Iterable[RequestSample]) -> dict[str, dict[str, float]]:
     """Percent of answered calls by label and cluster."""
     counts: dict[str, Counter[str]] = {}
     for sample in samples:
@@ -170,14 +170,14 @@ def measured_shares(samples: Iterable[Sample]) -> dict[str, dict[str, float]]:
     }
 
 
-def answered_call_counts(samples: Iterable[Sample]) -> dict[str, int]:
+def answered_call_counts(samples: Iterable[RequestSample]) -> dict[str, int]:
     """Count the answered calls for each label."""
     counts = Counter(sample.label for sample in samples if sample.kind == "call" and sample.clusters)
     return dict(sorted(counts.items()))
 
 
 def forecast_error(
-    samples: Iterable[Sample], forecast_shares: Mapping[str, Mapping[str, int]]
+    samples: Iterable[RequestSample], forecast_shares: Mapping[str, Mapping[str, int]]
 ) -> float | None:
     """Return the largest gap in points between a cluster's measured and forecast share of all calls.
 
@@ -205,7 +205,7 @@ def forecast_error(
 
 
 def by_second(
-    samples: Iterable[Sample],
+    samples: Iterable[RequestSample],
     started_at: float,
     affected_clusters: Collection[str],
     mark_times_s: Iterable[float] = (),
@@ -253,14 +253,14 @@ def by_second(
     return tuple(intervals)
 
 
-def samples_of_services(samples: Iterable[Sample], services: Collection[str]) -> list[Sample]:
+def samples_of_services(samples: Iterable[RequestSample], services: Collection[str]) -> list[RequestSample]:
     """Return the samples of these services, or all samples if no service is given."""
     return [sample for sample in samples if not services or sample.label.partition(" from ")[0] in services]
 
 
-def _fraction_served_by(samples: Sequence[Sample], clusters: Collection[str]) -> float:
+def _fraction_served_by(samples: Sequence[RequestSample], clusters: Collection[str]) -> float:
     return sum(_is_served_by(sample, clusters) for sample in samples) / len(samples) if samples else 0.0
 
 
-def _is_served_by(sample: Sample, clusters: Collection[str]) -> bool:
+def _is_served_by(sample: RequestSample, clusters: Collection[str]) -> bool:
     return any(name in clusters for name in sample.clusters)

@@ -8,13 +8,13 @@ import msgspec
 
 from gtm.lab.demo.observer import ObservedEvent
 from gtm.lab.demo.runner import DemoRunner
-from gtm.lab.load import Request
+from gtm.lab.load import LoggedRequest
 from gtm.model.ledger import ClusterLedger
 
 RECENT_REQUESTS = 100
 
 
-def is_us_cluster_idle(requests: Sequence[Request]) -> bool:
+def is_us_cluster_idle(requests: Sequence[LoggedRequest]) -> bool:
     recent = [request.cluster for request in requests if request.kind != "dns"][-RECENT_REQUESTS:]
     return len(recent) == RECENT_REQUESTS and "us" not in recent
 
@@ -61,7 +61,7 @@ async def etcd_connected(runner: DemoRunner, *, expect_connected: bool) -> bool:
     return all(status["etcd_connected"] is expect_connected for status in await runner.statuses())
 
 
-def is_successful_web_call(request: Request, source_cluster: str) -> bool:
+def is_successful_web_call(request: LoggedRequest, source_cluster: str) -> bool:
     return (
         request.kind == "egress"
         and request.source == source_cluster

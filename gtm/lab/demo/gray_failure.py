@@ -13,7 +13,7 @@ import yaml
 from gtm.lab.demo.results import StepResult
 from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.faults.injector import LabFaults
-from gtm.lab.load import Request
+from gtm.lab.load import LoggedRequest
 from gtm.lab.setup.manifests import WEB
 from gtm.model.document.drill_plan import BackendFault
 
@@ -61,7 +61,7 @@ class GrayFailureResult:
 
 
 def summarize_caller_traffic(
-    records: Sequence[Request], cluster: str, gateway_addresses: Collection[str]
+    records: Sequence[LoggedRequest], cluster: str, gateway_addresses: Collection[str]
 ) -> CallerTrafficSummary:
     """Summarize the traffic from `cluster`, whose gateways have the addresses `gateway_addresses`."""
     cluster_records = [

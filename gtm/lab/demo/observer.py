@@ -18,7 +18,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.api.client import ApiClient
 from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.lab.load import Request
+from gtm.lab.load import LoggedRequest
 from gtm.lab.setup.config_files import LabPaths
 from gtm.lab.topology import Topology
 from gtm.model.errors import GtmError
@@ -48,13 +48,13 @@ class ObservedEvent:
 class Observations:
     """Everything seen so far, in order of arrival."""
 
-    requests: list[Request] = field(default_factory=list)
+    requests: list[LoggedRequest] = field(default_factory=list)
     etcd_changes: list[ObservedEvent] = field(default_factory=list)
     manager_events: list[ObservedEvent] = field(default_factory=list)
     worst_event_loop_lag_s: float = 0.0
     worst_etcd_commit_s: float = 0.0
 
-    def between(self, start_time: float, end_time: float) -> list[Request]:
+    def between(self, start_time: float, end_time: float) -> list[LoggedRequest]:
         """Requests that began in [start, end)."""
         return [request for request in self.requests if start_time <= request.at < end_time]
 
@@ -106,7 +106,9 @@ class Observer:
             while True:
                 data = partial_line + file.read()
                 *lines, partial_line = data.split(b"\n")
-                self.observations.requests += [msgspec.json.decode(line, type=Request) for line in lines]
+                self.observations.requests += [
+                    msgspec.json.decode(line, type=LoggedRequest) for line in lines
+                ]
                 await asyncio.sleep(_LINES_EVERY_S)
 
     async def _follow_store(self, store: EtcdStore) -> None:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from gtm.drill.records import Event
 from gtm.drill.report.html import html_document, step_chart, table_section
 from gtm.lab.demo.results import DemoResult
-from gtm.lab.load import Request
+from gtm.lab.load import LoggedRequest
 
 FAILED = "failed"
 TABLE_HEADERS = ("step", "detect", "decide", "DNS", "xDS", "requests", "failed", "hop", "ok")
@@ -28,7 +28,7 @@ class Timeline:
     """The demo's requests and the start of each step. Times are CLOCK_MONOTONIC."""
 
     clusters: Sequence[str]
-    requests: Sequence[Request]
+    requests: Sequence[LoggedRequest]
     step_start_times: Sequence[float]
     ended_at: float
 

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from gtm.lab.load import Request
+from gtm.lab.load import LoggedRequest
 
 SHARE_TOLERANCE = 3.0
 MIN_GATEWAY_REQUESTS = 1000
@@ -59,7 +59,7 @@ class DemoResult(msgspec.Struct, kw_only=True):
 
 
 def count_requests(
-    step_result: StepResult, requests: Sequence[Request], killed_addresses: Collection[str]
+    step_result: StepResult, requests: Sequence[LoggedRequest], killed_addresses: Collection[str]
 ) -> None:
     """Fill in the counters. `killed_addresses` are addresses (host) of processes killed in this step."""
     http_requests = [request for request in requests if request.kind != "dns"]
@@ -78,7 +78,9 @@ def count_requests(
 
 
 def check_requests(
-    step_result: StepResult, requests: Sequence[Request], may_fail: Callable[[Request], bool] | None = None
+    step_result: StepResult,
+    requests: Sequence[LoggedRequest],
+    may_fail: Callable[[LoggedRequest], bool] | None = None,
 ) -> None:
     """Fail the step if it saw no traffic, a failed DNS query, or a failed request that `may_fail` rejects."""
     calls = [request for request in requests if request.kind != "dns"]
@@ -94,23 +96,23 @@ def check_requests(
     step_result.expect(not failed_queries, f"{len(failed_queries)} DNS queries failed: {examples}")
 
 
-def _is_resolved(query: Request) -> bool:
+def _is_resolved(query: LoggedRequest) -> bool:
     """The lab's hosts always have an address, so an empty answer is a failure too."""
     return query.ok and bool(query.answers)
 
 
-def _describe_failure(request: Request) -> str:
+def _describe_failure(request: LoggedRequest) -> str:
     error = request.error or "no address"
     return f"{request.kind} from {request.source} to {request.target} by {request.hops}: {error}"
 
 
-def failures_sample(requests: Iterable[Request], limit: int = 3) -> list[str]:
+def failures_sample(requests: Iterable[LoggedRequest], limit: int = 3) -> list[str]:
     """Describe a few failed requests for troubleshooting."""
     failed = [request for request in requests if request.kind != "dns" and not request.ok]
     return [_describe_failure(request) for request in failed[:limit]]
 
 
-def measured_shares(requests: Iterable[Request]) -> Shares:
+def measured_shares(requests: Iterable[LoggedRequest]) -> Shares:
     """By `service from source`: percent of answered gateway requests that each cluster served."""
     counts: dict[str, Counter[str]] = {}
     for request in requests:
@@ -124,7 +126,7 @@ def measured_shares(requests: Iterable[Request]) -> Shares:
     }
 
 
-def share_error(requests: Sequence[Request], predicted_shares: Shares) -> tuple[int, float]:
+def share_error(requests: Sequence[LoggedRequest], predicted_shares: Shares) -> tuple[int, float]:
     """Return the number of gateway requests and the largest error, in points, of a cluster's total share."""
     counted = [request for request in requests if _is_predicted(request, predicted_shares)]
     if not counted:
@@ -141,7 +143,7 @@ def share_error(requests: Sequence[Request], predicted_shares: Shares) -> tuple[
     return len(counted), round(worst, 2)
 
 
-def share_mismatches(requests: Sequence[Request], predicted_shares: Shares) -> list[str]:
+def share_mismatches(requests: Sequence[LoggedRequest], predicted_shares: Shares) -> list[str]:
     """Describe each service and source whose shares differ from the prediction.
 
     Two requests are allowed on top of the tolerance, because samples start and end mid-cycle.
@@ -164,7 +166,7 @@ def share_mismatches(requests: Sequence[Request], predicted_shares: Shares) -> l
     return mismatches
 
 
-def _is_predicted(request: Request, predicted_shares: Shares) -> bool:
+def _is_predicted(request: LoggedRequest, predicted_shares: Shares) -> bool:
     return (
         request.kind == "egress" and request.ok and _label(request.target, request.source) in predicted_shares
     )

@@ -23,7 +23,7 @@ from gtm.lab.demo.results import (
     share_mismatches,
 )
 from gtm.lab.lab import Lab
-from gtm.lab.load import Request
+from gtm.lab.load import LoggedRequest
 from gtm.lab.setup.manifests import CHECKOUT, CHECKOUT_HOST, WEB, WEB_HOST
 from gtm.lab.stub_resolver import StubResolver
 from gtm.lab.topology import ClusterLayout
@@ -130,7 +130,7 @@ class DemoRunner:
         step: MeasuredStep,
         expected_effects: ExpectedFaultEffects | None = None,
         *,
-        may_fail: Callable[[Request], bool] | None = None,
+        may_fail: Callable[[LoggedRequest], bool] | None = None,
     ) -> StepResult:
         """Check all requests since the previous step. Only those that match `may_fail` may have failed.
 
@@ -273,7 +273,9 @@ class DemoRunner:
         await self.lab.explain()  # before the step undoes its fault
         raise StepFailed(f"timed out after {timeout_s:.0f} s waiting for: {waiting_for}{reason}")
 
-    async def until_recorded(self, waiting_for: str, condition: Callable[[Sequence[Request]], bool]) -> None:
+    async def until_recorded(
+        self, waiting_for: str, condition: Callable[[Sequence[LoggedRequest]], bool]
+    ) -> None:
         """Wait until `condition` accepts the records of the requests and queries sent from now on."""
         start = time.monotonic()
 
@@ -285,7 +287,7 @@ class DemoRunner:
     async def until_dns_omits(self, source_cluster: str, addresses: Collection[str]) -> None:
         """Wait until the latest web answers for a cluster's clients have none of the addresses."""
 
-        def omitted(records: Sequence[Request]) -> bool:
+        def omitted(records: Sequence[LoggedRequest]) -> bool:
             queries = [
                 record
                 for record in records

@@ -9,9 +9,9 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from gtm.drill.report.measurements import Sample
+from gtm.drill.report.measurements import RequestSample
 from gtm.lab.faults.overload import ExtraLoad
-from gtm.lab.load import LoadConfig, LoadGenerator, Request
+from gtm.lab.load import LoadConfig, LoadGenerator, LoggedRequest
 from gtm.model.document.drill_plan import LoadFault
 
 KINDS = {"egress": "call", "public": "visit", "dns": "dns"}
@@ -27,7 +27,7 @@ class LabTraffic:
     def __init__(
         self, config_file: Path, service_by_host: Mapping[str, str], cluster_by_address: Mapping[str, str]
     ) -> None:
-        self.samples: list[Sample] = []
+        self.samples: list[RequestSample] = []
         self._service_by_host = service_by_host
         self._cluster_by_address = cluster_by_address
         self._extra_loads: list[ExtraLoad] = []
@@ -61,7 +61,7 @@ class LabTraffic:
         for load in self._extra_loads:
             load.stop()
 
-    def record(self, request: Request) -> None:
+    def record(self, request: LoggedRequest) -> None:
         """Record one line from the load generator."""
         service = self._service_by_host.get(request.target, request.target)
         source_kind = "cluster" if request.kind == "egress" else "clients"
@@ -69,7 +69,7 @@ class LabTraffic:
         if request.kind == "dns":
             served = tuple(sorted({self._cluster_by_address.get(address, "") for address in request.answers}))
         self.samples.append(
-            Sample(
+            RequestSample(
                 at=request.at,
                 kind=KINDS.get(request.kind, "call"),
                 label=f"{service} from {source_kind}:{request.source}",
@@ -90,5 +90,5 @@ class _RecordWriter(io.StringIO):
 
     def write(self, text: str) -> int:
         """Record one request. The load generator always writes whole lines."""
-        self._traffic.record(msgspec.json.decode(text, type=Request))
+        self._traffic.record(msgspec.json.decode(text, type=LoggedRequest))
         return len(text)

@@ -10,7 +10,7 @@ import aiohttp
 import msgspec
 from msgspec.structs import replace
 
-from gtm.lab.backend import Behavior, Counters
+from gtm.lab.backend import BackendBehavior, RequestCounters
 from gtm.lab.load import LoadConfig, LoadGenerator
 from gtm.lab.process import LabError, ProcessTable
 from gtm.lab.setup.config_files import LabPaths
@@ -43,13 +43,15 @@ class BackendControl:
             faults.remove(fault)
             await self._configure(backend_name, faults)
 
-    async def counters(self, backend_name: str) -> Counters:
+    async def counters(self, backend_name: str) -> RequestCounters:
         """The requests that a backend has seen since it started."""
-        return msgspec.json.decode(await self._request(backend_name, "GET", "/counters"), type=Counters)
+        return msgspec.json.decode(
+            await self._request(backend_name, "GET", "/counters"), type=RequestCounters
+        )
 
     async def _configure(self, backend_name: str, faults: list[BackendFault]) -> None:
         behaviors = [
-            Behavior(
+            BackendBehavior(
                 service_time_s=fault.service_time,
                 concurrency=fault.concurrency or 0,
                 error_rate=fault.error_rate,

@@ -10,7 +10,7 @@ import msgspec
 from gtm.lab.demo.results import StepResult
 from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.faults.overload import BackendControl, ExtraLoad
-from gtm.lab.load import LoadConfig, Request
+from gtm.lab.load import LoadConfig, LoggedRequest
 from gtm.model.document.drill_plan import BackendFault, LoadFault
 
 PATH = "/orders"
@@ -63,7 +63,9 @@ async def surge(runner: DemoRunner) -> StepResult:
     return result
 
 
-def evaluate_surge(step_result: StepResult, sent_requests: Sequence[Request], received_count: int) -> None:
+def evaluate_surge(
+    step_result: StepResult, sent_requests: Sequence[LoggedRequest], received_count: int
+) -> None:
     """Check the requests that callers sent against the number that backends received."""
     step_result.expect(bool(sent_requests), "no request was sent")
     if not sent_requests:

@@ -15,7 +15,7 @@ from prometheus_client import CollectorRegistry, Counter, Histogram
 
 from gtm.dns.geo.client_map import Geography, compile_client_map
 from gtm.dns.geo.maxmind import GeographyFile
-from gtm.dns.geo.ranges import Intervals
+from gtm.dns.geo.ranges import AddressIntervals
 from gtm.manager.outputs.build_queue import BuildKind, BuildQueue
 from gtm.manager.outputs.sharding import Shard
 from gtm.manager.planning.cycle import Cycle, is_small_step
@@ -89,7 +89,7 @@ class ClientMapCache:
         return self._client_ranges
 
 
-def _locality_ranges(intervals: Intervals, locality_names: tuple[str, ...]) -> list[LocalityRange]:
+def _locality_ranges(intervals: AddressIntervals, locality_names: tuple[str, ...]) -> list[LocalityRange]:
     ends = [start - 1 for start in (*intervals.starts[1:], 1 << intervals.address_bits)]
     return [
         (low, high, locality_names[owner])

@@ -11,7 +11,7 @@ from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.health.write_order import rank_by_affinity
 from gtm.manager.outputs.xds import assignment_view
 from gtm.model.ids import Position
-from gtm.xds.assignment.placement import LOCATE, PREPARE, SERVICE, Placement
+from gtm.xds.assignment.placement import LOCATE, PREPARE, SERVICE, AgentPlacement
 from gtm.xds.server.snapshot_cache import SnapshotCache
 
 _Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
@@ -48,7 +48,7 @@ class PlacementService:
 
     async def _locate(self, _request: bytes, context: _Context) -> bytes:
         ranking = rank_by_affinity(self._live_managers(), await self._peer_cluster(context))
-        return msgspec.json.encode(Placement(manager=self._name, ranking=ranking))
+        return msgspec.json.encode(AgentPlacement(manager=self._name, ranking=ranking))
 
     async def _prepare(self, encoded_position: bytes, context: _Context) -> bytes:
         """Wait until the agent can be served, or until its deadline cancels the call."""

@@ -198,7 +198,7 @@ class AuditWatch:
             last = await read_entry(store, numbered[-1])
             if not last:
                 raise StaleWrite(f"{numbered[-1]}: was pruned by another manager")
-            checkpoint = audit_log.Checkpoint(
+            checkpoint = audit_log.AuditCheckpoint(
                 audit_log.sequence_of(last.key), audit_log.link_of(last.value).digest
             )
             operations.append(Put(keys.AUDIT_CHECKPOINT, msgspec.json.encode(checkpoint)))

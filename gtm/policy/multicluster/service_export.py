@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from gtm.model.ids import ClusterName
-from gtm.model.multicluster_service import Conflict, Export, ExportedPort
+from gtm.model.multicluster_service import Export, ExportConflict, ExportedPort
 
 Exports = Sequence[tuple[ClusterName, Export]]
 
@@ -31,7 +31,7 @@ class MergedExport:
     oldest: Export
     ports: tuple[ExportedPort, ...]
     ip_families: tuple[str, ...]
-    conflicts: tuple[Conflict, ...]
+    conflicts: tuple[ExportConflict, ...]
 
 
 def sort_exports_by_age(exports: Mapping[ClusterName, Export]) -> Exports:
@@ -51,7 +51,7 @@ def merge_exports(exports: Mapping[ClusterName, Export]) -> MergedExport:
     )
 
 
-def _merge_ports(exports_by_age: Exports) -> tuple[tuple[ExportedPort, ...], tuple[Conflict, ...]]:
+def _merge_ports(exports_by_age: Exports) -> tuple[tuple[ExportedPort, ...], tuple[ExportConflict, ...]]:
     merged: list[tuple[ClusterName, ExportedPort]] = []
     clashes: list[str] = []
     for cluster, export in exports_by_age:
@@ -80,7 +80,7 @@ def _merge_ports(exports_by_age: Exports) -> tuple[tuple[ExportedPort, ...], tup
             ]
         )
     ]
-    conflicts = (Conflict("PortConflict", f"ports: {'; '.join(clashes)}"),) if clashes else ()
+    conflicts = (ExportConflict("PortConflict", f"ports: {'; '.join(clashes)}"),) if clashes else ()
     return tuple(port for _, port in merged), conflicts
 
 
@@ -99,7 +99,7 @@ def _format_port(port: ExportedPort) -> str:
     return f"{port.name or 'unnamed'} {port.port}/{port.transport}{app_protocol}"
 
 
-def _property_conflicts(exports_by_age: Exports) -> Iterator[Conflict]:
+def _property_conflicts(exports_by_age: Exports) -> Iterator[ExportConflict]:
     oldest_cluster, oldest_export = exports_by_age[0]
 
     def timeout(export: Export) -> int:
@@ -141,7 +141,7 @@ def _property_conflicts(exports_by_age: Exports) -> Iterator[Conflict]:
         if differing:
             value = value_of(oldest_export)
             shown = "the value" if isinstance(value, dict) else value
-            yield Conflict(
+            yield ExportConflict(
                 reason,
                 f"{name}: {shown} from {oldest_cluster} takes precedence "
                 f"over the value from {', '.join(differing)}",

@@ -26,13 +26,13 @@ from gtm.store.bulk.stored_format import (
     PENDING,
     UNDO,
     WORK,
-    Layout,
-    Manifest,
-    Pending,
-    Previous,
+    BulkChangeLayout,
+    BulkChangeManifest,
+    PendingBulkChange,
+    UndoEntry,
     Write,
 )
-from gtm.store.codec import Confirm
+from gtm.store.codec import DeletionApproval
 from gtm.store.protocol import Compare, Delete, DeletePrefix, Entry, Operation, Put, Store
 from gtm.store.ranges import read_entry
 from gtm.waiting import cancel_and_wait
@@ -66,7 +66,7 @@ class StagedChange:
 async def stage(
     store: Store,
     writes: Sequence[Write],
-    previous_entries: Sequence[Previous],
+    previous_entries: Sequence[UndoEntry],
     *,
     confirm_owner_and_reason: tuple[str, str] | None = None,
     on_progress: Progress = no_progress,
@@ -81,7 +81,9 @@ async def stage(
     pending = Put(
         PENDING,
         msgspec.json.encode(
-            Pending(id=change_id, steps=len(layout.writes_per_step), confirm_as=confirm_owner_and_reason)
+            PendingBulkChange(
+                id=change_id, steps=len(layout.writes_per_step), confirm_as=confirm_owner_and_reason
+            )
         ),
     )
     await _check_limits(store, layout, pending)
@@ -108,7 +110,7 @@ async def stage(
             await store.revoke(lease_id)
 
 
-async def _check_limits(store: Store, layout: Layout, pending_marker: Put) -> None:
+async def _check_limits(store: Store, layout: BulkChangeLayout, pending_marker: Put) -> None:
     """Have etcd check the largest steps, so that it cannot reject one after the change is committed.
 
     etcd checks the size of a transaction before its compares, and no key has revision 1.
@@ -142,7 +144,7 @@ async def finish(store: Store, on_progress: Progress = no_progress) -> int:
 
 
 async def _copy_pending_steps(store: Store, pending_marker: Entry, on_progress: Progress) -> int:
-    pending = stored_format.read_json(pending_marker.value, Pending)
+    pending = stored_format.read_json(pending_marker.value, PendingBulkChange)
     revision = pending_marker.mod_revision
     if pending is None:
         return await _abandon(store, revision, f"{PENDING} is damaged")
@@ -167,7 +169,7 @@ async def _copy_pending_steps(store: Store, pending_marker: Entry, on_progress: 
     if pending.confirm_as is not None:  # for followers that list the keys instead of seeing the last step
         owner, reason = pending.confirm_as
         final_operations.append(
-            Put(keys.CONFIRM, codec.encode(Confirm(owner=owner, reason=reason, at=revision)))
+            Put(keys.CONFIRM, codec.encode(DeletionApproval(owner=owner, reason=reason, at=revision)))
         )
     await store.commit([Compare(PENDING, revision)], final_operations)
     return revision
@@ -180,7 +182,7 @@ async def _abandon(store: Store, revision: int, reason: str) -> int:
     return removed.revision
 
 
-async def read_undo(store: Store, change_id: str) -> tuple[list[Previous], int]:
+async def read_undo(store: Store, change_id: str) -> tuple[list[UndoEntry], int]:
     """The state before a finished change, and the revision of its last step.
 
     Raises RecordError if the rollback data has expired or is damaged.
@@ -226,7 +228,7 @@ async def recover(store: Store, max_undoable_changes: int = UNDO_CHANGES) -> Non
     """
     entries = {entry.key: entry for entry in (await store.list(META)).entries}
     if PENDING in entries:
-        pending = stored_format.read_json(entries[PENDING].value, Pending)
+        pending = stored_format.read_json(entries[PENDING].value, PendingBulkChange)
         if pending is not None and LEASES + pending.id in entries:
             return
         await finish(store)
@@ -245,7 +247,7 @@ async def recover(store: Store, max_undoable_changes: int = UNDO_CHANGES) -> Non
 
 
 async def _collect_garbage(
-    store: Store, change_id: str, manifest: Manifest, revision: int, *, keep_undo: bool
+    store: Store, change_id: str, manifest: BulkChangeManifest, revision: int, *, keep_undo: bool
 ) -> None:
     """Delete what one change no longer needs. A pointer that was overwritten never comes back."""
     chunked = manifest.chunked.items() if manifest.committed else ()
@@ -278,16 +280,17 @@ async def _points_to(store: Store, resource_key: str, chunk_prefix: str) -> bool
     return pointer is not None and pointer.prefix == chunk_prefix
 
 
-def _manifests_by_change(entries: Sequence[Entry]) -> dict[str, tuple[Manifest, int]]:
+def _manifests_by_change(entries: Sequence[Entry]) -> dict[str, tuple[BulkChangeManifest, int]]:
     """The manifests with their revisions, by change, the latest change first."""
     return {
         entry.key.removeprefix(MANIFESTS): (manifest, entry.mod_revision)
         for entry in sorted(entries, key=lambda entry: -entry.create_revision)
-        if entry.key.startswith(MANIFESTS) and (manifest := stored_format.read_json(entry.value, Manifest))
+        if entry.key.startswith(MANIFESTS)
+        and (manifest := stored_format.read_json(entry.value, BulkChangeManifest))
     }
 
 
-def _put_manifest(change_id: str, manifest: Manifest) -> Put:
+def _put_manifest(change_id: str, manifest: BulkChangeManifest) -> Put:
     return Put(MANIFESTS + change_id, msgspec.json.encode(manifest))
 
 

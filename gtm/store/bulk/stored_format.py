@@ -38,7 +38,7 @@ Write = tuple[str, bytes | None]
 """A key and its new value. None deletes the key."""
 
 
-class Pending(msgspec.Struct, frozen=True, kw_only=True):
+class PendingBulkChange(msgspec.Struct, frozen=True, kw_only=True):
     """The bulk change that is committed and is being copied to `config/`, one step per transaction."""
 
     id: str
@@ -56,7 +56,7 @@ class Pending(msgspec.Struct, frozen=True, kw_only=True):
         return self.steps_done >= self.steps
 
 
-class Manifest(msgspec.Struct, frozen=True, kw_only=True):
+class BulkChangeManifest(msgspec.Struct, frozen=True, kw_only=True):
     """The data that one bulk change owns, for garbage collection."""
 
     committed: bool = False
@@ -67,7 +67,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     """The prefix of the chunks of each chunked resource, by the resource's key."""
 
 
-class Previous(msgspec.Struct, frozen=True, array_like=True):
+class UndoEntry(msgspec.Struct, frozen=True, array_like=True):
     """One key before a bulk change. `value` is None if it was absent; `deleted` says what the change did."""
 
     key: str
@@ -77,7 +77,7 @@ class Previous(msgspec.Struct, frozen=True, array_like=True):
     deleted: bool = False
 
 
-class Pointer(msgspec.Struct, frozen=True, kw_only=True):
+class ChunkedValuePointer(msgspec.Struct, frozen=True, kw_only=True):
     """The value under `config/` of a chunked resource. Release 0.1.0 rejects it and logs the field's name."""
 
     prefix: str = msgspec.field(name="storedInChunksNeedsNewerGtm")
@@ -87,12 +87,12 @@ class Pointer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Layout:
+class BulkChangeLayout:
     """The keys that a bulk change stages, and the steps that it then copies to `config/`."""
 
     staging_puts: Sequence[Put]
     writes_per_step: Sequence[Sequence[Write]]
-    manifest: Manifest
+    manifest: BulkChangeManifest
 
 
 def step_key(change_id: str, step_number: int) -> str:
@@ -114,7 +114,9 @@ def end_key(change_id: str) -> str:
     return f"{UNDO}{change_id}/end"
 
 
-def lay_out(change_id: str, writes: Sequence[Write], previous_entries: Sequence[Previous]) -> Layout:
+def lay_out(
+    change_id: str, writes: Sequence[Write], previous_entries: Sequence[UndoEntry]
+) -> BulkChangeLayout:
     """Split a change into steps and chunks.
 
     `previous_entries` has the same keys as `writes`, in the same order.
@@ -128,14 +130,16 @@ def lay_out(change_id: str, writes: Sequence[Write], previous_entries: Sequence[
             continue
         prefix = chunked[key] = f"{DATA}{change_id}/{len(chunked)}/"
         staged += _chunks(prefix, zlib.compress(value, 3))
-        pointer = Pointer(prefix=prefix, sha256=hashlib.sha256(value).hexdigest())
+        pointer = ChunkedValuePointer(prefix=prefix, sha256=hashlib.sha256(value).hexdigest())
         stored.append((key, msgspec.json.encode(pointer)))
     steps = list(batches(stored))
     staged += (Put(step_key(change_id, number), _pack(step)) for number, step in enumerate(steps))
     undo = _pack(previous_entries)
     staged += [*_chunks(previous_prefix(change_id), undo), *_chunks(undo_prefix(change_id), undo)]
-    return Layout(
-        staging_puts=staged, writes_per_step=steps, manifest=Manifest(undo_bytes=len(undo), chunked=chunked)
+    return BulkChangeLayout(
+        staging_puts=staged,
+        writes_per_step=steps,
+        manifest=BulkChangeManifest(undo_bytes=len(undo), chunked=chunked),
     )
 
 
@@ -166,12 +170,12 @@ def read_json(stored_value: bytes, record_type: type[_Record]) -> _Record | None
         return None
 
 
-def read_pointer(stored_value: bytes) -> Pointer | None:
+def read_pointer(stored_value: bytes) -> ChunkedValuePointer | None:
     """The pointer in a value under `config/`, or None if the value is the resource itself."""
-    return read_json(stored_value, Pointer) if stored_value.startswith(_POINTER_START) else None
+    return read_json(stored_value, ChunkedValuePointer) if stored_value.startswith(_POINTER_START) else None
 
 
-def read_chunked(pointer: Pointer, chunk_by_key: Mapping[str, bytes]) -> bytes:
+def read_chunked(pointer: ChunkedValuePointer, chunk_by_key: Mapping[str, bytes]) -> bytes:
     """Reassemble a chunked resource. Raises RecordError if chunks are missing or damaged."""
     value = _decompress(_join(pointer.prefix, chunk_by_key))
     if hashlib.sha256(value).hexdigest() != pointer.sha256:
@@ -184,9 +188,9 @@ def read_step(stored_value: bytes) -> list[Write]:
     return _unpack(stored_value, list[Write])
 
 
-def read_previous(prefix: str, chunk_by_key: Mapping[str, bytes]) -> list[Previous]:
+def read_previous(prefix: str, chunk_by_key: Mapping[str, bytes]) -> list[UndoEntry]:
     """The previous values that are stored under a prefix. Raises RecordError."""
-    return _unpack(_join(prefix, chunk_by_key), list[Previous])
+    return _unpack(_join(prefix, chunk_by_key), list[UndoEntry])
 
 
 def _chunks(prefix: str, data: bytes) -> list[Put]:

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from gtm.model.errors import RecordError
 from gtm.store.bulk import stored_format
-from gtm.store.bulk.stored_format import DATA, PENDING, Pending
+from gtm.store.bulk.stored_format import DATA, PENDING, PendingBulkChange
 from gtm.store.protocol import Batch, Change, Entry, Listing
 
 _CONFIG = "config/"
@@ -73,7 +73,7 @@ class BulkView:
     def confirms(batch: Batch) -> bool:
         """Whether this batch is the last step of a change that confirms its own mass deletion."""
         marker = next((change.value for change in batch.changes if change.key == PENDING), None)
-        pending = stored_format.read_json(marker, Pending) if marker is not None else None
+        pending = stored_format.read_json(marker, PendingBulkChange) if marker is not None else None
         return pending is not None and pending.copied and pending.confirm_as is not None
 
     def _keep_chunk(self, change: Change) -> None:
@@ -91,14 +91,16 @@ class BulkView:
             return stored_value
 
 
-def _unfinished_change(pending_marker_json: bytes | None) -> Pending | None:
+def _unfinished_change(pending_marker_json: bytes | None) -> PendingBulkChange | None:
     pending = (
-        stored_format.read_json(pending_marker_json, Pending) if pending_marker_json is not None else None
+        stored_format.read_json(pending_marker_json, PendingBulkChange)
+        if pending_marker_json is not None
+        else None
     )
     return pending if pending is not None and not pending.copied else None
 
 
-def _overwritten_entries(entries_by_key: dict[str, Entry]) -> list[stored_format.Previous]:
+def _overwritten_entries(entries_by_key: dict[str, Entry]) -> list[stored_format.UndoEntry]:
     """The previous state of the keys that an unfinished change has written so far."""
     pending = _unfinished_change(entries_by_key[PENDING].value if PENDING in entries_by_key else None)
     if pending is None:

@@ -19,7 +19,7 @@ from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
 from gtm.model.errors import StoreUnavailable
 from gtm.store.etcd.error_codes import Compacted, Denied
-from gtm.store.etcd.space import SHORT_HISTORY_S, Compaction, Database, Growth, Retention, Usage
+from gtm.store.etcd.space import SHORT_HISTORY_S, Compaction, Database, DatabaseUsage, Growth, Retention
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.etcd.usage import UsageReader
 
@@ -101,7 +101,7 @@ class Maintenance:
         missing = database.compaction == "missing"
         yield GaugeMetricFamily("gtm_store_compaction_missing", "1 while nothing compacts etcd", missing)
 
-    def _update_measurement(self, usage: Usage | None) -> None:
+    def _update_measurement(self, usage: DatabaseUsage | None) -> None:
         if usage is None:
             self.database = None
             return
@@ -109,7 +109,7 @@ class Maintenance:
             **msgspec.structs.asdict(usage), full_in_s=self._full_in_s(usage), compaction=self._compaction
         )
 
-    def _full_in_s(self, usage: Usage) -> float | None:
+    def _full_in_s(self, usage: DatabaseUsage) -> float | None:
         if usage.nospace:
             return 0.0
         if not usage.quota_bytes:
@@ -127,7 +127,7 @@ class Maintenance:
             return None  # a new fleet grows until its first history expires
         return left_s
 
-    async def _compact_if_due(self, retention_s: float, usage: Usage | None) -> None:
+    async def _compact_if_due(self, retention_s: float, usage: DatabaseUsage | None) -> None:
         after_outage = self._unreachable
         self._unreachable = True  # stays set if the read raises
         revision = await self._read_at_revision(0)

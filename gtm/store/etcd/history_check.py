@@ -13,7 +13,7 @@ import structlog
 _log = structlog.get_logger()
 
 
-class Header(Protocol):
+class EtcdResponseHeader(Protocol):
     """etcd's ResponseHeader."""
 
     cluster_id: int
@@ -41,7 +41,7 @@ class HistoryTracker:
     def __init__(self) -> None:
         self.position = HistoryPosition()
 
-    def observe(self, header: Header, position_at_send: HistoryPosition) -> None:
+    def observe(self, header: EtcdResponseHeader, position_at_send: HistoryPosition) -> None:
         """Record a response header. `position_at_send` is the position when the request was sent."""
         if position_at_send.history_number != self.position.history_number:
             return  # sent during an earlier history

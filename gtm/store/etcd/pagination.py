@@ -14,7 +14,7 @@ from etcd3.etcdrpc.kv_pb2 import KeyValue
 from gtm.model.errors import StoreUnavailable
 from gtm.store.etcd.channel import EtcdChannelPool
 from gtm.store.etcd.error_codes import TimedOut
-from gtm.store.etcd.history_check import Header
+from gtm.store.etcd.history_check import EtcdResponseHeader
 
 PAGE_BYTES = 1 << 20
 _MIN_PAGE_BYTES = 1 << 16
@@ -26,11 +26,11 @@ KeyRange = tuple[bytes, bytes]
 
 
 @dataclass(frozen=True, slots=True)
-class Pages:
+class RangePages:
     """The key-value messages of all pages, and the response header of the first page."""
 
     kvs: list[KeyValue]
-    header: Header
+    header: EtcdResponseHeader
     history_regressed: bool
 
 
@@ -63,7 +63,7 @@ class PageSize:
 
 async def read_pages(
     pool: EtcdChannelPool, ranges: Sequence[KeyRange], *, max_keys: int, reverse: bool, keys_only: bool
-) -> Pages:
+) -> RangePages:
     """Read sorted, disjoint ranges; there must be at least one. Raises Compacted and StoreUnavailable."""
     history_number = pool.history.position.history_number
     page_size = PageSize()
@@ -102,7 +102,7 @@ async def read_pages(
         if page.more:
             pending.append((key, kvs[-1].key) if reverse else (kvs[-1].key + b"\0", end))
     assert first_header is not None
-    return Pages(kvs, first_header, regressed)
+    return RangePages(kvs, first_header, regressed)
 
 
 def prefix_range(prefix: bytes) -> KeyRange:

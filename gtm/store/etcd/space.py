@@ -19,7 +19,7 @@ _EXTRAPOLATION = 120
 Compaction = Literal["on", "off", "denied", "missing"]
 
 
-class Usage(msgspec.Struct, frozen=True, kw_only=True):
+class DatabaseUsage(msgspec.Struct, frozen=True, kw_only=True):
     """The database of the fullest etcd member."""
 
     size_bytes: int
@@ -32,7 +32,7 @@ class Usage(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the NOSPACE alarm is active, so that etcd rejects writes."""
 
 
-class Database(Usage, frozen=True, kw_only=True):
+class Database(DatabaseUsage, frozen=True, kw_only=True):
     """The database of the fullest etcd member, with a forecast."""
 
     full_in_s: float | None
@@ -98,7 +98,7 @@ class Retention:
         # The lowest use since the last early compaction: about the size of the live keys.
         self._floor_bytes = 0
 
-    def next_revision(self, now_s: float, revision: int, usage: Usage | None) -> int | None:
+    def next_revision(self, now_s: float, revision: int, usage: DatabaseUsage | None) -> int | None:
         """Record the current revision, and return the revision to compact to if a compaction is due."""
         previous = self._seen_revisions[-1][1] if self._seen_revisions else None
         self._seen_revisions.append((now_s, revision))

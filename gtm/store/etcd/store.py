@@ -20,7 +20,7 @@ from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.retry import Backoff
 from gtm.store.etcd.channel import EtcdChannelPool, EtcdOptions, TlsFiles
 from gtm.store.etcd.error_codes import Compacted, LeaseGone, OutcomeUnknown
-from gtm.store.etcd.history_check import Header
+from gtm.store.etcd.history_check import EtcdResponseHeader
 from gtm.store.etcd.pagination import prefix_range, read_pages, subtract_ranges
 from gtm.store.etcd.watch import WatchBroken, WatchStalled, watch
 from gtm.store.keys import EPOCH
@@ -201,10 +201,10 @@ class EtcdStore:
         self._closed.set()
         await self._pool.close()
 
-    async def _read_header(self) -> Header:
+    async def _read_header(self) -> EtcdResponseHeader:
         """Return the response header of one cheap linearizable read."""
         message = etcdrpc.RangeRequest(key=self._absolute_key(EPOCH), keys_only=True)
-        header: Header = (await self._pool.request("Range", message, is_idempotent=True)).header
+        header: EtcdResponseHeader = (await self._pool.request("Range", message, is_idempotent=True)).header
         return header
 
     async def _resolve_unknown_outcome(

@@ -17,7 +17,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from gtm.model.errors import StoreUnavailable
 from gtm.store.etcd.channel import EtcdChannelPool
 from gtm.store.etcd.error_codes import Denied
-from gtm.store.etcd.space import Usage
+from gtm.store.etcd.space import DatabaseUsage
 
 # Fields of StatusResponse in etcd's rpc.proto that are newer than the generated stubs.
 _ERRORS, _IN_USE, _QUOTA = 8, 9, 12
@@ -34,7 +34,7 @@ class UsageReader:
         self._pool = pool
         self._quotas: dict[int, tuple[float, int | None]] = {}
 
-    async def read(self, now_s: float) -> Usage | None:
+    async def read(self, now_s: float) -> DatabaseUsage | None:
         """The usage of the fullest member, or None if no member responds."""
         indexes = range(len(self._pool.options.endpoints))
         usages = [
@@ -47,14 +47,14 @@ class UsageReader:
         fullest = max(
             usages, key=lambda usage: (usage.size_bytes / (usage.quota_bytes or 2**63), usage.in_use_bytes)
         )
-        return Usage(
+        return DatabaseUsage(
             size_bytes=fullest.size_bytes,
             in_use_bytes=fullest.in_use_bytes,
             quota_bytes=fullest.quota_bytes,
             nospace=any(usage.nospace for usage in usages),
         )
 
-    async def _member(self, endpoint_index: int, now_s: float) -> Usage | None:
+    async def _member(self, endpoint_index: int, now_s: float) -> DatabaseUsage | None:
         with suppress(StoreUnavailable):
             try:
                 status = await self._pool.request_from_member(
@@ -66,7 +66,7 @@ class UsageReader:
             fields = [(unknown[i].field_number, unknown[i].data) for i in range(len(unknown))]
             newer_fields = dict(fields)
             quota = newer_fields.get(_QUOTA) or await self._quota(endpoint_index, now_s)
-            return Usage(
+            return DatabaseUsage(
                 size_bytes=status.dbSize,
                 in_use_bytes=newer_fields.get(_IN_USE, status.dbSize),
                 quota_bytes=quota if quota and quota < 2**63 else None,  # a negative flag turns the quota off
@@ -74,11 +74,11 @@ class UsageReader:
             )
         return None
 
-    async def _without_status(self, endpoint_index: int) -> Usage:
+    async def _without_status(self, endpoint_index: int) -> DatabaseUsage:
         request = etcdrpc.AlarmRequest(action=etcdrpc.AlarmRequest.GET)
         alarms = (await self._pool.request_from_member(endpoint_index, "Alarm", request)).alarms
         metrics = await self._metrics(endpoint_index)
-        return Usage(
+        return DatabaseUsage(
             size_bytes=metrics.get("mvcc_db_total_size_in_bytes", 0),
             in_use_bytes=metrics.get("mvcc_db_total_size_in_use_in_bytes", 0),
             quota_bytes=metrics.get("server_quota_backend_bytes") or None,

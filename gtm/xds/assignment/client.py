@@ -25,7 +25,7 @@ from gtm.model.errors import ConfigError, GtmError, WireError
 from gtm.model.ids import Position
 from gtm.retry import Backoff
 from gtm.waiting import cancel_and_wait
-from gtm.xds.assignment.placement import CHECK_INTERVAL_S, Connection, Rebalancer
+from gtm.xds.assignment.placement import CHECK_INTERVAL_S, ManagerConnection, Rebalancer
 from gtm.xds.assignment.receiver import PartialAssignment
 from gtm.xds.protocol.messages import JOINED_FEATURE, POSITION_KEY, PUSH_FEATURE, SERVING_KEY
 from gtm.xds.resource import ASSIGNMENT, PUSH_ORDER, Resource, XdsSnapshot
@@ -165,7 +165,9 @@ class AssignmentClient:
         """Follow a manager and any better ones. Return the last target and the label for why it ended."""
         reason: object
         try:
-            connection: Connection | None = Connection(manager_address, self._open_channel(manager_address))
+            connection: ManagerConnection | None = ManagerConnection(
+                manager_address, self._open_channel(manager_address)
+            )
             while connection is not None:
                 manager_address = connection.manager_address
                 connection = await self._follow_until_moved(
@@ -189,11 +191,11 @@ class AssignmentClient:
 
     async def _follow_until_moved(
         self,
-        connection: Connection,
+        connection: ManagerConnection,
         on_assignment: Callable[[XdsSnapshot], None],
         get_min_position: Callable[[], Position | None],
         accept_timeout_s: float,
-    ) -> Connection | None:
+    ) -> ManagerConnection | None:
         """Follow one stream and close its connection. Return a better one, or None if the stream ended."""
         follow_task = asyncio.create_task(
             self._follow(connection, on_assignment, get_min_position, accept_timeout_s)
@@ -218,7 +220,7 @@ class AssignmentClient:
 
     async def _follow(
         self,
-        connection: Connection,
+        connection: ManagerConnection,
         on_assignment: Callable[[XdsSnapshot], None],
         get_min_position: Callable[[], Position | None],
         accept_timeout_s: float,

@@ -19,7 +19,7 @@ from gtm.retry import Backoff
 
 SERVICE = "gtm.v1.Placement"
 LOCATE = "Locate"
-"""Takes an empty request and returns a `Placement` as JSON."""
+"""Takes an empty request and returns a `AgentPlacement` as JSON."""
 PREPARE = "Prepare"
 """Takes the agent's position as text, and returns when the manager can serve the agent."""
 
@@ -32,14 +32,14 @@ _CONNECTIONS_PER_ADDRESS = 3
 _CALL_TIMEOUT_S = 5.0
 
 
-class Placement(msgspec.Struct, frozen=True, kw_only=True):
+class AgentPlacement(msgspec.Struct, frozen=True, kw_only=True):
     """The name of the manager that answered, and the live managers in the cluster's order of preference."""
 
     manager: str
     ranking: tuple[str, ...]
 
 
-class Connection(NamedTuple):
+class ManagerConnection(NamedTuple):
     manager_address: str
     channel: grpc.aio.Channel
 
@@ -72,8 +72,8 @@ class Rebalancer:
         )
 
     async def find_better(
-        self, current: Connection, get_min_position: Callable[[], Position | None]
-    ) -> Connection:
+        self, current: ManagerConnection, get_min_position: Callable[[], Position | None]
+    ) -> ManagerConnection:
         """Wait until a better manager is ready, and return the connection to it. The caller closes it."""
         while True:
             await asyncio.sleep(self._check_intervals.delay_s(self._search_count))
@@ -93,16 +93,16 @@ class Rebalancer:
 
     async def _search(
         self, current_rank: int, get_min_position: Callable[[], Position | None]
-    ) -> Connection | None:
+    ) -> ManagerConnection | None:
         """Return a connection to the best manager that ranks before `current_rank` and is ready, if any."""
-        opened: list[Connection] = []
-        better_by_rank: dict[int, Connection] = {}
+        opened: list[ManagerConnection] = []
+        better_by_rank: dict[int, ManagerConnection] = {}
         chosen = None
         try:
             for attempt, target in enumerate([*self._manager_addresses] * _CONNECTIONS_PER_ADDRESS):
                 if attempt >= len(self._manager_addresses) and (current_rank == 0 or 0 in better_by_rank):
                     break
-                opened.append(connection := Connection(target, self._open_channel(target)))
+                opened.append(connection := ManagerConnection(target, self._open_channel(target)))
                 placement = await self._locate(connection)
                 if placement is not None and self._rank(placement.manager) < current_rank:
                     better_by_rank[self._rank(placement.manager)] = connection
@@ -118,9 +118,9 @@ class Rebalancer:
                     await opened_connection.channel.close()
         return chosen
 
-    async def _locate(self, connection: Connection) -> Placement | None:
+    async def _locate(self, connection: ManagerConnection) -> AgentPlacement | None:
         try:
-            placement = msgspec.json.decode(await _call(connection, LOCATE, b"") or b"", type=Placement)
+            placement = msgspec.json.decode(await _call(connection, LOCATE, b"") or b"", type=AgentPlacement)
         except msgspec.MsgspecError:
             return None
         self._manager_by_address[connection.manager_address] = placement.manager
@@ -130,7 +130,7 @@ class Rebalancer:
         return self._ranking.index(manager_name) if manager_name in self._ranking else len(self._ranking)
 
 
-async def _call(connection: Connection, rpc_method: str, request: bytes) -> bytes | None:
+async def _call(connection: ManagerConnection, rpc_method: str, request: bytes) -> bytes | None:
     """Return the response, or None if the call fails for any reason."""
     try:
         call = connection.channel.unary_unary(f"/{SERVICE}/{rpc_method}")

@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 
 from gtm.model.errors import WireError
 from gtm.model.ids import Position, ServiceKey
-from gtm.model.multicluster_service import Import
+from gtm.model.multicluster_service import ImportedService
 from gtm.xds.resource import (
     ASSIGNMENT,
     IMPORT,
@@ -40,7 +40,7 @@ class _MarkerBody(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Marker:
+class AssignmentMarker:
     """Ends an assignment, and gives its position and the digest of its resources."""
 
     position: Position
@@ -54,10 +54,10 @@ class Marker:
 _EMPTY_DIGEST = digest_of(())
 
 
-def marker_of(assignment: XdsSnapshot) -> Marker:
+def marker_of(assignment: XdsSnapshot) -> AssignmentMarker:
     sidecars_digest = assignment.version(SIDECAR) if assignment.of(SIDECAR) else ""
     imports_digest = assignment.version(IMPORT)
-    return Marker(
+    return AssignmentMarker(
         position=assignment.position,
         resources_digest=assignment.digest(),
         imports_digest=imports_digest,
@@ -65,7 +65,7 @@ def marker_of(assignment: XdsSnapshot) -> Marker:
     )
 
 
-def write_marker(marker: Marker) -> Resource:
+def write_marker(marker: AssignmentMarker) -> Resource:
     """Serialise a marker. Its version depends only on content, so an unchanged assignment is not resent."""
     version = (
         marker.resources_digest
@@ -82,12 +82,12 @@ def write_marker(marker: Marker) -> Resource:
     return Resource(ASSIGNMENT, MARKER, version, wrappers_pb2.BytesValue(value=text).SerializeToString())
 
 
-def read_marker(resource: Resource) -> Marker:
+def read_marker(resource: Resource) -> AssignmentMarker:
     """Parse a marker. Raises WireError if the resource is not a marker."""
     try:
         body = msgspec.json.decode(wrappers_pb2.StringValue.FromString(resource.body).value, type=_MarkerBody)
         position = Position.parse(body.position)
-        return Marker(
+        return AssignmentMarker(
             position=position,
             resources_digest=body.digest,
             imports_digest=body.imports,
@@ -97,16 +97,18 @@ def read_marker(resource: Resource) -> Marker:
         raise WireError(f"resource {resource.name!r} is not an assignment marker: {error}") from error
 
 
-def make_import(service: ServiceKey, service_import: Import) -> Resource:
+def make_import(service: ServiceKey, service_import: ImportedService) -> Resource:
     """Build the resource that describes an exported service to agents."""
     text = msgspec.json.encode(service_import, order="deterministic").decode()
     return make_resource(IMPORT, str(service), wrappers_pb2.StringValue(value=text))
 
 
-def read_import(resource: Resource) -> Import:
+def read_import(resource: Resource) -> ImportedService:
     """Parse a resource from `make_import`. Raises WireError for any other resource."""
     try:
-        return msgspec.json.decode(wrappers_pb2.StringValue.FromString(resource.body).value, type=Import)
+        return msgspec.json.decode(
+            wrappers_pb2.StringValue.FromString(resource.body).value, type=ImportedService
+        )
     except (DecodeError, msgspec.MsgspecError) as error:
         raise WireError(f"resource {resource.name!r} is not a service import: {error}") from error
 

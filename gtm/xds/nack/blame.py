@@ -43,7 +43,7 @@ class PartKey(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Blame:
+class NackCause:
     """Rejected content, the NACK message, and the documents that changed in that content."""
 
     rejected_content: bytes
@@ -54,7 +54,7 @@ class Blame:
     bisection_group: frozenset[PartKey] = frozenset()
 
 
-Blames = Mapping[PartKey, Blame]
+Blames = Mapping[PartKey, NackCause]
 
 
 def error_for_resource(resource: Resource, nack_message: str) -> str:
@@ -63,7 +63,7 @@ def error_for_resource(resource: Resource, nack_message: str) -> str:
     return match[1] if match and resource.type_url == LISTENER else nack_message
 
 
-def bisect_suspects(suspect_parts: Blames) -> dict[PartKey, Blame]:
+def bisect_suspects(suspect_parts: Blames) -> dict[PartKey, NackCause]:
     """Confirm a single suspect, or split several suspects into two halves for bisection."""
     units = sorted(suspect_parts)
     halves = map(frozenset, (units[: len(units) // 2], units[len(units) // 2 :]))
@@ -76,7 +76,7 @@ def bisect_suspects(suspect_parts: Blames) -> dict[PartKey, Blame]:
 
 def blame_parts_named_in_nack(
     resource: Resource, last_acked: Resource | None, nack_message: str
-) -> Iterator[tuple[PartKey, Blame]]:
+) -> Iterator[tuple[PartKey, NackCause]]:
     """Blame the log files and JWT issuers that the NACK names, except issuers ACKed in the same form."""
     if resource.type_url != LISTENER and not is_jwt_config(resource):
         return
@@ -87,12 +87,12 @@ def blame_parts_named_in_nack(
             documents = tuple(sorted(footprints.envoy_filters_with_footprint(resource, "access_log")))
             yield (
                 unit,
-                Blame(rejected_content=content, nack_message=listener_error, changed_documents=documents),
+                NackCause(rejected_content=content, nack_message=listener_error, changed_documents=documents),
             )
     for issuer in sorted(revert_jwt.issuers_in_nack(nack_message)):
         content = revert_jwt.issuer_config(resource, issuer)
         if content and not (last_acked and content == revert_jwt.issuer_config(last_acked, issuer)):
-            blame = Blame(
+            blame = NackCause(
                 rejected_content=content,
                 nack_message=listener_error,
                 changed_documents=(issuer.rpartition("/")[0],),
@@ -100,7 +100,9 @@ def blame_parts_named_in_nack(
             yield PartKey(resource.type_url, resource.name, issuer), blame
 
 
-def blame_parts(resource: Resource, last_acked: Resource | None, nack_message: str) -> dict[PartKey, Blame]:
+def blame_parts(
+    resource: Resource, last_acked: Resource | None, nack_message: str
+) -> dict[PartKey, NackCause]:
     """Blame the patched parts that differ from the last ACKed version."""
     if resource.type_url == CLUSTER:
         return {}
@@ -111,7 +113,7 @@ def blame_parts(resource: Resource, last_acked: Resource | None, nack_message: s
 
 def _blame_patches(
     listener: Resource, last_acked: Resource | None, nack_message: str
-) -> Iterator[tuple[PartKey, Blame]]:
+) -> Iterator[tuple[PartKey, NackCause]]:
     hashes = _patch_hashes(LISTENER, listener.body)
     acked_hashes = _patch_hashes(LISTENER, last_acked.body) if last_acked else {}
     # Patches that apply to all services can be reverted only if an earlier listener is known.
@@ -120,7 +122,7 @@ def _blame_patches(
         scoped_filters.envoy_filters_in_listener(listener).union(fleet_wide).intersection(hashes)
     ):
         if hashes[document] != acked_hashes.get(document):
-            blame = Blame(
+            blame = NackCause(
                 rejected_content=hashes[document].encode(),
                 nack_message=nack_message,
                 changed_documents=(document,),
@@ -130,7 +132,7 @@ def _blame_patches(
 
 def _blame_hosts(
     resource: Resource, last_acked: Resource | None, nack_message: str
-) -> Iterator[tuple[PartKey, Blame]]:
+) -> Iterator[tuple[PartKey, NackCause]]:
     acked_hosts = parse_route_config(last_acked).hosts if last_acked is not None else {}
     for name, host in parse_route_config(resource).hosts.items():
         acked_host = acked_hosts.get(name)
@@ -141,7 +143,7 @@ def _blame_hosts(
         if documents := _changed_documents(hashes, acked_hashes):
             yield (
                 PartKey(ROUTE, resource.name, name),
-                Blame(rejected_content=host.body, nack_message=nack_message, changed_documents=documents),
+                NackCause(rejected_content=host.body, nack_message=nack_message, changed_documents=documents),
             )
 
 
@@ -158,7 +160,7 @@ def blame_services(resource: Resource, last_acked: Resource | None, nack_message
         host for name, host in parse_route_config(resource).hosts.items() if host != acked_hosts.get(name)
     ]
     return {
-        PartKey(ROUTE, resource.name, host.name): Blame(
+        PartKey(ROUTE, resource.name, host.name): NackCause(
             rejected_content=host.body,
             nack_message=nack_message,
             changed_documents=(
@@ -185,7 +187,7 @@ def blame_whole_resource(
     documents = documents or tuple(
         sorted({name for blame in reverted_parts.values() for name in blame.changed_documents})
     )
-    blame = Blame(
+    blame = NackCause(
         rejected_content=content_of(resource, unit) or b"",
         nack_message=nack_message,
         changed_documents=documents,

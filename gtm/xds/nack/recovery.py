@@ -20,8 +20,8 @@ from envoy.config.listener.v3 import listener_pb2
 from gtm.xds.nack import revert_access_logs, revert_jwt
 from gtm.xds.nack.blame import (
     MESSAGE_TYPES,
-    Blame,
     Blames,
+    NackCause,
     PartKey,
     all_patch_hashes,
     bisect_suspects,
@@ -173,7 +173,7 @@ def _record_nack(
 ) -> NackRecoveryState:
     """Blame the suspects for one NACKed resource. The gateway may have any version of it, or none."""
 
-    def unblamed(suspect_parts: Blames) -> dict[PartKey, Blame]:
+    def unblamed(suspect_parts: Blames) -> dict[PartKey, NackCause]:
         return {unit: blame for unit, blame in suspect_parts.items() if unit not in state.blamed_parts}
 
     last_acked = state.acked_resources.get(resource.type_url, {}).get(resource.name)
@@ -181,7 +181,9 @@ def _record_nack(
     if resource.type_url == EXTENSION_CONFIG and not new_blames:
         is_shared = is_jwt_config(resource) or is_peer_config(resource)
         documents = () if is_shared else (plugin_document(resource.name),)
-        blame = Blame(rejected_content=resource.body, nack_message=nack_message, changed_documents=documents)
+        blame = NackCause(
+            rejected_content=resource.body, nack_message=nack_message, changed_documents=documents
+        )
         return replace(
             state, blamed_parts={PartKey(resource.type_url, resource.name, ""): blame, **state.blamed_parts}
         )
@@ -245,7 +247,7 @@ def revert_rejected(
     if not state.blamed_parts:
         return desired_snapshot, state
     resources = {type_url: dict(desired_snapshot.of(type_url)) for type_url in MESSAGE_TYPES}
-    still_blamed: dict[PartKey, Blame] = {}
+    still_blamed: dict[PartKey, NackCause] = {}
     # Revert parts first, because blame on a whole listener refers to its content after those reverts.
     for unit, blame in sorted(state.blamed_parts.items(), key=lambda item: not item[0].part_name):
         type_url, name, part = unit

@@ -12,8 +12,14 @@ from immutables import Map
 
 from gtm.model.changes import changed_keys
 from gtm.model.ids import ClusterName, ServiceKey
-from gtm.model.multicluster_service import DirectEndpoints, Export, Import, ImportedPort, PublicGatewayPort
-from gtm.model.report import ClusterProfile, EndpointShard, ServiceReport
+from gtm.model.multicluster_service import (
+    DirectEndpoints,
+    Export,
+    ImportedPort,
+    ImportedService,
+    PublicGatewayPort,
+)
+from gtm.model.report import ClusterProfile, HeadlessEndpointShard, ServiceReport
 from gtm.model.world import World
 from gtm.policy.multicluster.service_export import merge_exports
 from gtm.xds.assignment.receiver import make_import
@@ -21,7 +27,7 @@ from gtm.xds.ir.service import Service
 from gtm.xds.resource import Resource
 from gtm.xds.resources.cluster.endpoints import is_valid_endpoint
 
-Shards = Map[tuple[ClusterName, str], EndpointShard]
+Shards = Map[tuple[ClusterName, str], HeadlessEndpointShard]
 _NO_SHARDS: Shards = Map()
 
 
@@ -148,7 +154,7 @@ def _build_import(
     )
     oldest = merged.oldest
     public = inputs.service is not None and inputs.service.hosts.public
-    service_import = Import(
+    service_import = ImportedService(
         clusters=merged.clusters,
         ports=ports,
         headless=oldest.headless,

@@ -14,7 +14,7 @@ from msgspec import UNSET
 
 from gtm.control.views.fleet import gateway_views
 from gtm.model.report import ServiceReport
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.routing.compute import compute_plan
 from gtm.xds.resource import ASSIGNMENT
 from gtm.xds.resources.names import MARKER
@@ -151,7 +151,7 @@ async def test_a_restarted_agent_moves_nothing(eu: Stage) -> None:
             def taken_over() -> bool:
                 seen.append(manager.report())
                 beat = manager.world.heartbeats.get("eu")
-                return isinstance(beat, Heartbeat) and beat.instance != before and beat.sequence >= 3
+                return isinstance(beat, WitnessHeartbeat) and beat.instance != before and beat.sequence >= 3
 
             await eventually(taken_over, "a new instance at its third heartbeat")
             assert all(is_served(report, 2) for report in seen)

@@ -10,7 +10,7 @@ from collections import Counter
 
 import pytest
 
-from gtm.lab.backend import Behavior
+from gtm.lab.backend import BackendBehavior
 from tests.integration.gateways.load import Service, beside_control, recovered_at, successes
 from tests.integration.gateways.mesh import apply
 from tests.support.envoy import eventually
@@ -21,7 +21,7 @@ SPLIT, LOCAL, REMOTE = {"eu": 50, "us": 50}, {"eu": 100}, {"us": 100}
 
 
 def queueing(service_time_s, concurrency):
-    return (Behavior(service_time_s=service_time_s, concurrency=concurrency),)
+    return (BackendBehavior(service_time_s=service_time_s, concurrency=concurrency),)
 
 
 def capacity(service):
@@ -84,7 +84,7 @@ async def test_slow_responses_add_no_load_by_default_and_a_bounded_load_with_hed
 
 
 async def test_retries_that_a_route_asks_for_stay_within_the_budget(tmp_path, pki):
-    failing = (Behavior(service_time_s=0.5, error_rate=1.0),)
+    failing = (BackendBehavior(service_time_s=0.5, error_rate=1.0),)
     services = {
         "s/default": Service(failing, LOCAL),
         "s/half": Service(failing, LOCAL, {"retryBudget": {"percent": 50}}),
@@ -123,7 +123,9 @@ async def test_a_slow_write_runs_exactly_once_unless_its_method_is_named(tmp_pat
 
 async def test_a_failing_url_moves_no_other_request(tmp_path, pki):
     services = {
-        f"s/{name}-{status}": Service((Behavior(path="/report", error_rate=1, error_status=status),), shares)
+        f"s/{name}-{status}": Service(
+            (BackendBehavior(path="/report", error_rate=1, error_status=status),), shares
+        )
         for name, shares in (("eu", LOCAL), ("us", REMOTE))
         for status in (500, 502, 503, 504)
     }

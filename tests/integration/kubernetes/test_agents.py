@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from gtm.model.report import ClusterProfile, ServiceReport
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.store import keys
 from gtm.store.codec import decode, encode
 from gtm.store.protocol import Put
@@ -140,7 +140,7 @@ async def test_one_agent_speaks_and_another_takes_over(cluster: Cluster, tmp_pat
         assert gateway.ports.ingress == port, "as the load balancer has it"
 
         first, heartbeat = await agents.speaker(), await agents.read(HEARTBEAT)
-        assert isinstance(heartbeat, Heartbeat)
+        assert isinstance(heartbeat, WitnessHeartbeat)
         labelled = await cluster.plane.kubectl(
             "get", "pod", "-n", "shop", "-l", "gtm.internal/speaks", "-o", "name"
         )
@@ -152,7 +152,7 @@ async def test_one_agent_speaks_and_another_takes_over(cluster: Cluster, tmp_pat
         await cluster.turn("web-0", ready=True)
         await agents.until_healthy(2)
         assert await agents.speaker() not in {first, ""}
-        assert isinstance(again := await agents.read(HEARTBEAT), Heartbeat)
+        assert isinstance(again := await agents.read(HEARTBEAT), WitnessHeartbeat)
         assert again.instance != heartbeat.instance
         assert await agents.read(PROFILE) == profile
 

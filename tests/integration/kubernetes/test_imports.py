@@ -22,7 +22,7 @@ from gtm.model.multicluster_service import Export, ExportedPort, PublicGatewayPo
 from gtm.model.report import (
     ClusterProfile,
     EndpointAddress,
-    EndpointShard,
+    HeadlessEndpointShard,
     LocalityHealth,
     ServicePort,
     ServiceReport,
@@ -72,7 +72,7 @@ def assignment(
         for cluster, export in exports.items()
     }
     shards = {
-        (cluster, "0"): EndpointShard(endpoints=(EndpointAddress(address=address, hostname="db-0"),))
+        (cluster, "0"): HeadlessEndpointShard(endpoints=(EndpointAddress(address=address, hostname="db-0"),))
         for cluster, address in (endpoints or {}).items()
     }
     documents = [*(cluster_document(cluster, f"{cluster}.test") for cluster in ("eu", "us")), *written]

@@ -6,7 +6,7 @@ import threading
 from collections import Counter
 from itertools import pairwise
 
-from gtm.checks.resolver import MAX_ADDRESSES, Resolution, Resolver, system_lookup
+from gtm.checks.resolver import MAX_ADDRESSES, HostResolution, Resolver, system_lookup
 from gtm.checks.scheduler import CheckScheduler
 from gtm.checks.settings import CheckSettings
 from gtm.checks.target import UNRESOLVED, AddressHealth, CheckTarget
@@ -177,11 +177,11 @@ def test_a_name_keeps_its_addresses_until_the_resolver_is_sure():
     with asyncio.Runner(loop_factory=FastLoop) as runner:
         runner.run(watch())
     assert seen[:5] == [
-        Resolution((HERE,)),
-        Resolution((HERE,), "name resolution failed"),
-        Resolution(("127.0.0.2",)),
-        Resolution(()),
-        Resolution(tuple(many[:MAX_ADDRESSES])),
+        HostResolution((HERE,)),
+        HostResolution((HERE,), "name resolution failed"),
+        HostResolution(("127.0.0.2",)),
+        HostResolution(()),
+        HostResolution(tuple(many[:MAX_ADDRESSES])),
     ]
 
 

@@ -16,7 +16,7 @@ from gtm.model.document import Witness, WitnessSpec
 from gtm.model.document_base import Metadata
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
 from gtm.model.plan import Liveness
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 from gtm.store import keys
 from tests.support.fleet_records import cluster_document
@@ -28,7 +28,11 @@ def world(
     sequence: int | None = 1, record: ClusterLedger | None = None, *, beat: int = 0, ledger: int = 0
 ) -> World:
     doc = cluster_document("a", "r1")
-    beats = {"a": Heartbeat(instance="i", sequence=sequence, round=sequence)} if sequence is not None else {}
+    beats = (
+        {"a": WitnessHeartbeat(instance="i", sequence=sequence, round=sequence)}
+        if sequence is not None
+        else {}
+    )
     found = {BEAT: beat, LEDGER: ledger}
     return World(
         clock=100.0,
@@ -94,7 +98,7 @@ def test_a_value_put_after_the_ledger_ends_silence_and_loss() -> None:
 
 
 def test_undeclared_witnesses_are_not_watched() -> None:
-    now = World(heartbeats=Map({"ghost": Heartbeat(instance="i", sequence=1)}))
+    now = World(heartbeats=Map({"ghost": WitnessHeartbeat(instance="i", sequence=1)}))
     assert not quiet(HeartbeatLossWatch(), now, 0, 40)
 
 
@@ -157,7 +161,9 @@ def planners(*wall_times: float) -> World:
         for i in range(len(wall_times))
     ]
     beats = {
-        f"m{i}": Heartbeat(instance="i", sequence=1, wall_time_s=at) for i, at in enumerate(wall_times) if at
+        f"m{i}": WitnessHeartbeat(instance="i", sequence=1, wall_time_s=at)
+        for i, at in enumerate(wall_times)
+        if at
     }
     return World(
         clock=50.0,

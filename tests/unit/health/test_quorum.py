@@ -5,12 +5,12 @@ import pytest
 from immutables import Map
 
 from gtm.health.fleet import view_fleet
-from gtm.health.quorum import Tally, clusters_probed_by, counted_witnesses, electorate, probers, tally
+from gtm.health.quorum import VoteTally, clusters_probed_by, counted_witnesses, electorate, probers, tally
 from gtm.health.withdrawal import cluster_ledger_writes
 from gtm.model.document import Witness, WitnessSpec
 from gtm.model.document_base import Metadata
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
-from gtm.model.vote import GatewayReachability, Heartbeat, Vantage
+from gtm.model.vote import GatewayReachability, Vantage, WitnessHeartbeat
 from gtm.model.world import World
 from gtm.store import keys
 from tests.support.fleet_records import cluster_document, gateways, profile
@@ -32,8 +32,8 @@ def world(regions: dict[str, str], **witnesses: tuple[str, str]) -> World:
     )
 
 
-def beat(completed: int = 9, connected: int | None = None) -> Heartbeat:
-    return Heartbeat(
+def beat(completed: int = 9, connected: int | None = None) -> WitnessHeartbeat:
+    return WitnessHeartbeat(
         instance="i",
         sequence=1,
         round=completed,
@@ -214,7 +214,7 @@ def test_below_sixteen_witnesses_everybody_probes_all_other_sites() -> None:
 
 def test_a_tie_of_valid_votes_ends_a_withdrawal() -> None:
     def ends(against: int, pro: int) -> bool:
-        return Tally(
+        return VoteTally(
             voted_unreachable=("x",) * against,
             voted_reachable=("y",) * pro,
             counted_witness_count=9,

@@ -11,7 +11,7 @@ from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
 from gtm.model.override import Action, Override
 from gtm.model.reason import Reason
 from gtm.model.report import LocalityHealth, Served, ServiceReport
-from gtm.model.vote import GatewayReachability, Heartbeat, Vantage
+from gtm.model.vote import GatewayReachability, Vantage, WitnessHeartbeat
 from gtm.model.world import World
 from tests.support.fleet_records import cluster_document, gateways, profile, report
 
@@ -38,7 +38,7 @@ def standing(
     world = World(
         documents=Map({doc.key: doc}),
         profiles=Map({"a": profile("a")} if gateways_open else {}),
-        heartbeats=Map({"a": Heartbeat(instance="i", sequence=1)} if beats else {}),
+        heartbeats=Map({"a": WitnessHeartbeat(instance="i", sequence=1)} if beats else {}),
         cluster_ledgers=Map({"a": ledger}),
         vantages=Map({"a": Map({"a": sights})}),
     )

@@ -6,7 +6,7 @@ from immutables import Map
 from gtm.health.write_order import is_first_writer, live_planners
 from gtm.model.document import Witness, WitnessSpec
 from gtm.model.document_base import Metadata
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 
 NAMES = ("m1", "m2", "n1", "n2")
@@ -17,7 +17,7 @@ def _world(*beating: str) -> World:
     documents = [
         Witness(metadata=Metadata(name=name), spec=WitnessSpec(site=name, region="r")) for name in NAMES
     ]
-    beats = {name: Heartbeat(instance="i", sequence=1) for name in beating}
+    beats = {name: WitnessHeartbeat(instance="i", sequence=1) for name in beating}
     return World(documents=Map({doc.key: doc for doc in documents}), heartbeats=Map(beats))
 
 

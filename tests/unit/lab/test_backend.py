@@ -8,7 +8,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from gtm.lab.backend import Backend, Behavior, WorkQueue
+from gtm.lab.backend import Backend, BackendBehavior, WorkQueue
 from tests.support.waiting import until
 
 
@@ -26,17 +26,17 @@ async def status(port, path, method="GET"):
 
 
 def test_requests_beyond_the_concurrency_queue_in_order():
-    queue = WorkQueue(Behavior(service_time_s=1, concurrency=2))
+    queue = WorkQueue(BackendBehavior(service_time_s=1, concurrency=2))
     assert [queue.enqueue(now) for now in (0, 0, 0, 0, 0.5, 10)] == [1, 1, 2, 2, 3, 11]
-    unlimited = WorkQueue(Behavior(service_time_s=1))
+    unlimited = WorkQueue(BackendBehavior(service_time_s=1))
     assert [unlimited.enqueue(0) for _ in range(3)] == [1, 1, 1]
 
 
 async def test_one_path_fails_and_health_checks_are_exempt(backend):
     port = await backend.start()
-    backend.configure(Behavior(error_rate=1, path="/broken"))
+    backend.configure(BackendBehavior(error_rate=1, path="/broken"))
     assert [await status(port, "/broken", "PUT"), await status(port, "/")] == [503, 200]
-    backend.configure(Behavior(error_rate=1, error_status=500))
+    backend.configure(BackendBehavior(error_rate=1, error_status=500))
     assert [await status(port, "/"), await status(port, "/healthz")] == [500, 200]
     counters = backend.counters
     assert (counters.seen, counters.completed, counters.failed) == (3, 3, 2)
@@ -45,7 +45,7 @@ async def test_one_path_fails_and_health_checks_are_exempt(backend):
 
 async def test_queued_work_is_done_after_the_caller_has_left(backend):
     port = await backend.start()
-    backend.configure(Behavior(service_time_s=0.1, concurrency=1))
+    backend.configure(BackendBehavior(service_time_s=0.1, concurrency=1))
     calls = [asyncio.create_task(status(port, "/")) for _ in range(4)]
     await until(lambda: backend.counters.seen == 4)
     for call in calls:

@@ -9,14 +9,14 @@ import pytest
 from dnslib import DNSRecord
 
 from gtm.federation.ca.authority import Authority
-from gtm.lab.backend import Backend, Behavior
+from gtm.lab.backend import Backend, BackendBehavior
 from gtm.lab.load import (
     FIRST_ATTEMPT_TIMEOUT_S,
     EgressCaller,
     ExternalClient,
     LoadConfig,
     LoadGenerator,
-    Request,
+    LoggedRequest,
 )
 from gtm.waiting import cancel_and_wait
 from tests.support.ports import free_port
@@ -33,7 +33,7 @@ from tests.support.ports import free_port
     ],
 )
 def test_only_a_backends_own_words_count_as_an_answer(body: bytes, good: bool) -> None:
-    request = Request(at=1.0, kind="egress", source="eu", target="web.shop.global")
+    request = LoggedRequest(at=1.0, kind="egress", source="eu", target="web.shop.global")
     assert LoadGenerator.note_backend(request, body) is good
     assert bool(request.cluster) is good
 
@@ -49,7 +49,7 @@ async def first_record(tmp_path, **sources):
         LoadGenerator(config, SimpleNamespace(write=lines.put_nowait, flush=int)).run()
     )
     try:
-        while (record := msgspec.json.decode(await lines.get(), type=Request)).kind == "dropped":
+        while (record := msgspec.json.decode(await lines.get(), type=LoggedRequest)).kind == "dropped":
             pass
         return record
     finally:
@@ -57,7 +57,7 @@ async def first_record(tmp_path, **sources):
 
 
 async def test_a_slow_gateway_gets_more_time_if_the_other_is_down(tmp_path):
-    backend = Backend("eu", "a", Behavior(service_time_s=2 * FIRST_ATTEMPT_TIMEOUT_S))
+    backend = Backend("eu", "a", BackendBehavior(service_time_s=2 * FIRST_ATTEMPT_TIMEOUT_S))
     slow, down = f"127.0.0.1:{await backend.start()}", f"127.0.0.1:{free_port()}"
     caller = EgressCaller(source="eu", gateways=(down, slow), authorities=("web",), per_second=20, paused="")
     record = await first_record(tmp_path, callers=(caller,))

@@ -22,7 +22,7 @@ from gtm.model.report import (
     ServicePort,
     ServiceReport,
 )
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 from gtm.policy.analysis.ingress_hosts import check_ingress_hosts
 from gtm.routing.explain import explain_service
@@ -76,7 +76,7 @@ def world(*documents: Document, eu: ServiceReport | None = None, us: ServiceRepo
         documents=Map({document.key: document for document in written}),
         profiles=Map({"eu": profile(*EU), "us": profile(*US)}),
         services=Map({WEB: Map({"eu": eu or report(*EU), "us": us or report(*US)})}),
-        heartbeats=Map({name: Heartbeat(instance=name, sequence=1) for name in ("eu", "us")}),
+        heartbeats=Map({name: WitnessHeartbeat(instance=name, sequence=1) for name in ("eu", "us")}),
     )
 
 

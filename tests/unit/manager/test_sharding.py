@@ -23,7 +23,7 @@ from gtm.manager.outputs.xds import (
 )
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import Cluster
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 from gtm.waiting import cancel_and_wait
 from gtm.xds.resource import ENDPOINT
@@ -35,7 +35,7 @@ from tests.property.test_assembly import health
 from tests.support.waiting import until
 
 NAMES = [f"c{number:03}" for number in range(600)]
-BEAT = Heartbeat(instance="i", sequence=1, roles=("manager",))
+BEAT = WitnessHeartbeat(instance="i", sequence=1, roles=("manager",))
 
 
 def with_managers(world, *names):
@@ -86,7 +86,7 @@ def test_the_standby_set_is_bounded_and_holds_clusters_that_the_manager_would_ta
 
 
 def test_dns_nodes_and_agents_get_no_shard():
-    others = Map({"dns-1": replace(BEAT, roles=("dns",)), "eu": Heartbeat(instance="i", sequence=1)})
+    others = Map({"dns-1": replace(BEAT, roles=("dns",)), "eu": WitnessHeartbeat(instance="i", sequence=1)})
     assert Shard(manager_name="m1", max_standby_clusters=0).clusters(World(heartbeats=others), NAMES) == set(
         NAMES
     )

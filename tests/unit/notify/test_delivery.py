@@ -14,7 +14,7 @@ from pydantic import ValidationError
 
 from gtm.notify.message import EVENT_TYPES, Message, Notification, parse_secrets, signed_headers, slack_body
 from gtm.notify.notifier import Notifier
-from gtm.notify.records import CURSORS, Cursor, log_key
+from gtm.notify.records import CURSORS, DeliveryCursor, log_key
 from gtm.notify.sender import Sender
 from gtm.notify.settings import DestinationSettings, NotificationSettings
 from gtm.notify.webhook import NotDelivered, Webhook
@@ -124,7 +124,7 @@ async def test_no_error_contains_the_url(tmp_path, response, timeout):
 async def logged(*numbers):
     store = MemoryStore()
     puts = [Put(log_key(each), msgspec.json.encode(notification(each))) for each in numbers]
-    await store.commit([], [*puts, Put(CURSORS + "ops", msgspec.json.encode(Cursor(sequence=0)))])
+    await store.commit([], [*puts, Put(CURSORS + "ops", msgspec.json.encode(DeliveryCursor(sequence=0)))])
     return store
 
 
@@ -276,4 +276,4 @@ def test_the_guide_lists_the_event_types_that_can_be_chosen():
 
 def test_a_cursor_without_set_aside_messages_has_the_format_of_0_2_0():
     stored = b'{"sequence":7,"error":"status 422"}'
-    assert msgspec.json.encode(msgspec.json.decode(stored, type=Cursor)) == stored
+    assert msgspec.json.encode(msgspec.json.decode(stored, type=DeliveryCursor)) == stored

@@ -13,7 +13,7 @@ from gtm.model.ids import Position
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.ledger import OutOfRotation, ServiceLedger
 from gtm.model.rollout import RolloutPhase
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.notify.incidents import MAX_OPEN
 from gtm.notify.message import Notification, slack_body, webhook_body
 from gtm.notify.recorder import Recorder
@@ -142,7 +142,7 @@ async def test_a_rollback_carries_its_incident(fleet):
 
 async def test_a_failing_secondary_carries_its_incident(fleet):
     alerts = {"192.0.2.7:53": "secondary 192.0.2.7:53 of shop.test does not respond"}
-    beat = Heartbeat(instance="one", sequence=1, roles=("dns",), secondary_alerts=alerts)
+    beat = WitnessHeartbeat(instance="one", sequence=1, roles=("dns",), secondary_alerts=alerts)
     await fleet.run(80, HEALTHY.evolve(heartbeats=HEALTHY.heartbeats.set("w-c", beat)))
     ids = [fleet.listed[0].id]
     assert outline(await fleet.run(80, HEALTHY)) == [
@@ -171,7 +171,7 @@ async def test_a_fault_that_one_manager_sees_stays_open_while_that_manager_sees_
     fleet.extra["w-b"], heartbeats = [], HEALTHY.heartbeats
     if ending != "fixed":
         del fleet.recorders["w-b"]
-        restarted = heartbeats.set("w-b", Heartbeat(instance="two", sequence=1))
+        restarted = heartbeats.set("w-b", WitnessHeartbeat(instance="two", sequence=1))
         heartbeats = heartbeats.delete("w-b") if ending == "died" else restarted
     messages = await fleet.run(80, HEALTHY.evolve(heartbeats=heartbeats))
     assert outline(messages[1:]) == [(RESOLVED, [], [fault.id])]

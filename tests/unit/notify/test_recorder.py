@@ -13,10 +13,10 @@ from gtm.model.ids import Position, ServiceKey
 from gtm.model.impairment import Impairment, ImpairmentEvidence, ImpairmentState
 from gtm.model.ledger import OutOfRotation, ServiceLedger
 from gtm.model.rollout import RolloutPhase
-from gtm.notify.conditions import Condition, ConditionChanges, ConditionKind
+from gtm.notify.conditions import AlertCondition, ConditionChanges, ConditionKind
 from gtm.notify.message import Notification
 from gtm.notify.recorder import Recorder
-from gtm.notify.records import CURSORS, HEAD, LOG, Cursor, LogHead, decode, pack, unpack
+from gtm.notify.records import CURSORS, HEAD, LOG, DeliveryCursor, LogHead, decode, pack, unpack
 from gtm.notify.rollouts import replaces_a_run
 from gtm.notify.settings import NotificationSettings
 from gtm.rollout.transitions import enter_phase
@@ -230,20 +230,25 @@ async def test_a_new_destination_starts_at_the_end_of_the_log(managers):
     managers.settings = NotificationSettings(destinations=[ops, ops.model_copy(update={"name": "late"})])
     managers.restart()
     await managers.flush()
-    assert [decode(each, Cursor).sequence for each in (await managers.store.list(CURSORS)).entries] == [1, 0]
+    assert [
+        decode(each, DeliveryCursor).sequence for each in (await managers.store.list(CURSORS)).entries
+    ] == [1, 0]
 
 
 def test_100_lost_clusters_with_1000_services_fit_in_one_small_record():
     names = [f"namespace/service-{number}" for number in range(1000)]
     out = {
-        Condition(ConditionKind.OUT, f"cluster-{number}"): frozenset(names[number:]) for number in range(100)
+        AlertCondition(ConditionKind.OUT, f"cluster-{number}"): frozenset(names[number:])
+        for number in range(100)
     }
     changes = ConditionChanges(plan_time=1.0, active=out, unreported_began=out)
     assert len(msgspec.json.encode(pack(changes))) < 100_000
     assert unpack(pack(changes)) == changes
 
 
-@pytest.mark.parametrize(("name", "kind"), [("head", LogHead), ("entry", Notification), ("cursor", Cursor)])
+@pytest.mark.parametrize(
+    ("name", "kind"), [("head", LogHead), ("entry", Notification), ("cursor", DeliveryCursor)]
+)
 def test_stored_records_keep_their_format(name, kind):
     stored = (Path(__file__).parents[2] / "contract/golden/notifications" / f"{name}.json").read_bytes()
     assert msgspec.json.encode(msgspec.json.decode(stored, type=kind)) == stored.strip()

@@ -52,7 +52,7 @@ from gtm.witness.heartbeat_lease import HeartbeatLease
 from gtm.witness.loop import WitnessLoop
 from gtm.witness.settings import WitnessTiming
 from gtm.xds.assignment.client import AssignmentClient
-from gtm.xds.assignment.placement import Connection, Rebalancer
+from gtm.xds.assignment.placement import ManagerConnection, Rebalancer
 from gtm_agent.kubernetes import import_controller as importer
 from gtm_agent.kubernetes import leader_election
 from gtm_agent.reporting.etcd_writer import ReportPublisher
@@ -273,7 +273,7 @@ async def search_for_a_better_manager(outage):
     async def locate(*_arguments, **_keywords):
         return b'{"manager": "m2", "ranking": ["m1", "m2"]}'
 
-    current = Connection("m2", SimpleNamespace(unary_unary=lambda _method: locate))
+    current = ManagerConnection("m2", SimpleNamespace(unary_unary=lambda _method: locate))
     await Rebalancer(["m1"], outage.raising(ConfigError, ["expired"])).find_better(current, lambda: None)
 
 

@@ -10,7 +10,7 @@ from gtm.control.views import fleet as views
 from gtm.drill import safety_checks
 from gtm.drill.forecast import forecast
 from gtm.model.document import DrillPlanSpec, Witness
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.policy.analysis.rules import analyze
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.explain import explain_service
@@ -59,7 +59,9 @@ def test_whatif_and_analyze_report_an_undetected_loss(document, why):
 def test_a_witness_that_cannot_check_a_target_detects_no_loss(mode, unable, detected):
     world = voted(fleet(service({"withoutQuorum": mode})), results())
     world = voted(world, results(passing=[NYC]), unable)
-    beat = Heartbeat(instance="one", sequence=1, check_error="address is outside checks.allowed_networks")
+    beat = WitnessHeartbeat(
+        instance="one", sequence=1, check_error="address is outside checks.allowed_networks"
+    )
     world = world.evolve(heartbeats=world.heartbeats.update({f"w-{site}": beat for site in unable}))
     found, said = without(world, "fra")
     risks = [what for what, _ in doctor.targets(doctor.DoctorInput(world=world, now_s=0, heartbeat_s=1))]
@@ -71,7 +73,7 @@ def test_a_witness_that_cannot_check_a_target_detects_no_loss(mode, unable, dete
 @pytest.mark.parametrize(("mode", "answer"), [("hold", BOTH), ("localChecks", AT_NYC)])
 def test_whatif_and_doctor_while_etcd_is_unreachable(mode, answer):
     world = voted(fleet(service({"withoutQuorum": mode})), results())
-    old = Heartbeat(instance="one", sequence=1, wall_time_s=1000)
+    old = WitnessHeartbeat(instance="one", sequence=1, wall_time_s=1000)
     world = world.evolve(heartbeats=world.heartbeats.set("w-a", old))
     found = after_loss(world, replan(None, world), ["fra"], is_store_reachable=False)
     assert answers_of(found.plan.services[str(WEB)]) == answer
@@ -97,7 +99,7 @@ def test_a_survivor_that_would_reach_no_other_site_gives_no_quorum(ready):
     world = with_agent(with_agent(fleet(document, sites=[]), "fra", FRA1), "nyc", NYC)
     spec = {"site": "ams", "region": "ams", "ready": ready}
     third = Witness.model_validate({"metadata": {"name": "ams"}, "spec": spec})
-    beat = Heartbeat(instance="one", sequence=2, round=1, connected_round=1)
+    beat = WitnessHeartbeat(instance="one", sequence=2, round=1, connected_round=1)
     beats = {keys.heartbeat(name): beat for name in ("fra", "nyc", "ams")}
     world = restore_world(world, {keys.document(third.key): third} | beats)
     found, said = without(world, "fra")

@@ -11,7 +11,7 @@ from gtm.model.override import Action, Override
 from gtm.model.plan import SourceKind
 from gtm.model.reason import Reason
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts, LocalityHealth, Served, ServiceReport
-from gtm.model.vote import UNRESOLVED, AddressVote, Heartbeat, TargetVotes
+from gtm.model.vote import UNRESOLVED, AddressVote, TargetVotes, WitnessHeartbeat
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.guards.overrides import check_override
 from gtm.routing.local_plan import LocalResults, plan_with_local_results
@@ -63,7 +63,7 @@ def with_agent(world, name, *addresses, healthy=4, **gateway):
     records = {
         keys.document(document.key): document,
         keys.profile(name): ClusterProfile(gateways=gateways),
-        keys.heartbeat(name): Heartbeat(instance="one", sequence=1),
+        keys.heartbeat(name): WitnessHeartbeat(instance="one", sequence=1),
         keys.service_report(name, WEB): report,
     }
     return settle_ledgers(restore_world(world, records))

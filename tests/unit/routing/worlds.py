@@ -12,7 +12,7 @@ from gtm.model.ids import Position
 from gtm.model.ledger import LedgerWrite, ServiceLedger
 from gtm.model.override import Action, Override
 from gtm.model.plan import Route, ServicePlan, Source, SourceKind
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
 from gtm.routing.inputs.service import ServiceInputs, all_service_inputs
@@ -49,7 +49,7 @@ def world(
         documents=Map({doc.key: doc for doc in everything}),
         profiles=Map({name: profile(name) for name in counts}),
         services=Map({WEB: Map({name: report(name, total, count) for name, count in counts.items()})}),
-        heartbeats=Map({name: Heartbeat(instance="i", sequence=1, round=1) for name in counts}),
+        heartbeats=Map({name: WitnessHeartbeat(instance="i", sequence=1, round=1) for name in counts}),
     ).evolve(**changes)
 
 

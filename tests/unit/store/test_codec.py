@@ -5,7 +5,7 @@ import pytest
 
 from gtm.model.errors import RecordError
 from gtm.model.report import ServiceReport
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.store import codec
 from gtm.store.codec import KeyKind, ParsedKey
 from tests.support.records import cluster, service
@@ -43,7 +43,7 @@ def test_a_place_carries_the_names_in_its_key() -> None:
 
 def test_fields_of_a_newer_release_are_tolerated() -> None:
     record = codec.decode("witnesses/w/heartbeat", b'{"instance": "i", "sequence": 3, "mood": "fine"}')
-    assert record == Heartbeat(instance="i", sequence=3)
+    assert record == WitnessHeartbeat(instance="i", sequence=3)
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 from gtm.model.ids import DocumentKey, Position, ServiceKey
 from gtm.model.world import World
 from gtm.store import codec, keys
-from gtm.store.codec import Confirm, Epoch, Record
+from gtm.store.codec import DeletionApproval, Epoch, Record
 from gtm.store.fold import fold_batch, fold_listing
 from gtm.store.protocol import Change, Entry, Listing
 from tests.support.records import cluster, examples, heartbeat, report, service
@@ -152,15 +152,17 @@ def test_a_put_ends_a_hold() -> None:
 def test_a_confirm_at_or_after_the_hold_lets_go() -> None:
     world = _delete(_started(_clusters(5)), *_clusters(5))
     at = world.position.revision
-    early = _put(world, {keys.CONFIRM: Confirm(owner="ann", reason="x", at=at - 1)})
+    early = _put(world, {keys.CONFIRM: DeletionApproval(owner="ann", reason="x", at=at - 1)})
     assert len(early.held) == 5
-    after = _put(early, {keys.CONFIRM: Confirm(owner="ann", reason="x", at=at)})
+    after = _put(early, {keys.CONFIRM: DeletionApproval(owner="ann", reason="x", at=at)})
     assert not after.held
     assert not after.documents
 
 
 def test_a_confirm_from_before_the_hold_confirms_nothing() -> None:
-    world = _put(_started(_clusters(5)), {keys.CONFIRM: Confirm(owner="ann", reason="x", at=1_000_000)})
+    world = _put(
+        _started(_clusters(5)), {keys.CONFIRM: DeletionApproval(owner="ann", reason="x", at=1_000_000)}
+    )
     assert len(_delete(world, *_clusters(5)).held) == 5
 
 
@@ -235,7 +237,7 @@ def test_a_second_loss_of_history_keeps_the_first_ones_holds() -> None:
 def test_a_restored_confirm_confirms_nothing() -> None:
     world = _started(_clusters(5))
     entries = (
-        Entry(keys.CONFIRM, codec.encode(Confirm(owner="ann", reason="x", at=1_000)), 3),
+        Entry(keys.CONFIRM, codec.encode(DeletionApproval(owner="ann", reason="x", at=1_000)), 3),
         Entry(keys.EPOCH, codec.encode(Epoch(number=2, cluster_id=NEW)), 4),
     )
     assert len(fold_listing(world, Listing(entries, 4, NEW)).held) == 5
@@ -244,7 +246,7 @@ def test_a_restored_confirm_confirms_nothing() -> None:
 def test_a_loss_that_was_confirmed_before_this_reader_came_is_no_hold() -> None:
     world = _started(_clusters(5))
     entries = (
-        Entry(keys.CONFIRM, codec.encode(Confirm(owner="ann", reason="wiped on purpose", at=5)), 6),
+        Entry(keys.CONFIRM, codec.encode(DeletionApproval(owner="ann", reason="wiped on purpose", at=5)), 6),
         Entry(keys.EPOCH, codec.encode(Epoch(number=2, cluster_id=NEW)), 4),
     )
     after = fold_listing(world, Listing(entries, 9, NEW))

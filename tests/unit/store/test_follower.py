@@ -13,7 +13,7 @@ from gtm.model.ids import Position
 from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.bulk import staging
-from gtm.store.bulk.stored_format import Previous
+from gtm.store.bulk.stored_format import UndoEntry
 from gtm.store.codec import Epoch
 from gtm.store.follower import Follower
 from gtm.store.memory import MemoryStore
@@ -215,7 +215,7 @@ async def test_mass_deletion_is_held_and_reported() -> None:
         await store.commit([], [DeletePrefix("config/")])
         world = await seen.until(lambda world: bool(world.held))
         assert len(world.documents) == 5
-        confirm = codec.Confirm(owner="ann", reason="meant", at=world.position.revision)
+        confirm = codec.DeletionApproval(owner="ann", reason="meant", at=world.position.revision)
         await store.commit([], [Put(keys.CONFIRM, codec.encode(confirm))])
         await seen.until(lambda world: not world.documents)
         assert {"config/cluster/_/c0", keys.CONFIRM} <= seen.last_changed
@@ -238,7 +238,7 @@ async def test_a_confirmed_bulk_deletion_is_never_pending(confirm_as, held) -> N
     store, puts = MemoryStore(), [_put(f"c{i}") for i in range(300)]
     for put in puts:
         await store.commit([], [put])
-    writes, previous = [(put.key, None) for put in puts], [Previous(put.key, put.value) for put in puts]
+    writes, previous = [(put.key, None) for put in puts], [UndoEntry(put.key, put.value) for put in puts]
     with capture_logs() as logs:
         async with _following(store) as (_, seen, _):
             await seen.until(lambda world: len(world.documents) == 300)

@@ -3,7 +3,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StoreUnavailable
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.store.codec import decode
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Listing, Put
@@ -16,10 +16,10 @@ def tenure(store: MemoryStore) -> HeartbeatLease:
     return HeartbeatLease("eu", store, 15, CollectorRegistry())
 
 
-async def heartbeat(store: MemoryStore) -> Heartbeat | None:
+async def heartbeat(store: MemoryStore) -> WitnessHeartbeat | None:
     entries = (await store.list(KEY)).entries
     record = decode(KEY, entries[0].value) if entries else None
-    assert record is None or isinstance(record, Heartbeat)
+    assert record is None or isinstance(record, WitnessHeartbeat)
     return record
 
 

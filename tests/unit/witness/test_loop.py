@@ -14,7 +14,7 @@ from gtm.federation.ca.authority import Authority, write_identity
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.mtls.ssl_context import server_ssl_context
 from gtm.federation.spiffe_id import SpiffeId, gateway_id
-from gtm.model.vote import GatewayReachability, Heartbeat, Vantage
+from gtm.model.vote import GatewayReachability, Vantage, WitnessHeartbeat
 from gtm.store.codec import decode
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Delete, Listing
@@ -107,11 +107,11 @@ def sees(ingress: bool | None, public: bool | None) -> Callable[[object], bool]:
 
 
 def votes(record: object) -> bool:
-    return isinstance(record, Heartbeat) and record.round == record.connected_round > 0
+    return isinstance(record, WitnessHeartbeat) and record.round == record.connected_round > 0
 
 
 def cut_off(record: object) -> bool:
-    return isinstance(record, Heartbeat) and record.round > record.connected_round
+    return isinstance(record, WitnessHeartbeat) and record.round > record.connected_round
 
 
 async def plain_public() -> tuple[web.AppRunner, int]:
@@ -265,7 +265,7 @@ async def test_a_newer_process_ends_this_one(site: Site) -> None:
     store = MemoryStore()
     await store.commit((), puts([cluster("eu")], {}, {}))
     async with running(store, site.agent()) as (old, task):
-        await until(store, BEAT, lambda record: isinstance(record, Heartbeat))
+        await until(store, BEAT, lambda record: isinstance(record, WitnessHeartbeat))
         async with running(store, site.agent()) as (new, _):
             assert old.instance != new.instance
             with pytest.raises(TakenOver):
@@ -280,6 +280,6 @@ async def test_a_store_away_is_waited_for(site: Site) -> None:
     async with running(store, site.agent()) as (_, task):
         await asyncio.sleep(0)
         store.resume()
-        await until(store, BEAT, lambda record: isinstance(record, Heartbeat))
+        await until(store, BEAT, lambda record: isinstance(record, WitnessHeartbeat))
         assert not task.done()
     await store.close()

@@ -20,7 +20,7 @@ from gtm.kubernetes.objects import Object, ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import EXCLUDE_INBOUND_PORTS, INTERCEPT, ClusterService
 from gtm.model.locality import Locality
-from gtm.model.multicluster_service import Conflict, Export, ExportedPort
+from gtm.model.multicluster_service import Export, ExportConflict, ExportedPort
 from gtm.model.report import ServicePort
 from gtm_agent.kubernetes.core_types import EndpointSlice, Service, SliceEndpoint
 from gtm_agent.kubernetes.events import EventSubject
@@ -72,7 +72,7 @@ class Inventory:
         self._locality_by_node: dict[str, Locality] = {}
         self._labels_by_pod: dict[ServiceKey, Mapping[str, str]] = {}
         self._export_options: dict[ServiceKey, ExportOptions] = {}
-        self._conflicts: Mapping[ServiceKey, Sequence[Conflict]] = {}
+        self._conflicts: Mapping[ServiceKey, Sequence[ExportConflict]] = {}
         self._outdated_exports: set[ServiceKey] = set()
         self._desired: dict[ServiceKey, DesiredService] = {}
         self.route_index = RouteIndex()
@@ -132,7 +132,7 @@ class Inventory:
             _set_or_remove(self._exports, change.key, change.object)
             self._dirty_services.add(change.key)
 
-    def set_conflicts(self, conflicts: Mapping[ServiceKey, Sequence[Conflict]]) -> None:
+    def set_conflicts(self, conflicts: Mapping[ServiceKey, Sequence[ExportConflict]]) -> None:
         """Set the export conflicts by service. Services that no manager has evaluated are absent."""
         before, self._conflicts = self._conflicts, conflicts
         self._outdated_exports.update(

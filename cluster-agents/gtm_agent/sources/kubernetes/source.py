@@ -16,7 +16,7 @@ from gtm.kubernetes.informer import Informer, InformerMetrics, WatchedResource
 from gtm.kubernetes.objects import Object, ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import ClusterService
-from gtm.model.multicluster_service import Conflict
+from gtm.model.multicluster_service import ExportConflict
 from gtm_agent.kubernetes.core_types import EndpointSlice, Kind, Service
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
 from gtm_agent.kubernetes.service_export import ServiceExport
@@ -115,7 +115,7 @@ class KubernetesSource:
         """Return the exported Services as injected sidecars need them."""
         return self._inventory.cluster_services()
 
-    def set_conflicts(self, conflicts: Mapping[ServiceKey, Sequence[Conflict]]) -> None:
+    def set_conflicts(self, conflicts: Mapping[ServiceKey, Sequence[ExportConflict]]) -> None:
         """Set the export conflicts to show in each ServiceExport's status."""
         self._inventory.set_conflicts(conflicts)
         self._status_writer.collect_errors()

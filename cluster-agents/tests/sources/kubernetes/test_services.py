@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from gtm.kubernetes.objects import Object, ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
-from gtm.model.multicluster_service import Conflict
+from gtm.model.multicluster_service import ExportConflict
 from gtm_agent.kubernetes.core_types import EndpointSlice, Service
 from gtm_agent.kubernetes.service_export import MAX_METADATA_BYTES, Condition, ExportStatus, ServiceExport
 from gtm_agent.services import DesiredEndpoint, DesiredService, ProbeKind
@@ -270,7 +270,9 @@ def test_an_export_is_told_what_becomes_of_it() -> None:
         found = made.pending_export_conditions("later").get(WEB, ())
         return next((one for one in found if one.type == "Conflict"), None)
 
-    made.set_conflicts({WEB: (Conflict("PortConflict", "ports: 80"), Conflict("TypeConflict", "type: a"))})
+    made.set_conflicts(
+        {WEB: (ExportConflict("PortConflict", "ports: 80"), ExportConflict("TypeConflict", "type: a"))}
+    )
     wanted = Condition("Conflict", "True", "PortConflict,TypeConflict", "ports: 80; type: a", "later")
     assert conflict() == wanted
     made.set_conflicts({WEB: ()})

@@ -32,14 +32,14 @@ from gtm.dns.geo.ranges import IPAddress
 from gtm.dns.geo.record_layouts import Place
 from gtm.dns.protocol.name import InvalidNameError, name_from_text
 from gtm.dns.rdata.parser import RdataError
-from gtm.dns.tools.client import QueryFailed, Reply, Subnet
+from gtm.dns.tools.client import DnsReply, QueryFailed, Subnet
 from gtm.dns.tools.client import query as ask
 from gtm.model.errors import ConfigError, GtmError
 from gtm.settings.address import DialAddress
 
 if TYPE_CHECKING:
     from gtm.cli.commands.dns.fetch import FleetDns
-    from gtm.dns.tools.trace import Trace
+    from gtm.dns.tools.trace import QueryTrace
 
 
 @api_command
@@ -151,7 +151,7 @@ async def _first_reply(
     use_tcp: bool,
     dnssec_ok: bool,
     timeout_s: float,
-) -> tuple[DialAddress, Reply]:
+) -> tuple[DialAddress, DnsReply]:
     """Return the first reply. If no server responds, exit with each server's error."""
     reasons = []
     for server in servers:
@@ -182,10 +182,10 @@ async def _trace(
     manager: ApiClient,
     query_name: str,
     rtype: str,
-    reply: Reply,
+    reply: DnsReply,
     ecs_address: IPAddress | None,
     source_address: IPAddress,
-) -> "Trace":
+) -> "QueryTrace":
     """Explain the answer for the address that the server located: the subnet's, or else the source."""
     from gtm.dns.tools.trace import trace
 
@@ -227,7 +227,7 @@ async def _fetch_fleet_for_client(manager: ApiClient, client_address: IPAddress)
     return await fetch_fleet(manager, client_location=place), ""
 
 
-def _print_reply(server: DialAddress, reply: Reply, console: Console) -> None:
+def _print_reply(server: DialAddress, reply: DnsReply, console: Console) -> None:
     scope = "" if reply.scope is None else f"  client subnet scope /{reply.scope}"
     errors = "".join(f"  extended error {number}" for number in reply.extended_errors)
     console.print(
@@ -243,7 +243,7 @@ def _print_reply(server: DialAddress, reply: Reply, console: Console) -> None:
             console.print(table)
 
 
-def _print_trace(answer_trace: "Trace", reply: Reply, console: Console) -> None:
+def _print_trace(answer_trace: "QueryTrace", reply: DnsReply, console: Console) -> None:
     console.print()
     console.print(make_grid(*(("-", step) for step in answer_trace.steps)))
     facts = [("zone", answer_trace.zone or "-"), ("client subnet scope", f"/{answer_trace.scope}")]
@@ -256,7 +256,7 @@ def _print_trace(answer_trace: "Trace", reply: Reply, console: Console) -> None:
         _print_shares(answer_trace, reply, console)
 
 
-def _print_shares(answer_trace: "Trace", reply: Reply, console: Console) -> None:
+def _print_shares(answer_trace: "QueryTrace", reply: DnsReply, console: Console) -> None:
     """Print the clusters that an answer can contain, and mark those in this reply."""
     answered_addresses = {record.data for record in reply.answer if record.type in ("A", "AAAA")}
     if reply.answer and not answered_addresses:

@@ -13,7 +13,7 @@ from gtm.control.views.address_checks import MAX_CHANGES, CheckTable
 from gtm.control.views.traffic import GRAPHED_SERVICES, TrafficTable
 from gtm.model.impairment import Impairment, ImpairmentState
 from gtm.model.signals import Signal
-from gtm.model.vote import Heartbeat
+from gtm.model.vote import WitnessHeartbeat
 from gtm.routing.compute import compute_plan
 from tests.support import targets
 from tests.support.targets import FRA1, WEB
@@ -24,7 +24,7 @@ BAD = Signal(attempts=50, window_s=5, errors=20, latency=(0,) * 9 + (50,))
 
 
 def measured(world, **signals):
-    beats = {name: Heartbeat(instance="one", sequence=1) for name in signals}
+    beats = {name: WitnessHeartbeat(instance="one", sequence=1) for name in signals}
     return world.evolve(signals=Map({WEB: Map(signals)}), heartbeats=world.heartbeats.update(beats))
 
 

@@ -5,7 +5,7 @@ import pytest
 
 from gtm.control.writes.audit_log import (
     HEAD,
-    Head,
+    AuditLogHead,
     check_chain,
     head_after_break,
     is_behind,
@@ -16,7 +16,7 @@ from gtm.control.writes.audit_log import (
 
 def _log(count: int) -> dict[str, bytes]:
     stored: dict[str, bytes] = {}
-    head = Head()
+    head = AuditLogHead()
     for number in range(count):
         stored |= {put.key: put.value for put in next_records(head, {"who": "ann", "number": number})}
         head = read_head(stored[HEAD], 1)
@@ -91,6 +91,6 @@ def test_an_unreadable_end_shows(value: bytes) -> None:
 
 
 def test_an_end_that_was_put_back_is_seen() -> None:
-    assert is_behind(Head(sequence=7), "audit/000000000009")
-    assert not is_behind(Head(sequence=9), "audit/000000000009")
-    assert not is_behind(Head(), "")
+    assert is_behind(AuditLogHead(sequence=7), "audit/000000000009")
+    assert not is_behind(AuditLogHead(sequence=9), "audit/000000000009")
+    assert not is_behind(AuditLogHead(), "")

@@ -13,7 +13,7 @@ from gtm.model.document import DnsZone, GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import Exclusion, Liveness, RoutingPlan
 from gtm.model.reason import Because, Reason
-from gtm.model.report import EndpointAddress, EndpointShard
+from gtm.model.report import EndpointAddress, HeadlessEndpointShard
 from tests.support.dns import addresses, ask, plan, route, service
 from tests.unit.dns.compiler.test_services import CLUSTERSET
 
@@ -122,9 +122,15 @@ def test_documents_and_reports_make_it() -> None:
     document = GlobalService.model_validate(body)
     key = ServiceKey("shop", "web")
     shards = {
-        ("us", "0"): EndpointShard(endpoints=(EndpointAddress(address="10.2.0.1", hostname="web-0"),)),
-        ("eu", "1"): EndpointShard(endpoints=(EndpointAddress(address="10.1.0.2", hostname="web-1"),)),
-        ("eu", "0"): EndpointShard(endpoints=(EndpointAddress(address="10.1.0.1", hostname="web-0"),)),
+        ("us", "0"): HeadlessEndpointShard(
+            endpoints=(EndpointAddress(address="10.2.0.1", hostname="web-0"),)
+        ),
+        ("eu", "1"): HeadlessEndpointShard(
+            endpoints=(EndpointAddress(address="10.1.0.2", hostname="web-1"),)
+        ),
+        ("eu", "0"): HeadlessEndpointShard(
+            endpoints=(EndpointAddress(address="10.1.0.1", hostname="web-0"),)
+        ),
     }
     found = service_dns([document], None, {key: shards})["shop/web"]
     assert found.endpoints == (ENDPOINTS[0], ENDPOINTS[2], ENDPOINTS[3])

@@ -11,7 +11,7 @@ from pydantic import ValidationError
 
 from gtm.dns.geo.client_map import NO_LOCALITY, Geography, compile_client_map, places_of
 from gtm.dns.geo.maxmind import GeographyFile, read_geography
-from gtm.dns.geo.ranges import Intervals
+from gtm.dns.geo.ranges import AddressIntervals
 from gtm.model.document import ClientMapSpec
 from gtm.model.errors import ConfigError
 from tests.support.mmdb import Value, write_mmdb
@@ -118,7 +118,7 @@ def test_reading_keeps_one_interval_a_border(tmp_path: Path) -> None:
     networks = {f"20.{a}.{b}.0/24": place("EU", "DE") for a in range(4) for b in range(256)}
     write_mmdb(tmp_path / "c.mmdb", networks)
     found = read_geography(tmp_path / "c.mmdb", places_of(spec(tmp_path / "c.mmdb")))
-    assert found.v4 == Intervals(
+    assert found.v4 == AddressIntervals(
         32, (0, int(IPv4Address("20.0.0.0")), int(IPv4Address("20.4.0.0"))), (NO_LOCALITY, 1, NO_LOCALITY)
     )
 
@@ -137,7 +137,7 @@ def test_overlay_is_longest_prefix_then_geography_then_default(
         cidrs[str(ip_network((first << 24, length), strict=False))] = names[owner]
     base = {0: NO_LOCALITY} | {first << 24: owner for first, owner in sorted(bases)}
     starts = sorted(base)
-    geography = Geography(Intervals(32, tuple(starts), tuple(base[start] for start in starts)))
+    geography = Geography(AddressIntervals(32, tuple(starts), tuple(base[start] for start in starts)))
     document = ClientMapSpec.model_validate(
         {
             "default": "c",

@@ -10,7 +10,7 @@ from gtm.drill.records import State
 from gtm.drill.report.build import DrillRunObservations, build_drill_report
 from gtm.drill.report.html import page
 from gtm.drill.report.markdown_junit import markdown
-from gtm.drill.report.measurements import GatewayCounts, Sample
+from gtm.drill.report.measurements import GatewayCounts, RequestSample
 from gtm.drill.report.result import Outcome, Times
 from gtm.drill.scenarios.parser import read_scenario
 
@@ -29,7 +29,7 @@ def course(
     for tenth in range(900, 1300):
         at = tenth / 10
         cluster = next(name for since, name in sorted(served.items(), reverse=True) if at >= since)
-        samples.append(Sample(at=at, kind="call", label=LABEL, ok=True, clusters=(cluster,)))
+        samples.append(RequestSample(at=at, kind="call", label=LABEL, ok=True, clusters=(cluster,)))
     return DrillRunObservations(
         state=State(
             id="drill-1",

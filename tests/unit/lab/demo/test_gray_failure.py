@@ -5,19 +5,19 @@ import pytest
 
 from gtm.lab.demo.gray_failure import GrayFailureResult, evaluate_shift, summarize_caller_traffic
 from gtm.lab.demo.results import StepResult
-from gtm.lab.load import Request
+from gtm.lab.load import LoggedRequest
 
 
 def records(*, served=5, answered=5, failed=2):
     """Of 100 requests and 100 DNS queries from ap, these numbers went to ap or failed."""
-    found = [Request(at=0, kind="egress", source="eu", target="web.shop.global", cluster="ap")] * 50
+    found = [LoggedRequest(at=0, kind="egress", source="eu", target="web.shop.global", cluster="ap")] * 50
     for n in range(100):
         cluster, address = "ap" if n < served else "eu", "10.0.0.1" if n < answered else "10.0.0.2"
         found += [
-            Request(
+            LoggedRequest(
                 at=0, kind="egress", source="ap", target="web.shop.global", cluster=cluster, ok=n >= failed
             ),
-            Request(at=0, kind="dns", source="ap", target="web.shop.example.com", answers=[address]),
+            LoggedRequest(at=0, kind="dns", source="ap", target="web.shop.example.com", answers=[address]),
         ]
     return found
 

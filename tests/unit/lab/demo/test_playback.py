@@ -11,12 +11,12 @@ from gtm.lab.demo.playback import run_step_to_result
 from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.demo.steps import CHAPTERS, TOUR, DemoStep
 from gtm.lab.lab import Lab
-from gtm.lab.load import Request
+from gtm.lab.load import LoggedRequest
 from tests.unit.lab.test_process import shell
 
 
 def traffic(*, calls=5, failed_calls=0, queries=3, failed_queries=0, answers=("127.0.10.1",)):
-    record = partial(Request, at=0, source="eu", target="web.shop.global")
+    record = partial(LoggedRequest, at=0, source="eu", target="web.shop.global")
     return [
         *(record(kind="egress", ok=n >= failed_calls, cluster="eu") for n in range(calls)),
         *(record(kind="dns", ok=n >= failed_queries, answers=list(answers)) for n in range(queries)),

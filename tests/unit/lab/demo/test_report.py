@@ -9,7 +9,7 @@ import pytest
 
 from gtm.lab.demo.report import Timeline, html_report, text_chart
 from gtm.lab.demo.results import DemoResult, StepResult
-from gtm.lab.load import Request
+from gtm.lab.load import LoggedRequest
 
 FAULT = "3 requests failed: " + "[bold]<b> a long reason " * 12 + "end"
 RESULT = DemoResult(ok=False, steps=[StepResult(name="drain", ok=False, faults=[FAULT])], versions={})
@@ -17,11 +17,13 @@ RESULT = DemoResult(ok=False, steps=[StepResult(name="drain", ok=False, faults=[
 
 def failover():
     """eu serves 6 requests/s for 4 s. Then 3 requests fail, and us serves the rest."""
-    requests = [Request(at=100, kind="dns", source="eu", target="web")]
+    requests = [LoggedRequest(at=100, kind="dns", source="eu", target="web")]
     for number in range(48):
         cluster, ok = "eu" if number < 24 else "us", not 24 <= number < 27
         at = 100 + number // 6
-        requests.append(Request(at=at, kind="egress", source="eu", target="web", cluster=cluster, ok=ok))
+        requests.append(
+            LoggedRequest(at=at, kind="egress", source="eu", target="web", cluster=cluster, ok=ok)
+        )
     return Timeline(clusters=["eu", "us"], requests=requests, step_start_times=[100, 104], ended_at=108)
 
 

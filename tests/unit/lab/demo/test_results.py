@@ -14,7 +14,7 @@ from gtm.lab.demo.results import (
     share_error,
     share_mismatches,
 )
-from gtm.lab.load import Request
+from gtm.lab.load import LoggedRequest
 
 
 def call(
@@ -25,8 +25,8 @@ def call(
     kind: str = "egress",
     ok: bool = True,
     hops: tuple[str, ...] = ("http://127.0.10.1:1/",),
-) -> Request:
-    return Request(
+) -> LoggedRequest:
+    return LoggedRequest(
         at=1.0,
         kind=kind,
         source=source,

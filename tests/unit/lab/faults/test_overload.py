@@ -14,7 +14,7 @@ import pytest
 from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.scenarios.parser import read_scenario
 from gtm.federation.ca.authority import Authority
-from gtm.lab.backend import Backend, Behavior
+from gtm.lab.backend import Backend, BackendBehavior
 from gtm.lab.faults.drill_traffic import LabTraffic
 from gtm.lab.faults.injector import FaultServer, LabFaults
 from gtm.lab.load import MAX_PENDING, EgressCaller, LoadConfig
@@ -132,7 +132,7 @@ async def test_a_backend_that_was_killed_during_its_fault_comes_back_healthy(lab
 
 
 async def test_load_is_open_loop_and_requests_in_flight_are_counted(caller):
-    caller.backend.configure(Behavior(service_time_s=3))
+    caller.backend.configure(BackendBehavior(service_time_s=3))
     await caller.faults.inject(fault("fault: load, requestsPerSecond: 200, timeout: 20s"))
     counters = caller.backend.counters
     await until(lambda: counters.seen - counters.completed > MAX_PENDING)
@@ -143,7 +143,7 @@ async def test_load_is_open_loop_and_requests_in_flight_are_counted(caller):
 
 @pytest.mark.parametrize("expected", [200, 503])
 async def test_load_never_retries_and_checks_the_expected_status(caller, expected):
-    caller.backend.configure(Behavior(error_rate=1, path="/broken"))
+    caller.backend.configure(BackendBehavior(error_rate=1, path="/broken"))
     load = f"fault: load, requestsPerSecond: 50, path: /broken, expectedStatus: {expected}"
     await caller.faults.inject(fault(load))
     await until(lambda: caller.backend.counters.seen >= 5)

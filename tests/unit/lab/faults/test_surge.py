@@ -5,7 +5,7 @@ import pytest
 
 from gtm.lab.demo.results import StepResult
 from gtm.lab.faults.surge import evaluate_surge
-from gtm.lab.load import Request
+from gtm.lab.load import LoggedRequest
 
 
 @pytest.mark.parametrize(
@@ -19,7 +19,7 @@ from gtm.lab.load import Request
 )
 def test_the_surge_step_fails_on_amplification_or_slow_recovery(peak_ms, last_ms, received, error):
     times = ((0, peak_ms), (10, last_ms))
-    sent = [Request(at=at, kind="egress", source="eu", target="web", took_ms=ms) for at, ms in times]
+    sent = [LoggedRequest(at=at, kind="egress", source="eu", target="web", took_ms=ms) for at, ms in times]
     result = StepResult(name="surge")
     evaluate_surge(result, sent, received)
     assert [error in each for each in result.faults] == ([True] if error else [])

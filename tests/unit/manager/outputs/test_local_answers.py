@@ -17,7 +17,7 @@ from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.override import Action, Override
 from gtm.model.plan import SourceKind
-from gtm.model.vote import AddressVote, Heartbeat, LocalAnswer, TargetVotes
+from gtm.model.vote import AddressVote, LocalAnswer, TargetVotes, WitnessHeartbeat
 from gtm.witness.local_gateways import LocalGatewayProbes, clusters_without_quorum
 from gtm.witness.settings import WitnessTiming
 from gtm.witness.targets import gateway_listener_targets
@@ -40,7 +40,7 @@ def fleet(sites=("fra", "nyc"), check=True, **routing):
     }
     service = GlobalService.model_validate({"metadata": {"namespace": "shop", "name": "web"}, "spec": spec})
     state = world([service, *(witness(f"dns-{site}", site) for site in sites)])
-    beat = Heartbeat(instance="i", sequence=1, roles=("dns",))
+    beat = WitnessHeartbeat(instance="i", sequence=1, roles=("dns",))
     return state.evolve(heartbeats=Map({f"dns-{site}": beat for site in sites}))
 
 
@@ -120,7 +120,7 @@ def manager(state, connected=True):
 
 def test_other_nodes_deviations_are_shown_only_while_their_heartbeats_are_current():
     _, differences = served(fleet(), FRA, FRA6)
-    beat = Heartbeat(instance="i", sequence=1, local_answers=differences, local_answer_count=1)
+    beat = WitnessHeartbeat(instance="i", sequence=1, local_answers=differences, local_answer_count=1)
     state = fleet().evolve(heartbeats=Map({"dns-nyc": beat}))
     (alert,) = local_answer_alerts(manager(state), "shop/web")
     assert alert in active_alerts(manager(state))

@@ -3,7 +3,7 @@
 
 from prometheus_client import CollectorRegistry
 
-from gtm.control.writes.audit_log import Head, next_records
+from gtm.control.writes.audit_log import AuditLogHead, next_records
 from gtm.manager.tasks.audit_check import AuditWatch
 from gtm.store.follower import Follower
 from gtm.store.memory import MemoryStore
@@ -13,7 +13,7 @@ from gtm.store.protocol import Put
 async def test_a_record_that_was_altered_by_hand_is_named() -> None:
     store = MemoryStore()
     watch = AuditWatch(store, Follower(store, registry=CollectorRegistry()))
-    records = next_records(Head(), {"who": "ann"})
+    records = next_records(AuditLogHead(), {"who": "ann"})
     await store.commit([], records)
     await watch.check()
     assert watch.chain_errors == ()

@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.control.diagnostics.etcd_space import database_alerts
 from gtm.store.etcd.compaction import Maintenance
-from gtm.store.etcd.space import Usage
+from gtm.store.etcd.space import DatabaseUsage
 from gtm.store.etcd.store import EtcdOptions, EtcdStore
 
 HOUR, MIB = 3600, 2**20
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.parametrize("retention_s", [HOUR, None], ids=["manager"
 async def _size_at_first_alert(size_at, until_s, retention_s):
     async def read(now_s):
         size = int(size_at(now_s))
-        return Usage(size_bytes=size, in_use_bytes=size, quota_bytes=QUOTA, nospace=False)
+        return DatabaseUsage(size_bytes=size, in_use_bytes=size, quota_bytes=QUOTA, nospace=False)
 
     async def skip_compaction(*_):
         pass

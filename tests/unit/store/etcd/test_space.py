@@ -4,7 +4,7 @@
 import pytest
 
 from gtm.control.diagnostics.etcd_space import database_alerts, database_risks
-from gtm.store.etcd.space import Database, Growth, Retention, Usage
+from gtm.store.etcd.space import Database, DatabaseUsage, Growth, Retention
 
 HOUR, DAY, MIB, GIB = 3600, 86400, 2**20, 2**30
 
@@ -17,7 +17,7 @@ def _forecasts(size_at, until_s):
 
 
 def _usage(percent):
-    return Usage(size_bytes=percent, in_use_bytes=percent, quota_bytes=100, nospace=False)
+    return DatabaseUsage(size_bytes=percent, in_use_bytes=percent, quota_bytes=100, nospace=False)
 
 
 def test_steady_growth_gives_the_time_until_full() -> None:
