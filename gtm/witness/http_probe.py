@@ -70,24 +70,34 @@ class ReadyConnection:
 
 
 class PublicProbe:
-    """Probes a public listener as a client would, and remembers whether the port uses TLS."""
+    """Probes a public listener as a client would, and remembers whether the port uses TLS.
+
+    It first offers only the curve P-256, which can cost much less CPU than the system's default offer.
+    """
 
     def __init__(self, address: str, port: int) -> None:
         self._address = address
         self._port = port
         self._is_plaintext = False
+        self._may_accept_p256 = True
 
     async def probe(self, timeout_s: float) -> WitnessProbeResult:
         """Run one probe on a new connection. Raises only on cancellation."""
         return await _run_probe(self._probe, timeout_s, self.close)
 
     def close(self) -> None:
-        """Forget whether the port uses TLS."""
+        """Forget whether the port uses TLS, and with which curves."""
         self._is_plaintext = False
+        self._may_accept_p256 = True
 
     async def _probe(self) -> float:
         if self._is_plaintext:
             return await self._probe_once(None)
+        if self._may_accept_p256:
+            try:
+                return await self._probe_once(_unverified_context("prime256v1"))
+            except (ssl.SSLError, ConnectionResetError):
+                self._may_accept_p256 = False
         try:
             return await self._probe_once(_unverified_context())
         except ssl.SSLError:
@@ -106,7 +116,7 @@ class PublicProbe:
 class PortProbe:
     """A TCP health check for an external load balancer.
 
-    Failures are `tentative`, because this witness may lack a route to the network or its address family.
+    Failures are tentative, because this witness may lack a route to the network or its address family.
     """
 
     def __init__(self, address: str, port: int) -> None:
@@ -130,13 +140,15 @@ class PortProbe:
 
 
 @cache
-def _unverified_context() -> ssl.SSLContext:
+def _unverified_context(only_curve: str | None = None) -> ssl.SSLContext:
     # The probe tests reachability, so the certificate is not verified. The context is cached because creating
     # it takes as long as the rest of a probe.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     context.set_alpn_protocols(["http/1.1"])
+    if only_curve:
+        context.set_ecdh_curve(only_curve)
     return context
 
 

@@ -11,6 +11,7 @@ target was missed.
 import argparse
 import importlib
 import json
+import os
 import subprocess
 import sys
 import tempfile
@@ -82,7 +83,9 @@ def measure(module: str) -> Result:
     code = "import sys; from tests.benchmarks.targets import write_result; write_result(*sys.argv[1:])"
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory) / "result.json"
-        done = subprocess.run([sys.executable, "-c", code, module, file], check=False)
+        # gRPC would log a line for each of hundreds of connections when a server stops.
+        environment = {"GRPC_VERBOSITY": "ERROR", **os.environ}
+        done = subprocess.run([sys.executable, "-c", code, module, file], check=False, env=environment)
         return json.loads(file.read_text()) if file.exists() else f"exited with {done.returncode}"
 
 

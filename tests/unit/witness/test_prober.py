@@ -1,17 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A process that lacks file descriptors or CPU time does not blame the gateways that it probes."""
+"""A process does not blame the gateways that it probes for its own limits: descriptors, CPU or TLS curves."""
 
 import asyncio
 import resource
 import threading
 from contextlib import contextmanager
 
+import pytest
+
 from gtm.model.ids import Side
 from gtm.model.vote import AddressVote
+from gtm.witness.http_probe import PublicProbe
 from gtm.witness.local_gateways import LocalGatewayProbes
 from gtm.witness.prober import Prober
 from gtm.witness.settings import WitnessTiming
 from gtm.witness.targets import ListenerTarget
+from tests.support.checked_servers import Ca, Site, server_context
 from tests.support.ports import free_port
 from tests.unit.witness.worlds import cluster, gateway, world
 
@@ -64,3 +68,15 @@ async def test_a_stalled_process_does_not_use_up_the_timeout():
         )
         result = (await Prober(None, 2).probe([target]))[target]
     assert (result.ok, result.failure_reason) == (True, "")
+
+
+@pytest.mark.parametrize("curve", ["prime256v1", "secp384r1", "X25519"])
+async def test_a_public_listener_passes_with_any_curve(tmp_path, curve):
+    context = server_context(Ca(tmp_path).issue())
+    context.set_ecdh_curve(curve)
+    async with Site().running(tls=context) as site:
+        probe = PublicProbe("127.0.0.1", site.port)
+        for _ in range(2):
+            result = await probe.probe(90)
+            assert result.ok, result.failure_reason
+    assert not (await probe.probe(90)).ok
