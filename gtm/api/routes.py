@@ -29,7 +29,7 @@ from gtm.api.http.route import MAX_MANIFEST_BYTES, ApiRoute
 from gtm.api.roles import Role
 from gtm.api.schemas import fleet as rows
 from gtm.api.schemas import responses as out
-from gtm.control.demand.seeds import DemandSeed
+from gtm.control.demand.seeds import Seed
 from gtm.control.timeline.events import Timeline
 from gtm.control.views.address_checks import AddressCheck
 from gtm.control.views.decision_buffer import Entry
@@ -136,7 +136,7 @@ ROUTES: tuple[ApiRoute, ...] = (
     ApiRoute("POST", "whatif", FleetHandlers.whatif, VIEWER, (Outlook, dict[str, Loss]), fleet.WhatIf),
     ApiRoute("GET", f"{_SERVICE}/forecast", ForecastHandlers.forecast, VIEWER, DemandForecast,
              query_parameters=("for_s",)),
-    ApiRoute("POST", f"{_SERVICE}/forecast/seed", ForecastHandlers.seed, OPERATOR, SeedResult, DemandSeed),
+    ApiRoute("POST", f"{_SERVICE}/forecast/seed", ForecastHandlers.seed, OPERATOR, SeedResult, Seed),
     ApiRoute("GET", "forecast/drain", ForecastHandlers.drain, VIEWER, DrainAdvice,
              query_parameters=("cluster", "for_s", "service")),
     ApiRoute("GET", "audit", rollback.AuditLog.audit, VIEWER, list[out.AuditRow], query_parameters=_PAGE,

@@ -2,7 +2,8 @@
 """A lab backend: an HTTP server for the endpoint addresses of one zone.
 
 Every response names the cluster, zone and endpoint that served it. By default the backend responds at once
-and never fails. A `BackendBehavior` adds service time, a concurrency limit or errors. Health checks are exempt.
+and never fails. A `BackendBehavior` adds service time, a concurrency limit or errors. Health checks are
+exempt.
 """
 
 import argparse

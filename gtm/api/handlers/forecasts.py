@@ -12,7 +12,7 @@ from gtm.api.handlers.changes import actor_of
 from gtm.api.http.responses import json_response, read_body
 from gtm.control.demand.forecaster import DemandForecaster, require_forecaster
 from gtm.control.demand.history_file import TOTAL
-from gtm.control.demand.seeds import DemandSeed
+from gtm.control.demand.seeds import Seed
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
@@ -93,7 +93,7 @@ class ForecastHandlers:
         """Import the history of a service's demand for all managers. It replaces an earlier import."""
         actor = actor_of(request, "")
         service = self._service(request)
-        seed = await read_body(request, DemandSeed)
+        seed = await read_body(request, Seed)
         forecaster = require_forecaster(self._manager)
         current_step = step_at(forecaster.clock())
         series = seed.series()

@@ -20,7 +20,7 @@ from gtm.store.protocol import Compare, Delete, Store
 _log = structlog.get_logger()
 
 
-class DemandSeed(msgspec.Struct):
+class Seed(msgspec.Struct):
     """Imported history of one service's total demand."""
 
     start: Annotated[float, msgspec.Meta(ge=0, le=1e11)]
@@ -62,7 +62,7 @@ async def _read_seed(store: Store, service: str) -> tuple[int, Series | None]:
     for entry in (await store.list(key, limit=1)).entries:
         if entry.key == key:
             try:
-                return entry.mod_revision, msgspec.json.decode(entry.value, type=DemandSeed).series()
+                return entry.mod_revision, msgspec.json.decode(entry.value, type=Seed).series()
             except msgspec.DecodeError as error:
                 _log.warning("demand_seed_unreadable", key=key, reason=str(error))
                 return entry.mod_revision, None

@@ -9,7 +9,7 @@ import pytest
 
 from gtm.control.demand.forecaster import DemandForecaster, expected_demand
 from gtm.control.demand.history_file import TOTAL, HistoryFile
-from gtm.control.demand.seeds import DemandSeed
+from gtm.control.demand.seeds import Seed
 from gtm.forecast.headroom import headrooms
 from gtm.forecast.outlook import forecast_demand
 from gtm.forecast.series import Series
@@ -50,7 +50,7 @@ class Site(SimpleNamespace):
         await self.forecaster.sample()
 
     async def seed(self, rates):
-        seed = DemandSeed((START - len(rates)) * STEP_S, [float(rate) for rate in rates])
+        seed = Seed((START - len(rates)) * STEP_S, [float(rate) for rate in rates])
         await self.store.commit([], [Put(keys.demand_seed(SERVICE), msgspec.json.encode(seed))])
         await self.forecaster.predict()
 
