@@ -72,13 +72,14 @@ class ReadyConnection:
 class PublicProbe:
     """Probes a public listener as a client would, and remembers whether the port uses TLS.
 
-    It first offers only the curve P-256, which can cost much less CPU than the system's default offer.
+    While a TLS listener is healthy, it offers only the curve P-256, which can cost much less CPU than the
+    system's default offer. If the listener ever rejects that, it uses the default from then on.
     """
 
     def __init__(self, address: str, port: int) -> None:
         self._address = address
         self._port = port
-        self._is_plaintext = False
+        self._is_plaintext = self._is_tls = False
         self._may_accept_p256 = True
 
     async def probe(self, timeout_s: float) -> WitnessProbeResult:
@@ -86,23 +87,23 @@ class PublicProbe:
         return await _run_probe(self._probe, timeout_s, self.close)
 
     def close(self) -> None:
-        """Forget whether the port uses TLS, and with which curves."""
-        self._is_plaintext = False
-        self._may_accept_p256 = True
+        """Forget whether the port uses TLS."""
+        self._is_plaintext = self._is_tls = False
 
     async def _probe(self) -> float:
         if self._is_plaintext:
             return await self._probe_once(None)
-        if self._may_accept_p256:
+        if self._is_tls and self._may_accept_p256:
             try:
                 return await self._probe_once(_unverified_context("prime256v1"))
             except (ssl.SSLError, ConnectionResetError):
                 self._may_accept_p256 = False
         try:
-            return await self._probe_once(_unverified_context())
+            elapsed_s = await self._probe_once(_unverified_context())
+            self._is_tls = True
         except ssl.SSLError:
             elapsed_s = await self._probe_once(None)
-        self._is_plaintext = True
+            self._is_plaintext = True
         return elapsed_s
 
     async def _probe_once(self, context: ssl.SSLContext | None) -> float:

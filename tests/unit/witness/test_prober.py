@@ -76,7 +76,22 @@ async def test_a_public_listener_passes_with_any_curve(tmp_path, curve):
     context.set_ecdh_curve(curve)
     async with Site().running(tls=context) as site:
         probe = PublicProbe("127.0.0.1", site.port)
-        for _ in range(2):
+        for _ in range(3):
             result = await probe.probe(90)
             assert result.ok, result.failure_reason
     assert not (await probe.probe(90)).ok
+
+
+async def test_a_plaintext_listener_is_detected_with_one_extra_connection():
+    """All connections of a probe share its timeout, so a third would fail a distant listener."""
+
+    async def respond(reader, writer):
+        requests.append(await reader.read(4096))
+        writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
+        writer.close()
+
+    requests = []
+    async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
+        probe = PublicProbe("127.0.0.1", server.sockets[0].getsockname()[1])
+        assert (await probe.probe(90)).ok
+    assert len(requests) == 2
