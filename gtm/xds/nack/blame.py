@@ -10,7 +10,6 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import combinations, islice
-from typing import NamedTuple
 
 from envoy.config.cluster.v3 import cluster_pb2
 from envoy.config.core.v3 import base_pb2, extension_pb2
@@ -35,11 +34,8 @@ _MAX_COMBINED_TRIALS = 256
 """How many combinations of documents to try, after each single document, before reverting all of them."""
 
 
-class PartKey(NamedTuple):
-    type_url: str
-    resource_name: str
-    part_name: str
-    """A virtual host, JWT issuer, log file or document. Empty means the whole resource."""
+PartKey = tuple[str, str, str]
+"""(type URL, resource name, part). A part is a virtual host, JWT issuer, log file or document; '' = all."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,7 +78,7 @@ def blame_parts_named_in_nack(
         return
     listener_error = error_for_resource(resource, nack_message)
     for file in sorted(revert_access_logs.log_files_in_nack(nack_message)):
-        unit = PartKey(LISTENER, resource.name, file)
+        unit = (LISTENER, resource.name, file)
         if content := content_of(resource, unit):
             documents = tuple(sorted(footprints.envoy_filters_with_footprint(resource, "access_log")))
             yield (
@@ -97,7 +93,7 @@ def blame_parts_named_in_nack(
                 nack_message=listener_error,
                 changed_documents=(issuer.rpartition("/")[0],),
             )
-            yield PartKey(resource.type_url, resource.name, issuer), blame
+            yield (resource.type_url, resource.name, issuer), blame
 
 
 def blame_parts(
@@ -127,7 +123,7 @@ def _blame_patches(
                 nack_message=nack_message,
                 changed_documents=(document,),
             )
-            yield PartKey(LISTENER, listener.name, document), blame
+            yield (LISTENER, listener.name, document), blame
 
 
 def _blame_hosts(
@@ -142,7 +138,7 @@ def _blame_hosts(
         acked_hashes = _host_patch_hashes(acked_host) if acked_host else {}
         if documents := _changed_documents(hashes, acked_hashes):
             yield (
-                PartKey(ROUTE, resource.name, name),
+                (ROUTE, resource.name, name),
                 NackCause(rejected_content=host.body, nack_message=nack_message, changed_documents=documents),
             )
 
@@ -160,7 +156,7 @@ def blame_services(resource: Resource, last_acked: Resource | None, nack_message
         host for name, host in parse_route_config(resource).hosts.items() if host != acked_hosts.get(name)
     ]
     return {
-        PartKey(ROUTE, resource.name, host.name): NackCause(
+        (ROUTE, resource.name, host.name): NackCause(
             rejected_content=host.body,
             nack_message=nack_message,
             changed_documents=(
@@ -176,7 +172,7 @@ def blame_whole_resource(
 ) -> Blames:
     """Blame the whole resource because reverting parts did not help. Empty if no document is involved."""
     type_url = resource.type_url
-    unit = PartKey(type_url, resource.name, "")
+    unit = (type_url, resource.name, "")
     hashes = _patch_hashes(type_url, resource.body)
     acked_hashes = _patch_hashes(type_url, last_acked.body) if last_acked else {}
     documents = _changed_documents(hashes, acked_hashes)

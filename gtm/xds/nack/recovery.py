@@ -107,21 +107,13 @@ def _record_ack(
     blamed = {
         unit: blame
         for unit, blame in state.blamed_parts.items()
-        if unit.type_url != type_url
-        or unit.resource_name not in acked_resources
-        or content_of(acked_resources[unit.resource_name], unit) != blame.rejected_content
+        if unit[0] != type_url
+        or unit[1] not in acked_resources
+        or content_of(acked_resources[unit[1]], unit) != blame.rejected_content
     }
-    for name in {
-        unit.resource_name
-        for unit in blamed
-        if unit.type_url == type_url and unit.resource_name in acked_resources
-    }:
+    for name in {unit[1] for unit in blamed if unit[0] == type_url and unit[1] in acked_resources}:
         for unit in _next_suspects(
-            {
-                unit: blame
-                for unit, blame in blamed.items()
-                if (unit.type_url, unit.resource_name) == (type_url, name)
-            }
+            {unit: blame for unit, blame in blamed.items() if unit[:2] == (type_url, name)}
         ):
             del blamed[unit]
     return NackRecoveryState(
@@ -141,9 +133,7 @@ def _record_ack(
 def _next_suspects(blamed_parts: Blames) -> list[PartKey]:
     """Return the smallest half of a resource's suspects. If a whole listener is reverted, it goes first."""
     whole_listeners = {
-        unit: blame
-        for unit, blame in blamed_parts.items()
-        if unit.type_url == LISTENER and not unit.part_name
+        unit: blame for unit, blame in blamed_parts.items() if unit[0] == LISTENER and not unit[2]
     }
     confirmed_counts = Counter(
         blame.changed_documents for blame in blamed_parts.values() if blame.is_confirmed
@@ -185,7 +175,7 @@ def _record_nack(
             rejected_content=resource.body, nack_message=nack_message, changed_documents=documents
         )
         return replace(
-            state, blamed_parts={PartKey(resource.type_url, resource.name, ""): blame, **state.blamed_parts}
+            state, blamed_parts={(resource.type_url, resource.name, ""): blame, **state.blamed_parts}
         )
     nack_message = error_for_resource(resource, nack_message)
     if not new_blames and gateway_has_resource and last_acked is None:
@@ -196,7 +186,7 @@ def _record_nack(
         new_blames = {
             unit: replace(blame, is_confirmed=False)
             for unit, blame in _blamed_in(state, resource).items()
-            if unit.part_name
+            if unit[2]
         }
         service_blames = bisect_suspects(unblamed(blame_services(resource, last_acked, nack_message)))
         new_blames |= service_blames or blame_whole_resource(resource, last_acked, nack_message, new_blames)
@@ -235,8 +225,8 @@ def _blamed_in(state: NackRecoveryState, resource: Resource) -> Blames:
     return {
         unit: blame
         for unit, blame in state.blamed_parts.items()
-        if (unit.type_url, unit.resource_name) == (resource.type_url, resource.name)
-        and not unit.part_name.startswith((revert_jwt.PART_PREFIX, revert_access_logs.PART_PREFIX))
+        if unit[:2] == (resource.type_url, resource.name)
+        and not unit[2].startswith((revert_jwt.PART_PREFIX, revert_access_logs.PART_PREFIX))
     }
 
 
@@ -249,7 +239,7 @@ def revert_rejected(
     resources = {type_url: dict(desired_snapshot.of(type_url)) for type_url in MESSAGE_TYPES}
     still_blamed: dict[PartKey, NackCause] = {}
     # Revert parts first, because blame on a whole listener refers to its content after those reverts.
-    for unit, blame in sorted(state.blamed_parts.items(), key=lambda item: not item[0].part_name):
+    for unit, blame in sorted(state.blamed_parts.items(), key=lambda item: not item[0][2]):
         type_url, name, part = unit
         resource = resources[type_url].get(name)
         if (
@@ -263,11 +253,7 @@ def revert_rejected(
             )
     for name, target_routes in desired_snapshot.of(ROUTE).items():
         last_acked = state.acked_resources.get(ROUTE, {}).get(name)
-        filters = frozenset(
-            unit.part_name
-            for unit in still_blamed
-            if (unit.type_url, unit.resource_name) == (LISTENER, name) and unit.part_name
-        )
+        filters = frozenset(unit[2] for unit in still_blamed if unit[:2] == (LISTENER, name) and unit[2])
         routes = (
             _revert_filter_scopes(target_routes, last_acked, filters)
             if filters and last_acked
@@ -277,7 +263,7 @@ def revert_rejected(
         hosts = {unit: blame for unit, blame in blamed if content_of(routes, unit) == blame.rejected_content}
         still_blamed |= hosts
         resources[ROUTE][name] = (
-            _revert_virtual_hosts(routes, last_acked, frozenset(unit.part_name for unit in hosts))
+            _revert_virtual_hosts(routes, last_acked, frozenset(unit[2] for unit in hosts))
             if hosts
             else routes
         )
@@ -375,7 +361,7 @@ def reverted_resources(state: NackRecoveryState) -> Mapping[tuple[str, str], str
 def documents_by_nack(state: NackRecoveryState) -> dict[tuple[str, str], tuple[str, ...]]:
     """Return the responsible documents, if known, by type URL and NACK message."""
     documents = {
-        (unit.type_url, blame.nack_message): blame.changed_documents
+        (unit[0], blame.nack_message): blame.changed_documents
         for unit, blame in state.blamed_parts.items()
         if not blame.changed_documents
     }
@@ -387,6 +373,6 @@ def documents_by_nack(state: NackRecoveryState) -> dict[tuple[str, str], tuple[s
 
 def blamed_documents(state: NackRecoveryState, type_url: str) -> dict[str, str]:
     """Return the documents blamed for NACKs of one type, sorted, each with its NACK message."""
-    blames = [blame for unit, blame in state.blamed_parts.items() if unit.type_url == type_url]
+    blames = [blame for unit, blame in state.blamed_parts.items() if unit[0] == type_url]
     likeliest = [blame for blame in blames if blame.is_confirmed] or blames
     return dict(sorted((name, blame.nack_message) for blame in likeliest for name in blame.changed_documents))
