@@ -25,6 +25,7 @@ from gtm.cli.output import (
     dial_address,
     emit,
     make_table,
+    print_stderr,
     show,
 )
 from gtm.dns.dnssec.algorithms import signing_functions
@@ -233,8 +234,8 @@ async def export(
 
 def _read_key_pairs(directory: Path) -> Sequence[KeyPair]:
     loaded = KeyDirectory(directory).read()
-    if loaded.errors:
-        raise ConfigError([f"--dnssec-keys: {error}" for error in loaded.errors])
+    for error in loaded.errors:
+        print_stderr(f"warning: --dnssec-keys: {error}")
     return loaded.key_pairs
 
 
