@@ -125,7 +125,7 @@ async def test_files_that_cannot_be_read(gtm: Command, tmp_path: Path, verb: str
         gtm(verb, "-f", str(tmp_path)),
         gtm(verb, "-f", str(binary)),
     )
-    told(missing, 2, f"{tmp_path}/missing.yaml: No such file", "name a file that exists")
+    told(missing, 2, f"{tmp_path}/missing.yaml: No such file", "specify a readable file")
     told(folder, 2, f"{tmp_path}: the directory has no manifests")
     told(other, 2, f"{binary}: isn't UTF-8")
 
