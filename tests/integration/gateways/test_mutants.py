@@ -54,7 +54,7 @@ REFUSED = (
     ("logs", WHEN, "has(1 + request.a)", "field"),
     ("logs", WHEN, "request.path.matches(('('))", "without"),
     ("logs", "%PROTOCOL%", "%START_TIME(%n)%", "line break"),
-    ("logs", "%PROTOCOL%", "%CEL(11%", "know"),
+    ("logs", "%PROTOCOL%", "%CEL(11%", "support"),
     ("metrics", "request.headers['a']", "request.host\n", "line break"),
     ("quotas", HEADER, "request.headers[x-c]", "names no header"),
     ("quotas", HEADER, 'request.headers["\n"]', "names no header"),

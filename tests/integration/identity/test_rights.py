@@ -44,7 +44,9 @@ SAMPLES: dict[str, object] = {
 def foreign_keys() -> set[str]:
     """One key of every sort that the store knows, none of them cluster eu's."""
     made = {keys.CLOCK, keys.EPOCH, keys.CONFIRM, keys.OVERRIDES_REVISION, "config/", "anything"}
-    for _, spell in inspect.getmembers(keys, inspect.isfunction):
+    for function_name, spell in inspect.getmembers(keys, inspect.isfunction):
+        if function_name == "__getattr__":  # added by the alias table
+            continue
         wanted = inspect.signature(spell).parameters
         made.add(spell(**{name: SAMPLES.get(name, "x") for name in wanted}))
     return made
