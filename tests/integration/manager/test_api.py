@@ -287,12 +287,23 @@ async def test_of_two_drains_at_once_one_is_stale_or_refused(stage: Stage, node:
     assert isinstance(lost, StaleWrite | GuardRefused)
 
 
+async def _read_between_heartbeats(client, names):
+    """Return the status and the named views, from a period in which the status of these did not change."""
+    async with asyncio.timeout(90):
+        while True:
+            before = await client.get("status")
+            views = {name: await client.get(name) for name in names}
+            after = await client.get("status")
+            if all(before[name] == after[name] for name in names):
+                return after, views
+
+
 async def test_views_agree_with_each_other(stage: Stage, node: Node) -> None:
     async with stage.client(node) as client:
-        status = await client.get("status")
-        assert status["clusters"] == await client.get("clusters")
-        assert status["witnesses"] == await client.get("witnesses")
-        assert status["gateways"] == await client.get("gateways") == []
+        status, views = await _read_between_heartbeats(client, ("clusters", "witnesses", "gateways"))
+        assert status["clusters"] == views["clusters"]
+        assert status["witnesses"] == views["witnesses"]
+        assert status["gateways"] == views["gateways"] == []
         assert [row["name"] for row in status["clusters"]] == ["eu", "us"]
         assert all((row["services"], row["healthy"]) == (1, 4) for row in status["clusters"])
         rows = await client.get("services")
