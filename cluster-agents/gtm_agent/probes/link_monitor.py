@@ -83,14 +83,13 @@ class LinkMonitor:
     def _watch(self, peer: ClusterName, gateways: set[GatewayAddress]) -> None:
         self._idle_rounds[peer] = 0
         self._has_probes.set()
-        previous = self.probes.get(peer)
-        if previous and previous.gateways == gateways:
-            return
-        self.probes[peer] = LinkProbe(gateways)
-        if previous:
-            previous.close()
-            if not previous.gateways.isdisjoint(gateways):
-                self.probes[peer].state = previous.state._replace(silent_rounds=0)
+        probe = self.probes.get(peer)
+        if probe is None or probe.gateways.isdisjoint(gateways):
+            if probe:
+                probe.close()
+            self.probes[peer] = LinkProbe(gateways)
+        elif probe.gateways != gateways:
+            probe.set_gateways(gateways)
 
     def _forget(self, peer: ClusterName) -> None:
         self.probes.pop(peer).close()

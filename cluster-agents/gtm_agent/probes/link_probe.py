@@ -11,6 +11,7 @@ import socket
 import struct
 from collections import deque
 from collections.abc import Collection
+from itertools import islice
 
 from gtm.health.link_state import LinkState, next_link_state
 from gtm.xds.resources.cluster.endpoints import GatewayAddress
@@ -28,11 +29,17 @@ class LinkProbe:
     """Tries a peer's gateways in turn. A response from any of them shows that the link works."""
 
     def __init__(self, gateways: Collection[GatewayAddress]) -> None:
-        self.gateways = frozenset(gateways)
         self.state = LinkState()
+        self._pending: dict[socket.socket, GatewayAddress] = {}
+        self._responsive: set[GatewayAddress] = set()
+        """The gateways that responded to the last of their handshakes that has ended."""
+        self.set_gateways(gateways)
+
+    def set_gateways(self, gateways: Collection[GatewayAddress]) -> None:
+        """Replace the gateways. Pending handshakes still count, so that a slow link does not fall silent."""
+        self.gateways = frozenset(gateways)
         # The set's arbitrary order mixes the zones, whose addresses are often adjacent.
         self._rotation = deque(self.gateways)
-        self._pending: list[socket.socket] = []
 
     def run_round(self) -> None:
         """Update `state` with the responses since the last round, and start the next handshakes."""
@@ -40,16 +47,24 @@ class LinkProbe:
         self.state = next_link_state(self.state, has_response=has_response)
         count = 1 if has_response else min(len(self._rotation), _ADDRESSES_AFTER_SILENCE)
         try:
-            for _ in range(count):
-                self._rotation.rotate()
-                self._connect(self._rotation[0])
+            for gateway in self._next_gateways(count):
+                self._connect(gateway)
         except OSError:
             # A local error, such as a lack of file descriptors, says nothing about the link.
             self.state = self.state._replace(silent_rounds=0)
 
     def close(self) -> None:
         while self._pending:
-            self._pending.pop().close()
+            self._pending.popitem()[0].close()
+
+    def _next_gateways(self, count: int) -> list[GatewayAddress]:
+        """Add a responsive gateway if the turn has none, so that dead gateways cause no silent rounds."""
+        self._rotation.rotate(count)
+        gateways = list(islice(self._rotation, count))
+        self._responsive &= self.gateways
+        if self._responsive.isdisjoint(gateways):
+            gateways.extend(islice(self._responsive, 1))
+        return gateways
 
     def _collect_responses(self) -> bool:
         poller = select.poll()
@@ -59,14 +74,22 @@ class LinkProbe:
         has_response = False
         for connection in list(self._pending):
             if connection.fileno() in finished:
-                has_response |= connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) in _RESPONSES
-                self._pending.remove(connection)
-                connection.close()
+                is_response = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) in _RESPONSES
+                has_response |= is_response
+                self._end_handshake(connection, has_response=is_response)
         return has_response
+
+    def _end_handshake(self, connection: socket.socket, *, has_response: bool) -> None:
+        gateway = self._pending.pop(connection)
+        connection.close()
+        if has_response:
+            self._responsive.add(gateway)
+        else:
+            self._responsive.discard(gateway)
 
     def _connect(self, gateway: GatewayAddress) -> None:
         if len(self._pending) == _MAX_PENDING:
-            self._pending.pop(0).close()
+            self._end_handshake(next(iter(self._pending)), has_response=False)
         connection = socket.socket(socket.AF_INET6 if ":" in gateway.address else socket.AF_INET)
         try:
             connection.setblocking(False)
@@ -77,6 +100,7 @@ class LinkProbe:
         except OSError as error:
             connection.close()
             if error.errno in _NO_ROUTE:
+                self._responsive.discard(gateway)
                 return
             raise
-        self._pending.append(connection)
+        self._pending[connection] = gateway
