@@ -29,12 +29,12 @@ uint64_t *gtm_limit(struct server *, const struct rate_limits *);
 int gtm_charge(struct server *, const uint8_t *, size_t, uint32_t, const uint8_t *, size_t, uint32_t);
 int gtm_turn(struct server *, int, uint32_t, uint32_t, void *, int *);
 
-struct keep {
-    const uint8_t *name, *body, *told;
-    struct turn *turn;
-    uint32_t name_size, body_size, told_size, tally;
+struct new_entry {
+    const uint8_t *name, *body, *ede_option;
+    struct rotation *rotation;
+    uint32_t name_size, body_size, ede_size, counter;
     uint16_t type, locality, count, index, answers, authorities, additionals;
-    uint8_t flags, rcode, steered, sealed;
+    uint8_t flags, rcode, steered, wants_dnssec;
 };
 
 static uint64_t state;
@@ -52,19 +52,19 @@ static uint8_t *read_file(const char *path, size_t *size)
         abort();
     *size = (size_t)ftell(file);
     rewind(file);
-    uint8_t *octets = malloc(*size);
-    if (!octets || fread(octets, 1, *size, file) != *size)
+    uint8_t *bytes = malloc(*size);
+    if (!bytes || fread(bytes, 1, *size, file) != *size)
         abort();
     fclose(file);
-    return octets;
+    return bytes;
 }
 
 /* A copy of exactly the right size, with some octets changed, perhaps cut short or longer. */
-static uint8_t *damaged(const uint8_t *octets, size_t size, uint32_t most, size_t *left)
+static uint8_t *damaged(const uint8_t *bytes, size_t size, uint32_t most, size_t *left)
 {
     size_t longer = chance(20) ? 0 : chance(300), kept = chance(12) ? size : chance((uint32_t)size + 1);
     uint8_t *copy = malloc(kept + longer ? kept + longer : 1);
-    memcpy(copy, octets, kept);
+    memcpy(copy, bytes, kept);
     for (size_t i = kept; i < kept + longer; i++)
         copy[i] = (uint8_t)chance(256);
     *left = kept + longer;
@@ -74,7 +74,7 @@ static uint8_t *damaged(const uint8_t *octets, size_t size, uint32_t most, size_
 }
 
 /* Every zone denies, and every name has an answer of two variants that take turns. */
-static void fill(struct server *s, struct turn *turn)
+static void fill(struct server *s, struct rotation *rotation)
 {
     static const uint8_t soa[] = {0xC0, 12, 0, 6, 0, 1, 0, 0, 0, 30, 0, 24, 0xC0, 12, 0xC0, 12, 0, 0, 0, 1,
                                   0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0, 4, 0, 0, 0, 5};
@@ -86,11 +86,11 @@ static void fill(struct server *s, struct turn *turn)
         gtm_soa(s, s->table->zones[i].name, s->table->zones[i].size, soa, sizeof soa, pointers, 3, 6, 30);
     for (uint32_t i = 0; i < s->table->node_count && i < 2000; i += 1 + chance(3)) {
         const struct node *node = &s->table->nodes[i];
-        struct keep k = {.name = s->table->octets + node->name, .name_size = node->size, .body = body,
-                         .body_size = sizeof body, .told = body, .told_size = chance(16), .turn = turn,
-                         .tally = TALLY_FREE, .type = 1, .locality = (uint16_t)chance(3), .count = 2,
+        struct new_entry k = {.name = s->table->bytes + node->name, .name_size = node->size, .body = body,
+                         .body_size = sizeof body, .ede_option = body, .ede_size = chance(16), .rotation = rotation,
+                         .counter = COUNTER_FREE, .type = 1, .locality = (uint16_t)chance(3), .count = 2,
                          .flags = chance(8) ? 4 : 0, .rcode = chance(8) ? 0 : (uint8_t)chance(16), .steered = 1,
-                         .sealed = (uint8_t)chance(2)};
+                         .wants_dnssec = (uint8_t)chance(2)};
         k.answers = chance(8) != 0;
         for (k.index = 0; k.index < 2; k.index++)
             if (!gtm_keep(s, &k))
@@ -226,17 +226,17 @@ int main(int argc, char **argv)
         sizes[count++] = size;
     }
     struct server *s = gtm_new(100000);
-    struct turn *turn = malloc(sizeof *turn + 3);
-    turn->at = 0;
-    turn->count = 3;
-    memcpy(turn->order, "\0\1\0", 3);
+    struct rotation *rotation = malloc(sizeof *rotation + 3);
+    rotation->at = 0;
+    rotation->count = 3;
+    memcpy(rotation->order, "\0\1\0", 3);
     for (uint32_t round = 0; round < rounds; round++) {
         gtm_secrets(s, (const uint8_t *)"node", 4, (const uint8_t *)"0123456789abcdef0123456789ABCDEF", 2, !chance(4),
                     chance(4) ? 0 : chance(1300));
         uint8_t *whole = damaged(table, table_size, round % 4 ? 3 : 0, &size);
         s->entries.limit = round % 2 ? 4000 : 1 << 20;
         gtm_take(s, whole, size, state);
-        fill(s, turn);
+        fill(s, rotation);
         limit(s);
         if (round % 64 == 0)
             flood(s, file, all);
@@ -256,7 +256,7 @@ int main(int argc, char **argv)
         free(whole);
     }
     gtm_free(s);
-    free(turn);
+    free(rotation);
     free(queries);
     free(sizes);
     free(file);

@@ -9,8 +9,8 @@ static size_t options_size(const struct server *s, const struct query *q, const 
 {
     if (!q->has_opt)
         return 0;
-    return 11 + (q->has_subnet ? 4u + q->subnet_size : 0) + (q->mints ? 28u : 0) +
-           (q->wants_nsid && s->nsid_size ? 4u + s->nsid_size : 0) + (entry ? entry->told_size : 0u);
+    return 11 + (q->has_subnet ? 4u + q->subnet_size : 0) + (q->sends_cookie ? 28u : 0) +
+           (q->wants_nsid && s->nsid_size ? 4u + s->nsid_size : 0) + (entry ? entry->ede_size : 0u);
 }
 
 static uint8_t *put_option(uint8_t *at, unsigned code, uint32_t size)
@@ -19,9 +19,9 @@ static uint8_t *put_option(uint8_t *at, unsigned code, uint32_t size)
     return at + 4;
 }
 
-static uint8_t *put_octets(uint8_t *at, const void *octets, size_t size)
+static uint8_t *put_bytes(uint8_t *at, const void *bytes, size_t size)
 {
-    memcpy(at, octets, size);
+    memcpy(at, bytes, size);
     return at + size;
 }
 
@@ -31,36 +31,36 @@ static void put_opt(const struct server *s, const struct query *q, const struct 
 {
     const uint8_t head[11] = {0, 0, TYPE_OPT, GTM_MAX_REPLY >> 8, GTM_MAX_REPLY & 0xFF, 0, 0,
                               (uint8_t)(q->dnssec_ok << 7), 0, (uint8_t)((size - 11) >> 8), (uint8_t)(size - 11)};
-    at = put_octets(at, head, 11);
+    at = put_bytes(at, head, 11);
     if (q->has_subnet) {
-        at = put_octets(put_option(at, 8, q->subnet_size), q->subnet, q->subnet_size);
+        at = put_bytes(put_option(at, 8, q->subnet_size), q->subnet, q->subnet_size);
         at[3 - (int)q->subnet_size] = scope;
     }
-    if (q->mints)
-        at = put_octets(put_octets(put_option(at, 10, 24), q->cookie, 8), q->server_cookie, 16);
+    if (q->sends_cookie)
+        at = put_bytes(put_bytes(put_option(at, 10, 24), q->cookie, 8), q->server_cookie, 16);
     if (q->wants_nsid && s->nsid_size)
-        at = put_octets(put_option(at, 3, s->nsid_size), s->nsid, s->nsid_size);
-    if (entry && entry->told_size)
-        put_octets(at, entry->told, entry->told_size);
+        at = put_bytes(put_option(at, 3, s->nsid_size), s->nsid, s->nsid_size);
+    if (entry && entry->ede_size)
+        put_bytes(at, entry->ede_option, entry->ede_size);
 }
 
 /* Appends the OPT record to a response of `size` bytes. Returns 0 if it does not fit. */
-static size_t closed(const struct server *s, const struct query *q, const struct entry *entry, uint8_t scope,
-                     uint8_t *out, size_t size)
+static size_t append_opt(const struct server *s, const struct query *q, const struct entry *entry, uint8_t scope,
+                         uint8_t *out, size_t size)
 {
-    size_t more = options_size(s, q, entry);
-    if (!size || size + more > q->limit)
+    size_t opt_size = options_size(s, q, entry);
+    if (!size || size + opt_size > q->limit)
         return 0;
-    if (more) {
-        put_opt(s, q, entry, scope, out + size, more);
+    if (opt_size) {
+        put_opt(s, q, entry, scope, out + size, opt_size);
         uint32_t additionals = 1u + ((uint32_t)out[10] << 8 | out[11]);
         out[10] = (uint8_t)(additionals >> 8);
         out[11] = (uint8_t)additionals;
     }
-    return size + more;
+    return size + opt_size;
 }
 
-static uint32_t tally_of(uint32_t first, uint16_t type)
+static uint32_t counter_index(uint32_t first, uint16_t type)
 {
     return first + (type < GTM_TYPES ? type : 0);
 }
@@ -73,10 +73,10 @@ static int has_type(const struct table *t, uint32_t map, uint16_t type)
 
 /* Writes NXDOMAIN (no node) or NODATA with the zone's SOA. Its compression pointers are shifted by the number of
  * bytes before the zone's name. */
-static size_t deny(struct server *s, const struct query *q, const struct zone *zone, uint32_t apex,
-                   const struct node *node, uint8_t *out)
+static size_t write_negative(struct server *s, const struct query *q, const struct zone *zone, uint32_t apex,
+                             const struct node *node, uint8_t *out)
 {
-    uint32_t moved = apex < q->labels ? q->at[apex] : q->name_size - 1, size = q->end + 4;
+    uint32_t shift = apex < q->labels ? q->at[apex] : q->name_size - 1, size = q->end + 4;
     if (!zone->soa || size + zone->soa_size > GTM_MAX_REPLY || q->qtype < 1 || q->qtype > TYPE_LAST ||
         q->qtype == TYPE_OPT || q->qtype == TYPE_DS || q->qtype == TYPE_NXNAME)
         return 0;
@@ -92,23 +92,24 @@ static size_t deny(struct server *s, const struct query *q, const struct zone *z
     memcpy(blob, zone->soa, zone->soa_size);
     for (uint32_t i = 0; i < zone->pointer_count; i++) {
         uint8_t *at = blob + zone->pointers[i];
-        uint32_t pointer = ((uint32_t)at[0] << 8 | at[1]) + moved;
+        uint32_t pointer = ((uint32_t)at[0] << 8 | at[1]) + shift;
         at[0] = (uint8_t)(pointer >> 8);
         at[1] = (uint8_t)pointer;
     }
     if (node && node->ttl < zone->soa_ttl)
         for (int i = 0; i < 4; i++)
             blob[zone->ttl_at + i] = (uint8_t)(node->ttl >> (24 - 8 * i));
-    size = (uint32_t)closed(s, q, NULL, 0, out, size + zone->soa_size);
+    size = (uint32_t)append_opt(s, q, NULL, 0, out, size + zone->soa_size);
     if (size)
-        s->tallies[tally_of(node ? TALLY_NODATA : TALLY_NXDOMAIN, q->qtype)]++;
+        s->counters[counter_index(node ? COUNTER_NODATA : COUNTER_NXDOMAIN, q->qtype)]++;
     return size;
 }
 
 /* Writes the next variant of a cached answer. The rotation advances only if the response is sent. */
-static size_t draw(struct server *s, const struct query *q, const struct entry *entry, int heard, uint8_t *out)
+static size_t write_cached(struct server *s, const struct query *q, const struct entry *entry, int uses_subnet,
+                           uint8_t *out)
 {
-    uint32_t index = entry->turn ? entry->turn->order[entry->turn->at] : 0;
+    uint32_t index = entry->rotation ? entry->rotation->order[entry->rotation->at] : 0;
     const struct variant *v = index < entry->count ? entry->variants[index] : NULL;
     uint32_t size = q->end + 4;
     if (!v || size + v->size > GTM_MAX_REPLY)
@@ -122,39 +123,40 @@ static size_t draw(struct server *s, const struct query *q, const struct entry *
         out[5 + 2 * i] = (uint8_t)counts[i];
     }
     memcpy(out + size, v->body, v->size);
-    uint8_t scope = heard && entry->steered ? scope_of(s->table, &q->client) : 0;
-    size = (uint32_t)closed(s, q, entry, scope, out, size + v->size);
+    uint8_t scope = uses_subnet && entry->steered ? scope_of(s->table, &q->client) : 0;
+    size = (uint32_t)append_opt(s, q, entry, scope, out, size + v->size);
     if (!size)
         return 0;
-    s->tallies[v->tally]++;
-    if (entry->turn && ++entry->turn->at >= entry->turn->count)
-        entry->turn->at = 0;
+    s->counters[v->counter]++;
+    if (entry->rotation && ++entry->rotation->at >= entry->rotation->count)
+        entry->rotation->at = 0;
     return size;
 }
 
 static int is_mapped(const struct address *a)
 {
     static const uint8_t prefix[12] = {[10] = 0xFF, [11] = 0xFF};
-    return a->size == 16 && !memcmp(a->octets, prefix, 12);
+    return a->size == 16 && !memcmp(a->bytes, prefix, 12);
 }
 
 /* Applies strict cookies and size limits to clients with unverified addresses, as gtm.dns.cache.query_key does. */
-static int judge_cookie(const struct server *s, struct query *q, const struct address *from)
+static int apply_cookie_policy(const struct server *s, struct query *q, const struct address *from)
 {
     q->trusted = q->cookie && s->secret_count && check_cookie(s, q, from);
-    if (q->mints && ((s->strict && !q->trusted) || (s->most && q->trusted)))
+    if (q->sends_cookie && ((s->strict && !q->trusted) || (s->nocookie_size && q->trusted)))
         return 0;
-    if (s->most && s->most < q->limit)
-        q->limit = (uint16_t)(s->most < 512 ? 512 : s->most);
+    if (s->nocookie_size && s->nocookie_size < q->limit)
+        q->limit = (uint16_t)(s->nocookie_size < 512 ? 512 : s->nocookie_size);
     return 1;
 }
 
 /* Whether there is a delegation or DNAME at the name or at one of its ancestors. */
-static int is_bent(const struct table *t, const struct query *q, uint32_t label, uint32_t apex, uint32_t zone)
+static int under_cut_or_dname(const struct table *t, const struct query *q, uint32_t label, uint32_t apex,
+                              uint32_t zone)
 {
     for (; label <= apex; label++) {
-        uint32_t found = find_node(t, q, label, zone);
-        if (found == NO_NODE || t->nodes[found].flags & (NODE_CUT | NODE_DNAME))
+        uint32_t node_index = find_node(t, q, label, zone);
+        if (node_index == NO_NODE || t->nodes[node_index].flags & (NODE_CUT | NODE_DNAME))
             return 1;
     }
     return 0;
@@ -162,44 +164,47 @@ static int is_bent(const struct table *t, const struct query *q, uint32_t label,
 
 static size_t look_up(struct server *s, const struct query *q, const struct address *from, uint8_t *out)
 {
-    uint32_t apex, label = 0, found;
+    uint32_t apex, label = 0, node_index;
     struct table *t = s->table;
     struct zone *zone = find_zone(t, q, &apex);
-    int sealed = t->has_signed && q->dnssec_ok;
-    if (!zone || zone->missing || (sealed && q->compact_ok))
+    int wants_dnssec = t->has_signed && q->dnssec_ok;
+    if (!zone || zone->missing || (wants_dnssec && q->compact_ok))
         return 0;
-    uint32_t number = (uint32_t)(zone - t->zones);
-    while ((found = find_node(t, q, label, number)) == NO_NODE)
+    uint32_t zone_index = (uint32_t)(zone - t->zones);
+    while ((node_index = find_node(t, q, label, zone_index)) == NO_NODE)
         if (++label > apex)
             return 0;
-    const struct node *node = &t->nodes[found];
+    const struct node *node = &t->nodes[node_index];
     if (label) {
-        if ((sealed && zone->is_signed) || node->flags & NODE_WILDCARD || (zone->bends && is_bent(t, q, label, apex, number)))
+        if ((wants_dnssec && zone->is_signed) || node->flags & NODE_WILDCARD ||
+            (zone->has_cut_or_dname && under_cut_or_dname(t, q, label, apex, zone_index)))
             return 0;
-        return deny(s, q, zone, apex, NULL, out);
+        return write_negative(s, q, zone, apex, NULL, out);
     }
-    int heard = q->has_subnet && q->source && !zone->deaf;
-    if (heard && is_mapped(&q->client))
+    int uses_subnet = q->has_subnet && q->source && !zone->ignores_subnet;
+    if (uses_subnet && is_mapped(&q->client))
         return 0;
-    uint32_t locality = locate(t, heard ? &q->client : from);
-    const struct entry *entry = entry_find(&s->entries, entry_key(found, sealed, q->qtype, locality));
+    uint32_t locality = locate(t, uses_subnet ? &q->client : from);
+    const struct entry *entry = entry_find(&s->entries, entry_key(node_index, wants_dnssec, q->qtype, locality));
     if (entry)
-        return draw(s, q, entry, heard, out);
-    if ((sealed && zone->is_signed) || node->flags & NODE_ALIAS || (zone->bends && is_bent(t, q, label, apex, number)) ||
+        return write_cached(s, q, entry, uses_subnet, out);
+    if ((wants_dnssec && zone->is_signed) || node->flags & NODE_ALIAS ||
+        (zone->has_cut_or_dname && under_cut_or_dname(t, q, label, apex, zone_index)) ||
         has_type(t, node->steered, q->qtype) || has_type(t, node->steered, TYPE_CNAME))
         return 0;
     if (!has_type(t, node->sets, q->qtype))
-        return deny(s, q, zone, apex, node, out);
-    size_t size = closed(s, q, NULL, 0, out, render_static(t, q, number, node, out));
+        return write_negative(s, q, zone, apex, node, out);
+    size_t size = append_opt(s, q, NULL, 0, out, render_static(t, q, zone_index, node, out));
     if (size)
-        s->tallies[tally_of(TALLY_STATIC, q->qtype)]++;
+        s->counters[counter_index(COUNTER_STATIC, q->qtype)]++;
     return size;
 }
 
 size_t answer(struct server *s, const uint8_t *wire, size_t size, const struct address *from, uint8_t *out)
 {
     struct query q;
-    if (!s->table || !read_query(&q, wire, size, s->table->seed) || is_mapped(from) || !judge_cookie(s, &q, from))
+    if (!s->table || !read_query(&q, wire, size, s->table->seed) || is_mapped(from) ||
+        !apply_cookie_policy(s, &q, from))
         return 0;
     size = look_up(s, &q, from, out);
     return size && s->limiter && !q.trusted ? limit_response(s, &q, from, out, size) : size;

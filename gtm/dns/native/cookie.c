@@ -55,7 +55,7 @@ static void sign(const uint8_t *secret, const uint8_t *client, const uint8_t *he
     uint8_t data[32 + SIPHASH_PADDING];
     memcpy(data, client, 8);
     memcpy(data + 8, head, 8);
-    memcpy(data + 16, from->octets, from->size);
+    memcpy(data + 16, from->bytes, from->size);
     uint64_t hash = siphash(secret, data, 16u + from->size);
     for (int i = 0; i < 8; i++)
         out[i] = (uint8_t)(hash >> 8 * i);
@@ -63,24 +63,25 @@ static void sign(const uint8_t *secret, const uint8_t *client, const uint8_t *he
 
 int check_cookie(const struct server *s, struct query *q, const struct address *from)
 {
-    const uint8_t *theirs = q->cookie + 8;
+    const uint8_t *received = q->cookie + 8;
     int valid = 0, renew = 0;
     uint8_t hash[8];
-    if (q->cookie_size == 24 && theirs[0] == 1) {
-        uint32_t then = (uint32_t)theirs[4] << 24 | (uint32_t)theirs[5] << 16 | (uint32_t)theirs[6] << 8 | theirs[7];
-        int32_t age = (int32_t)(s->now - then); /* serial arithmetic (RFC 1982) */
+    if (q->cookie_size == 24 && received[0] == 1) {
+        uint32_t timestamp =
+            (uint32_t)received[4] << 24 | (uint32_t)received[5] << 16 | (uint32_t)received[6] << 8 | received[7];
+        int32_t age = (int32_t)(s->now - timestamp); /* serial arithmetic (RFC 1982) */
         for (uint32_t i = 0; age >= -NEWEST_S && age <= OLDEST_S && i < s->secret_count; i++) {
-            sign(s->secrets[i], q->cookie, theirs, from, hash);
-            if (!memcmp(hash, theirs + 8, 8)) {
+            sign(s->secrets[i], q->cookie, received, from, hash);
+            if (!memcmp(hash, received + 8, 8)) {
                 valid = 1;
                 renew = i || age > RENEW_S || age < 0;
                 break;
             }
         }
     }
-    q->mints = 1;
+    q->sends_cookie = 1;
     if (valid && !renew) {
-        memcpy(q->server_cookie, theirs, 16);
+        memcpy(q->server_cookie, received, 16);
         return 1;
     }
     const uint8_t head[8] = {1, 0, 0, 0, (uint8_t)(s->now >> 24), (uint8_t)(s->now >> 16),

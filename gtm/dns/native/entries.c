@@ -17,10 +17,10 @@ struct entry *entry_find(const struct entries *e, uint64_t key)
 {
     if (!e->slots)
         return NULL;
-    struct entry *found;
-    for (uint32_t slot = slot_of(key, e->mask); (found = e->slots[slot]); slot = (slot + 1) & e->mask)
-        if (found->key == key)
-            return found;
+    struct entry *entry;
+    for (uint32_t slot = slot_of(key, e->mask); (entry = e->slots[slot]); slot = (slot + 1) & e->mask)
+        if (entry->key == key)
+            return entry;
     return NULL;
 }
 
@@ -45,9 +45,9 @@ static int enlarge(struct entries *e)
 }
 
 /* Adds a new entry. Returns 0 if the cache is full. */
-int entry_add(struct entries *e, struct entry *added, size_t octets)
+int entry_add(struct entries *e, struct entry *added, size_t bytes)
 {
-    if (e->octets + octets > e->limit)
+    if (e->bytes + bytes > e->limit)
         return 0;
     if ((!e->slots || 2 * e->used > e->mask) && !enlarge(e))
         return 0;
@@ -56,7 +56,7 @@ int entry_add(struct entries *e, struct entry *added, size_t octets)
         slot = (slot + 1) & e->mask;
     e->slots[slot] = added;
     e->used++;
-    e->octets += octets;
+    e->bytes += bytes;
     return 1;
 }
 
@@ -67,11 +67,11 @@ void entries_clear(struct entries *e)
             continue;
         for (uint32_t v = 0; v < e->slots[i]->count; v++)
             free(e->slots[i]->variants[v]);
-        free(e->slots[i]->told);
+        free(e->slots[i]->ede_option);
         free(e->slots[i]);
     }
     free(e->slots);
     e->slots = NULL;
     e->mask = e->used = 0;
-    e->octets = 0;
+    e->bytes = 0;
 }

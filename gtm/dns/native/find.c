@@ -13,7 +13,7 @@ struct zone *find_zone(const struct table *t, const struct query *q, uint32_t *l
         for (uint32_t index; (index = t->zone_slots[slot]) != UINT32_MAX; slot = (slot + 1) & t->zone_mask) {
             struct zone *zone = &t->zones[index];
             if (zone->hash == q->hash[i] && zone->size == q->name_size - at &&
-                !memcmp(zone->name, q->low + at, zone->size)) {
+                !memcmp(zone->name, q->lower_name + at, zone->size)) {
                 *label = i;
                 return zone;
             }
@@ -31,16 +31,16 @@ uint32_t find_node(const struct table *t, const struct query *q, uint32_t label,
     for (; (index = t->node_slots[slot]) != UINT32_MAX; slot = (slot + 1) & t->node_mask) {
         const struct node *node = &t->nodes[index];
         if (node->hash == hash && node->zone == zone && node->size == q->name_size - at &&
-            !memcmp(t->octets + node->name, q->low + at, node->size))
+            !memcmp(t->bytes + node->name, q->lower_name + at, node->size))
             return index;
     }
     return NO_NODE;
 }
 
 /* Finds a type in a node's map of RRsets. The map's format was validated when the table was read. */
-int find_records(const struct table *t, uint32_t map, uint16_t type, struct reader *found)
+int find_records(const struct table *t, uint32_t map, uint16_t type, struct reader *rrset)
 {
-    struct reader r = {t->octets + map, t->octets + t->size};
+    struct reader r = {t->bytes + map, t->bytes + t->size};
     uint64_t count, key;
     if (read_head(&r, &count) != KIND_MAP)
         return 0;
@@ -48,7 +48,7 @@ int find_records(const struct table *t, uint32_t map, uint16_t type, struct read
         if (read_head(&r, &key) != KIND_INT)
             return 0;
         if (key == type) {
-            *found = r;
+            *rrset = r;
             return 1;
         }
         if (!skip_item(&r))
@@ -68,16 +68,16 @@ uint32_t locate(const struct table *t, const struct address *a)
 {
     uint32_t low = 0;
     if (a->size == 4) {
-        uint32_t wanted = (uint32_t)big_endian(a->octets, 4);
+        uint32_t wanted = (uint32_t)big_endian(a->bytes, 4);
         BISECT(t->v4_starts, t->v4_count, wanted, low);
         return t->v4_owners[low];
     }
-    unsigned __int128 wanted = wide(a->octets);
+    unsigned __int128 wanted = big_endian_128(a->bytes);
     BISECT(t->v6_starts, t->v6_count, wanted, low);
     return t->v6_owners[low];
 }
 
-static uint8_t common(unsigned __int128 difference)
+static uint8_t common_prefix_bits(unsigned __int128 difference)
 {
     uint64_t high = (uint64_t)(difference >> 64), low = (uint64_t)difference;
     return (uint8_t)(high ? __builtin_clzll(high) : 64 + (low ? __builtin_clzll(low) : 64));
@@ -90,7 +90,7 @@ uint8_t scope_of(const struct table *t, const struct address *a)
 {
     uint32_t low = 0, scope = 0, other;
     if (a->size == 4) {
-        uint32_t wanted = (uint32_t)big_endian(a->octets, 4);
+        uint32_t wanted = (uint32_t)big_endian(a->bytes, 4);
         BISECT(t->v4_starts, t->v4_count, wanted, low);
         if (low)
             scope = 1u + (uint32_t)__builtin_clz(wanted ^ (t->v4_starts[low] - 1));
@@ -98,12 +98,12 @@ uint8_t scope_of(const struct table *t, const struct address *a)
             scope = other;
         return (uint8_t)scope;
     }
-    unsigned __int128 wanted = wide(a->octets);
+    unsigned __int128 wanted = big_endian_128(a->bytes);
     BISECT(t->v6_starts, t->v6_count, wanted, low);
-    scope = common(wanted ^ (unsigned __int128)0xFFFF << 32) + 1u;
-    if (low && (other = common(wanted ^ (t->v6_starts[low] - 1)) + 1u) > scope)
+    scope = common_prefix_bits(wanted ^ (unsigned __int128)0xFFFF << 32) + 1u;
+    if (low && (other = common_prefix_bits(wanted ^ (t->v6_starts[low] - 1)) + 1u) > scope)
         scope = other;
-    if (low + 1 < t->v6_count && (other = common(wanted ^ t->v6_starts[low + 1]) + 1u) > scope)
+    if (low + 1 < t->v6_count && (other = common_prefix_bits(wanted ^ t->v6_starts[low + 1]) + 1u) > scope)
         scope = other;
     return (uint8_t)scope;
 }

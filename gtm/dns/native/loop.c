@@ -13,25 +13,25 @@
 #include <time.h>
 
 /* The control message that holds a query's destination address, which becomes the response's source address. */
-union told {
+union control_message {
     struct cmsghdr head;
-    uint8_t octets[CMSG_SPACE(sizeof(struct in6_pktinfo))];
+    uint8_t bytes[CMSG_SPACE(sizeof(struct in6_pktinfo))];
 };
 
 struct batch {
     struct mmsghdr in[GTM_BATCH], out[GTM_BATCH];
-    struct iovec in_parts[GTM_BATCH], out_parts[GTM_BATCH];
+    struct iovec in_vectors[GTM_BATCH], out_vectors[GTM_BATCH];
     struct sockaddr_storage from[GTM_BATCH];
-    union told told[GTM_BATCH];
+    union control_message control[GTM_BATCH];
     uint8_t queries[GTM_BATCH][GTM_MAX_QUERY], replies[GTM_BATCH][GTM_MAX_REPLY];
 };
 
 /* One query that is left to Python. */
-struct left {
+struct unhandled_query {
     const uint8_t *query;
     uint32_t size, scope_id, flow;
     uint16_t port;
-    uint8_t address_size, address[16], asked_size, asked[16];
+    uint8_t address_size, address[16], local_size, local[16];
 };
 
 EXPORT uint32_t gtm_abi(void)
@@ -51,25 +51,25 @@ EXPORT void gtm_free(struct server *s)
     free(s);
 }
 
-EXPORT struct server *gtm_new(uint32_t entry_octets)
+EXPORT struct server *gtm_new(uint32_t cache_bytes)
 {
     struct server *s = calloc(1, sizeof *s);
     if (!s)
         return NULL;
-    s->entries.limit = entry_octets;
+    s->entries.limit = cache_bytes;
     if (!(s->batch = calloc(1, sizeof *s->batch))) {
         gtm_free(s);
         return NULL;
     }
     struct batch *b = s->batch;
     for (int i = 0; i < GTM_BATCH; i++) {
-        b->in_parts[i].iov_base = b->queries[i];
-        b->in_parts[i].iov_len = GTM_MAX_QUERY;
-        b->in[i].msg_hdr.msg_iov = &b->in_parts[i];
+        b->in_vectors[i].iov_base = b->queries[i];
+        b->in_vectors[i].iov_len = GTM_MAX_QUERY;
+        b->in[i].msg_hdr.msg_iov = &b->in_vectors[i];
         b->in[i].msg_hdr.msg_iovlen = b->out[i].msg_hdr.msg_iovlen = 1;
         b->in[i].msg_hdr.msg_name = &b->from[i];
-        b->in[i].msg_hdr.msg_control = &b->told[i];
-        b->out[i].msg_hdr.msg_iov = &b->out_parts[i];
+        b->in[i].msg_hdr.msg_control = &b->control[i];
+        b->out[i].msg_hdr.msg_iov = &b->out_vectors[i];
     }
     return s;
 }
@@ -93,11 +93,11 @@ EXPORT void gtm_forget(struct server *s)
 
 /* Loads a serialized table. The caller must keep the bytes until the next call. Returns 0 if there is no table or
  * its format is unknown. */
-EXPORT int gtm_take(struct server *s, const uint8_t *octets, size_t size, uint64_t seed)
+EXPORT int gtm_take(struct server *s, const uint8_t *bytes, size_t size, uint64_t seed)
 {
     entries_clear(&s->entries);
     table_free(s->table);
-    s->table = octets ? table_read(octets, size, seed) : NULL;
+    s->table = bytes ? table_read(bytes, size, seed) : NULL;
     return s->table != NULL;
 }
 
@@ -123,9 +123,9 @@ EXPORT int gtm_soa(struct server *s, const uint8_t *origin, size_t origin_size, 
     return 1;
 }
 
-/* Sets the response options. If `most` is 0, unverified clients get the same size limit as all others. */
+/* Sets the response options. If `nocookie_size` is 0, unverified clients get the same size limit as all others. */
 EXPORT int gtm_secrets(struct server *s, const uint8_t *nsid, size_t nsid_size, const uint8_t *secrets, size_t count,
-                       int strict, uint32_t most)
+                       int strict, uint32_t nocookie_size)
 {
     if (nsid_size > GTM_MAX_NSID || count > GTM_MAX_SECRETS)
         return 0;
@@ -134,44 +134,44 @@ EXPORT int gtm_secrets(struct server *s, const uint8_t *nsid, size_t nsid_size, 
     memcpy(s->secrets, secrets, 16 * count);
     s->secret_count = (uint32_t)count;
     s->strict = strict != 0;
-    s->most = most;
+    s->nocookie_size = nocookie_size;
     return 1;
 }
 
 EXPORT uint64_t *gtm_tallies(struct server *s)
 {
-    return s->tallies;
+    return s->counters;
 }
 
 EXPORT uint64_t *gtm_dropped(struct server *s)
 {
-    return &s->sent_failed;
+    return &s->failed_sends;
 }
 
-struct keep {
-    const uint8_t *name, *body, *told;
-    struct turn *turn;
-    uint32_t name_size, body_size, told_size, tally;
+struct new_entry {
+    const uint8_t *name, *body, *ede_option;
+    struct rotation *rotation;
+    uint32_t name_size, body_size, ede_size, counter;
     uint16_t type, locality, count, index, answers, authorities, additionals;
-    uint8_t flags, rcode, steered, sealed;
+    uint8_t flags, rcode, steered, wants_dnssec;
 };
 
-static struct entry *entry_for(struct server *s, uint64_t key, const struct keep *k)
+static struct entry *entry_for(struct server *s, uint64_t key, const struct new_entry *k)
 {
     size_t size = sizeof(struct entry) + k->count * sizeof(struct variant *);
     struct entry *entry = calloc(1, size);
     if (!entry)
         return NULL;
     entry->key = key;
-    entry->turn = k->turn;
+    entry->rotation = k->rotation;
     entry->count = k->count;
     entry->steered = k->steered;
-    if (k->told_size && (entry->told = malloc(k->told_size))) {
-        memcpy(entry->told, k->told, k->told_size);
-        entry->told_size = (uint16_t)k->told_size;
+    if (k->ede_size && (entry->ede_option = malloc(k->ede_size))) {
+        memcpy(entry->ede_option, k->ede_option, k->ede_size);
+        entry->ede_size = (uint16_t)k->ede_size;
     }
-    if ((k->told_size && !entry->told) || !entry_add(&s->entries, entry, size + k->told_size + 48)) {
-        free(entry->told);
+    if ((k->ede_size && !entry->ede_option) || !entry_add(&s->entries, entry, size + k->ede_size + 48)) {
+        free(entry->ede_option);
         free(entry);
         return NULL;
     }
@@ -179,32 +179,32 @@ static struct entry *entry_for(struct server *s, uint64_t key, const struct keep
 }
 
 /* Caches one variant of an answer. Returns 1 if cached, 0 if the cache is full, -1 if it is not for this table. */
-EXPORT int gtm_keep(struct server *s, const struct keep *k)
+EXPORT int gtm_keep(struct server *s, const struct new_entry *k)
 {
     struct query q;
     uint32_t apex;
     if (!s->table || !read_name(&q, k->name, k->name_size, s->table->seed) || k->body_size > GTM_MAX_REPLY ||
-        k->told_size > GTM_MAX_REPLY || k->index >= k->count || k->tally >= GTM_TALLIES)
+        k->ede_size > GTM_MAX_REPLY || k->index >= k->count || k->counter >= GTM_COUNTERS)
         return -1;
     struct zone *zone = find_zone(s->table, &q, &apex);
     uint32_t node = zone ? find_node(s->table, &q, 0, (uint32_t)(zone - s->table->zones)) : NO_NODE;
     if (node == NO_NODE || zone->missing)
         return -1;
-    uint64_t key = entry_key(node, k->sealed, k->type, k->locality);
+    uint64_t key = entry_key(node, k->wants_dnssec, k->type, k->locality);
     struct entry *entry = entry_find(&s->entries, key);
     size_t size = sizeof(struct variant) + k->body_size;
-    if (s->entries.octets + size + 16 > s->entries.limit)
+    if (s->entries.bytes + size + 16 > s->entries.limit)
         return 0;
     if (!entry && !(entry = entry_for(s, key, k)))
         return 0;
-    if (entry->count != k->count || entry->turn != k->turn)
+    if (entry->count != k->count || entry->rotation != k->rotation)
         return -1;
     if (entry->variants[k->index])
         return 1;
     struct variant *v = malloc(size);
     if (!v)
         return 0;
-    v->tally = k->tally;
+    v->counter = k->counter;
     v->size = (uint16_t)k->body_size;
     v->answers = k->answers;
     v->authorities = k->authorities;
@@ -213,7 +213,7 @@ EXPORT int gtm_keep(struct server *s, const struct keep *k)
     v->rcode = k->rcode;
     memcpy(v->body, k->body, k->body_size);
     entry->variants[k->index] = v;
-    s->entries.octets += size + 16;
+    s->entries.bytes += size + 16;
     return 1;
 }
 
@@ -222,7 +222,7 @@ EXPORT size_t gtm_answer(struct server *s, const uint8_t *query, size_t size, co
                          size_t address_size, uint32_t now, uint32_t monotonic, int tcp, uint8_t *out)
 {
     struct address from = {.size = (uint8_t)address_size};
-    memcpy(from.octets, address, address_size);
+    memcpy(from.bytes, address, address_size);
     s->now = now;
     s->monotonic = monotonic;
     return (tcp ? answer_tcp : answer)(s, query, size, &from, out);
@@ -232,50 +232,50 @@ static int read_sender(const struct sockaddr_storage *from, struct address *a)
 {
     if (from->ss_family == AF_INET) {
         const struct sockaddr_in *v4 = (const struct sockaddr_in *)from;
-        memcpy(a->octets, &v4->sin_addr, 4);
+        memcpy(a->bytes, &v4->sin_addr, 4);
         a->size = 4;
         return v4->sin_port != 0;
     }
     const struct sockaddr_in6 *v6 = (const struct sockaddr_in6 *)from;
-    memcpy(a->octets, &v6->sin6_addr, 16);
+    memcpy(a->bytes, &v6->sin6_addr, 16);
     a->size = 16;
     return v6->sin6_port != 0;
 }
 
 /* Returns the query's destination address if the socket is bound to a wildcard address. The response reuses the
  * control message. The routing table chooses its interface, except for link-local addresses. */
-static struct address read_asked(struct msghdr *m)
+static struct address read_local_address(struct msghdr *m)
 {
-    struct address asked = {.size = 0};
+    struct address local = {.size = 0};
     struct cmsghdr *c = m->msg_controllen ? CMSG_FIRSTHDR(m) : NULL;
     if (c && c->cmsg_level == IPPROTO_IP && c->cmsg_type == IP_PKTINFO) {
         struct in_pktinfo *info = (struct in_pktinfo *)CMSG_DATA(c);
         info->ipi_ifindex = 0;
-        memcpy(asked.octets, &info->ipi_spec_dst, 4);
-        asked.size = 4;
+        memcpy(local.bytes, &info->ipi_spec_dst, 4);
+        local.size = 4;
     } else if (c && c->cmsg_level == IPPROTO_IPV6 && c->cmsg_type == IPV6_PKTINFO) {
         struct in6_pktinfo *info = (struct in6_pktinfo *)CMSG_DATA(c);
         if (!IN6_IS_ADDR_LINKLOCAL(&info->ipi6_addr))
             info->ipi6_ifindex = 0;
-        memcpy(asked.octets, &info->ipi6_addr, 16);
-        asked.size = 16;
+        memcpy(local.bytes, &info->ipi6_addr, 16);
+        local.size = 16;
     }
-    return asked;
+    return local;
 }
 
-static void hand_back(struct left *left, const uint8_t *query, uint32_t size, const struct sockaddr_storage *from,
-                      const struct address *a, const struct address *asked)
+static void leave_to_python(struct unhandled_query *unhandled, const uint8_t *query, uint32_t size,
+                            const struct sockaddr_storage *from, const struct address *a, const struct address *local)
 {
-    left->query = query;
-    left->size = size;
-    left->address_size = a->size;
-    memcpy(left->address, a->octets, a->size);
-    left->asked_size = asked->size;
-    memcpy(left->asked, asked->octets, asked->size);
+    unhandled->query = query;
+    unhandled->size = size;
+    unhandled->address_size = a->size;
+    memcpy(unhandled->address, a->bytes, a->size);
+    unhandled->local_size = local->size;
+    memcpy(unhandled->local, local->bytes, local->size);
     const struct sockaddr_in6 *v6 = (const struct sockaddr_in6 *)from;
-    left->port = ntohs(v6->sin6_port); /* at the same offset in both families */
-    left->scope_id = a->size == 16 ? v6->sin6_scope_id : 0;
-    left->flow = a->size == 16 ? ntohl(v6->sin6_flowinfo) : 0;
+    unhandled->port = ntohs(v6->sin6_port); /* at the same offset in both families */
+    unhandled->scope_id = a->size == 16 ? v6->sin6_scope_id : 0;
+    unhandled->flow = a->size == 16 ? ntohl(v6->sin6_flowinfo) : 0;
 }
 
 /* A datagram that cannot be sent (no route, or a full buffer) is dropped. The client retries. */
@@ -285,7 +285,7 @@ static void send_all(struct server *s, int fd, unsigned count)
         int now = sendmmsg(fd, s->batch->out + sent, count - sent, 0);
         if (now < 0 && errno == EINTR)
             continue;
-        s->sent_failed += now <= 0;
+        s->failed_sends += now <= 0;
         sent += now > 0 ? (unsigned)now : 1u;
     }
 }
@@ -298,13 +298,13 @@ static double monotonic_seconds(void)
     return (double)now.tv_sec + (double)now.tv_nsec * 1e-9;
 }
 
-EXPORT int gtm_turn(struct server *, int, uint32_t, uint32_t, struct left *, int *);
+EXPORT int gtm_turn(struct server *, int, uint32_t, uint32_t, struct unhandled_query *, int *);
 
 /* Serves the UDP sockets and offloaded TCP connections that `epoll` watches. Returns when another descriptor is ready,
  * a query or connection needs Python, a signal arrives, a second passes without events, or `seconds` have passed.
  * The result is the number of UDP queries that are left to Python, which came over `*from`. */
-EXPORT int gtm_serve(struct server *s, int epoll, const int *udp, uint32_t udp_count, double seconds, uint32_t most,
-                     struct left *left, int *from)
+EXPORT int gtm_serve(struct server *s, int epoll, const int *udp, uint32_t udp_count, double seconds,
+                     uint32_t max_queries, struct unhandled_query *unhandled, int *from)
 {
     struct epoll_event events[16];
     int others = 0, unfinished = 0, drained;
@@ -323,7 +323,7 @@ EXPORT int gtm_serve(struct server *s, int epoll, const int *udp, uint32_t udp_c
                 at++;
             if (at < udp_count) {
                 *from = fd;
-                int declined = gtm_turn(s, fd, s->now, most, left, &drained);
+                int declined = gtm_turn(s, fd, s->now, max_queries, unhandled, &drained);
                 if (declined)
                     return declined;
                 continue;
@@ -341,19 +341,20 @@ EXPORT int gtm_serve(struct server *s, int epoll, const int *udp, uint32_t udp_c
     return 0;
 }
 
-/* Receives and answers queries until the socket is empty, `most` queries were read, or some need Python. Returns the
- * number that need Python. `*drained` is set if the socket is empty. */
-EXPORT int gtm_turn(struct server *s, int fd, uint32_t now, uint32_t most, struct left *left, int *drained)
+/* Receives and answers queries until the socket is empty, `max_queries` queries were read, or some need Python.
+ * Returns the number that need Python. `*drained` is set if the socket is empty. */
+EXPORT int gtm_turn(struct server *s, int fd, uint32_t now, uint32_t max_queries, struct unhandled_query *unhandled,
+                    int *drained)
 {
     struct batch *b = s->batch;
     s->now = now;
     if (s->limiter)
         s->monotonic = (uint32_t)monotonic_seconds();
     *drained = 0;
-    for (uint32_t taken = 0; taken < most;) {
+    for (uint32_t taken = 0; taken < max_queries;) {
         for (int i = 0; i < GTM_BATCH; i++) {
             b->in[i].msg_hdr.msg_namelen = sizeof b->from[i];
-            b->in[i].msg_hdr.msg_controllen = sizeof b->told[i];
+            b->in[i].msg_hdr.msg_controllen = sizeof b->control[i];
         }
         int count = recvmmsg(fd, b->in, GTM_BATCH, MSG_DONTWAIT, NULL), declined = 0;
         if (count <= 0) {
@@ -362,18 +363,18 @@ EXPORT int gtm_turn(struct server *s, int fd, uint32_t now, uint32_t most, struc
         }
         unsigned replies = 0;
         for (int i = 0; i < count; i++) {
-            struct address from, asked = read_asked(&b->in[i].msg_hdr);
+            struct address from, local = read_local_address(&b->in[i].msg_hdr);
             uint32_t size = b->in[i].msg_len;
             int open = read_sender(&b->from[i], &from);
             size_t reply = open ? answer(s, b->queries[i], size, &from, b->replies[replies]) : 0;
             if (reply == DROPPED)
                 continue;
             if (!reply) {
-                hand_back(&left[declined++], b->queries[i], size, &b->from[i], &from, &asked);
+                leave_to_python(&unhandled[declined++], b->queries[i], size, &b->from[i], &from, &local);
                 continue;
             }
-            b->out_parts[replies].iov_base = b->replies[replies];
-            b->out_parts[replies].iov_len = reply;
+            b->out_vectors[replies].iov_base = b->replies[replies];
+            b->out_vectors[replies].iov_len = reply;
             b->out[replies].msg_hdr.msg_name = &b->from[i];
             b->out[replies].msg_hdr.msg_control = b->in[i].msg_hdr.msg_control;
             b->out[replies].msg_hdr.msg_controllen = b->in[i].msg_hdr.msg_controllen;

@@ -21,7 +21,7 @@
 #define GTM_MAX_NSID 64
 #define GTM_MAX_REMOVED 64
 #define GTM_ACTIVITIES 1024
-#define GTM_TALLIES 8192
+#define GTM_COUNTERS 8192
 #define GTM_TYPES 66 /* types with their own counters; 0 counts all other types */
 
 enum { NODE_CUT = 1, NODE_DNAME = 2, NODE_ALIAS = 4, NODE_WILDCARD = 8, NODE_STEERED = 16 };
@@ -43,7 +43,7 @@ struct node {           /* offsets are into the serialized table */
 struct zone {
     const uint8_t *name; /* lower case */
     uint64_t hash;
-    uint8_t size, bends, deaf, missing, is_signed;
+    uint8_t size, has_cut_or_dname, ignores_subnet, missing, is_signed;
     uint8_t *soa;        /* the authority section that follows a question for the zone apex */
     uint16_t soa_size, ttl_at, pointers[8];
     uint8_t pointer_count;
@@ -51,13 +51,13 @@ struct zone {
 };
 
 struct table {
-    const uint8_t *octets; /* owned by the caller */
+    const uint8_t *bytes;  /* owned by the caller */
     size_t size;
     uint64_t seed;
     struct node *nodes;
     struct zone *zones;
     uint32_t *node_slots, *zone_slots;
-    uint32_t node_count, zone_count, node_mask, zone_mask, node_room, zone_room;
+    uint32_t node_count, zone_count, node_mask, zone_mask, node_capacity, zone_capacity;
     uint32_t v4_count, v6_count;
     uint8_t has_signed;    /* some zone is signed, so signed answers are cached separately */
     uint32_t *v4_starts;
@@ -66,7 +66,7 @@ struct table {
 };
 
 struct address {
-    uint8_t octets[16];
+    uint8_t bytes[16];
     uint8_t size; /* 4 or 16 */
 };
 
@@ -74,7 +74,7 @@ struct query {
     const uint8_t *wire;
     uint32_t size, end, name_size; /* `end`: the offset after the name */
     uint32_t labels;         /* without the root */
-    uint8_t low[256];        /* the name in lower case */
+    uint8_t lower_name[256];
     uint8_t at[GTM_MAX_LABELS];
     uint64_t hash[GTM_MAX_LABELS]; /* of the name from label i on; hash[labels] is the root's */
     uint16_t qtype, limit;
@@ -84,18 +84,18 @@ struct query {
     const uint8_t *cookie;
     uint32_t cookie_size;
     uint8_t server_cookie[16];
-    uint8_t mints;           /* the response carries server_cookie */
+    uint8_t sends_cookie;    /* the response carries server_cookie */
     uint8_t trusted;         /* the cookie proves the source address */
     struct address client;   /* the client's address according to the subnet option */
 };
 
-struct turn {                /* memory owned by Python: a position in a cycle of variants */
+struct rotation {            /* memory owned by Python: a position in a cycle of variants */
     uint32_t at, count;
     uint8_t order[];
 };
 
 struct variant {
-    uint32_t tally;
+    uint32_t counter;
     uint16_t size, answers, authorities, additionals;
     uint8_t flags, rcode;    /* flags: byte 2 of the header, without QR and RD */
     uint8_t body[];
@@ -103,9 +103,9 @@ struct variant {
 
 struct entry {
     uint64_t key;
-    struct turn *turn;       /* NULL if there is only one variant */
-    uint8_t *told;           /* options appended to every response that has an OPT record */
-    uint16_t told_size;
+    struct rotation *rotation; /* NULL if there is only one variant */
+    uint8_t *ede_option;       /* options appended to every response that has an OPT record */
+    uint16_t ede_size;
     uint16_t count;
     uint8_t steered;
     struct variant *variants[];
@@ -114,7 +114,7 @@ struct entry {
 struct entries {
     struct entry **slots;
     uint32_t mask, used;
-    size_t octets, limit;
+    size_t bytes, limit;
 };
 
 /* In the order of ResponseKind and RateLimitAction in gtm.dns.responder.response_rate_limit. */
@@ -141,20 +141,20 @@ struct server {
     struct entries entries;
     uint8_t nsid[GTM_MAX_NSID];
     uint8_t secrets[GTM_MAX_SECRETS][16];
-    uint32_t nsid_size, secret_count, strict, most; /* most: the size limit for unverified clients */
+    uint32_t nsid_size, secret_count, strict, nocookie_size; /* nocookie_size limits unverified clients */
     uint32_t now, monotonic; /* seconds on the wall clock and on the monotonic clock */
     struct limiter *limiter; /* NULL: no rate limits */
     struct tcp *tcp;         /* NULL: Python serves all connections */
-    uint64_t sent_failed;
-    uint64_t tallies[GTM_TALLIES];
+    uint64_t failed_sends;
+    uint64_t counters[GTM_COUNTERS];
     struct batch *batch;
     uint32_t removed_count;
     uint64_t removed[GTM_MAX_REMOVED]; /* hashes of removed names, whose address queries Python counts */
 };
 
 /* Counter indexes: three kinds of response by type, then the counters that Python assigns to entries. */
-enum { TALLY_STATIC = 0, TALLY_NODATA = GTM_TYPES, TALLY_NXDOMAIN = 2 * GTM_TYPES,
-       TALLY_FREE = 3 * GTM_TYPES };
+enum { COUNTER_STATIC = 0, COUNTER_NODATA = GTM_TYPES, COUNTER_NXDOMAIN = 2 * GTM_TYPES,
+       COUNTER_FREE = 3 * GTM_TYPES };
 
 /* query.c */
 int read_query(struct query *q, const uint8_t *wire, size_t size, uint64_t seed);
@@ -163,10 +163,10 @@ uint64_t hash_label(uint64_t above, const uint8_t *label, uint32_t size);
 
 /* table.c */
 struct reader { const uint8_t *at, *end; };
-enum kind { KIND_BAD, KIND_NIL, KIND_BOOL, KIND_INT, KIND_OCTETS, KIND_LIST, KIND_MAP };
+enum kind { KIND_BAD, KIND_NIL, KIND_BOOL, KIND_INT, KIND_BYTES, KIND_LIST, KIND_MAP };
 enum kind read_head(struct reader *r, uint64_t *value);
 int skip_item(struct reader *r);
-struct table *table_read(const uint8_t *octets, size_t size, uint64_t seed);
+struct table *table_read(const uint8_t *bytes, size_t size, uint64_t seed);
 void table_free(struct table *t);
 
 static inline uint64_t big_endian(const uint8_t *at, unsigned width)
@@ -177,7 +177,7 @@ static inline uint64_t big_endian(const uint8_t *at, unsigned width)
     return value;
 }
 
-static inline unsigned __int128 wide(const uint8_t *at)
+static inline unsigned __int128 big_endian_128(const uint8_t *at)
 {
     return (unsigned __int128)big_endian(at, 8) << 64 | big_endian(at + 8, 8);
 }
@@ -195,18 +195,18 @@ static inline uint32_t node_slot(uint32_t hash, uint32_t zone)
 /* find.c */
 struct zone *find_zone(const struct table *t, const struct query *q, uint32_t *label);
 uint32_t find_node(const struct table *t, const struct query *q, uint32_t label, uint32_t zone);
-int find_records(const struct table *t, uint32_t map, uint16_t type, struct reader *found);
+int find_records(const struct table *t, uint32_t map, uint16_t type, struct reader *rrset);
 uint32_t locate(const struct table *t, const struct address *a);
 uint8_t scope_of(const struct table *t, const struct address *a);
 
 /* entries.c */
-static inline uint64_t entry_key(uint32_t node, int sealed, uint16_t type, uint32_t locality)
+static inline uint64_t entry_key(uint32_t node, int wants_dnssec, uint16_t type, uint32_t locality)
 {
-    return (uint64_t)(sealed != 0) << 63 | (uint64_t)node << 32 | (uint64_t)type << 16 | locality;
+    return (uint64_t)(wants_dnssec != 0) << 63 | (uint64_t)node << 32 | (uint64_t)type << 16 | locality;
 }
 
 struct entry *entry_find(const struct entries *e, uint64_t key);
-int entry_add(struct entries *e, struct entry *added, size_t octets);
+int entry_add(struct entries *e, struct entry *added, size_t bytes);
 void entries_clear(struct entries *e);
 
 /* render.c: writes a response with one static record, up to its OPT record. Returns its size, or 0. */

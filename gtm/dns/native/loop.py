@@ -70,19 +70,19 @@ class _UnhandledQuery(ctypes.Structure):
         ("port", ctypes.c_uint16),
         ("address_size", ctypes.c_uint8),
         ("address", ctypes.c_uint8 * 16),
-        ("asked_size", ctypes.c_uint8),
-        ("asked", ctypes.c_uint8 * 16),
+        ("local_size", ctypes.c_uint8),
+        ("local", ctypes.c_uint8 * 16),
     )
 
 
 class _CacheEntry(ctypes.Structure):
     _fields_ = (
-        *((name, ctypes.c_char_p) for name in ("name", "body", "told")),
-        ("turn", ctypes.c_void_p),
-        *((name, ctypes.c_uint32) for name in ("name_size", "body_size", "told_size", "tally")),
+        *((name, ctypes.c_char_p) for name in ("name", "body", "ede_option")),
+        ("rotation", ctypes.c_void_p),
+        *((name, ctypes.c_uint32) for name in ("name_size", "body_size", "ede_size", "counter")),
         *((name, ctypes.c_uint16) for name in ("type", "locality", "count", "index")),
         *((name, ctypes.c_uint16) for name in ("answers", "authorities", "additionals")),
-        *((name, ctypes.c_uint8) for name in ("flags", "rcode", "steered", "sealed")),
+        *((name, ctypes.c_uint8) for name in ("flags", "rcode", "steered", "wants_dnssec")),
     )
 
 
@@ -313,8 +313,8 @@ class CompiledLoop:
             if len(packed) == 4
             else (host, unhandled_query.port, unhandled_query.flow, unhandled_query.scope_id)
         )
-        if unhandled_query.asked_size:
-            return query, (*peer, bytes(unhandled_query.asked[: unhandled_query.asked_size]))
+        if unhandled_query.local_size:
+            return query, (*peer, bytes(unhandled_query.local[: unhandled_query.local_size]))
         return query, peer
 
 

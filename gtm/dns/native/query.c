@@ -38,20 +38,20 @@ int read_name(struct query *q, const uint8_t *wire, size_t size, uint64_t seed)
         if (length > 63 || at + 1 + length >= size || at + 1 + length > 254)
             return 0;
         q->at[labels++] = (uint8_t)at;
-        q->low[at++] = (uint8_t)length;
+        q->lower_name[at++] = (uint8_t)length;
         for (uint32_t end = at + length; at < end; at++) {
-            uint8_t octet = wire[at];
-            if (!octet)
+            uint8_t byte = wire[at];
+            if (!byte)
                 return 0;
-            q->low[at] = (uint8_t)(octet | (((unsigned)octet - 'A' < 26u) << 5));
+            q->lower_name[at] = (uint8_t)(byte | (((unsigned)byte - 'A' < 26u) << 5));
         }
     }
-    q->low[at] = 0;
+    q->lower_name[at] = 0;
     q->labels = labels;
     q->name_size = at + 1;
     q->hash[labels] = seed;
     for (uint32_t i = labels; i--;)
-        q->hash[i] = hash_label(q->hash[i + 1], q->low + q->at[i], 1u + q->low[q->at[i]]);
+        q->hash[i] = hash_label(q->hash[i + 1], q->lower_name + q->at[i], 1u + q->lower_name[q->at[i]]);
     return 1;
 }
 
@@ -72,8 +72,8 @@ static int read_subnet(struct query *q, const uint8_t *data, uint32_t size)
     q->subnet = data;
     q->subnet_size = size;
     q->client.size = (uint8_t)width;
-    memset(q->client.octets, 0, sizeof q->client.octets);
-    memcpy(q->client.octets, data + 4, size - 4);
+    memset(q->client.bytes, 0, sizeof q->client.bytes);
+    memcpy(q->client.bytes, data + 4, size - 4);
     return 1;
 }
 
@@ -122,20 +122,20 @@ int read_query(struct query *q, const uint8_t *wire, size_t size, uint64_t seed)
         return 0;
     q->qtype = (uint16_t)(wire[q->end] << 8 | wire[q->end + 1]);
     q->limit = 512;
-    q->has_opt = q->dnssec_ok = q->compact_ok = q->wants_nsid = q->has_subnet = q->source = q->mints = 0;
+    q->has_opt = q->dnssec_ok = q->compact_ok = q->wants_nsid = q->has_subnet = q->source = q->sends_cookie = 0;
     q->has_keepalive = 0;
     q->cookie = NULL;
     const uint8_t *opt = wire + q->end + 4;
-    size_t left = size - q->end - 4;
+    size_t remaining = size - q->end - 4;
     if (!wire[11])
-        return left == 0;
-    if (left < 11 || opt[0] || opt[1] || opt[2] != TYPE_OPT || opt[5] || opt[6] ||
-        (uint32_t)(opt[9] << 8 | opt[10]) != left - 11)
+        return remaining == 0;
+    if (remaining < 11 || opt[0] || opt[1] || opt[2] != TYPE_OPT || opt[5] || opt[6] ||
+        (uint32_t)(opt[9] << 8 | opt[10]) != remaining - 11)
         return 0;
-    uint32_t most = (uint32_t)(opt[3] << 8 | opt[4]);
-    q->limit = (uint16_t)(most < 512 ? 512 : most > GTM_MAX_REPLY ? GTM_MAX_REPLY : most);
+    uint32_t udp_size = (uint32_t)(opt[3] << 8 | opt[4]);
+    q->limit = (uint16_t)(udp_size < 512 ? 512 : udp_size > GTM_MAX_REPLY ? GTM_MAX_REPLY : udp_size);
     q->has_opt = 1;
     q->dnssec_ok = opt[7] >> 7;
     q->compact_ok = opt[7] >> 6 == 3;
-    return read_options(q, opt + 11, (uint32_t)left - 11);
+    return read_options(q, opt + 11, (uint32_t)remaining - 11);
 }

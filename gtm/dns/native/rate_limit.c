@@ -53,9 +53,9 @@ static struct account *find_account(struct limiter *l, uint64_t key, int64_t rat
     struct account *account = find_slot(l->generations[l->young], key);
     if (account->key)
         return account;
-    struct account found = *find_slot(l->generations[!l->young], key);
-    if (!found.key)
-        found = (struct account){.key = key, .balance = rate, .at = second};
+    struct account previous = *find_slot(l->generations[!l->young], key);
+    if (!previous.key)
+        previous = (struct account){.key = key, .balance = rate, .at = second};
     if (l->young_count >= ACCOUNTS) {
         l->young = !l->young;
         l->young_count = 0;
@@ -63,7 +63,7 @@ static struct account *find_account(struct limiter *l, uint64_t key, int64_t rat
         account = find_slot(l->generations[l->young], key);
     }
     l->young_count++;
-    *account = found;
+    *account = previous;
     return account;
 }
 
@@ -72,7 +72,7 @@ static uint64_t account_key(const struct limiter *l, const struct address *prefi
 {
     uint8_t data[1 + 16 + MAX_ACCOUNT_NAME + SIPHASH_PADDING];
     data[0] = (uint8_t)(kind << 5 | prefix->size);
-    memcpy(data + 1, prefix->octets, prefix->size);
+    memcpy(data + 1, prefix->bytes, prefix->size);
     memcpy(data + 1 + prefix->size, name, name_size);
     return siphash(l->limits.hash_key, data, 1u + prefix->size + name_size) | 1;
 }
@@ -116,7 +116,7 @@ EXPORT int gtm_charge(struct server *s, const uint8_t *network, size_t network_s
     struct address prefix = {.size = (uint8_t)network_size};
     if (!s->limiter || network_size > 16 || kind >= RESPONSE_ALL || name_size > MAX_ACCOUNT_NAME)
         return ACTION_DROP;
-    memcpy(prefix.octets, network, network_size);
+    memcpy(prefix.bytes, network, network_size);
     return charge(s->limiter, &prefix, kind, name, name_size, second);
 }
 
@@ -124,9 +124,9 @@ static struct address client_prefix(const struct rate_limits *limits, const stru
 {
     struct address prefix = {.size = from->size};
     uint32_t bits = from->size == 4 ? limits->v4_prefix : limits->v6_prefix;
-    memcpy(prefix.octets, from->octets, bits / 8);
+    memcpy(prefix.bytes, from->bytes, bits / 8);
     if (bits % 8)
-        prefix.octets[bits / 8] = (uint8_t)(from->octets[bits / 8] & 0xFF00 >> bits % 8);
+        prefix.bytes[bits / 8] = (uint8_t)(from->bytes[bits / 8] & 0xFF00 >> bits % 8);
     return prefix;
 }
 
@@ -174,7 +174,7 @@ size_t limit_response(struct server *s, const struct query *q, const struct addr
     enum response_kind kind = classify(reply, size);
     uint32_t start = kind == RESPONSE_NXDOMAIN || kind == RESPONSE_REFERRAL ? first_owner(q, reply, size) : 0;
     size_t name_size = kind == RESPONSE_ERROR ? 0 : q->name_size - start;
-    memcpy(name, q->low + start, name_size);
+    memcpy(name, q->lower_name + start, name_size);
     if (kind == RESPONSE_ANSWER) {
         name[name_size++] = (uint8_t)(q->qtype >> 8);
         name[name_size++] = (uint8_t)q->qtype;

@@ -5,36 +5,36 @@
 
 #include <string.h>
 
-enum { MOST_KNOWN = 2 * GTM_MAX_LABELS, CLASS_IN = 1 };
+enum { MAX_SUFFIXES = 2 * GTM_MAX_LABELS, CLASS_IN = 1 };
 
 struct writer {
     uint8_t *out;
     uint32_t size;
-    uint32_t known;
-    struct { const uint8_t *low; uint16_t at; uint8_t size; } suffixes[MOST_KNOWN];
+    uint32_t suffix_count;
+    struct { const uint8_t *lower_name; uint16_t at; uint8_t size; } suffixes[MAX_SUFFIXES];
 };
 
-static int put(struct writer *w, const uint8_t *octets, size_t size)
+static int put(struct writer *w, const uint8_t *bytes, size_t size)
 {
     if (w->size + size > GTM_MAX_REPLY)
         return 0;
-    memcpy(w->out + w->size, octets, size);
+    memcpy(w->out + w->size, bytes, size);
     w->size += (uint32_t)size;
     return 1;
 }
 
 static int put_number(struct writer *w, uint32_t value, unsigned width)
 {
-    uint8_t octets[4] = {(uint8_t)(value >> 24), (uint8_t)(value >> 16), (uint8_t)(value >> 8), (uint8_t)value};
-    return put(w, octets + 4 - width, width);
+    uint8_t bytes[4] = {(uint8_t)(value >> 24), (uint8_t)(value >> 16), (uint8_t)(value >> 8), (uint8_t)value};
+    return put(w, bytes + 4 - width, width);
 }
 
-static void learn(struct writer *w, const uint8_t *low, uint32_t size, uint32_t at)
+static void add_suffix(struct writer *w, const uint8_t *lower_name, uint32_t size, uint32_t at)
 {
-    if (w->known < MOST_KNOWN) {
-        w->suffixes[w->known].low = low;
-        w->suffixes[w->known].size = (uint8_t)size;
-        w->suffixes[w->known++].at = (uint16_t)at;
+    if (w->suffix_count < MAX_SUFFIXES) {
+        w->suffixes[w->suffix_count].lower_name = lower_name;
+        w->suffixes[w->suffix_count].size = (uint8_t)size;
+        w->suffixes[w->suffix_count++].at = (uint16_t)at;
     }
 }
 
@@ -44,11 +44,11 @@ static int put_name(struct writer *w, const uint8_t *wire, const struct query *n
 {
     for (uint32_t i = 0; i < name->labels; i++) {
         uint32_t at = name->at[i], size = name->name_size - at;
-        for (uint32_t k = 0; k < w->known; k++)
-            if (w->suffixes[k].size == size && !memcmp(w->suffixes[k].low, name->low + at, size))
+        for (uint32_t k = 0; k < w->suffix_count; k++)
+            if (w->suffixes[k].size == size && !memcmp(w->suffixes[k].lower_name, name->lower_name + at, size))
                 return put_number(w, 0xC000u | w->suffixes[k].at, 2);
-        learn(w, name->low + at, size, w->size);
-        if (!put(w, wire + at, 1u + name->low[at]))
+        add_suffix(w, name->lower_name + at, size, w->size);
+        if (!put(w, wire + at, 1u + name->lower_name[at]))
             return 0;
     }
     return put_number(w, 0, 1);
@@ -69,9 +69,9 @@ static int read_records(struct reader *r, uint32_t *ttl, uint64_t *count)
     return read_head(r, count) == KIND_LIST;
 }
 
-static int read_octets(struct reader *r, const uint8_t **at, uint64_t *size)
+static int read_bytes(struct reader *r, const uint8_t **at, uint64_t *size)
 {
-    if (read_head(r, size) != KIND_OCTETS || *size > UINT16_MAX)
+    if (read_head(r, size) != KIND_BYTES || *size > UINT16_MAX)
         return 0;
     *at = r->at;
     r->at += *size;
@@ -90,7 +90,7 @@ static int put_addresses(struct writer *w, const struct table *t, const struct n
     if (!read_records(&r, &ttl, &count))
         return 0;
     for (; count--; ++*written)
-        if (!read_octets(&r, &data, &size) || !put_name(w, wire, name) || !put_fixed(w, type, ttl) ||
+        if (!read_bytes(&r, &data, &size) || !put_name(w, wire, name) || !put_fixed(w, type, ttl) ||
             !put_number(w, (uint32_t)size, 2) || !put(w, data, size))
             return 0;
     return 1;
@@ -101,19 +101,19 @@ static int put_addresses(struct writer *w, const struct table *t, const struct n
 static int put_target(struct writer *w, const struct table *t, uint32_t zone, const uint8_t *wire,
                       const struct query *name, uint32_t *written)
 {
-    uint32_t found = find_node(t, name, 0, zone);
-    if (found == NO_NODE) {
+    uint32_t node_index = find_node(t, name, 0, zone);
+    if (node_index == NO_NODE) {
         uint32_t encloser = NO_NODE;
         for (uint32_t i = 1; i <= name->labels && encloser == NO_NODE; i++)
             encloser = find_node(t, name, i, zone);
         return encloser == NO_NODE || !(t->nodes[encloser].flags & NODE_WILDCARD);
     }
-    const struct node *node = &t->nodes[found];
+    const struct node *node = &t->nodes[node_index];
     return put_addresses(w, t, node, wire, name, TYPE_A, written) &&
            put_addresses(w, t, node, wire, name, TYPE_AAAA, written);
 }
 
-static int leads_nowhere(uint16_t type)
+static int has_no_target_name(uint16_t type)
 {
     return type != TYPE_NS && type != TYPE_MX && type != TYPE_SRV && type != TYPE_PTR;
 }
@@ -134,16 +134,16 @@ size_t render_static(const struct table *t, const struct query *q, uint32_t zone
     uint64_t count, size;
     const uint8_t *data;
     if (declined(q->qtype) || !q->labels || !find_records(t, node->sets, q->qtype, &r) ||
-        !read_records(&r, &ttl, &count) || count != 1 || !read_octets(&r, &data, &size))
+        !read_records(&r, &ttl, &count) || count != 1 || !read_bytes(&r, &data, &size))
         return 0;
     w.out = out;
-    w.size = w.known = 0;
+    w.size = w.suffix_count = 0;
     const uint8_t head[12] = {q->wire[0], q->wire[1], (uint8_t)(0x84 | (q->wire[2] & 1)),
                               (uint8_t)(q->wire[3] & 0x10), 0, 1, 0, 1, 0, 0, 0, 0};
     if (!put(&w, head, 12) || !put(&w, q->wire + 12, q->end + 4 - 12) || !put_number(&w, 0xC00C, 2) ||
         !put_fixed(&w, q->qtype, ttl))
         return 0;
-    if (leads_nowhere(q->qtype)) {
+    if (has_no_target_name(q->qtype)) {
         if (!put_number(&w, (uint32_t)size, 2) || !put(&w, data, size))
             return 0;
         return w.size;
@@ -153,7 +153,7 @@ size_t render_static(const struct table *t, const struct query *q, uint32_t zone
         before + target.name_size != size)
         return 0;
     for (uint32_t i = 0; i < q->labels; i++)
-        learn(&w, q->low + q->at[i], q->name_size - q->at[i], 12u + q->at[i]);
+        add_suffix(&w, q->lower_name + q->at[i], q->name_size - q->at[i], 12u + q->at[i]);
     if (!put_number(&w, 0, 2) || !put(&w, data, before))
         return 0;
     if (!(q->qtype == TYPE_SRV ? put(&w, data + before, size - before) : put_name(&w, data + before, &target)))

@@ -21,7 +21,7 @@ enum kind read_head(struct reader *r, uint64_t *value)
     if (tag < 0xA0)
         return KIND_LIST;
     if (tag < 0xC0)
-        return *value = tag & 0x1F, *value <= (size_t)(r->end - r->at) ? KIND_OCTETS : KIND_BAD;
+        return *value = tag & 0x1F, *value <= (size_t)(r->end - r->at) ? KIND_BYTES : KIND_BAD;
     if (tag == 0xC0)
         return KIND_NIL;
     if (tag == 0xC2 || tag == 0xC3)
@@ -29,9 +29,9 @@ enum kind read_head(struct reader *r, uint64_t *value)
     unsigned width;
     enum kind kind;
     switch (tag) {
-    case 0xC4: case 0xD9: width = 1, kind = KIND_OCTETS; break;
-    case 0xC5: case 0xDA: width = 2, kind = KIND_OCTETS; break;
-    case 0xC6: case 0xDB: width = 4, kind = KIND_OCTETS; break;
+    case 0xC4: case 0xD9: width = 1, kind = KIND_BYTES; break;
+    case 0xC5: case 0xDA: width = 2, kind = KIND_BYTES; break;
+    case 0xC6: case 0xDB: width = 4, kind = KIND_BYTES; break;
     case 0xCC: width = 1, kind = KIND_INT; break;
     case 0xCD: width = 2, kind = KIND_INT; break;
     case 0xCE: width = 4, kind = KIND_INT; break;
@@ -55,22 +55,22 @@ static int expect(struct reader *r, enum kind kind, uint64_t *value)
 
 int skip_item(struct reader *r)
 {
-    uint64_t left = 1, value;
-    while (left--) {
+    uint64_t remaining = 1, value;
+    while (remaining--) {
         switch (read_head(r, &value)) {
         case KIND_BAD: return 0;
-        case KIND_OCTETS: r->at += value; break;
-        case KIND_LIST: left += value; break;
-        case KIND_MAP: left += 2 * value; break;
+        case KIND_BYTES: r->at += value; break;
+        case KIND_LIST: remaining += value; break;
+        case KIND_MAP: remaining += 2 * value; break;
         default: break;
         }
     }
     return 1;
 }
 
-static int read_octets(struct reader *r, const uint8_t **at, uint64_t *size)
+static int read_bytes(struct reader *r, const uint8_t **at, uint64_t *size)
 {
-    if (!expect(r, KIND_OCTETS, size))
+    if (!expect(r, KIND_BYTES, size))
         return 0;
     *at = r->at;
     r->at += *size;
@@ -84,18 +84,18 @@ static int hash_name(const uint8_t *name, uint64_t size, uint64_t seed, uint64_t
     if (size > 255 || !size || !read_name(&q, name, size, seed) || q.name_size != size)
         return 0;
     *hash = q.hash[0];
-    return memcmp(q.low, name, size) == 0;
+    return memcmp(q.lower_name, name, size) == 0;
 }
 
 /* Makes room for one more item, and may move the array. On failure it returns NULL and changes nothing. */
-static void *grown(void *items, uint32_t *room, uint32_t count, size_t size)
+static void *grow(void *items, uint32_t *capacity, uint32_t count, size_t size)
 {
-    if (count < *room)
+    if (count < *capacity)
         return items;
-    uint32_t wanted = *room ? 2 * *room : 64;
+    uint32_t wanted = *capacity ? 2 * *capacity : 64;
     void *larger = realloc(items, wanted * size);
     if (larger)
-        *room = wanted;
+        *capacity = wanted;
     return larger;
 }
 
@@ -117,18 +117,18 @@ static int read_node(struct table *t, struct reader *r)
 {
     const uint8_t *name;
     uint64_t size, value, hash;
-    struct node *node = grown(t->nodes, &t->node_room, t->node_count, sizeof *node);
+    struct node *node = grow(t->nodes, &t->node_capacity, t->node_count, sizeof *node);
     if (!node)
         return 0;
     t->nodes = node;
     node += t->node_count;
-    if (!read_octets(r, &name, &size) || !expect(r, KIND_LIST, &value) || value != 4)
+    if (!read_bytes(r, &name, &size) || !expect(r, KIND_LIST, &value) || value != 4)
         return 0;
     memset(node, 0, sizeof *node);
-    node->sets = (uint32_t)(r->at - t->octets);
+    node->sets = (uint32_t)(r->at - t->bytes);
     if (!read_sets(r, &node->flags))
         return 0;
-    node->steered = (uint32_t)(r->at - t->octets);
+    node->steered = (uint32_t)(r->at - t->bytes);
     struct reader peek = *r;
     if (!expect(&peek, KIND_MAP, &value) || !skip_item(r))
         return 0;
@@ -142,10 +142,10 @@ static int read_node(struct table *t, struct reader *r)
     node->flags |= value ? NODE_CUT : 0;
     node->zone = (uint16_t)(t->zone_count - 1);
     if (node->flags & (NODE_CUT | NODE_DNAME))
-        t->zones[node->zone].bends = 1;
+        t->zones[node->zone].has_cut_or_dname = 1;
     if (!hash_name(name, size, t->seed, &hash))
         return size && size <= 255 && memchr(name, 0, size - 1) != NULL;
-    node->name = (uint32_t)(name - t->octets);
+    node->name = (uint32_t)(name - t->bytes);
     node->size = (uint8_t)size;
     node->hash = node_hash(hash);
     t->node_count++;
@@ -157,7 +157,7 @@ static int add_zone(struct table *t, const uint8_t *name, uint64_t size)
     uint64_t hash;
     if (!hash_name(name, size, t->seed, &hash) || t->zone_count >= UINT16_MAX)
         return 0;
-    struct zone *zone = grown(t->zones, &t->zone_room, t->zone_count, sizeof *zone);
+    struct zone *zone = grow(t->zones, &t->zone_capacity, t->zone_count, sizeof *zone);
     if (!zone)
         return 0;
     t->zones = zone;
@@ -173,8 +173,8 @@ static int read_zone(struct table *t, struct reader *r)
 {
     const uint8_t *name, *origin;
     uint64_t size, fields, value, count;
-    if (!read_octets(r, &name, &size) || !add_zone(t, name, size) || !expect(r, KIND_LIST, &fields) ||
-        fields < 3 || !read_octets(r, &origin, &value) || !expect(r, KIND_BOOL, &value) ||
+    if (!read_bytes(r, &name, &size) || !add_zone(t, name, size) || !expect(r, KIND_LIST, &fields) ||
+        fields < 3 || !read_bytes(r, &origin, &value) || !expect(r, KIND_BOOL, &value) ||
         !expect(r, KIND_MAP, &count))
         return 0;
     while (count--)
@@ -184,7 +184,7 @@ static int read_zone(struct table *t, struct reader *r)
     if (fields > 3) {
         if (!expect(r, KIND_BOOL, &value))
             return 0;
-        zone->deaf = !value;
+        zone->ignores_subnet = !value;
     }
     if (fields > 4) {
         struct reader peek = *r;
@@ -202,7 +202,7 @@ static int read_zone(struct table *t, struct reader *r)
 static uint32_t read_intervals(struct reader *r, unsigned width, const uint8_t **starts, uint16_t **owners)
 {
     uint64_t size;
-    if (!read_octets(r, starts, &size) || !size || size % (width + 2))
+    if (!read_bytes(r, starts, &size) || !size || size % (width + 2))
         return 0;
     uint32_t count = (uint32_t)(size / (width + 2));
     const uint8_t *at = *starts + (size_t)count * width;
@@ -226,7 +226,7 @@ static int read_localities(struct table *t, struct reader *r)
     for (uint32_t i = 0; i < t->v4_count; i++)
         t->v4_starts[i] = (uint32_t)big_endian(v4 + 4 * (size_t)i, 4);
     for (uint32_t i = 0; i < t->v6_count; i++)
-        t->v6_starts[i] = wide(v6 + 16 * (size_t)i);
+        t->v6_starts[i] = big_endian_128(v6 + 16 * (size_t)i);
     return !t->v4_starts[0] && !t->v6_starts[0];
 }
 
@@ -237,7 +237,7 @@ static int read_missing(struct table *t, struct reader *r)
     if (!expect(r, KIND_LIST, &count))
         return 0;
     while (count--) {
-        if (!read_octets(r, &name, &size) || !add_zone(t, name, size))
+        if (!read_bytes(r, &name, &size) || !add_zone(t, name, size))
             return 0;
         t->zones[t->zone_count - 1].missing = 1;
     }
@@ -246,7 +246,7 @@ static int read_missing(struct table *t, struct reader *r)
 
 static int read_body(struct table *t)
 {
-    struct reader r = {t->octets, t->octets + t->size};
+    struct reader r = {t->bytes, t->bytes + t->size};
     uint64_t fields, count;
     if (!expect(&r, KIND_LIST, &fields) || fields < 5 || fields > 6 || !expect(&r, KIND_MAP, &count))
         return 0;
@@ -289,7 +289,7 @@ static int index_all(struct table *t)
     }
     for (uint32_t i = 0; i < t->node_count; i++) {
         struct query q;
-        const uint8_t *name = t->octets + t->nodes[i].name;
+        const uint8_t *name = t->bytes + t->nodes[i].name;
         if (name[0] == 1 && name[1] == '*' && read_name(&q, name + 2, t->nodes[i].size - 2u, t->seed)) {
             uint32_t parent = find_node(t, &q, 0, t->nodes[i].zone);
             if (parent != NO_NODE)
@@ -299,12 +299,12 @@ static int index_all(struct table *t)
     return 1;
 }
 
-struct table *table_read(const uint8_t *octets, size_t size, uint64_t seed)
+struct table *table_read(const uint8_t *bytes, size_t size, uint64_t seed)
 {
     struct table *t = calloc(1, sizeof *t);
     if (!t)
         return NULL;
-    t->octets = octets;
+    t->bytes = bytes;
     t->size = size;
     t->seed = seed;
     if (size > UINT32_MAX || !read_body(t) || !index_all(t)) {

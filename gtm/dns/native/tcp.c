@@ -36,7 +36,7 @@ EXPORT void gtm_offload(struct server *s, int fd, const uint8_t *address, size_t
         return;
     struct address *client = &s->tcp->connections[fd].client;
     client->size = size == 4 || size == 16 ? (uint8_t)size : 0;
-    memcpy(client->octets, address, client->size);
+    memcpy(client->bytes, address, client->size);
 }
 
 void clear_tcp_report(struct server *s)
