@@ -17,13 +17,13 @@ async function open(path, options = {}) {
   throw new Refused(response.status, value.error?.faults ?? [`HTTP ${response.status}`]);
 }
 
-const ask = async (path, options) => (await open(path, options)).json();
-const sent = (body) => ({ method: "POST", body: JSON.stringify(body), headers: { "Content-Type": "application/json", "X-GTM-CSRF": csrf } });
+const requestJson = async (path, options) => (await open(path, options)).json();
+const postOptions = (body) => ({ method: "POST", body: JSON.stringify(body), headers: { "Content-Type": "application/json", "X-GTM-CSRF": csrf } });
 
 // Without a timeout, one lost response would stop all later refreshes.
-export const get = (path) => ask(path, { signal: AbortSignal.timeout(60000) });
-export const post = (path, body) => ask(path, sent(body));
-export const remove = (path, body) => ask(path, { ...sent(body), method: "DELETE" });
+export const get = (path) => requestJson(path, { signal: AbortSignal.timeout(60000) });
+export const post = (path, body) => requestJson(path, postOptions(body));
+export const remove = (path, body) => requestJson(path, { ...postOptions(body), method: "DELETE" });
 
 export async function serviceNames() {
   const documents = await get("documents?kind=GlobalService&implied=true");
@@ -34,18 +34,18 @@ export async function serviceNames() {
 // forecast may get that old: the current state is cached for 5 s at most.
 export const REST = 10;
 const LONGEST_CACHED_MS = 5000;
-const MOST_KEPT = 10;
-let kept = new Map();
+const MAX_CACHED = 10;
+let responseCache = new Map();
 // Replace the map, so that a request in flight stores its outdated response in the old one.
-export const forget = () => { kept = new Map(); };
+export const forget = () => { responseCache = new Map(); };
 
 async function cached(path, body, send) {
-  const [cache, key, began] = [kept, JSON.stringify([path, body]), Date.now()];
+  const [cache, key, began] = [responseCache, JSON.stringify([path, body]), Date.now()];
   if (began < cache.get(key)?.until) return cache.get(key);
-  const found = await (body ? { post, remove }[send](path, body) : get(path));
-  if (cache.size >= MOST_KEPT) cache.clear();
+  const response = await (body ? { post, remove }[send](path, body) : get(path));
+  if (cache.size >= MAX_CACHED) cache.clear();
   const rest = REST * (Date.now() - began);
-  cache.set(key, { found, began, until: Date.now() + (body ? rest : Math.min(rest, LONGEST_CACHED_MS)) });
+  cache.set(key, { response, began, until: Date.now() + (body ? rest : Math.min(rest, LONGEST_CACHED_MS)) });
   return cache.get(key);
 }
 
@@ -53,42 +53,42 @@ async function cached(path, body, send) {
 export function reader() {
   const self = { get, post, members, serviceNames, REST, oldest: Date.now() };
   self.seldom = async (path, body, send = "post") => {
-    const { found, began } = await cached(path, body, send);
+    const { response, began } = await cached(path, body, send);
     self.oldest = Math.min(self.oldest, began);
-    return found;
+    return response;
   };
   return self;
 }
 
-// Read a JSON object that is streamed one member per line, possibly over minutes. `heard` receives the members so far
+// Read a JSON object that is streamed one member per line, possibly over minutes. `onProgress` receives the members so far
 // and the total count, and returns false to stop reading.
-export async function members(path, body, heard) {
-  const response = await open(path, sent(body));
+export async function members(path, body, onProgress) {
+  const response = await open(path, postOptions(body));
   const count = Number(response.headers.get("X-Total-Count"));
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let text = "";
-  for (let part = await reader.read(); !part.done; part = await reader.read()) {
-    text += part.value;
-    let found;
-    try { found = JSON.parse(text.endsWith("}\n") ? text : `${text}}`); } catch { continue; }
-    if (!heard(found, count)) return reader.cancel();
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    text += chunk.value;
+    let received;
+    try { received = JSON.parse(text.endsWith("}\n") ? text : `${text}}`); } catch { continue; }
+    if (!onProgress(received, count)) return reader.cancel();
   }
   return null;
 }
 
 export async function whoAmI() {
-  const session = await ask("session");
+  const session = await requestJson("session");
   csrf = session.csrf;
   return session;
 }
 
 export async function logIn(token) {
-  const session = await ask("session", { method: "POST", headers: { Authorization: `Bearer ${token}` } });
+  const session = await requestJson("session", { method: "POST", headers: { Authorization: `Bearer ${token}` } });
   csrf = session.csrf;
   return session;
 }
 
-export const logOut = () => ask("session", { method: "DELETE", headers: { "X-GTM-CSRF": csrf } });
+export const logOut = () => requestJson("session", { method: "DELETE", headers: { "X-GTM-CSRF": csrf } });
 
 // The browser reconnects automatically with the last event ID, so no event is lost.
 export function follow({ onState, onEntry, onReset, onLine }) {

@@ -30,7 +30,7 @@ const VIEWS = {
   rollouts: ["Rollouts", rollouts],
   drills: ["Drills", drills],
 };
-const MOST_ENTRIES = 500;
+const MAX_ENTRIES = 500;
 const NOT_MORE_OFTEN_MS = 700;
 const POLL_MS = 2000;
 // The manager sends an event at least every 5 s. A stream that is silent for longer may be dead without an error.
@@ -48,18 +48,18 @@ const dataTime = () => Math.min(state.looked, shown()?.at ?? Infinity) - 1000 * 
 const mayAct = () => state.session.role !== "viewer";
 const $ = (id) => document.getElementById(id);
 let stop = () => {};
-let heard = 0;
+let lastEventAt = 0;
 let nextPoll = 0;
 let current = null; // the navigation link of the current view
 
-function place() {
+function currentRoute() {
   const [name, ...path] = location.hash.replace(/^#\/?/, "").split("/").map(decodeURIComponent);
   return VIEWS[name] ? { name, path } : { name: "world", path: [] };
 }
 
 function draw() {
   if (!state.session) return;
-  const { name, path } = place();
+  const { name, path } = currentRoute();
   const focused = document.activeElement;
   const [title, { view }] = VIEWS[name];
   render($("header"), frame(name));
@@ -68,7 +68,7 @@ function draw() {
   current = link;
   if (state.status) {
     // While the user types, the refresh can wait for the request in flight.
-    const choose = (part) => { state.choices[name] = { ...state.choices[name], ...part }; draw(); refresh("text" in part); };
+    const choose = (changes) => { state.choices[name] = { ...state.choices[name], ...changes }; draw(); refresh("text" in changes); };
     const width = Math.min(1170, Math.max(300, $("main").clientWidth - 58));
     const { status, entries, choices, ready } = state;
     // The API validates user actions, and the view shows its error message.
@@ -104,15 +104,15 @@ function say(text) {
 
 let running = null;
 let again = false;
-let turn = 0;
+let latestRequestId = 0;
 // Send one rate-limited request at a time, and merge calls made meanwhile into one follow-up. With `patient` false,
 // the request is sent at once and the earlier response is discarded.
 function refresh(patient = true) {
   if (!state.session) return null;
   if (running && patient) { again = true; return running; }
-  const mine = ++turn;
-  running = once(mine).finally(() => setTimeout(() => {
-    if (mine !== turn) return;
+  const requestId = ++latestRequestId;
+  running = loadView(requestId).finally(() => setTimeout(() => {
+    if (requestId !== latestRequestId) return;
     running = null;
     if (again) { again = false; refresh(); }
   }, NOT_MORE_OFTEN_MS));
@@ -124,18 +124,18 @@ async function look() {
   Object.assign(state, { status: await api.get("status"), looked });
 }
 
-async function once(mine) {
-  const { name, path } = place();
+async function loadView(requestId) {
+  const { name, path } = currentRoute();
   const [load, reader, { hash }] = [VIEWS[name][1].load, api.reader(), location];
   const began = Date.now();
   try {
     const [data] = await Promise.all([load?.(reader, path, state.choices[name] ?? {}, draw), look()]);
-    if (mine !== turn) return null;
+    if (requestId !== latestRequestId) return null;
     state.fault = "";
     state.loaded = { hash, data, at: reader.oldest };
   } catch (error) {
-    if (mine !== turn) return null;
-    if (error.status === 401) return ask("You are logged out: the token expired, or you logged out in another tab.");
+    if (requestId !== latestRequestId) return null;
+    if (error.status === 401) return showLogin("You are logged out: the token expired, or you logged out in another tab.");
     state.fault = error.status ? error.message : away();
   }
   nextPoll = Date.now() + Math.max(POLL_MS, 4 * (Date.now() - began)); // a slow manager is asked less often
@@ -144,45 +144,45 @@ async function once(mine) {
 
 // Fetch the decision log after the stream opens. The stream may deliver newer entries before the response arrives.
 async function log() {
-  const found = await api.get(`decisions?limit=${MOST_ENTRIES}`).catch(() => []);
-  const known = new Set(found.map((entry) => entry.id));
-  state.entries = [...state.entries.filter((entry) => !known.has(entry.id)), ...found].slice(0, MOST_ENTRIES);
+  const decisions = await api.get(`decisions?limit=${MAX_ENTRIES}`).catch(() => []);
+  const known = new Set(decisions.map((entry) => entry.id));
+  state.entries = [...state.entries.filter((entry) => !known.has(entry.id)), ...decisions].slice(0, MAX_ENTRIES);
   state.ready = true;
   draw();
 }
 
 function listen() {
   if (!state.session) return;
-  render($("header"), frame(place().name));
-  if (Date.now() - heard < SILENT_MS) {
+  render($("header"), frame(currentRoute().name));
+  if (Date.now() - lastEventAt < SILENT_MS) {
     // Signals and votes change without changing the plan.
     if (!running && !document.hidden && Date.now() > nextPoll) refresh();
     return;
   }
   Object.assign(state, { live: false, fault: away() });
-  if (Date.now() - heard > DEAD_MS) begin(state.session);
+  if (Date.now() - lastEventAt > DEAD_MS) begin(state.session);
   draw();
 }
 
 function begin(session) {
   state.session = session;
-  heard = Date.now();
+  lastEventAt = Date.now();
   let plan = "";
   let last = 0;
   stop();
   stop = api.follow({
-    onState: (told) => {
+    onState: (event) => {
       const now = Date.now();
-      heard = now;
+      lastEventAt = now;
       state.live = true;
-      if (told.digests.plan === plan && now - last <= 4000) return;
-      [plan, last] = [told.digests.plan, now];
+      if (event.digests.plan === plan && now - last <= 4000) return;
+      [plan, last] = [event.digests.plan, now];
       if (running) look().then(draw, () => {});
       refresh();
     },
     onEntry: (entry) => {
       if (entry.kind === "intent") { api.forget(); refresh(); }
-      if (!state.entries.some((each) => each.id === entry.id)) state.entries = [entry, ...state.entries].slice(0, MOST_ENTRIES);
+      if (!state.entries.some((existing) => existing.id === entry.id)) state.entries = [entry, ...state.entries].slice(0, MAX_ENTRIES);
       draw();
     },
     onReset: () => { state.entries = []; log(); },
@@ -196,7 +196,7 @@ function begin(session) {
   refresh(false);
 }
 
-function ask(fault = "") {
+function showLogin(fault = "") {
   stop();
   state.session = null;
   render($("header"), h("div", { class: "bar" }, h("span", { class: "brand" }, h("img", { src: "/dashboard/icon.svg", alt: "" }), "gtm")));
@@ -204,7 +204,7 @@ function ask(fault = "") {
   const enter = async (event) => {
     event.preventDefault();
     const token = new FormData(event.target).get("token").trim();
-    try { begin(await api.logIn(token)); } catch (error) { ask(error.message); }
+    try { begin(await api.logIn(token)); } catch (error) { showLogin(error.message); }
   };
   render($("main"), h("form", { class: "card login", onsubmit: enter }, h("h1", {}, "Log in"),
     fault && h("p", { class: "alarm", role: "alert" }, fault),
@@ -220,7 +220,7 @@ async function leave() {
   state.session = null;
   await running;
   await api.logOut().catch(() => {});
-  ask();
+  showLogin();
 }
 
 // A link may carry a token in its URL fragment, which browsers do not send to the server.
@@ -235,7 +235,7 @@ async function start() {
       if (!state.session) render($("main"), h("p", { class: "alarm held", role: "alert" }, "This manager is unreachable. Retrying…"));
       return;
     }
-    ask(token ? error.message : "");
+    showLogin(token ? error.message : "");
   }
 }
 

@@ -4,23 +4,23 @@
 import { h } from "/dashboard/dom.js";
 import { clock, duration, table, tag } from "/dashboard/words.js";
 
-const MOST_ROWS = 100;
-const MOST_VOTES = 4;
+const MAX_ROWS = 100;
+const MAX_VOTES = 4;
 const TONES = { unhealthy: "bad", disputed: "held", healthy: "good", unchecked: "idle" };
 
-export const load = (api, _path, choice) => api.get(`checks?find=${encodeURIComponent((choice.text ?? "").trim())}&limit=${MOST_ROWS + 1}`);
+export const load = (api, _path, choice) => api.get(`checks?find=${encodeURIComponent((choice.text ?? "").trim())}&limit=${MAX_ROWS + 1}`);
 
 function votes(all) {
   const vote = ({ witness, healthy, counts, reason }) =>
     h("div", { class: `small ${healthy ? "" : counts ? "down" : "quiet"}` }, `${witness}${counts ? "" : " (not counted)"}: ${healthy ? "passes" : "fails"}${!healthy && reason ? `, ${reason}` : ""}`);
   const ordered = [...all].sort((a, b) => a.healthy - b.healthy);
-  return all.length ? [ordered.slice(0, MOST_VOTES).map(vote), all.length > MOST_VOTES && h("details", {}, h("summary", {}, `${all.length - MOST_VOTES} more witnesses`), ordered.slice(MOST_VOTES).map(vote))] : "no result yet";
+  return all.length ? [ordered.slice(0, MAX_VOTES).map(vote), all.length > MAX_VOTES && h("details", {}, h("summary", {}, `${all.length - MAX_VOTES} more witnesses`), ordered.slice(MAX_VOTES).map(vote))] : "no result yet";
 }
 
 // The strip covers the last hour, or the time since the first result if that is shorter.
 function history(changes) {
   const now = Math.max(Date.now() / 1000, changes.at(-1).at_s + 1);
-  const parts = changes.map((change, place) => [change.state, (changes[place + 1]?.at_s ?? now) - Math.max(change.at_s, now - 3600)]).filter(([, seconds]) => seconds > 0);
+  const parts = changes.map((change, index) => [change.state, (changes[index + 1]?.at_s ?? now) - Math.max(change.at_s, now - 3600)]).filter(([, seconds]) => seconds > 0);
   const when = (at) => (now - at < 72000 ? clock(at) : new Date(at * 1000).toLocaleString([], { hour12: false }));
   return [
     h("div", { class: "strip", "aria-hidden": "true" }, parts.map(([state, seconds]) => h("i", { class: TONES[state], style: { "flex-grow": Math.ceil(seconds) } }))),
@@ -40,8 +40,8 @@ export function view({ status, data, choice, choose }) {
       h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "Health checks"), h("p", { class: "quiet" }, "A disputed address fails for some witnesses, but stays in rotation until a quorum agrees.")),
       h("label", {}, "Find an address, service or cluster", h("input", { type: "search", value: choice.text ?? "", oninput: (event) => choose({ text: event.target.value }) }))),
     h("section", { class: "card", "aria-label": "Addresses" },
-      data?.length ? checkTable(data.slice(0, MOST_ROWS)) : h("p", { class: "quiet" }, data ? "No matching addresses." : "Loading…"),
-      data?.length > MOST_ROWS && h("p", { class: "quiet" }, "More addresses exist. Search to narrow the list.")),
+      data?.length ? checkTable(data.slice(0, MAX_ROWS)) : h("p", { class: "quiet" }, data ? "No matching addresses." : "Loading…"),
+      data?.length > MAX_ROWS && h("p", { class: "quiet" }, "More addresses exist. Search to narrow the list.")),
     h("section", { class: "card tall", "aria-label": "Witness status" },
       table("Witnesses", ["Witness", "Site", "Region", "State", "Cannot reach"], status.witnesses.map((row) => [row.name, row.site, row.region,
         !row.heartbeat || row.silent ? tag("held", "silent") : row.may_vote || status.standalone ? tag("good", "voting") : tag("idle", "reaches no other site"), row.unreachable.join(", ") || "–"]))),

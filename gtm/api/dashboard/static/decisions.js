@@ -36,7 +36,7 @@ function move({ kind, before, after }, name) {
 export function view({ data, entries, choice, choose, ready }) {
   const kind = choice.kind ?? "";
   const text = (choice.text ?? "").toLowerCase();
-  const found = entries.filter((entry) => (!kind || entry.kind === kind) && (!text || JSON.stringify(entry).toLowerCase().includes(text)));
+  const matches = entries.filter((entry) => (!kind || entry.kind === kind) && (!text || JSON.stringify(entry).toLowerCase().includes(text)));
   const shown = choice.shown ?? MORE;
   const limit = choice.events ?? EVENTS;
   return [
@@ -46,9 +46,9 @@ export function view({ data, entries, choice, choose, ready }) {
     h("section", { class: "card", "aria-labelledby": "decisions" }, h("h2", { id: "decisions" }, "Decision log"),
       h("p", { class: "quiet small" }, "Weight, health and override changes since this manager started, one by one."),
       h("div", { class: "choices" },
-        ["", ...Object.keys(KINDS)].map((each) => h("button", { type: "button", "aria-pressed": String(kind === each), onclick: () => choose({ kind: each }) }, KINDS[each] ?? "All")),
+        ["", ...Object.keys(KINDS)].map((kindName) => h("button", { type: "button", "aria-pressed": String(kind === kindName), onclick: () => choose({ kind: kindName }) }, KINDS[kindName] ?? "All")),
         h("label", {}, h("span", { class: "spoken" }, "Filter entries"), h("input", { type: "search", placeholder: "service, cluster, reason", oninput: (event) => choose({ text: event.target.value }) }))),
-      found.length ? h("ol", { class: "log" }, found.slice(0, shown).map(entryLine)) : h("p", { class: "quiet" }, ready ? (entries.length ? "No entries match." : "Nothing has changed since this manager started.") : "Loading…"),
-      found.length > shown && h("button", { type: "button", onclick: () => choose({ shown: shown + MORE }) }, `Show older entries (${found.length - shown})`)),
+      matches.length ? h("ol", { class: "log" }, matches.slice(0, shown).map(entryLine)) : h("p", { class: "quiet" }, ready ? (entries.length ? "No entries match." : "Nothing has changed since this manager started.") : "Loading…"),
+      matches.length > shown && h("button", { type: "button", onclick: () => choose({ shown: shown + MORE }) }, `Show older entries (${matches.length - shown})`)),
   ];
 }

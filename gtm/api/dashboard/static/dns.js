@@ -5,12 +5,12 @@ import { h } from "/dashboard/dom.js";
 import { chart, rangeOf, rangePicker } from "/dashboard/lines.js";
 import { colour, mix, sourceName } from "/dashboard/words.js";
 
-const MOST_HOSTS = 60;
-const MOST_ROWS = 1000;
+const MAX_HOSTS = 60;
+const MAX_ROWS = 1000;
 
 export async function load(api, _path, choice) {
   const find = encodeURIComponent(choice.text ?? "");
-  const [rows, flows, rates] = await Promise.all([api.get(`services?from=clients&find=${find}&limit=${MOST_ROWS}`), api.seldom("flows"), api.get(`dns/rates?range_s=${rangeOf(choice)}`)]);
+  const [rows, flows, rates] = await Promise.all([api.get(`services?from=clients&find=${find}&limit=${MAX_ROWS}`), api.seldom("flows"), api.get(`dns/rates?range_s=${rangeOf(choice)}`)]);
   const services = new Map();
   for (const row of rows) if (row.hosts.length) services.set(row.service, [...(services.get(row.service) ?? []), row]);
   return { services: [...services], flows, rates };
@@ -18,7 +18,7 @@ export async function load(api, _path, choice) {
 
 export function view({ status, data, choice, choose }) {
   const clusters = status.clusters.map((cluster) => cluster.name);
-  const found = data?.services ?? [];
+  const services = data?.services ?? [];
   return [
     h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "DNS answers"), h("p", { class: "quiet" }, "The split of DNS answers by client locality. Each cycle of answers matches this split exactly.",
       status.digests.table ? ` This node's answer table: ${status.digests.table}.` : "")),
@@ -26,8 +26,8 @@ export function view({ status, data, choice, choose }) {
     landed(data?.flows ?? [], clusters, choice, choose),
     h("section", { class: "card", "aria-label": "Hosts" },
       h("label", {}, "Find a host", h("input", { type: "search", placeholder: "web.example.com", oninput: (event) => choose({ text: event.target.value }) })),
-      found.length ? h("div", { class: "rows" }, found.slice(0, MOST_HOSTS).map(([name, rows]) => host(name, rows, clusters)),
-        found.length > MOST_HOSTS && h("p", { class: "quiet" }, "More hosts exist. Search to narrow the list.")) : h("p", { class: "quiet" }, data ? "No matching hosts." : "Loading…")),
+      services.length ? h("div", { class: "rows" }, services.slice(0, MAX_HOSTS).map(([name, rows]) => host(name, rows, clusters)),
+        services.length > MAX_HOSTS && h("p", { class: "quiet" }, "More hosts exist. Search to narrow the list.")) : h("p", { class: "quiet" }, data ? "No matching hosts." : "Loading…")),
   ];
 }
 
@@ -69,11 +69,11 @@ function landed(flows, clusters, choice, choose) {
     h("p", { class: "quiet small" }, "Thick bar: current answers for all hosts. Thin bar: where requests arrive, smoothed over up to 5 min. The two differ after a change, while resolvers cache older answers, and when a few resolvers serve many clients. The expected range covers 95 % of random variation."),
     h("label", {}, "Number of resolvers", h("select", { onchange: (event) => choose({ resolvers: event.target.value }) }, Object.entries(RESOLVERS).map(([value, text]) => h("option", { value, selected: Number(value) === resolvers }, text)))),
     h("div", { class: "rows" }, sources.map((source) => {
-      const own = flows.filter((flow) => flow.source === source);
+      const sourceFlows = flows.filter((flow) => flow.source === source);
       return h("div", { class: "row", "data-key": source }, h("strong", {}, sourceName(source)),
-        mix(clusters, Object.fromEntries(own.map((flow) => [flow.cluster, flow.share])), { label: "answered: " }),
-        h("div", { class: "under" }, mix(clusters, Object.fromEntries(own.map((flow) => [flow.cluster, flow.measured ?? 0])), { thin: true, label: "arrivals, smoothed: " })),
-        h("p", { class: "legend number under" }, own.filter((flow) => flow.share || flow.measured >= 0.5).map((flow) => band(flow, resolvers))));
+        mix(clusters, Object.fromEntries(sourceFlows.map((flow) => [flow.cluster, flow.share])), { label: "answered: " }),
+        h("div", { class: "under" }, mix(clusters, Object.fromEntries(sourceFlows.map((flow) => [flow.cluster, flow.measured ?? 0])), { thin: true, label: "arrivals, smoothed: " })),
+        h("p", { class: "legend number under" }, sourceFlows.filter((flow) => flow.share || flow.measured >= 0.5).map((flow) => band(flow, resolvers))));
     })),
     unknown.length > 0 && h("p", { class: "old small" }, `No current data for ${unknown.map(sourceName).join(", ")}: some of their requests go to a cluster whose agent is silent.`));
 }

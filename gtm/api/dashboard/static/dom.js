@@ -23,7 +23,7 @@ export const svg = (tag, attributes, ...children) => make(document.createElement
 
 // gtm's messages put commands between backticks.
 export const prose = (text) =>
-  text.split("`").map((part, place) => (place % 2 ? h("code", {}, part) : part));
+  text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
 
 export function render(parent, ...children) {
   const wanted = document.createElement("div");
@@ -33,8 +33,8 @@ export function render(parent, ...children) {
 
 function patchChildren(old, wanted) {
   const [before, after] = [[...old.childNodes], [...wanted.childNodes]];
-  after.forEach((node, place) => {
-    const present = before[place];
+  after.forEach((node, index) => {
+    const present = before[index];
     if (!present) old.append(node);
     else if (isSame(present, node)) patch(present, node);
     else present.replaceWith(node);

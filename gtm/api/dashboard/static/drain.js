@@ -7,20 +7,20 @@ import { duration, few, standing, tag } from "/dashboard/words.js";
 
 const EXPIRIES = { 900: "15 minutes", 3600: "1 hour", 14400: "4 hours", 86400: "24 hours", "": "Never" };
 const expiryOf = (choice) => choice.expiry ?? "3600";
-const drainsOf = (overrides, cluster) => overrides.filter((each) => each.cluster === cluster && each.action === "drain" && !each.service && each.remaining_s !== 0);
+const drainsOf = (overrides, cluster) => overrides.filter((override) => override.cluster === cluster && override.action === "drain" && !override.service && override.remaining_s !== 0);
 
 // The demand forecast is only advice and can take seconds, so the form does not wait for it.
 let advice = {};
 function askAdvice(api, cluster, expiry, draw) {
   const path = `forecast/drain?cluster=${encodeURIComponent(cluster)}&for_s=${expiry || 86400}`;
   if (advice.path === path && Date.now() < advice.until) return;
-  const mine = (advice = { path, until: Date.now() + 60000, found: advice.path === path ? advice.found : null });
-  api.get(path).catch((error) => ({ error: error.message })).then((found) => { mine.found = found; draw(); });
+  const entry = (advice = { path, until: Date.now() + 60000, forecast: advice.path === path ? advice.forecast : null });
+  api.get(path).catch((error) => ({ error: error.message })).then((forecast) => { entry.forecast = forecast; draw(); });
 }
 
-function adviceText({ found }) {
-  if (!found || found.error) return h("p", { class: "quiet" }, found ? prose(`No demand forecast: ${found.error}`) : "Forecasting demand…");
-  const { until, services, skipped, warnings } = found;
+function adviceText({ forecast }) {
+  if (!forecast || forecast.error) return h("p", { class: "quiet" }, forecast ? prose(`No demand forecast: ${forecast.error}`) : "Forecasting demand…");
+  const { until, services, skipped, warnings } = forecast;
   return [few(warnings.map((text) => h("p", { class: "alarm held" }, prose(text))), "warnings"),
     h("p", { class: "quiet" }, `Demand until ${new Date(until * 1000).toLocaleString([], { hour12: false })} was forecast for ${services} of ${services + skipped} services.`,
       services > 0 && !warnings.length && " The other clusters can carry it.", skipped > 0 && " A forecast needs history and a declared capacity.")];
@@ -30,7 +30,7 @@ function adviceText({ found }) {
 export async function load(api, [cluster], choice, draw) {
   if (!cluster) return null;
   const drains = drainsOf(await api.get("overrides"), cluster);
-  const request = drains.length ? { ids: drains.map((each) => each.id) } : { cluster, action: "drain", for_s: Number(expiryOf(choice)) || null };
+  const request = drains.length ? { ids: drains.map((drain) => drain.id) } : { cluster, action: "drain", for_s: Number(expiryOf(choice)) || null };
   if (!drains.length) askAdvice(api, cluster, expiryOf(choice), draw);
   const send = drains.length ? "remove" : "post";
   return { drains, request, send, expiry: expiryOf(choice), preview: await api.seldom("overrides", { ...request, dry_run: true }, send) };
@@ -38,7 +38,7 @@ export async function load(api, [cluster], choice, draw) {
 
 export function view(page) {
   const { status, path: [name], data, choice, choose, mayAct } = page;
-  const cluster = status.clusters.find((each) => each.name === name);
+  const cluster = status.clusters.find((candidate) => candidate.name === name);
   const head = h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "Drain or undrain a cluster"),
     h("p", { class: "quiet" }, "A drain moves a cluster's traffic to the other clusters in steps. The audit log records your name and reason."));
   if (!mayAct) return [head, h("p", {}, "Draining needs the operator role. ", h("a", { href: "#/whatif" }, "What if"), " shows the forecast without changing traffic.")];
@@ -46,7 +46,7 @@ export function view(page) {
   const state = cluster && standing(cluster, status.overrides);
   return [head, h("section", { class: "card", "aria-label": "Drain" },
     h("div", { class: "head" }, h("label", {}, "Cluster", h("select", { name: "cluster", onchange: select }, h("option", { value: "" }, "Choose…"),
-      status.clusters.map((each) => h("option", { value: each.name, selected: each === cluster }, each.name, drainsOf(status.overrides, each.name).length ? " (drained)" : "")))),
+      status.clusters.map((option) => h("option", { value: option.name, selected: option === cluster }, option.name, drainsOf(status.overrides, option.name).length ? " (drained)" : "")))),
     cluster && tag(state.tone, state.word)),
     cluster && (data ? change(name, page) : h("p", { class: "quiet" }, "Computing…")),
     choice.refused && h("p", { class: "alarm", role: "alert" }, prose(choice.refused)))];
@@ -55,7 +55,7 @@ export function view(page) {
 function change(name, { data: { drains, request, send, expiry, preview }, choice, choose, act }) {
   const verb = drains.length ? "Undrain" : "Drain";
   // The form stays disabled from its submission until the page shows the opposite action.
-  const key = JSON.stringify([name, drains.map((each) => each.id)]);
+  const key = JSON.stringify([name, drains.map((drain) => drain.id)]);
   if (choice.sent !== key) delete choice.sent;
   const blocked = preview.refused.length > 0 || choice.sent === key || expiry !== expiryOf(choice);
   const submit = async (event) => {
@@ -67,7 +67,7 @@ function change(name, { data: { drains, request, send, expiry, preview }, choice
   };
   return [
     h("div", { class: "rows" },
-      drains.map((each) => h("p", { class: "alarm idle" }, `Drained by ${each.owner}, “${each.reason}”, ${each.remaining_s === null ? "until removed" : `${duration(each.remaining_s)} left`}`)),
+      drains.map((drain) => h("p", { class: "alarm idle" }, `Drained by ${drain.owner}, “${drain.reason}”, ${drain.remaining_s === null ? "until removed" : `${duration(drain.remaining_s)} left`}`)),
       h("h2", {}, `Forecast: if ${name} is ${verb.toLowerCase()}ed`), impact(preview.forecast.impact), outcome(preview.forecast, []),
       !drains.length && adviceText(advice),
       preview.refused.map((text) => h("p", { class: "alarm" }, prose(text)))),

@@ -7,7 +7,7 @@ import { impact, outcome } from "/dashboard/whatif.js";
 import { clock, duration, mix, number, sourceName, table, tag } from "/dashboard/words.js";
 
 const OUTCOMES = { passed: "good", running: "held", refused: "idle", interrupted: "held", aborted: "held" };
-const MOST_PROBES = 50;
+const MAX_PROBES = 50;
 
 export async function load(api, [id], choice) {
   const [all, plans, services] = await Promise.all([api.get("drills"), api.get("documents?kind=DrillPlan"), api.serviceNames()]);
@@ -24,7 +24,7 @@ export async function load(api, [id], choice) {
 function wanted(choice, services) {
   const [kind, name] = choice.split(":");
   if (kind === "plan") return { plan: name };
-  const probes = services.slice(0, MOST_PROBES).map((service) => ({ name: `${service} is served`, tolerance: true, provider: { type: "gtm", service } }));
+  const probes = services.slice(0, MAX_PROBES).map((service) => ({ name: `${service} is served`, tolerance: true, provider: { type: "gtm", service } }));
   return { text: JSON.stringify({
     title: `Drain ${name}`, "steady-state-hypothesis": { probes },
     method: [{ name: `drain ${name}`, provider: { type: "gtm", fault: "drain", cluster: name } }],
@@ -105,7 +105,7 @@ function unsent({ progress, outcome }) {
   ];
 }
 
-const said = (label) => label.replace(/ from (.*)$/, (_, source) => ` from ${sourceName(source)}`);
+const displayLabel = (label) => label.replace(/ from (.*)$/, (_, source) => ` from ${sourceName(source)}`);
 
 // The forecast describes the state after the whole drill has taken effect.
 function compared(forecast, measured, clusters, report) {
@@ -114,14 +114,14 @@ function compared(forecast, measured, clusters, report) {
   const error = report?.forecast_error;
   return h("details", { open: true }, h("summary", {}, "Forecast and measured split"),
     h("p", { class: "quiet small" }, "Thick bar: forecast. Thin bar: measured ", report ? "during the fault" : "recently", typeof error === "number" ? `. Forecast error beyond random variation: ${error} percentage points.` : "."),
-    h("div", { class: "rows" }, labels.map((label) => h("div", { class: "row", "data-key": label }, h("span", { class: "small" }, said(label)),
+    h("div", { class: "rows" }, labels.map((label) => h("div", { class: "row", "data-key": label }, h("span", { class: "small" }, displayLabel(label)),
       mix(clusters, forecast[label], { label: "forecast: " }), h("div", { class: "under" }, mix(clusters, measured[label], { thin: true, label: "measured: " }))))));
 }
 
 function trend(drills, width) {
   const over = drills.filter((drill) => drill.restored_s !== null || drill.moved_s !== null).slice(0, 60).reverse();
   if (over.length < 2) return null;
-  const points = (key) => over.flatMap((drill, place) => (drill[key] === null ? [] : [[place, drill[key]]]));
+  const points = (key) => over.flatMap((drill, index) => (drill[key] === null ? [] : [[index, drill[key]]]));
   return h("section", { class: "card", "aria-labelledby": "trend" }, h("h2", { id: "trend" }, "Failover and recovery times"),
     lines({ width, label: "Seconds per drill, oldest first; the table below has the same figures", unit: "s",
       series: [{ name: "failover time", colour: "c0", points: points("moved_s") }, { name: "recovery time", colour: "c2", points: points("restored_s") }] }));

@@ -8,14 +8,14 @@ const BAR = 9;
 
 // The bars on the right are clusters, or regions if there are many clusters.
 function gathered(flows, clusters, overrides) {
-  const each = clusters.map((cluster) => ({ name: cluster.name, region: cluster.region, age: isSilent(cluster) && age(cluster), ...standing(cluster, overrides) }));
-  if (each.length <= FEW) return { flows, targets: each };
-  const region = new Map(each.map((cluster) => [cluster.name, cluster.region]));
+  const clusterNodes = clusters.map((cluster) => ({ name: cluster.name, region: cluster.region, age: isSilent(cluster) && age(cluster), ...standing(cluster, overrides) }));
+  if (clusterNodes.length <= FEW) return { flows, targets: clusterNodes };
+  const region = new Map(clusterNodes.map((cluster) => [cluster.name, cluster.region]));
   const targets = [...new Set(region.values())].sort().map((name) => {
-    const own = each.filter((cluster) => cluster.region === name);
-    const well = own.filter((cluster) => cluster.tone === "good").length;
-    const alike = own.every((cluster) => cluster.tone === own[0].tone);
-    return { name, tone: alike ? own[0].tone : "held", word: `${well} of ${own.length} healthy` };
+    const regionClusters = clusterNodes.filter((cluster) => cluster.region === name);
+    const well = regionClusters.filter((cluster) => cluster.tone === "good").length;
+    const alike = regionClusters.every((cluster) => cluster.tone === regionClusters[0].tone);
+    return { name, tone: alike ? regionClusters[0].tone : "held", word: `${well} of ${regionClusters.length} healthy` };
   });
   const of = (source) => source.replace(/^cluster:(.*)/, (_, name) => `cluster:${region.get(name) ?? name}`);
   return { flows: flows.map((flow) => ({ ...flow, source: of(flow.source), cluster: region.get(flow.cluster) ?? flow.cluster })), targets };
@@ -50,9 +50,9 @@ function column(names, weights, height, gap, least) {
   let y = 0;
   return new Map(names.map((name) => {
     const size = least + (room * (weights.get(name) ?? 0)) / total;
-    const place = { y, size, used: 0, weight: weights.get(name) ?? 0 };
+    const slot = { y, size, used: 0, weight: weights.get(name) ?? 0 };
     y += size + gap;
-    return [name, place];
+    return [name, slot];
   }));
 }
 
@@ -96,21 +96,21 @@ export function flowPicture(all, clusters, overrides, width) {
     return [svg("path", { class: `flow ${tone}`, d }, title), tone === "held" && svg("path", { d, fill: "url(#hatch)", "pointer-events": "none" })];
   });
   const sources = order.map((name) => {
-    const place = left.get(name);
-    const middle = place.y + place.size / 2;
+    const slot = left.get(name);
+    const middle = slot.y + slot.size / 2;
     return [
-      svg("rect", { class: "idle", x: x0, y: place.y, width: BAR, height: place.size, rx: 3 }),
+      svg("rect", { class: "idle", x: x0, y: slot.y, width: BAR, height: slot.size, rx: 3 }),
       svg("text", { x: x0 - 10, y: middle + (known ? -2 : 5), "text-anchor": "end" }, narrow ? shortName(name) : sourceNameOf(name)),
       known && svg("text", { class: "sub", x: x0 - 10, y: middle + 14, "text-anchor": "end" }, rateLabel(currentOutOf.get(name))),
     ];
   });
   const ends = targets.map(({ name, tone, word, age: dataAge }) => {
-    const place = right.get(name);
-    const middle = place.y + place.size / 2;
-    const traffic = !place.weight ? "no traffic" : dataAge || (known && rateLabel(currentInto.get(name)));
+    const slot = right.get(name);
+    const middle = slot.y + slot.size / 2;
+    const traffic = !slot.weight ? "no traffic" : dataAge || (known && rateLabel(currentInto.get(name)));
     const sub = [narrow && tone !== "good" ? "" : traffic, tone === "good" ? "" : word].filter(Boolean).join(" · ");
     return [
-      svg("rect", { class: tone, x: x1, y: place.y, width: BAR, height: place.size, rx: 3 }),
+      svg("rect", { class: tone, x: x1, y: slot.y, width: BAR, height: slot.size, rx: 3 }),
       svg("text", { x: x1 + BAR + 9, y: middle - 2, "font-weight": 600 }, name),
       svg("text", { class: "sub", x: x1 + BAR + 9, y: middle + 14 }, known || tone !== "good" ? sub : ""),
     ];

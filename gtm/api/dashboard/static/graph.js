@@ -18,15 +18,15 @@ function total(edges) {
   };
 }
 
-const groups = (things, key) => [...things.reduce((all, each) => all.set(key(each), [...(all.get(key(each)) ?? []), each]), new Map())];
+const groups = (items, key) => [...items.reduce((all, item) => all.set(key(item), [...(all.get(key(item)) ?? []), item]), new Map())];
 
 // One side of the graph. Beyond the worst and busiest nodes, the rest are merged into one.
 function side(edges, nameOf) {
-  const worst = (own) => Math.max(0, ...own.map((edge) => edge.error_ratio ?? 0));
+  const worst = (peerEdges) => Math.max(0, ...peerEdges.map((edge) => edge.error_ratio ?? 0));
   const all = groups(edges, (edge) => edge.peer).sort(([, a], [, b]) => worst(b) - worst(a) || total(b).requests_per_s - total(a).requests_per_s);
-  const kept = all.slice(0, FEW).sort(([a], [b]) => a.localeCompare(b)).map(([peer, own]) => [nameOf(peer), own]);
-  if (all.length > FEW) kept.push([`${all.length - FEW} more`, all.slice(FEW).flatMap(([, own]) => own)]);
-  return kept.map(([name, own]) => ({ name, ...total(own), links: groups(own, (edge) => edge.service).map(([service, some]) => ({ service, ...total(some) })) }));
+  const shown = all.slice(0, FEW).sort(([a], [b]) => a.localeCompare(b)).map(([peer, peerEdges]) => [nameOf(peer), peerEdges]);
+  if (all.length > FEW) shown.push([`${all.length - FEW} more`, all.slice(FEW).flatMap(([, peerEdges]) => peerEdges)]);
+  return shown.map(([name, peerEdges]) => ({ name, ...total(peerEdges), links: groups(peerEdges, (edge) => edge.service).map(([service, some]) => ({ service, ...total(some) })) }));
 }
 
 const figures = ({ requests_per_s: perSecond, error_ratio: ratio }) =>
@@ -36,7 +36,7 @@ function picture({ services, callers, backends }, wide) {
   const width = Math.max(wide, 760);
   const columns = [side(callers, sourceName), services.map((row) => ({ ...row, name: row.service })), side(backends, (name) => name)];
   const height = Math.max(...columns.map((nodes) => nodes.length)) * (HEIGHT + GAP);
-  columns.forEach((nodes, column) => nodes.forEach((node, place) => Object.assign(node, { x: (column * (width - NODE)) / 2, y: ((place + 0.5) * height) / nodes.length })));
+  columns.forEach((nodes, column) => nodes.forEach((node, index) => Object.assign(node, { x: (column * (width - NODE)) / 2, y: ((index + 0.5) * height) / nodes.length })));
   const middle = new Map(columns[1].map((node) => [node.name, node]));
   const links = [0, 2].flatMap((column) => columns[column].flatMap((node) => node.links.map((link) => ({ ...link, ends: column ? [middle.get(link.service), node] : [node, middle.get(link.service)] }))));
   const busiest = Math.max(1e-9, ...links.map((link) => link.requests_per_s ?? 0));

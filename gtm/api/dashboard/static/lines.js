@@ -46,14 +46,14 @@ function options(element) {
   const line = ({ name, colour, wide }) => {
     const stroke = themed(colour) + (wide ? "59" : "");
     // Without a cursor, the legend shows the latest value.
-    const value = (plot, y, place, index) => amount(index === null ? plot.data[place].findLast((each) => each !== undefined) : y, unit);
+    const value = (plot, y, seriesIndex, index) => amount(index === null ? plot.data[seriesIndex].findLast((sample) => sample !== undefined) : y, unit);
     return { label: name, stroke, width: wide ? 7 : 2, value, points: { show: !span }, paths: span && uPlot.paths.stepped({ align: 1 }) };
   };
   return {
     width: element.clientWidth, height: HEIGHT, padding: [16, 16, 0, 0],
     hooks: { draw: [(plot) => drawMarks(plot, element.spec.marks)] },
     cursor: { y: false, drag: { x: false, y: false }, sync: span && { key: "time", setSeries: false } },
-    legend: { markers: { width: 0, fill: (plot, place) => plot.series[place].stroke?.() } },
+    legend: { markers: { width: 0, fill: (plot, index) => plot.series[index].stroke?.() } },
     scales: { x: { time: Boolean(span), range: (_plot, least, most) => element.spec.span ?? [least, most] }, y: { range: (_plot, _least, most) => [0, Math.max(element.spec.top, 1.05 * (most ?? 0)) || 1] } },
     axes: [{ ...axis, show: Boolean(span), size: 26, space: 80, values: times }, { ...axis, size: 62, values: (_plot, ticks) => ticks.map((y) => amount(y, unit)) }],
     series: [{ label: span ? "Time" : "Number", value: (_plot, x) => (x === null ? "latest" : span ? clock(x) : x + 1) }, ...series.map(line)],
@@ -91,17 +91,17 @@ customElements.define("gtm-chart", Chart);
 export function lines({ series: all, label, unit, top = 0, span = null, marks: allMarks = [] }) {
   const marks = allMarks.filter(({ at }) => span[0] <= at && at <= span[1]).sort((a, b) => a.at - b.at);
   const known = ({ points }) => points.filter(([x, y]) => y !== null && !(x < span?.[0])).map(([, y]) => y);
-  const series = all.filter((each) => known(each).length);
-  const figures = (each) => [each.name, ...[each.points.at(-1)[1], Math.min(...known(each)), Math.max(...known(each))].map((y) => amount(y, unit))];
+  const series = all.filter((line) => known(line).length);
+  const figures = (line) => [line.name, ...[line.points.at(-1)[1], Math.min(...known(line)), Math.max(...known(line))].map((y) => amount(y, unit))];
   return h("figure", {}, h("figcaption", {}, label), series.length
     ? [Object.assign(h("gtm-chart"), { spec: { series, label, unit, top, span, marks } }),
       h("details", {}, h("summary", {}, "Show as a table"), table(label, ["Series", "Latest", "Lowest", "Highest"], series.map(figures)))]
     : h("p", { class: "quiet" }, "No data in this time range."));
 }
 
-export const pointsOf = (history, each, metric, scale = 1) => each.values[metric].map((y, place) => [history.at_s[place], y === null ? null : y * scale]);
+export const pointsOf = (history, line, metric, scale = 1) => line.values[metric].map((y, index) => [history.at_s[index], y === null ? null : y * scale]);
 export const spanOf = (history) => [history.at_s[0], history.at_s.at(-1)];
 
 // Chart one metric of a history from the API.
-export const chart = (history, metric, { scale, colours = (_name, place) => `c${place % 8}`, ...rest }) =>
-  lines({ ...rest, span: spanOf(history), series: history.series.map((each, place) => ({ name: each.name, colour: colours(each.name, place), points: pointsOf(history, each, metric, scale) })) });
+export const chart = (history, metric, { scale, colours = (_name, index) => `c${index % 8}`, ...rest }) =>
+  lines({ ...rest, span: spanOf(history), series: history.series.map((line, index) => ({ name: line.name, colour: colours(line.name, index), points: pointsOf(history, line, metric, scale) })) });

@@ -4,7 +4,7 @@
 import { h } from "/dashboard/dom.js";
 import { HEALTH, errors, millis, noSignals, rate, table, tag } from "/dashboard/words.js";
 
-const MOST_ROWS = 100;
+const MAX_ROWS = 100;
 const WORST_FIRST = Object.keys(HEALTH);
 // Each column has a title, a sort key and a first direction. Missing values come last in both directions.
 const COLUMNS = {
@@ -42,11 +42,11 @@ export function view({ status, data, choice, choose }) {
       h("form", { role: "search", onsubmit: open }, h("label", {}, "Find a service or host", h("input", { type: "search", value: text, oninput: (event) => choose({ text: event.target.value }) })))),
     data && h("section", { class: "card", "aria-label": "Services" },
       all.length > 0 && all.every((row) => row.requests_per_s === null) && h("p", { class: "quiet" }, noSignals(status)),
-      rows.length ? table("Current traffic of each service, in the clusters that report. Rates include retries.", Object.entries(COLUMNS).map(head), rows.slice(0, MOST_ROWS).map((row) => [
+      rows.length ? table("Current traffic of each service, in the clusters that report. Rates include retries.", Object.entries(COLUMNS).map(head), rows.slice(0, MAX_ROWS).map((row) => [
         h("a", { href: `#/services/${row.service}` }, row.service),
         [tag(HEALTH[row.health], row.health), row.affected.length > 0 && h("span", { class: "quiet small" }, ` in ${row.affected.slice(0, 3).join(", ")}${row.affected.length > 3 ? ` and ${row.affected.length - 3} more` : ""}`)],
         `${row.healthy} of ${row.total}`, rate(row.requests_per_s), errors(row.error_ratio), millis(row.p50_ms), millis(row.p99_ms)]))
         : h("p", { class: "quiet" }, all.length ? "No matching services." : "No services are defined yet."),
-      rows.length > MOST_ROWS && h("p", { class: "quiet" }, `Showing the first ${MOST_ROWS} of ${rows.length} services. Sort or search to see others.`)),
+      rows.length > MAX_ROWS && h("p", { class: "quiet" }, `Showing the first ${MAX_ROWS} of ${rows.length} services. Sort or search to see others.`)),
   ];
 }

@@ -85,9 +85,9 @@ function shares({ rows: all, flows }, fleet) {
 }
 
 function share(row, flows, clusters) {
-  const own = flows.filter((flow) => flow.source === row.source);
-  const rate = own.reduce((sum, flow) => sum + (flow.requests_per_s ?? 0), 0);
-  const measured = Object.fromEntries(own.filter((flow) => flow.measured !== null).map((flow) => [flow.cluster, flow.measured]));
+  const sourceFlows = flows.filter((flow) => flow.source === row.source);
+  const rate = sourceFlows.reduce((sum, flow) => sum + (flow.requests_per_s ?? 0), 0);
+  const measured = Object.fromEntries(sourceFlows.filter((flow) => flow.measured !== null).map((flow) => [flow.cluster, flow.measured]));
   return h("div", { class: "row", "data-key": row.source },
     h("div", {}, h("strong", {}, sourceName(row.source)), rate > 0 && h("div", { class: "quiet small" }, `${number(rate)} req/s, smoothed`)),
     mix(clusters, row.targets, { label: "planned: " }),
@@ -101,16 +101,16 @@ function lately({ chosen, rows, source, past, flows, measured }, entries, fleet,
   const now = measured.history.at_s.at(-1);
   const last = past.at_s.at(-1) ?? now;
   const moves = entries.filter((entry) => entry.kind === "shares" && entry.subject === chosen && entry.sources.includes(source) && entry.at_s > last && entry.at_s < now).reverse();
-  const points = (values) => past.at_s.map((at, place) => [at, values?.[place] ?? null]);
+  const points = (values) => past.at_s.map((at, index) => [at, values?.[index] ?? null]);
   const series = fleet.flatMap((cluster) => {
     const { name } = cluster;
-    const kept = past.series.find((each) => each.cluster === name);
-    const flow = flows.find((each) => each.source === source && each.cluster === name);
+    const pastSeries = past.series.find((series) => series.cluster === name);
+    const flow = flows.find((candidate) => candidate.source === source && candidate.cluster === name);
     const present = rows.find((row) => row.source === source).targets[name] ?? 0;
-    const planned = [...points(kept?.planned), ...moves.map((entry) => [entry.at_s, entry.after[name] ?? 0]), [now, present]];
+    const planned = [...points(pastSeries?.planned), ...moves.map((entry) => [entry.at_s, entry.after[name] ?? 0]), [now, present]];
     // A cluster without a flow gets none of the source's requests. The last point is never left out, or the legend would show an old value.
-    const isKnown = flows.some((each) => each.source === source && each.measured !== null) && !isSilent(cluster);
-    const came = [...points(kept?.measured), [now, isKnown ? flow?.measured ?? 0 : null]];
+    const isKnown = flows.some((candidate) => candidate.source === source && candidate.measured !== null) && !isSilent(cluster);
+    const came = [...points(pastSeries?.measured), [now, isKnown ? flow?.measured ?? 0 : null]];
     return [...planned, ...came].some(([, share]) => share) ? [{ name: `${name} planned`, colour: colour(clusters, name), wide: true, points: planned }, { name: `${name} arrivals (smoothed)`, colour: colour(clusters, name), points: came }] : [];
   });
   return lines({ series, top: 100, unit: "%", label: `Split of the traffic from ${sourceName(source)}`, span: [now - seconds, now], marks });
@@ -119,17 +119,17 @@ function lately({ chosen, rows, source, past, flows, measured }, entries, fleet,
 function health({ reports, plan, standing, targets = [] }, status) {
   const names = [...new Set([...Object.keys(reports), ...Object.keys(plan.clusters)])].sort();
   return table("Endpoints, gateways and flap penalties by cluster", ["Cluster", "Endpoints", "Gateways in rotation", "Flapping", "Failing endpoints"], names.map((name) => {
-    const part = plan.clusters[name] ?? { healthy: 0, total: 0, ingress_gateways: [], public_gateways: [] };
-    const tone = !part.healthy ? "bad" : part.healthy < part.total ? "held" : "good";
-    const cluster = status.clusters.find((each) => each.name === name) ?? {};
-    const endpoints = `${part.healthy} of ${part.total}`;
+    const clusterPlan = plan.clusters[name] ?? { healthy: 0, total: 0, ingress_gateways: [], public_gateways: [] };
+    const tone = !clusterPlan.healthy ? "bad" : clusterPlan.healthy < clusterPlan.total ? "held" : "good";
+    const cluster = status.clusters.find((candidate) => candidate.name === name) ?? {};
+    const endpoints = `${clusterPlan.healthy} of ${clusterPlan.total}`;
     const facts = standing.filter((row) => row.cluster === name && (row.penalty || row.out_s !== null));
     const failing = reports[name]?.failing ?? [];
-    const checks = targets.filter((each) => each.cluster === name).flatMap((each) => each.votes.filter((vote) => !vote.healthy).map((vote) => h("div", { class: "small" }, `${each.address || each.target}: ${vote.reason} (${vote.witness})`)));
+    const checks = targets.filter((target) => target.cluster === name).flatMap((target) => target.votes.filter((vote) => !vote.healthy).map((vote) => h("div", { class: "small" }, `${target.address || target.target}: ${vote.reason} (${vote.witness})`)));
     return [name, isSilent(cluster) ? [tag("idle", endpoints), " ", ageNote(cluster)] : tag(tone, endpoints),
-      cluster.liveness === "LOST" ? "none" : `${part.public_gateways.length} public, ${part.ingress_gateways.length} ingress`,
+      cluster.liveness === "LOST" ? "none" : `${clusterPlan.public_gateways.length} public, ${clusterPlan.ingress_gateways.length} ingress`,
       facts.length ? flapping(facts) : "none recently",
-      checks.length ? few(checks, "failures", "") : part.healthy < part.total && failing.length ? failing.slice(0, 3).map((each) => h("div", { class: "small" }, `${each.address}:${each.port} ${each.reason}`)) : "none"];
+      checks.length ? few(checks, "failures", "") : clusterPlan.healthy < clusterPlan.total && failing.length ? failing.slice(0, 3).map((endpoint) => h("div", { class: "small" }, `${endpoint.address}:${endpoint.port} ${endpoint.reason}`)) : "none"];
   }));
 }
 

@@ -10,11 +10,11 @@ const HEADS = ["Requests/s", "Errors", "4xx", "p50", "p99"];
 const figures = (row) => [rate(row.requests_per_s), errors(row.error_ratio), percent(row.client_error_ratio), millis(row.p50_ms), millis(row.p99_ms)];
 
 export function traffic({ summary, clusters, history }, status, marks) {
-  const names = status.clusters.length <= 8 ? status.clusters.map((cluster) => cluster.name) : history.series.map((each) => each.name).sort();
+  const names = status.clusters.length <= 8 ? status.clusters.map((cluster) => cluster.name) : history.series.map((series) => series.name).sort();
   const colours = (name) => colour(names, name);
-  const hasSignals = history.series.some((each) => each.values.requests_per_s.some((value) => value !== null));
-  const split = history.series.flatMap((each) => ["planned", "measured"].map((kind) =>
-    ({ name: `${each.name} ${kind}`, colour: colours(each.name), wide: kind === "planned", points: pointsOf(history, each, `${kind}_share`, 100) })));
+  const hasSignals = history.series.some((series) => series.values.requests_per_s.some((value) => value !== null));
+  const split = history.series.flatMap((series) => ["planned", "measured"].map((kind) =>
+    ({ name: `${series.name} ${kind}`, colour: colours(series.name), wide: kind === "planned", points: pointsOf(history, series, `${kind}_share`, 100) })));
   const silent = new Map(status.clusters.filter(isSilent).map((cluster) => [cluster.name, cluster]));
   const title = (row) => [row.cluster, row.impaired && [" ", tag("bad", "impaired")], silent.has(row.cluster) && [" ", ageNote(silent.get(row.cluster))]];
   return h("section", { class: "card", "aria-labelledby": "traffic" }, h("h2", { id: "traffic" }, "Traffic by cluster"),
@@ -33,7 +33,7 @@ export function traffic({ summary, clusters, history }, status, marks) {
 
 export function responses({ summary, responses: history }, status, marks) {
   const series = Object.entries(CLASSES).flatMap(([key, [name, tone]]) =>
-    history.series.filter((each) => each.name === key).map((each) => ({ name, colour: tone, points: pointsOf(history, each, "requests_per_s") })));
+    history.series.filter((series) => series.name === key).map((series) => ({ name, colour: tone, points: pointsOf(history, series, "requests_per_s") })));
   const share = (key) => h("div", { "data-response-class": key }, h("dt", {}, CLASSES[key][0]), h("dd", {}, percent(summary[`${key}_ratio`])));
   return h("section", { class: "card", "aria-labelledby": "responses" }, h("h2", { id: "responses" }, "Responses"),
     summary.error_ratio === null

@@ -6,23 +6,23 @@ import { duration, number, table, tag } from "/dashboard/words.js";
 
 const WAYS = { without: "is lost", drain: "is drained" };
 // Simulating the loss of each cluster takes minutes in a large fleet, so rows are streamed while the page is shown.
-const losses = { until: 0, busy: false, found: {}, count: 0, at: 0 };
+const losses = { until: 0, busy: false, results: {}, count: 0, at: 0 };
 
 async function everyLoss(api, draw) {
   if (losses.busy || Date.now() < losses.until) return;
   losses.busy = true;
   const began = Date.now();
-  let whole = false;
+  let isComplete = false;
   try {
-    await api.members("whatif", { each: true }, (found, count) => {
-      Object.assign(losses, { count, found: { ...losses.found, ...found }, at: losses.at || began });
-      whole = Object.keys(found).length === count;
-      if (whole) losses.at = began;
+    await api.members("whatif", { each: true }, (results, count) => {
+      Object.assign(losses, { count, results: { ...losses.results, ...results }, at: losses.at || began });
+      isComplete = Object.keys(results).length === count;
+      if (isComplete) losses.at = began;
       draw();
       return location.hash.startsWith("#/whatif");
     });
   } finally {
-    Object.assign(losses, { busy: false, until: whole ? Date.now() + api.REST * (Date.now() - began) : 0 });
+    Object.assign(losses, { busy: false, until: isComplete ? Date.now() + api.REST * (Date.now() - began) : 0 });
   }
 }
 
@@ -37,12 +37,12 @@ export function view({ status, data, choice, choose }) {
   const gone = choice.gone ?? [];
   const way = choice.way ?? "without";
   const names = status.clusters.filter((cluster) => cluster.state === "active").map((cluster) => cluster.name);
-  const toggle = (name) => choose({ gone: gone.includes(name) ? gone.filter((each) => each !== name) : [...gone, name] });
+  const toggle = (name) => choose({ gone: gone.includes(name) ? gone.filter((other) => other !== name) : [...gone, name] });
   return [
     h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "Forecast a cluster loss or drain"), h("p", { class: "quiet" }, "Forecasts use the same logic as live routing. They do not change traffic.")),
     h("section", { class: "card", "aria-label": "Each cluster" }, verdicts(names, toggle, gone),
       losses.at > 0 && h("p", { class: "quiet small" }, `Computed from the state of ${duration((Date.now() - losses.at) / 1000)} ago.`),
-      names.some((name) => !losses.found[name]) && h("p", { class: "quiet" }, `Computing… ${losses.count > 20 ? `${Object.keys(losses.found).length} of ${losses.count} done` : ""}`)),
+      names.some((name) => !losses.results[name]) && h("p", { class: "quiet" }, `Computing… ${losses.count > 20 ? `${Object.keys(losses.results).length} of ${losses.count} done` : ""}`)),
     h("section", { class: "card", "aria-labelledby": "chosen" },
       h("h2", { id: "chosen" }, gone.length ? `If ${gone.join(" and ")} ${gone.length > 1 ? WAYS[way].replace("is", "are") : WAYS[way]}` : "Choose clusters"),
       h("fieldset", { class: "choices" }, h("legend", { class: "spoken" }, "Clusters"), names.map((name) => h("button", { type: "button", "aria-pressed": String(gone.includes(name)), onclick: () => toggle(name) }, name)),
@@ -51,7 +51,7 @@ export function view({ status, data, choice, choose }) {
   ];
 }
 
-function judge({ totals, unserved, outcomes }) {
+function verdictOf({ totals, unserved, outcomes }) {
   const missing = Object.values(unserved).reduce((sum, rate) => sum + rate, 0);
   if (outcomes.length || missing > 0.5) return ["bad", missing > 0.5 ? `${number(missing)} requests/s exceed capacity` : "some traffic is not served"];
   if (!totals.some((row) => row.limit)) return ["idle", "all services stay available; capacity is unknown"];
@@ -60,10 +60,10 @@ function judge({ totals, unserved, outcomes }) {
 }
 
 const verdicts = (names, toggle, gone) =>
-  table("Losing one cluster at a time", ["Lost cluster", "Result", "Highest remaining utilization", h("span", { class: "spoken" }, "Details")], names.filter((name) => losses.found[name]).map((name) => {
-    const found = losses.found[name];
-    const fullest = found.totals.filter((row) => row.limit && row.cluster !== name).sort((a, b) => b.after / b.limit - a.after / a.limit)[0];
-    return [name, tag(...judge(found)), fullest ? `${fullest.cluster}: ${Math.round((100 * fullest.after) / fullest.limit)} % of its limit` : "no capacity declared, or no load reported",
+  table("Losing one cluster at a time", ["Lost cluster", "Result", "Highest remaining utilization", h("span", { class: "spoken" }, "Details")], names.filter((name) => losses.results[name]).map((name) => {
+    const result = losses.results[name];
+    const fullest = result.totals.filter((row) => row.limit && row.cluster !== name).sort((a, b) => b.after / b.limit - a.after / a.limit)[0];
+    return [name, tag(...verdictOf(result)), fullest ? `${fullest.cluster}: ${Math.round((100 * fullest.after) / fullest.limit)} % of its limit` : "no capacity declared, or no load reported",
       h("button", { type: "button", class: "plain", "aria-label": `Details of losing ${name}`, onclick: () => gone.includes(name) || toggle(name) }, "Details")];
   }));
 
@@ -85,20 +85,20 @@ export function impact({ moved, added_ms, crossing_before, crossing_after, egres
     over_limit.length > 0 && h("p", { class: "alarm held" }, `Over the limit: ${over_limit.slice(0, 5).join("; ")}${over_limit.length > 5 ? ` and ${over_limit.length - 5} more` : ""}`));
 }
 
-export function outcome(found, lost, part = 1) {
-  const totals = found.totals.filter((row) => !lost.includes(row.cluster)).map((row) => ({ ...row, after: row.before + part * (row.after - row.before) }));
+export function outcome(result, lost, progress = 1) {
+  const totals = result.totals.filter((row) => !lost.includes(row.cluster)).map((row) => ({ ...row, after: row.before + progress * (row.after - row.before) }));
   const most = Math.max(1, ...totals.flatMap((row) => [row.before, row.after, row.limit]));
   const wide = (value) => ({ width: `${(100 * value) / most}%` });
-  const moved = found.shares.filter((row) => row.before !== row.after);
+  const moved = result.shares.filter((row) => row.before !== row.after);
   return h("div", { class: "rows" },
-    h("p", {}, tag(...judge(found)), totals.length > 0 && h("span", { class: "quiet small" }, " Filled bar: forecast load. Line: current load. Full bar: limit.")),
-    found.outcomes.map((text) => h("p", { class: "alarm" }, text)),
+    h("p", {}, tag(...verdictOf(result)), totals.length > 0 && h("span", { class: "quiet small" }, " Filled bar: forecast load. Line: current load. Full bar: limit.")),
+    result.outcomes.map((text) => h("p", { class: "alarm" }, text)),
     totals.map((row) => {
       const tone = row.limit && row.after > row.limit ? "bad" : row.limit && row.after > 0.9 * row.limit ? "held" : "";
       return h("div", { class: "gauge", "data-key": row.cluster },
         h("div", { class: "head" }, h("strong", {}, row.cluster), h("span", { class: "number small" }, `${number(row.before)} now → ${number(row.after)} after${row.limit ? `, limit ${number(row.limit)}` : ""} requests/s`)),
         h("div", { class: "track", "aria-hidden": "true" }, h("i", { class: "room", style: wide(row.limit || row.before) }), h("i", { class: `after ${tone}`, style: wide(row.after) }), h("i", { class: "now", style: wide(row.before) })));
     }),
-    moved.length > 0 && h("details", { open: !found.totals.length }, h("summary", {}, `Weight changes (${moved.length})`), table("Traffic split in percent", ["Service", "Source", "Cluster", "Now", "After"], moved.slice(0, 300).map((row) => [row.service, row.source, row.cluster, String(row.before), String(row.after)]))),
+    moved.length > 0 && h("details", { open: !result.totals.length }, h("summary", {}, `Weight changes (${moved.length})`), table("Traffic split in percent", ["Service", "Source", "Cluster", "Now", "After"], moved.slice(0, 300).map((row) => [row.service, row.source, row.cluster, String(row.before), String(row.after)]))),
     !moved.length && h("p", { class: "quiet" }, "The traffic split does not change."));
 }

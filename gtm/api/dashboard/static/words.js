@@ -62,7 +62,7 @@ export const noSignals = (status) =>
 
 // Describe a cluster's traffic state as a color tone, one word and a sentence.
 export function standing(cluster, overrides = []) {
-  const forced = overrides.find((each) => each.cluster === cluster.name && !each.service && each.remaining_s !== 0);
+  const forced = overrides.find((override) => override.cluster === cluster.name && !override.service && override.remaining_s !== 0);
   if (cluster.liveness === "LOST") return { tone: "bad", word: "LOST", text: "The agent is silent and witnesses cannot reach the cluster, so it is out of rotation." };
   if (cluster.sides_out.length) return { tone: "bad", word: "unreachable", text: `No witness can reach its ${cluster.sides_out.join(" and ")} ${cluster.sides_out.length > 1 ? "listeners" : "listener"}.` };
   if (forced && forced.action !== "weight") {
@@ -83,19 +83,19 @@ export const colour = (clusters, name) => `c${Math.max(0, clusters.indexOf(name)
 // A stacked bar of shares by cluster. Its label repeats the values for screen readers.
 export function mix(clusters, shares, { thin = false, label = "" } = {}) {
   const parts = Object.entries(shares).filter(([, value]) => value > 0).sort(([a], [b]) => a.localeCompare(b));
-  const said = parts.map(([name, value]) => `${name} ${Math.round(value)} %`).join(", ") || "no traffic";
-  return h("div", { class: `mix${thin ? " thin" : parts.length <= 4 ? " roomy" : ""}`, role: "img", "aria-label": `${label}${said}`, title: said },
+  const description = parts.map(([name, value]) => `${name} ${Math.round(value)} %`).join(", ") || "no traffic";
+  return h("div", { class: `mix${thin ? " thin" : parts.length <= 4 ? " roomy" : ""}`, role: "img", "aria-label": `${label}${description}`, title: description },
     parts.map(([name, value]) => h("span", { class: colour(clusters, name), style: { "flex-grow": value } }, thin ? "" : `${name} ${Math.round(value)} %`)));
 }
 
 // Show the first items of a long list, and the rest on demand.
 export const FEW = 14;
-export const few = (things, what, form = "rows") =>
-  h("div", { class: form }, things.length > FEW ? things.slice(0, FEW) : things,
-    things.length > FEW && h("details", {}, h("summary", {}, `${things.length - FEW} more ${what}`), h("div", { class: form }, things.slice(FEW))));
+export const few = (items, what, form = "rows") =>
+  h("div", { class: form }, items.length > FEW ? items.slice(0, FEW) : items,
+    items.length > FEW && h("details", {}, h("summary", {}, `${items.length - FEW} more ${what}`), h("div", { class: form }, items.slice(FEW))));
 
 export const table = (caption, heads, rows) =>
   h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": caption },
     h("table", {}, h("caption", {}, caption),
       h("thead", {}, h("tr", {}, heads.map((head) => (head.nodeName === "TH" ? head : h("th", { scope: "col" }, head))))),
-      h("tbody", {}, rows.map((row) => h("tr", {}, row.map((cell, place) => (place ? h("td", {}, cell) : h("th", { scope: "row" }, cell))))))));
+      h("tbody", {}, rows.map((row) => h("tr", {}, row.map((cell, index) => (index ? h("td", {}, cell) : h("th", { scope: "row" }, cell))))))));

@@ -59,10 +59,10 @@ function flowRate({ requests_per_s: current, stale_requests_per_s: stale }) {
 const gatewayCount = ({ liveness, gateways, gateways_in: inRotation }) => `${liveness === "LOST" ? 0 : inRotation.length} of ${gateways.length}`;
 
 // In a large fleet, show only the largest flows and the unhealthy clusters, worst first.
-const MOST_ROWS = 200;
+const MAX_ROWS = 200;
 const largest = (flows) => {
-  const found = flows.filter((flow) => flow.share > 0);
-  return found.length > MOST_ROWS ? found.sort((a, b) => (b.requests_per_s ?? b.share) - (a.requests_per_s ?? a.share)).slice(0, MOST_ROWS) : found;
+  const activeFlows = flows.filter((flow) => flow.share > 0);
+  return activeFlows.length > MAX_ROWS ? activeFlows.sort((a, b) => (b.requests_per_s ?? b.share) - (a.requests_per_s ?? a.share)).slice(0, MAX_ROWS) : activeFlows;
 };
 const WORST = ["bad", "held", "idle"];
 const shown = ({ clusters, overrides }) => {
