@@ -26,15 +26,15 @@ SECTIONS = {
 def site_paths() -> list[str]:
     """Return the README, every page under docs/, and every file that they link to."""
     pending = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
-    found: set[Path] = set()
+    site_files: set[Path] = set()
     while pending:
         path = pending.pop().resolve()
-        if path in found or not path.is_file():
+        if path in site_files or not path.is_file():
             continue
-        found.add(path)
+        site_files.add(path)
         if path.suffix == ".md":
             pending += [path.parent / link for link in LINK.findall(path.read_text(encoding="utf-8"))]
-    ordered = sorted(found, key=lambda path: (path.parent, path.name != "README.md", path.name))
+    ordered = sorted(site_files, key=lambda path: (path.parent, path.name != "README.md", path.name))
     return [path.relative_to(ROOT).as_posix() for path in ordered]
 
 

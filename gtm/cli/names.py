@@ -54,7 +54,7 @@ async def resolve_service(client: ApiClient, service_or_host: str, namespace: st
     return ServiceKey(namespace, name)
 
 
-async def _service_of_host(client: ApiClient, host_name: str, namespace: str) -> ServiceKey:
+async def _service_of_host(client: ApiClient, host_name: str, namespace_filter: str) -> ServiceKey:
     """Return the service that lists the host, or else the closest wildcard above it."""
     services = await client.get("documents", kind="GlobalService", implied="true")
     labels = host_name.lower().removesuffix(".").split(".")
@@ -64,7 +64,7 @@ async def _service_of_host(client: ApiClient, host_name: str, namespace: str) ->
             ServiceKey(service["metadata"]["namespace"], service["metadata"]["name"])
             for service in services
             if host in service["spec"].get("hosts", ())
-            and namespace in ("", service["metadata"]["namespace"])
+            and namespace_filter in ("", service["metadata"]["namespace"])
         ]
         if len(owners) > 1:
             raise ConfigError(

@@ -79,8 +79,8 @@ class RoutingCandidate(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """The reason for any state other than normal."""
     rank: FallbackRank = FallbackRank.NONE
     """Its fallback group: in rotation, awaiting failback, drained, or not a fallback."""
-    ledger_key: str = ""
-    """Its key in the service's ledger."""
+    cluster_access: str = ""
+    """`<cluster>/<access>`, its key in the service's ledger."""
     overprovisioning_percent: int = DEFAULT_FACTOR
     """The overprovisioning factor of its endpoints, in percent."""
     was_last_in_rotation: bool = False
@@ -147,7 +147,7 @@ def _fully_eligible_candidates(cluster_name: str, counts: EndpointCounts, weight
             healthy_endpoint_count=counts.healthy,
             weight=weight,
             rank=FallbackRank.ABLE,
-            ledger_key=f"{cluster_name}/{access}",
+            cluster_access=f"{cluster_name}/{access}",
         )
         for access in ACCESSES
     }
@@ -163,8 +163,8 @@ def build_candidate(
     view = service.view(cluster_name, access)
     overrides = service.overrides_for(cluster_name, access)
     status = _apply_policy(service, view, rotation_status(service, cluster_name, access, source_cluster))
-    ledger_key = f"{cluster_name}/{access}"
-    phase, percent, because = _phase(service, view, ledger_key, status, overrides)
+    cluster_access = f"{cluster_name}/{access}"
+    phase, percent, because = _phase(service, view, cluster_access, status, overrides)
     if service.ledger.impaired and cluster_name in service.ledger.impaired and overrides.force_up is None:
         percent, because = _apply_gray_failure_shift(
             cluster_name, service.ledger.impaired[cluster_name], percent, because
@@ -184,16 +184,16 @@ def build_candidate(
         weight=_weight(service, cluster_name, overrides),
         because=because,
         rank=_fallback_rank(phase, healthy + degraded, because),
-        ledger_key=ledger_key,
+        cluster_access=cluster_access,
         overprovisioning_percent=counts.overprovisioning_percent,
         was_last_in_rotation=phase is not RotationPhase.IN
-        and _was_last_in_rotation(service, ledger_key, overrides),
+        and _was_last_in_rotation(service, cluster_access, overrides),
         undrained_percent=drain_percent(overrides, service.now),
     )
 
 
-def _was_last_in_rotation(service: ServiceInputs, ledger_key: str, overrides: ActiveOverrides) -> bool:
-    absence = service.ledger.out.get(ledger_key)
+def _was_last_in_rotation(service: ServiceInputs, cluster_access: str, overrides: ActiveOverrides) -> bool:
+    absence = service.ledger.out.get(cluster_access)
     is_recent = absence is None or is_in_shared_outage(absence, service.spec, service.now)
     return is_recent and drain_percent(overrides, service.now) > 0
 
@@ -271,35 +271,35 @@ def drain_ramp(overrides: ActiveOverrides, drain_index: int = 0) -> StepRamp:
 
 
 def cancelled_drain_percent(
-    service: ServiceInputs, overrides: ActiveOverrides, ledger_key: str
+    service: ServiceInputs, overrides: ActiveOverrides, cluster_access: str
 ) -> int | None:
     """Return the level of a drain that ended early and is not yet recorded as undone, or None."""
-    drain_schedule = service.ledger.drains.get(ledger_key)
+    drain_schedule = service.ledger.drains.get(cluster_access)
     if drain_schedule is None or overrides.drains:
         return None
-    cluster_name, _, access = ledger_key.partition("/")
+    cluster_name, _, access = cluster_access.partition("/")
     return max(
         1,
         min(
-            ramp_percent(service, service.view(cluster_name, Access(access)), ledger_key),
+            ramp_percent(service, service.view(cluster_name, Access(access)), cluster_access),
             100 - StepRamp(*drain_schedule).percent(service.now),
         ),
     )
 
 
-def recovery_ramp(service: ServiceInputs, ledger_key: str) -> StepRamp | None:
+def recovery_ramp(service: ServiceInputs, cluster_access: str) -> StepRamp | None:
     """Return the ramp-up of a recovered cluster, or None if it has none."""
-    since = service.ledger.returned.get(ledger_key)
-    if since is None or ledger_key in service.ledger.out:
+    since = service.ledger.returned.get(cluster_access)
+    if since is None or cluster_access in service.ledger.out:
         return None
     return StepRamp(since, service.spec.routing.ramp.step, service.spec.routing.ramp.every)
 
 
-def ramp_percent(service: ServiceInputs, view: ClusterView, ledger_key: str) -> int:
+def ramp_percent(service: ServiceInputs, view: ClusterView, cluster_access: str) -> int:
     """Return the progress of a ramp-up. The ramp pauses while the cluster's agent is silent."""
-    if ledger_key in service.ledger.held:
-        return max(1, min(100, service.ledger.held[ledger_key]))
-    ramp = recovery_ramp(service, ledger_key)
+    if cluster_access in service.ledger.held:
+        return max(1, min(100, service.ledger.held[cluster_access]))
+    ramp = recovery_ramp(service, cluster_access)
     if ramp is None:
         return 100
     return ramp.percent(
@@ -308,7 +308,7 @@ def ramp_percent(service: ServiceInputs, view: ClusterView, ledger_key: str) -> 
 
 
 def failback_blocker(
-    service: ServiceInputs, view: ClusterView, ledger_key: str, overrides: ActiveOverrides
+    service: ServiceInputs, view: ClusterView, cluster_access: str, overrides: ActiveOverrides
 ) -> Because | None:
     """Return why a recovered cluster may not fail back yet, or None if it may.
 
@@ -319,40 +319,40 @@ def failback_blocker(
         return None
     if view.ramps_paused_at is not None:
         return Because(Reason.AWAITING_FAILBACK, values | {"failback": "its agent is silent"})
-    absence = service.ledger.out.get(ledger_key)
+    absence = service.ledger.out.get(cluster_access)
     if absence is not None and (
         absence.reason in DELIBERATE_ABSENCES or is_in_shared_outage(absence, service.spec, service.now)
     ):
         return None
-    reusable_at = reuse_at(service.ledger.penalty.get(ledger_key))
+    reusable_at = reuse_at(service.ledger.penalty.get(cluster_access))
     if reusable_at is not None and service.now < reusable_at:
         return Because(Reason.DAMPED, values)
-    dwell_ends_at = dwell_until(service, ledger_key)
+    dwell_ends_at = dwell_until(service, cluster_access)
     if dwell_ends_at is not None and service.now < dwell_ends_at:
         return Because(Reason.DWELLS, values | {"dwell": render_duration(service.spec.routing.dwell or 0)})
     failback = service.spec.routing.failback
     if failback == "manual":
         return Because(Reason.AWAITING_FAILBACK, values | {"failback": "manual"})
     if isinstance(failback, DelayedFailback):
-        due_at = failback_at(service, ledger_key)
+        due_at = failback_at(service, cluster_access)
         if due_at is None or service.now < due_at:
             after = f"after {render_duration(failback.after)}"
             return Because(Reason.AWAITING_FAILBACK, values | {"failback": after})
     return None
 
 
-def dwell_until(service: ServiceInputs, ledger_key: str) -> float | None:
+def dwell_until(service: ServiceInputs, cluster_access: str) -> float | None:
     """Return when an excluded cluster's dwell time ends, or None if none applies."""
-    absence = service.ledger.out.get(ledger_key)
+    absence = service.ledger.out.get(cluster_access)
     dwell = service.spec.routing.dwell
     return absence.at + dwell if absence is not None and dwell is not None else None
 
 
-def failback_at(service: ServiceInputs, ledger_key: str) -> float | None:
+def failback_at(service: ServiceInputs, cluster_access: str) -> float | None:
     """Return when a delayed failback is due, or None if there is none or the recovery is not yet recorded."""
     failback = service.spec.routing.failback
-    since = service.ledger.returned.get(ledger_key)
-    if not isinstance(failback, DelayedFailback) or since is None or ledger_key not in service.ledger.out:
+    since = service.ledger.returned.get(cluster_access)
+    if not isinstance(failback, DelayedFailback) or since is None or cluster_access not in service.ledger.out:
         return None
     return since + failback.after
 
@@ -360,7 +360,7 @@ def failback_at(service: ServiceInputs, ledger_key: str) -> float | None:
 def _phase(
     service: ServiceInputs,
     view: ClusterView,
-    ledger_key: str,
+    cluster_access: str,
     status: RotationStatus,
     overrides: ActiveOverrides,
 ) -> tuple[RotationPhase, int, Because | None]:
@@ -372,19 +372,19 @@ def _phase(
     remaining_percent = drain_percent(overrides, service.now)
     if remaining_percent <= 0:
         return RotationPhase.DRAINED, 0, Because(Reason.DRAINED, values)
-    if ledger_key in service.ledger.out:
-        because = failback_blocker(service, view, ledger_key, overrides) or Because(
+    if cluster_access in service.ledger.out:
+        because = failback_blocker(service, view, cluster_access, overrides) or Because(
             Reason.RETURN_UNRECORDED, values
         )
         return RotationPhase.HELD, 0, because
-    cancelled_percent = cancelled_drain_percent(service, overrides, ledger_key)
+    cancelled_percent = cancelled_drain_percent(service, overrides, cluster_access)
     if cancelled_percent is not None:
         return (
             RotationPhase.IN,
             cancelled_percent,
             Because(Reason.RAMPING, values | {"percent": str(cancelled_percent)}),
         )
-    ramped_percent = ramp_percent(service, view, ledger_key)
+    ramped_percent = ramp_percent(service, view, cluster_access)
     percent = max(1, ramped_percent * remaining_percent // 100)
     if remaining_percent < 100:
         return RotationPhase.IN, percent, Because(Reason.DRAINING, values | {"percent": str(percent)})

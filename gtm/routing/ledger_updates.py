@@ -162,7 +162,7 @@ def orphan_writes(world: World, existing_services: Iterable[ServiceKey]) -> tupl
 def _transition(
     ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, candidates: CandidateClusters
 ) -> None:
-    key = candidate.ledger_key
+    key = candidate.cluster_access
     if candidate.phase is RotationPhase.DRAINED:
         _record_removal(
             ledger_builder,
@@ -241,36 +241,36 @@ def _record_shared_outage(ledger_builder: _LedgerBuilder, candidates: Sequence[R
     service = ledger_builder.service
     has_healthy = any(candidate.phase in (RotationPhase.IN, RotationPhase.HELD) for candidate in candidates)
     for candidate in candidates:
-        absence = ledger_builder.out_of_rotation.get(candidate.ledger_key)
+        absence = ledger_builder.out_of_rotation.get(candidate.cluster_access)
         if absence is None or absence.reason in DELIBERATE_ABSENCES:
             continue
         if has_healthy:
             if absence.shared and absence.replaced_at is msgspec.UNSET:
-                ledger_builder.out_of_rotation[candidate.ledger_key] = msgspec.structs.replace(
+                ledger_builder.out_of_rotation[candidate.cluster_access] = msgspec.structs.replace(
                     absence, replaced_at=service.now
                 )
                 ledger_builder.change_reasons.append(
-                    f"{candidate.ledger_key} is still out after all clusters failed together"
+                    f"{candidate.cluster_access} is still out after all clusters failed together"
                 )
         elif absence.replaced_at is not msgspec.UNSET and is_in_shared_outage(
             absence, service.spec, service.now
         ):
-            ledger_builder.out_of_rotation[candidate.ledger_key] = msgspec.structs.replace(
+            ledger_builder.out_of_rotation[candidate.cluster_access] = msgspec.structs.replace(
                 absence, replaced_at=msgspec.UNSET
             )
             ledger_builder.change_reasons.append(
-                f"{candidate.ledger_key} shares the outage of all clusters again"
+                f"{candidate.cluster_access} shares the outage of all clusters again"
             )
         elif not absence.shared and service.now - absence.at <= failure_window_s(service.spec):
-            ledger_builder.out_of_rotation[candidate.ledger_key] = msgspec.structs.replace(
+            ledger_builder.out_of_rotation[candidate.cluster_access] = msgspec.structs.replace(
                 absence, shared=True
             )
             ledger_builder.change_reasons.append(
-                f"{candidate.ledger_key} failed together with all other clusters"
+                f"{candidate.cluster_access} failed together with all other clusters"
             )
-            penalized_at, points = ledger_builder.flap_penalties.get(candidate.ledger_key, (None, 0.0))
+            penalized_at, points = ledger_builder.flap_penalties.get(candidate.cluster_access, (None, 0.0))
             if penalized_at == absence.at:
-                ledger_builder.flap_penalties[candidate.ledger_key] = (
+                ledger_builder.flap_penalties[candidate.cluster_access] = (
                     absence.at,
                     max(0.0, points - PENALTY_PER_FAILURE),
                 )
@@ -278,13 +278,13 @@ def _record_shared_outage(ledger_builder: _LedgerBuilder, candidates: Sequence[R
 
 def _forget_shared_outage(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate) -> None:
     """A forbidden cluster cannot return with the others, so its absence would turn into a failover."""
-    absence = ledger_builder.out_of_rotation.get(candidate.ledger_key)
+    absence = ledger_builder.out_of_rotation.get(candidate.cluster_access)
     if absence is not None and is_in_shared_outage(
         absence, ledger_builder.service.spec, ledger_builder.service.now
     ):
-        del ledger_builder.out_of_rotation[candidate.ledger_key]
+        del ledger_builder.out_of_rotation[candidate.cluster_access]
         ledger_builder.record_change(
-            candidate.cluster, f"{candidate.ledger_key} is now out only because the policy forbids it"
+            candidate.cluster, f"{candidate.cluster_access} is now out only because the policy forbids it"
         )
 
 

@@ -86,8 +86,8 @@ def _scheduled_change_times(service: ServiceInputs, candidates: CandidateCluster
             yield from (drain_ramp(overrides, index).ends_at for index in range(len(overrides.drains)))
     if service.ledger.returned:
         for candidate in candidates.values():
-            ramp = recovery_ramp(service, candidate.ledger_key)
-            due_at = failback_at(service, candidate.ledger_key)
+            ramp = recovery_ramp(service, candidate.cluster_access)
+            due_at = failback_at(service, candidate.cluster_access)
             if ramp is not None:
                 yield ramp.ends_at
             if due_at is not None:
@@ -107,7 +107,7 @@ def _step_times(service: ServiceInputs, candidates: CandidateClusters) -> Iterat
     if not service.has_ledger_history:
         return
     for candidate in candidates.values():
-        name, key = candidate.cluster, candidate.ledger_key
+        name, key = candidate.cluster, candidate.cluster_access
         ramp = recovery_ramp(service, key)
         step = ramp.next_step_at(service.now) if ramp is not None else None
         if step is not None:

@@ -227,7 +227,7 @@ class SyncController:
     async def _write_status(self, cache: ObjectCache, manifest: JsonObject, status: JsonObject) -> None:
         if status != manifest.get("status"):
             try:
-                await self._cluster_client.tell(cache.group_version_plural, manifest, status)
+                await self._cluster_client.patch_status(cache.group_version_plural, manifest, status)
             except ClusterRefused as error:
                 if error.retry_after_s:
                     raise

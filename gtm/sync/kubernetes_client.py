@@ -54,12 +54,14 @@ class ClusterObjects:
         is_unmodified = (type(self).list, type(self).changes) == (ClusterObjects.list, ClusterObjects.changes)
         return self._api if is_unmodified else _SubclassAdapter(self)
 
-    async def list(self, place: GroupVersionPlural, selector: str) -> ObjectListing | None:
+    async def list(self, group_version_plural: GroupVersionPlural, selector: str) -> ObjectListing | None:
         """Return the objects that match a label selector, or None if the cluster does not serve the kind."""
         with _translate_errors():
             try:
                 return ObjectListing(
-                    *await self._api.list(collection_path(place), JsonObject, label_selector=selector)
+                    *await self._api.list(
+                        collection_path(group_version_plural), JsonObject, label_selector=selector
+                    )
                 )
             except KubernetesApiError as error:
                 if error.code == NOT_FOUND:
@@ -67,18 +69,20 @@ class ClusterObjects:
                 raise
 
     async def changes(
-        self, place: GroupVersionPlural, selector: str, revision: str
+        self, group_version_plural: GroupVersionPlural, selector: str, revision: str
     ) -> AsyncIterator[JsonObject]:
         """Yield the events after a revision until the watch ends."""
-        path = watch_path(collection_path(place), selector, revision, WATCH_S)
+        path = watch_path(collection_path(group_version_plural), selector, revision, WATCH_S)
         with _translate_errors():
             async with self._api.watch(path, JSON, WATCH_S + 10.0) as lines:
                 async for line in lines:
                     yield json.loads(line)
 
-    async def tell(self, place: GroupVersionPlural, tree: JsonObject, status: JsonObject) -> None:
+    async def patch_status(
+        self, group_version_plural: GroupVersionPlural, manifest: JsonObject, status: JsonObject
+    ) -> None:
         """Write an object's status, unless the object has been deleted."""
-        (group, version, plural), metadata = place, tree["metadata"]
+        (group, version, plural), metadata = group_version_plural, manifest["metadata"]
         scope = f"namespaces/{metadata['namespace']}/" if metadata.get("namespace") else ""
         path = f"/apis/{group}/{version}/{scope}{plural}/{metadata['name']}/status"
         with _translate_errors(ignored_status=NOT_FOUND):

@@ -156,7 +156,7 @@ def _is_out_for_own_reason(service: ServiceInputs, candidate: RoutingCandidate) 
     if not service.counts_by_cluster[candidate.cluster].is_service_exported or candidate.because is None:
         return False
     if candidate.phase is RotationPhase.HELD:
-        absence = service.ledger.out.get(candidate.ledger_key)
+        absence = service.ledger.out.get(candidate.cluster_access)
         return absence is not None and absence.reason != Reason.GROUPED.value
     return candidate.phase is RotationPhase.DRAINED or (
         candidate.phase is RotationPhase.OUT and candidate.because.reason in OWN_REASONS

@@ -170,9 +170,9 @@ def _with_agents_of(
             world_before_loss.service_ledgers[key].out if key in world_before_loss.service_ledgers else {}
         )
         out = {
-            ledger_key: absence
-            for ledger_key, absence in service_ledgers[key].out.items()
-            if ledger_key in previous_out or ledger_key.split("/")[0] not in clusters_to_restore
+            cluster_access: absence
+            for cluster_access, absence in service_ledgers[key].out.items()
+            if cluster_access in previous_out or cluster_access.split("/")[0] not in clusters_to_restore
         }
         service_ledgers = service_ledgers.set(key, replace(service_ledgers[key], out=out))
     return world_after_loss.evolve(cluster_ledgers=cluster_ledgers, service_ledgers=service_ledgers)

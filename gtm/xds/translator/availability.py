@@ -15,10 +15,10 @@ def missing_subset_or_port(subset: str, port: int, reports: Mapping[ClusterName,
 def unserved_message(
     subset: str,
     port: int,
-    unavailable_clusters: frozenset[ClusterName],
+    clusters_without_endpoints: frozenset[ClusterName],
     exporting_clusters: frozenset[ClusterName],
 ) -> str:
-    if not exporting_clusters or unavailable_clusters != exporting_clusters or (subset and port):
+    if not exporting_clusters or clusters_without_endpoints != exporting_clusters or (subset and port):
         return ""
     if subset:
         return f"subset {subset} has no healthy endpoint in any cluster"

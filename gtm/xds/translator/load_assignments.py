@@ -137,9 +137,13 @@ def _planned_assignments(
     for variant in parts.subset_and_port_parts:
         eligible_localities = (
             serialised_localities(
-                peers, cluster, localities, variant.unavailable_clusters, keep_all_fallbacks=all_fallbacks
+                peers,
+                cluster,
+                localities,
+                variant.clusters_without_endpoints,
+                keep_all_fallbacks=all_fallbacks,
             )
-            if variant.unavailable_clusters
+            if variant.clusters_without_endpoints
             else all_localities
         )
         yield _shared_load_assignment(variant.egress_cluster.name, tuple(eligible_localities))

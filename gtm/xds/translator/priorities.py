@@ -91,7 +91,7 @@ def serialised_localities(
     service_peers: ServicePeers,
     cluster: ClusterName,
     locality_by_cluster: LocalityByCluster,
-    unavailable_clusters: Collection[ClusterName] = (),
+    clusters_without_endpoints: Collection[ClusterName] = (),
     *,
     keep_all_fallbacks: bool = False,
 ) -> Sequence[bytes]:
@@ -106,9 +106,9 @@ def serialised_localities(
         {
             name: peer
             for name, peer in service_peers.locality_by_peer.items()
-            if name not in unavailable_clusters
+            if name not in clusters_without_endpoints
         }
-        if unavailable_clusters
+        if clusters_without_endpoints
         else {**service_peers.locality_by_peer}
     )
     reachable[cluster] = local_cluster_locality(region)
@@ -118,8 +118,8 @@ def serialised_localities(
         return serialise_localities(
             [[WeightedLocality(FULL_WEIGHT, reachable[cluster])]] if cluster in reachable else []
         )
-    if unavailable_clusters:
-        route = _replace_ineligible_targets(route, reachable.keys() - unavailable_clusters)
+    if clusters_without_endpoints:
+        route = _replace_ineligible_targets(route, reachable.keys() - clusters_without_endpoints)
     if not keep_all_fallbacks:
         route = _limit_fallbacks(route, service_peers.routing, cluster, reachable, locality_by_cluster)
     serialised = (

@@ -30,13 +30,13 @@ from gtm.xds.translator.availability import clusters_without
 class SubsetOrPortParts:
     """The Envoy clusters for a subset of a service, an additional port, or both.
 
-    `subset` '' means all endpoints, and `port` 0 means the first port. `unavailable_clusters` lists the
+    `subset` '' means all endpoints, and `port` 0 means the first port. `clusters_without_endpoints` lists the
     exporters that are known to have no healthy endpoint in the subset, or to lack the port.
     """
 
     subset: str
     port: int
-    unavailable_clusters: frozenset[ClusterName]
+    clusters_without_endpoints: frozenset[ClusterName]
     egress_cluster: Resource
     local_cluster: Resource
 
@@ -101,7 +101,7 @@ def build_service_parts(
         previous_parts = None
     if previous_parts is not None and previous_parts.applied_patches == own_patches:
         previously_unavailable = {
-            (variant.subset, variant.port): variant.unavailable_clusters
+            (variant.subset, variant.port): variant.clusters_without_endpoints
             for variant in previous_parts.subset_and_port_parts
         }
         if (
@@ -158,14 +158,14 @@ def _subset_and_port_parts(
     unavailable_by_subset_port: Mapping[tuple[str, int], frozenset[ClusterName]],
 ) -> Iterator[SubsetOrPortParts]:
     ports = {port.id: port for port in service.ports}
-    for (subset, port_id), unavailable_clusters in unavailable_by_subset_port.items():
+    for (subset, port_id), clusters_without_endpoints in unavailable_by_subset_port.items():
         egress, local = clusters.build_egress_and_local_clusters(
             service, ports[port_id], trusted_exporters, subset
         )
         yield SubsetOrPortParts(
             subset=subset,
             port=port_id,
-            unavailable_clusters=unavailable_clusters,
+            clusters_without_endpoints=clusters_without_endpoints,
             egress_cluster=egress,
             local_cluster=local,
         )

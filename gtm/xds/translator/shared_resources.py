@@ -293,7 +293,7 @@ def _unserved_messages(parts: ServiceParts) -> Iterator[str]:
     """Yield a message for each subset or port of the service that no cluster has."""
     for variant in parts.subset_and_port_parts:
         if message := unserved_message(
-            variant.subset, variant.port, variant.unavailable_clusters, parts.exporting_clusters
+            variant.subset, variant.port, variant.clusters_without_endpoints, parts.exporting_clusters
         ):
             yield message
 
@@ -310,7 +310,8 @@ def _services_with_changed_exports(
         if parts is not None and (
             parts.exporting_clusters != frozenset(reports or ())
             or any(
-                variant.unavailable_clusters != clusters_without(variant.subset, variant.port, reports or {})
+                variant.clusters_without_endpoints
+                != clusters_without(variant.subset, variant.port, reports or {})
                 for variant in parts.subset_and_port_parts
             )
             or parts.service.has_multi_port_endpoints != has_several_ports(parts.service, reports or {})

@@ -35,7 +35,7 @@ class Cluster(ClusterObjects):
         await asyncio.Event().wait()
         yield {}
 
-    async def tell(self, place: GroupVersionPlural, tree: Tree, status: Tree) -> None:
+    async def patch_status(self, place: GroupVersionPlural, tree: Tree, status: Tree) -> None:
         if tree["metadata"]["name"] == "cart":
             raise ClusterRefused("HTTP 422")
         self.told.append(status["conditions"][0]["reason"])
