@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The HTTP client for URLs from resources and settings. It connects only inside the network allow-list."""
+"""The HTTP client for notifications and Wasm downloads. It connects only inside the network allow-list."""
 
 import asyncio
 import os

@@ -40,6 +40,13 @@ def test_docs_name_only_existing_paths(path: Path) -> None:
         assert ((ROOT / path).parent / link).exists(), f"{path} links to {link}, which isn't there"
 
 
+def test_the_architecture_page_lists_every_top_level_package() -> None:
+    lines = (ROOT / "docs/architecture.md").read_text(encoding="utf-8").splitlines()
+    first_cells = " ".join(line.split("|")[1] for line in lines if line.startswith("|"))
+    packages = {source.module.split(".")[1] for source in modules() if source.module.startswith("gtm.")}
+    assert not {package for package in packages if f"`gtm.{package}`" not in first_cells}
+
+
 def test_nothing_tells_of_the_machine_it_was_written_on() -> None:
     for path in text_files():
         text = path.read_text(encoding="utf-8", errors="replace")
