@@ -40,6 +40,7 @@ class FaultOrderResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
     """
 
     done: str = ""
+    """A description of the injected fault."""
     refused: str = ""
     ended: bool = False
     until_s: float = 0.0

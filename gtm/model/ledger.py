@@ -11,6 +11,7 @@ class HeartbeatLoss(msgspec.Struct, frozen=True, kw_only=True):
     Only votes from rounds that started later (at least two higher) count against the cluster."""
 
     at: float
+    """The plan time at which the loss was recorded."""
     rounds: dict[str, int] = {}
 
 
@@ -18,6 +19,7 @@ class Withdrawal(msgspec.Struct, frozen=True, kw_only=True):
     """A removal from rotation based on witness votes, and the witnesses that voted for it."""
 
     at: float
+    """The plan time of the removal."""
     voters: tuple[str, ...] = ()
 
 

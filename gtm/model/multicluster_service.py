@@ -54,6 +54,7 @@ class ImportedPort(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     transport: str = "TCP"
     app_protocol: str = ""
     at: int | None = None
+    """The dedicated gateway port, 0 for routing by host, or None if gateways do not serve the port."""
 
 
 class ExportConflict(msgspec.Struct, frozen=True):

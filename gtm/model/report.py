@@ -171,6 +171,7 @@ class ServiceLoad(msgspec.Struct, frozen=True, kw_only=True):
 
     service: str
     source: str
+    """The traffic source: `cluster:<name>` or `clients:<locality>`."""
     requests_per_second: float
 
 
@@ -187,6 +188,7 @@ class Nack(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     type_url: str
     message: str
     since_s: float
+    """The agent's Unix time at which the gateway first rejected the resources for this reason."""
     documents: tuple[str, ...] = ()
 
 

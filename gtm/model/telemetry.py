@@ -56,7 +56,9 @@ class Format:
 
     text: str = ""
     labels: tuple[tuple[str, str], ...] = ()
+    """The (name, format string) of each field of a JSON log line."""
     plain: bool = False
+    """Whether gtm's default fields are written as text instead of JSON."""
     omit_empty: bool = False
 
 

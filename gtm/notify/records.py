@@ -27,6 +27,7 @@ class StoredChanges(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     clock: float
+    """The plan time at which the conditions were evaluated."""
     services: tuple[str, ...] = ()
     active: _Rows = ()
     began: _Rows = ()
@@ -85,6 +86,7 @@ class DeliveryCursor(msgspec.Struct, frozen=True, kw_only=True):
     """`notifications/cursors/<destination>`: the last delivered entry, and why the next one is not."""
 
     sequence: int
+    """The number of the last log entry that was delivered or skipped."""
     error: str = ""
     set_aside: SetAside | msgspec.UnsetType = msgspec.UNSET
 
