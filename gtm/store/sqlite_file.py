@@ -77,6 +77,10 @@ class SqliteFile:
         self, changed_entries: Mapping[str, Entry | None], revision: int, ttl_s_by_lease: Mapping[int, int]
     ) -> None:
         """Write and delete keys in one transaction, and sync it to disk. Raises StoreUnavailable."""
+        if not os.path.exists(self._path):  # SQLite would write to the open file, which no restart reads
+            raise StoreUnavailable(
+                f"{self._path}: was deleted or moved; run `gtm backup`, restart, and run `gtm restore`"
+            )
         rows = (
             (
                 entry.key,

@@ -224,6 +224,8 @@ class WorkerSlot:
         argv += ["--slot", str(self.index), *self._get_arguments()]
         stdin_from_null = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
         try:
+            # If someone has deleted the directory, the worker would have no place for its socket.
+            self._state_dir.mkdir(0o700, parents=True, exist_ok=True)
             return os.posix_spawn(sys.executable, argv, os.environ, file_actions=stdin_from_null, setsid=True)
         except OSError as error:
             raise WorkerUnresponsive(

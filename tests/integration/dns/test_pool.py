@@ -3,6 +3,7 @@
 
 import asyncio
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -33,7 +34,7 @@ from gtm.model.errors import ConfigError
 from gtm.native.build import DNS_LOOP
 from tests.support.dns import addresses, plan, route, service, table
 from tests.support.ports import free_port
-from tests.support.waiting import until_answered
+from tests.support.waiting import until, until_answered
 
 pytestmark = pytest.mark.integration
 
@@ -275,6 +276,17 @@ async def test_a_killed_supervisor_leaves_its_workers_to_the_next(port: int, tmp
         assert pool.pids()[0] == orphans[0]
         assert pool.pids()[1] != orphans[1]
         assert await answered_by_all(pool, table().digest)
+
+
+async def test_a_worker_is_replaced_after_the_state_directory_was_deleted(port: int, tmp_path: Path) -> None:
+    async with pool_at(port, tmp_path / "state" / "dns", workers=1) as pool:
+        await pool.publish(table())
+        first_pids = pool.pids()
+        shutil.rmtree(tmp_path / "state")
+        os.kill(first_pids[0], signal.SIGKILL)
+        await until(lambda: pool.pids() != first_pids)
+        assert await answered_by_all(pool, table().digest)
+        assert addresses(await ask(port)) == ["203.0.113.11"]
 
 
 async def test_one_supervisor_for_an_address(pool: WorkerPool, port: int, tmp_path: Path) -> None:

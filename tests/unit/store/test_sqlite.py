@@ -160,6 +160,16 @@ async def test_a_full_disk_is_reported_stops_no_vote_and_loses_nothing_once_ther
     assert [entry.key for entry in (await reopened(path)).entries] == ["override", "votes/a"]
 
 
+async def test_a_change_is_not_reported_as_saved_to_a_deleted_file(path):
+    store = SqliteStore(path, deferred_prefixes=["votes/"])
+    path.unlink()
+    with pytest.raises(NotSaved, match=r"was deleted or moved.*is in effect"):
+        await store.commit([], [Put("override", b"")])
+    await store.commit([], [Put("votes/a", b"down")])
+    assert [entry.key for entry in (await store.list()).entries] == ["override", "votes/a"]
+    await store.close()
+
+
 async def test_a_hung_disk_delays_only_the_commits_that_wait_for_it(path):
     store, disk = SqliteStore(path, deferred_prefixes=["votes/"]), threading.Event()
     store._thread.submit(disk.wait, 60)
