@@ -24,7 +24,9 @@ class AgentConnection(Struct, frozen=True, kw_only=True):
     """How a sidecar reaches and verifies its agent. Nothing here is secret."""
 
     address: str
+    """The `host:port` of the agent's xDS listener for sidecars."""
     cluster: str
+    """The name of the pod's Cluster resource, not of an Envoy cluster."""
     trust_domain: str
     bundle_pem: str
 
@@ -39,6 +41,7 @@ class SidecarTemplate(Struct, frozen=True, kw_only=True):
     resources: Manifest = {}
     """The CPU and memory requests and limits of each injected container."""
     service_networks: tuple[str, ...] = ()
+    """The cluster's Service CIDRs. If set, connections to other addresses bypass the sidecar."""
 
 
 class ProbeTarget(Struct, frozen=True):
@@ -59,3 +62,4 @@ class PodConfig(Struct, frozen=True, kw_only=True):
     excluded_outbound_ports: tuple[int, ...]
     excluded_outbound_networks: tuple[str, ...]
     service_networks: tuple[str, ...]
+    """The cluster's Service CIDRs. If set, connections to other addresses bypass the sidecar."""

@@ -35,6 +35,7 @@ class ObjectListing:
 
     items: list[JsonObject]
     revision: str
+    """The list's Kubernetes `resourceVersion`."""
 
 
 def collection_path(group_version_plural: GroupVersionPlural) -> str:
