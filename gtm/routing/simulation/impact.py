@@ -358,10 +358,13 @@ def _moved_traffic(changes: Comparison, demand: _ForecastDemand) -> Moved:
 
 def _stale_answers(baseline: ForecastBaseline, changes: Comparison) -> tuple[StaleAnswers, ...]:
     """Estimate stale answers over time. Cached answers expire evenly over one TTL."""
+    services = baseline.comparison.current.plan.services
     lost_shares_and_ttls = [
-        (change.before - change.after, baseline.comparison.current.plan.services[change.service].ttl_s)
+        (change.before - change.after, services[change.service].ttl_s)
         for change in changes.shares
-        if change.source.startswith(SourceKind.CLIENTS.value) and change.before > change.after
+        if change.source.startswith(SourceKind.CLIENTS.value)
+        and change.before > change.after
+        and services[change.service].ttl_s > 0
     ]
     if not lost_shares_and_ttls:
         return ()

@@ -55,6 +55,17 @@ def test_a_drain_tells_what_moves_how_far_and_what_it_costs() -> None:
     assert found.egress_after == pytest.approx(50 * 3600 * 0.001 * 0.02)
 
 
+def test_a_ttl_of_zero_leaves_no_stale_answers():
+    before = fleet({})
+    service = before.global_services()[WEB]
+    dns = type(service.spec.dns).model_validate({"ttl": "0s"})
+    uncached = service.model_copy(update={"spec": service.spec.model_copy(update={"dns": dns})})
+    before = before.evolve(documents=before.documents.set(service.key, uncached))
+    outlook = look(before, with_drain(before, "eu"))
+    assert any(change.source.startswith("clients:") for change in outlook.shares)
+    assert outlook.impact.stale == ()
+
+
 def test_what_isnt_known_has_no_figure() -> None:
     now = fleet({})
     found = look(now, with_drain(now, "eu")).impact
