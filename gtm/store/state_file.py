@@ -30,6 +30,7 @@ class _StateFileBody(msgspec.Struct, frozen=True, kw_only=True):
     epoch: int
     revision: int
     epoch_cluster_id: int
+    """The ID of the etcd cluster that the `epoch` record names."""
     clock: float
     records: dict[str, str]
     """The store encoding of each record, by store key."""

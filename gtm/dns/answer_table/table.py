@@ -69,6 +69,7 @@ class ZoneTable(msgspec.Struct, frozen=True, array_like=True):
 
     origin: bytes
     serial_derived: bool
+    """Whether the table's `serial` replaces the serial in the zone's SOA record."""
     nodes: dict[bytes, Node]
     client_subnet: bool = True
     signing: Signing | None = None
@@ -84,6 +85,7 @@ class TableBody(msgspec.Struct, frozen=True, array_like=True):
 
     zones: dict[bytes, ZoneTable]
     localities: tuple[str, ...]
+    """The sorted names of the client localities. A locality index refers to this tuple."""
     v4: bytes
     """The IPv4 intervals of the client localities, from `pack_intervals`."""
     v6: bytes

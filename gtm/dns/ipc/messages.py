@@ -19,6 +19,7 @@ class WorkerCommand(msgspec.Struct, frozen=True):
 
     op: str
     serial: int = 0
+    """The answer table's new SOA serial, for the command `serial`."""
     names: tuple[bytes, ...] = ()
 
 
@@ -29,6 +30,7 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     """The control protocol version."""
     pid: int
     listen: tuple[str, ...]
+    """The worker's listen addresses for plain DNS, each as `host port`."""
     digest: str
     """The digest of the answer table that the worker serves."""
     serial: int
@@ -55,6 +57,7 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     signatures: tuple[int, int] = (0, 0)
     """The numbers of created and reused DNSSEC signatures."""
     signing_s: float = 0.0
+    """The total time that the worker has spent creating DNSSEC signatures."""
     unsigned: int = 0
     """The number of denials that the signing rate limit rejected."""
     signing_fault: str = ""
