@@ -27,6 +27,7 @@ class DrillLock(msgspec.Struct, frozen=True, kw_only=True):
     owner: str
     """The user who started the drill."""
     expires_at: float
+    """The plan time at which the lock expires unless the runner renews it."""
 
 
 class DrillKillSwitch(msgspec.Struct, frozen=True, kw_only=True):
@@ -119,6 +120,7 @@ class ReportChainLink(msgspec.Struct, frozen=True):
     """A report's place in the chain."""
 
     sequence: int
+    """The report's number in the chain, from 1."""
     previous: str
     """The SHA-256 of the previous report."""
     digest: str = ""

@@ -30,11 +30,14 @@ class GatewayProbe:
     """A request to a cluster's east-west listener, with the identity of the calling cluster's gateways."""
 
     cluster: str
+    """The cluster that receives the request."""
     host: str
     port: int
     server_name: str
     spiffe_id: str
+    """The SPIFFE ID that the receiving gateway must present."""
     trust_bundle: str
+    """The receiving cluster's root certificates, as PEM text."""
     path: str = READY_PATH
     identity_dir: str = "/identity/gateway"
 
@@ -50,7 +53,9 @@ class DnsProbe:
     """A query for the zone's SOA record."""
 
     cluster: str
+    """The cluster whose name server receives the query."""
     host: str
+    """The name server's IP address or host name."""
     query: str
     """The DNS message, in hexadecimal."""
     port: int = 53

@@ -23,6 +23,7 @@ class LabContext(msgspec.Struct, frozen=True):
     """The directory of the operator's identity."""
     owner_pid: int
     owner_started: str
+    """The start time of the process `owner_pid`, in clock ticks since boot."""
     faults: str = ""
     dashboard: str = ""
 

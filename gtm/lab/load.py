@@ -53,7 +53,9 @@ class ExternalClient(msgspec.Struct, frozen=True, kw_only=True):
     source: str
     """The client's locality."""
     address: str
+    """The client's own source IP address."""
     host: str
+    """The host name that the client resolves and requests."""
     ports: dict[str, int]
     """The public port of each gateway, by the gateway's address."""
     per_second: float
@@ -91,6 +93,7 @@ class LoggedRequest(msgspec.Struct, kw_only=True, omit_defaults=True):
     status: int = 0
     """The HTTP status, or the RCODE of a DNS response."""
     cluster: str = ""
+    """The cluster of the backend that responded."""
     zone: str = ""
     """The availability zone of the backend that responded."""
     endpoint: str = ""

@@ -87,6 +87,7 @@ class ClusterLayout:
     agent_xds_address: str
     agent_api_address: str
     client_address: str
+    """The source IP address of the simulated external client in this cluster's region."""
     sidecars: tuple[SidecarLayout, ...] = ()
     sidecar_xds_address: str = ""
 

@@ -45,6 +45,7 @@ class _Record(msgspec.Struct):
     """The fields that every audit record has."""
 
     sequence: int = 0
+    """The record's number in the audit log."""
     who: str = ""
     """The caller's name."""
     proof: str = ""

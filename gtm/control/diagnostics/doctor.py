@@ -56,6 +56,7 @@ class DoctorInput:
     now_s: float
     """This process's Unix time."""
     heartbeat_s: float
+    """The interval between the heartbeats of each process."""
     trust_bundle_alerts: Sequence[str] = ()
     etcd_members: Sequence[Member] | None = None
     """None if the member list is unavailable."""

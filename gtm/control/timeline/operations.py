@@ -42,6 +42,7 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of an audit record that the timeline shows."""
 
     sequence: int
+    """The record's number in the audit log."""
     action: str
     wall_time_s: float
     who: str = ""

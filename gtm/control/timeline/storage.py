@@ -23,6 +23,7 @@ class TimelineHead(msgspec.Struct, frozen=True, kw_only=True):
     position: Position
     """The state that was last recorded. A manager with an older state records nothing."""
     audit_sequence: int
+    """The number of the last audit record that the timeline has processed."""
     changes: StoredChanges
     """The packed state of the condition changes that have been recorded so far."""
     stages: dict[str, str] = {}

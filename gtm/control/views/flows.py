@@ -92,6 +92,7 @@ class _PlannedFlow(msgspec.Struct):
     weight_sum: int = 0
     requests_per_s: float = 0.0
     current_requests_per_s: float = 0.0
+    """Like `requests_per_s`, but without the demand that silent clusters last reported."""
 
 
 def _arrivals_by_source(

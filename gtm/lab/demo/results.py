@@ -23,9 +23,13 @@ class StepResult(msgspec.Struct, kw_only=True):
 
     name: str
     detect_ms: float | None = None
+    """The time until gtm detected the fault."""
     decide_ms: float | None = None
+    """The time until a manager had a new plan."""
     dns_ms: float | None = None
+    """The time until the first DNS answer without the removed addresses."""
     xds_ms: float | None = None
+    """The time until the first gateway request that another cluster served."""
     requests: int = 0
     failed: int = 0
     """The number of HTTP requests that failed."""

@@ -46,6 +46,7 @@ class _Analysis:
     """The resource count, rules and findings of an analysis. Line numbers refer to the joined files."""
 
     documents: int
+    """The number of analyzed resources."""
     rules: dict[str, str]
     """The description of each rule that ran, by rule id."""
     findings: list[Finding]
