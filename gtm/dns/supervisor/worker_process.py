@@ -226,7 +226,9 @@ class WorkerSlot:
         try:
             # If someone has deleted the directory, the worker would have no place for its socket.
             self._state_dir.mkdir(0o700, parents=True, exist_ok=True)
-            return os.posix_spawn(sys.executable, argv, os.environ, file_actions=stdin_from_null, setsid=True)
+            return os.posix_spawn(
+                sys.executable, argv, _worker_environment(), file_actions=stdin_from_null, setsid=True
+            )
         except OSError as error:
             raise WorkerUnresponsive(
                 f"worker {self.index}: no process can be started: {error.strerror}"
@@ -253,6 +255,14 @@ class WorkerSlot:
                     await asyncio.sleep(0.002)
         except TimeoutError as error:
             raise WorkerUnresponsive(f"worker {self.index}: cannot kill process {self._child_pid}") from error
+
+
+def _worker_environment() -> dict[str, str]:
+    """Keep `python -m` from importing files of the current directory, unless gtm itself was found there."""
+    with contextlib.suppress(OSError):
+        if Path(__file__).parents[3].samefile("."):
+            return dict(os.environ)
+    return {**os.environ, "PYTHONSAFEPATH": "1"}
 
 
 async def receive(
