@@ -3,6 +3,9 @@
 
 import asyncio
 import json
+import signal
+import sys
+import threading
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -23,6 +26,8 @@ _INSTALL_URLS = {
     "kubectl": "https://kubernetes.io/docs/tasks/tools/",
     "helm": "https://helm.sh/docs/intro/install/",
 }
+_starting_tasks = set[object]()
+"""The tasks that are starting a process."""
 
 
 class InstallError(GtmError):
@@ -105,13 +110,41 @@ async def in_parallel(
     return {name: task.result() for name, task in tasks.items()}
 
 
+def clean_up_on_sigterm() -> None:
+    """Make SIGTERM exit through `asyncio.run`, which cancels all tasks, unless the command has a handler."""
+    is_main_thread = threading.current_thread() is threading.main_thread()
+    if is_main_thread and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, _exit_on_sigterm)
+
+
+def _exit_on_sigterm() -> None:
+    # If all tasks are cancelled while asyncio connects a new process's pipes, it waits forever.
+    if _starting_tasks:
+        asyncio.get_running_loop().call_later(0.01, _exit_on_sigterm)
+    else:
+        sys.exit(128 + signal.SIGTERM)
+
+
+async def start_process(command: Sequence[str], *, stdin: int, stderr: int) -> asyncio.subprocess.Process:
+    """Start a program whose output is a pipe. From then on, SIGTERM cancels the caller, which must end it."""
+    clean_up_on_sigterm()
+    task = asyncio.current_task()
+    _starting_tasks.add(task)
+    try:
+        return await asyncio.create_subprocess_exec(
+            *command, stdin=stdin, stdout=asyncio.subprocess.PIPE, stderr=stderr
+        )
+    finally:
+        _starting_tasks.discard(task)
+
+
 async def run_program(
     command: Sequence[str], command_description: str, stdin: str = "", timeout_s: float = 120
 ) -> str:
     """Return the output of `kubectl` or `helm`. Raises CommandFailed, or ConfigError if it is missing."""
     pipe = asyncio.subprocess.PIPE
     try:
-        process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, stderr=pipe)
+        process = await start_process(command, stdin=pipe, stderr=pipe)
     except FileNotFoundError:
         raise ConfigError([f"no {command[0]} on the PATH: {_INSTALL_URLS[command[0]]}"]) from None
     try:

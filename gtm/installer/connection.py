@@ -28,9 +28,9 @@ from gtm.api.client import (
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.svid import SECRET_NAMES, SVID_FILE_NAMES
 from gtm.files.atomic import write_file
-from gtm.installer.cluster import ClusterClient, InstallError
+from gtm.installer.cluster import ClusterClient, InstallError, clean_up_on_sigterm
 from gtm.installer.fleet_file import FleetFile
-from gtm.installer.tunnel import clean_up_on_sigterm, port_forward
+from gtm.installer.tunnel import port_forward
 from gtm.model.errors import ConfigError, StoreUnavailable
 
 _Result = TypeVar("_Result")

@@ -3,40 +3,26 @@
 
 import asyncio
 import re
-import signal
-import sys
-import threading
 from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
-from gtm.installer.cluster import ClusterClient, CommandFailed
+from gtm.installer.cluster import ClusterClient, CommandFailed, start_process
 
 _START_TIMEOUT_S = 60.0
 _LISTENING = re.compile(r"Forwarding from (127\.0\.0\.1:\d+)")
 
 
-def clean_up_on_sigterm() -> None:
-    """Make SIGTERM exit through `asyncio.run`, which cancels all tasks, unless the command has a handler."""
-    is_main_thread = threading.current_thread() is threading.main_thread()
-    if is_main_thread and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, sys.exit, 128 + signal.SIGTERM)
-
-
 @asynccontextmanager
 async def port_forward(cluster: ClusterClient, target_resource: str, port: int) -> AsyncIterator[str]:
     """Yield a local `host:port` that reaches `target_resource`, such as `pod/NAME`. Raises CommandFailed."""
-    clean_up_on_sigterm()
     description = f"cluster {cluster.name}: kubectl port-forward {target_resource}"
     command = cluster.kubectl_command(
         "port-forward", "--address=127.0.0.1", "--pod-running-timeout=10s", target_resource, f":{port}"
     )
     try:
-        process = await asyncio.create_subprocess_exec(
-            *command,
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.STDOUT,
+        process = await start_process(
+            command, stdin=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.STDOUT
         )
     except FileNotFoundError:
         raise CommandFailed(description, "no kubectl on the PATH") from None
