@@ -61,6 +61,14 @@ def describe_roots(domains: Sequence[TrustDomain], stored_secrets: FleetSecrets)
     return lines
 
 
+def next_stage(domains: Sequence[TrustDomain], stored_secrets: FleetSecrets) -> Stage:
+    """Return the first stage that has not begun. Raises ConfigError if a CA cannot be rotated."""
+    versions = [_require_ca(domain, stored_secrets).version for domain in domains]
+    if all(version.stage is Stage.COMPLETE for version in versions):
+        return Stage.TRUST_NEW_ROOT
+    return Stage(min(max(versions).stage + 1, Stage.REMOVE_OLD_ROOT))
+
+
 async def rotate_roots(
     domains: Sequence[TrustDomain],
     secrets: Secrets,

@@ -2,17 +2,21 @@
 """The installer's Secrets and `gtm fleet rotate-ca`, against real API servers."""
 
 import subprocess
+from contextlib import nullcontext
 from datetime import UTC, datetime
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
+from gtm.cli.commands.fleet import rotate_ca
 from gtm.installer.certificates.consumers import KubernetesConsumers
 from gtm.installer.certificates.inventory import SecretRef
 from gtm.installer.certificates.secret_store import SecretStore
 from gtm.installer.cluster import ClusterClient, InstallError, cluster_clients
 from gtm.installer.fleet_file import load_fleet_file
 from gtm.installer.identities import check_identities, ensure_identities
-from gtm.model.errors import ConfigError
+from gtm.model.errors import ConfigError, GuardRefused
 from gtm.renewal.ca_secret import CaSecret
 from gtm.renewal.identity_secret import IdentitySecret
 from tests.support.command import Command
@@ -40,9 +44,10 @@ async def test_a_rotation_stays_at_stage_one_without_managers_and_apply_keeps_it
     await ensure_identities(fleet, clusters, {}, import_dir=None)
 
     gtm = Command(test_fleet.directory)
-    result = await gtm("fleet", "rotate-ca", "-f", str(path), "--yes", "--stop-after=3", "--timeout=1s")
-    assert result.code == 1, result.err
-    assert "run the command again to continue" in result.err
+    for stage in ("1", "2"):
+        result = await gtm("fleet", "rotate-ca", "-f", str(path), "-y", "--stop-after", stage, "--timeout=1s")
+        assert result.code == 1, result.err
+        assert "run the command again to continue" in result.err
     secrets = await test_fleet.objects("eu", "secrets")
     assert "next-ca.key" in secrets["gtm-ca"]["data"]
     bundle = (await test_fleet.objects("ap", "secrets"))["edge-control-ca"]["data"]
@@ -51,6 +56,20 @@ async def test_a_rotation_stays_at_stage_one_without_managers_and_apply_keeps_it
     await ensure_identities(fleet, clusters, {}, import_dir=None)
     assert await test_fleet.objects("eu", "secrets") == secrets
     assert (await gtm("fleet", "rotate-ca", "-f", str(path), "--status")).out.count("stage 1 of 3") == 3
+
+
+async def test_stop_after_cannot_skip_the_operators_steps_between_stages(test_fleet, monkeypatch):
+    agent = {"agent": {"sidecarsPort": 18003, "sidecarsCaSecret": "sidecars-ca"}}
+    path = test_fleet.write(["eu"], values={"agent": agent})
+    fleet, clusters = await create_namespaces(path)
+    await ensure_identities(fleet, clusters, {}, import_dir=None)
+    secrets = await test_fleet.objects("eu", "secrets")
+
+    api = SimpleNamespace(get=AsyncMock(return_value=[]))
+    monkeypatch.setattr(rotate_ca, "connect_fleet", lambda _fleet: nullcontext(api))
+    with pytest.raises(GuardRefused, match=r"the sidecars in cluster eu.*--stop-after 1"):
+        await rotate_ca.rotate_ca.__wrapped__(path, stop_after=2, timeout="1s", yes=True)
+    assert await test_fleet.objects("eu", "secrets") == secrets
 
 
 async def test_an_update_survives_a_concurrent_write_and_leaves_no_old_key(test_fleet):

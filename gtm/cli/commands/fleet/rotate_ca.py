@@ -18,7 +18,7 @@ from gtm.installer.addresses import read_addresses
 from gtm.installer.certificates.consumers import KubernetesConsumers, list_unmanaged_consumers
 from gtm.installer.certificates.desired import Stage
 from gtm.installer.certificates.inventory import managed_trust_domains
-from gtm.installer.certificates.rotation import describe_roots, rotate_roots
+from gtm.installer.certificates.rotation import describe_roots, next_stage, rotate_roots
 from gtm.installer.certificates.secret_store import SecretStore
 from gtm.installer.cluster import cluster_clients, in_parallel
 from gtm.installer.connection import connect_fleet
@@ -47,24 +47,27 @@ async def rotate_ca(
     if not domains:
         raise ConfigError([f"{file}: cert-manager or SPIRE issues all certificates; rotate the roots there"])
     secrets = SecretStore(clusters, [secret for domain in domains for secret in domain.secrets])
-    for line in describe_roots(domains, await secrets.read()):
+    stored = await secrets.read()
+    for line in describe_roots(domains, stored):
         print_progress(line)
     if status:
         return
-    if stop_after is None:
-        await _check_unattended(fleet)
+    stage = next_stage(domains, stored)
+    if stop_after is None or stop_after > stage:
+        await _check_unattended(fleet, stage)
     confirm("Rotate these roots? etcd must restart, and identities from `gtm ca issue` stop working.", yes)
     consumers = KubernetesConsumers(fleet, clusters, partial(connect_fleet, fleet), print_progress, timeout_s)
     last_stage = Stage(stop_after or Stage.REMOVE_OLD_ROOT)
     await rotate_roots(domains, secrets, consumers, print_progress, timeout_s, last_stage)
 
 
-async def _check_unattended(fleet: FleetFile) -> None:
+async def _check_unattended(fleet: FleetFile, first_stage: Stage) -> None:
     """Raise GuardRefused if an operator has to act between the stages."""
     async with connect_fleet(fleet) as api:
         unmanaged = await list_unmanaged_consumers(fleet, api)
     if unmanaged:
         raise GuardRefused(
             f"This command cannot give the new roots to {', '.join(unmanaged)}. Nothing was changed. "
-            "Run one stage at a time with --stop-after (see docs/operations/certificates.md)."
+            f"Run one stage at a time; the next is --stop-after {first_stage.value} "
+            "(see docs/operations/certificates.md)."
         )
