@@ -41,6 +41,7 @@ async def _check_cluster(fleet: FleetFile, cluster: ClusterClient) -> list[str]:
     errors = [
         *requirements.api_errors(manifests, api_versions),
         *requirements.image_errors(manifests, secret_names),
+        *requirements.quoting_errors(manifests),
         *requirements.sidecar_ca_errors(manifests, secret_names),
     ]
     warnings = list(requirements.load_balancer_warnings(manifests, shared))

@@ -18,6 +18,7 @@ from gtm.installer.crds import crd_manifests
 from gtm.installer.delegation import describe_delegation
 from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
 from gtm.installer.releases import AGENT, MANAGER
+from gtm.installer.requirements import quoting_errors
 from gtm.installer.resources import fleet_resources
 from gtm.installer.state import list_stateful_sets
 from gtm.installer.values import override_errors, release_values, with_initial_cluster
@@ -74,6 +75,8 @@ async def render_fleet(fleet: FleetFile, directory: Path, progress: Progress) ->
 async def _read_cluster(fleet: FleetFile, cluster: ClusterClient) -> _LiveCluster:
     await server_version(cluster)
     manifests = await preview_manifests(fleet, cluster)
+    if errors := [f"cluster {cluster.name}: {error}" for error in quoting_errors(manifests)]:
+        raise ConfigError(errors)
     services = [manifest["metadata"]["name"] for manifest in manifests if manifest["kind"] == "Service"]
     addresses = await read_addresses(cluster)
     hosts = {

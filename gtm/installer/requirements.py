@@ -73,6 +73,20 @@ def image_errors(manifests: Sequence[Manifest], secret_names: Collection[str]) -
             yield f"the image pull Secret {name} is missing. Create it in the fleet's namespace."
 
 
+def quoting_errors(manifests: Sequence[Manifest]) -> Iterator[str]:
+    """Helm renders an annotation such as `internal: true`, and rejects it only when it installs the chart."""
+    for manifest in manifests:
+        template = manifest.get("spec", {}).get("template", {})
+        for section in (manifest["metadata"], template.get("metadata", {}), template.get("spec", {})):
+            for field in ("annotations", "labels", "nodeSelector"):
+                for key, value in (section.get(field) or {}).items():
+                    if isinstance(value, int | float | list | dict):
+                        yield (
+                            f"{manifest['kind']} {manifest['metadata']['name']}: {field}: {key} is not text. "
+                            "Put its Helm value in quotes."
+                        )
+
+
 def sidecar_ca_errors(manifests: Sequence[Manifest], secret_names: Collection[str]) -> Iterator[str]:
     for pod in pod_specs(manifests):
         for volume in pod.get("volumes") or ():

@@ -104,6 +104,18 @@ async def test_invalid_helm_values(test_fleet):
     assert "replicas" in error
 
 
+async def test_annotations_without_quotes(test_fleet):
+    gateway = {"service": {"annotations": {"lb.test/internal": True}}, "podAnnotations": {"port": 9090}}
+    error = await rejection(test_fleet, values={"agent": {"gateway": gateway}})
+    assert "Service edge-gateway: annotations: lb.test/internal is not text" in error
+    assert "Deployment edge-gateway: annotations: port is not text" in error
+
+    path, output = test_fleet.directory / "fleet.yaml", test_fleet.directory / "rendered"
+    rendered = await Command(test_fleet.directory)("fleet", "apply", f"--file={path}", f"--render={output}")
+    assert rendered.code == 2
+    assert "lb.test/internal is not text" in rendered.err
+
+
 @pytest.mark.usefixtures("node")
 async def test_unmet_requirements_are_reported_together(test_fleet):
     values = {
