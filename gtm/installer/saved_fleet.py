@@ -5,6 +5,9 @@ import json
 import os
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
+
+import yaml
 
 from gtm.files.atomic import replace_file
 from gtm.installer.fleet_file import FleetCluster, FleetFile, load_fleet_file
@@ -51,5 +54,27 @@ def _kubeconfig(spec: FleetCluster) -> str | None:
     """Return a path that works in any directory and shell. kubectl accepts a list only in KUBECONFIG."""
     if spec.kubeconfig:
         return str(spec.kubeconfig.absolute())
-    variable = os.environ.get("KUBECONFIG", "")
-    return str(Path(variable).absolute()) if variable and os.pathsep not in variable else None
+    paths = [Path(name).absolute() for name in os.environ.get("KUBECONFIG", "").split(os.pathsep) if name]
+    if len(paths) > 1:
+        paths = list(_files_of_context(spec.context, paths))
+    return str(paths[0]) if len(paths) == 1 else None
+
+
+def _files_of_context(context_name: str | None, kubeconfigs: list[Path]) -> set[Path]:
+    """Return the files that define a context, its cluster and its user. As in kubectl, the first one wins."""
+    definitions: dict[tuple[str, str | None], tuple[Path, dict[str, Any]]] = {}
+    for path in kubeconfigs:
+        try:
+            config = yaml.safe_load(path.read_bytes()) or {}
+        except FileNotFoundError:
+            continue
+        except (OSError, yaml.YAMLError):
+            return set()
+        for kind in ("context", "cluster", "user"):
+            for entry in config.get(f"{kind}s") or ():
+                definitions.setdefault((kind, entry.get("name")), (path, entry.get(kind) or {}))
+    if ("context", context_name) not in definitions:
+        return set()
+    path, context = definitions["context", context_name]
+    references = [(kind, context.get(kind)) for kind in ("cluster", "user")]
+    return {path, *(definitions[reference][0] for reference in references if reference in definitions)}
