@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """Adds the sidecar to the workloads in a YAML stream, and keeps the values of everything else."""
 
-import re
 from collections.abc import Iterator
 
 import yaml
 
 from gtm.injection.config import Manifest, SidecarTemplate
+from gtm.injection.kubernetes_yaml import dump_resources, load_resources
 from gtm.injection.pod import inject_sidecar
-from gtm.injection.selection import skip_reason
+from gtm.injection.selection import INJECT_LABEL, skip_reason
 from gtm.model.errors import ConfigError
 
 _CONTROLLERS = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job")
@@ -18,33 +18,12 @@ _POD_PATHS: dict[str, tuple[str, ...]] = {
     **dict.fromkeys(_CONTROLLERS, ("spec", "template")),
 }
 _API_VERSIONS = ("v1", "apps/v1", "batch/v1")
-_TAG = "tag:yaml.org,2002:"
-
-
-class _Loader(yaml.SafeLoader):
-    """Reads dates, `12:30` and `=` as strings, as Kubernetes does."""
-
-    def construct_object(self, node: yaml.Node, deep: bool = False) -> object:
-        if isinstance(node, yaml.ScalarNode) and (
-            ":" in node.value or node.tag in (f"{_TAG}timestamp", f"{_TAG}value")
-        ):
-            return node.value
-        return super().construct_object(node, deep)
-
-
-class _Dumper(yaml.SafeDumper):
-    """Quotes strings such as `1e3` and `y`, which Kubernetes would read as other types."""
-
-    def represent_data(self, data: object) -> yaml.Node:
-        if isinstance(data, str) and re.fullmatch(r"[yYnN]|[-+.]*\d[\w.+-]*", data):
-            return self.represent_scalar(f"{_TAG}str", data, style="'")
-        return super().represent_data(data)
 
 
 def inject_manifests(text: str, template: SidecarTemplate) -> tuple[str, list[str]]:
     """Return the new YAML, and a note for each skipped workload. Raises ConfigError."""
     try:
-        resources = [resource for resource in yaml.load_all(text, _Loader) if resource is not None]
+        resources = [resource for resource in load_resources(text) if resource not in (None, {})]
     except (yaml.YAMLError, ValueError, RecursionError) as error:
         raise ConfigError([f"invalid YAML: {error}"]) from error
     if not resources:
@@ -58,18 +37,28 @@ def inject_manifests(text: str, template: SidecarTemplate) -> tuple[str, list[st
         except (TypeError, AttributeError, ValueError, RecursionError) as error:
             advice = "check it with `kubectl apply --dry-run=server`"
             raise ConfigError([f"resource {number} is not a valid Kubernetes object; {advice}"]) from error
-    return yaml.dump_all(resources, Dumper=_Dumper, sort_keys=False, allow_unicode=True), notes
+    return dump_resources(resources), notes
 
 
 def _inject_resource(resource: Manifest, template: SidecarTemplate) -> Iterator[str]:
     kind = resource["kind"]
-    if kind == "List":
-        for item in resource["items"]:
+    if kind == "List" or (kind.endswith("List") and "items" in resource):
+        # The API server omits the type of the items in a list such as DeploymentList.
+        item_type = {"apiVersion": resource.get("apiVersion"), "kind": kind.removesuffix("List")}
+        for item in resource["items"] or ():
+            if "kind" not in item and kind != "List":
+                item.update(item_type)
             yield from _inject_resource(item, template)
-    if kind not in _POD_PATHS or resource["apiVersion"] not in _API_VERSIONS:
         return
-    metadata = resource["metadata"]
+    metadata = resource.get("metadata") or {}
     name = f"{kind} {metadata.get('name') or metadata.get('generateName')}"
+    if kind not in _POD_PATHS or resource["apiVersion"] not in _API_VERSIONS:
+        if any(_has_pod_template(resource, path) for path in set(_POD_PATHS.values())):
+            yield (
+                f"{name} is unchanged: its kind or API version is not supported; "
+                f"label its pods or namespace {INJECT_LABEL}: enabled instead"
+            )
+        return
     pod = resource
     for field in _POD_PATHS[kind]:
         pod = pod[field]
@@ -80,3 +69,10 @@ def _inject_resource(resource: Manifest, template: SidecarTemplate) -> Iterator[
         pod.update(inject_sidecar(pod, template))
     except ConfigError as error:
         raise ConfigError([f"{name}: {message}" for message in error.faults]) from error
+
+
+def _has_pod_template(resource: Manifest, path: tuple[str, ...]) -> bool:
+    value: object = resource
+    for field in (*path, "spec", "containers"):
+        value = value.get(field) if isinstance(value, dict) else None
+    return isinstance(value, list)

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """`gtm inject`: prints manifests with the change that the admission webhook makes."""
 
+import io
 import json
 import sys
 from pathlib import Path
@@ -45,6 +46,8 @@ async def inject(
         raise ConfigError([f"{file}: {message}" for message in error.faults]) from error
     for note in notes:
         typer.echo(note, err=True)
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(encoding="utf-8")  # Manifests are UTF-8, whatever the locale.
     emit(output)
 
 
