@@ -5,6 +5,7 @@ import json
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -24,6 +25,6 @@ def test_the_output_is_utf8_in_every_locale(tmp_path):
     path.write_text("{kind: ConfigMap, data: {greeting: Grüße}}", encoding="utf-8")
     environment = {"PATH": f"{tmp_path}{os.pathsep}{os.environ['PATH']}", "PYTHONIOENCODING": "ascii"}
 
-    command = [sys.executable, "-m", "gtm", "inject", "-f", path]
+    command = [Path(sys.executable).with_name("gtm"), "inject", "-f", path]
     output = subprocess.check_output(command, env=os.environ | environment)
     assert yaml.safe_load(output)["data"] == {"greeting": "Grüße"}
