@@ -377,3 +377,44 @@ async def test_no_path_that_an_expression_makes_gets_past_a_policy(
     requests = [("web.example.com", path) for path in wanted]
     found = await served(mesh, session, REWRITTEN, *requests)
     assert dict(zip(wanted, found, strict=True)) == wanted
+
+
+WILDCARD_HOSTS = ["*.wild.test", "a.wild.test", "*.b.wild.test", "x.b.wild.test", "plain.test"]
+STATUS_RULE = """apiVersion: networking.istio.io/v1
+kind: VirtualService
+metadata: {{namespace: shop, name: status-{status}}}
+spec:
+  hosts: {hosts}
+  gateways: [front]
+  http:
+  - match: [{{uri: {{exact: /}}}}]
+    directResponse: {{status: {status}}}
+  - route: [{{destination: {{host: web}}}}]
+---
+"""
+
+
+@pytest.mark.parametrize(
+    ("hosts_by_status", "expected"),
+    [
+        ({410: ["*.wild.test"]}, [410, 410, 410, 410, 410, 200]),
+        ({410: ["*.wild.test"], 418: ["a.wild.test"]}, [410, 410, 418, 410, 410, 200]),
+        ({410: ["*.wild.test", "x.b.wild.test"], 418: ["*.b.wild.test"]}, [410, 410, 410, 418, 410, 200]),
+        ({410: ["*"], 418: ["a.wild.test"]}, [410, 410, 418, 410, 410, 410]),
+    ],
+)
+async def test_a_request_gets_the_rules_of_the_most_specific_host_of_its_service(
+    mesh: Mesh, session: aiohttp.ClientSession, hosts_by_status: dict[int, list[str]], expected: list[int]
+) -> None:
+    mesh.publish(services=(service_document("shop/web", WILDCARD_HOSTS), service_document("shop/canary")))
+    rules = [STATUS_RULE.format(status=status, hosts=hosts) for status, hosts in hosts_by_status.items()]
+    eu = await apply(mesh, "".join(rules))
+    hosts = (
+        "c.wild.test",
+        "D.a.Wild.test:80",
+        "A.wild.test:80",
+        "y.b.wild.test",
+        "x.b.wild.test",
+        "plain.test",
+    )
+    assert [(await ask(session, eu, side="public", host=host))[0] for host in hosts] == expected

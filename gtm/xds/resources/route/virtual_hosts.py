@@ -298,8 +298,9 @@ def _virtual_host(
     return host
 
 
-_RuleGroups = list[tuple[list[str], list[tuple[Rule, Match]]]]
-"""Groups of (rule, match) pairs, each with the hosts that it applies to. No hosts means all."""
+_AuthorityMatchers = list[route_components_pb2.HeaderMatcher]
+_RuleGroups = list[tuple[_AuthorityMatchers, list[tuple[Rule, Match]]]]
+"""Groups of (rule, match) pairs, each with the matchers that select its hosts. No matchers means all."""
 
 
 def _applicable_rules(context: HostContext, domains: tuple[str, ...]) -> _RuleGroups:
@@ -315,27 +316,26 @@ def _applicable_rules(context: HostContext, domains: tuple[str, ...]) -> _RuleGr
             if _applies_on_listener(match, context.listener, port.number)
         ]
         if matched_domains and matches:
-            groups.append((matched_domains if len(matched_domains) < len(domains) else [], matches))
+            groups += [(matchers, matches) for matchers in _select_domains(matched_domains, domains)]
     return groups
 
 
 def _outbound_routes(context: HostContext, rule_groups: _RuleGroups) -> bytes:
     """Serialise a partial virtual host with the routes of these rules."""
     host = route_components_pb2.VirtualHost()
-    for domains, matches in rule_groups:
+    for authority_matchers, matches in rule_groups:
         first_index = len(host.routes)
         for rule, match in matches:
             _add_rule_routes(host, context, rule, match)
-        if domains or context.port.is_additional:
+        if authority_matchers or context.port.is_additional:
             # Do not fall through to the routes of other hosts or ports.
             unmatched = _direct_response("unmatched", _NOT_FOUND, "no route matches this request\n")
             unmatched.match.prefix = "/"
             host.routes.append(unmatched)
-        if not domains:
+        if not authority_matchers:
             break
-        authority_matcher = _domains_matcher(domains)
         for route in host.routes[first_index:]:
-            route.match.headers.append(authority_matcher)
+            route.match.headers.extend(authority_matchers)
     else:
         _add_rule_routes(host, context, _DEFAULT_RULE, Match())
     return bytes(host.SerializeToString())
@@ -347,9 +347,31 @@ def _applies_on_listener(match: Match, listener: ListenerName, port: int) -> boo
     return match.on_egress_listener and (not match.caller_ports or port in match.caller_ports)
 
 
-def _domains_matcher(domains: list[str]) -> route_components_pb2.HeaderMatcher:
-    """Match an authority that is one of `domains`, with or without a port."""
-    escaped = "|".join(domain.replace(".", "[.]") for domain in domains)
+def _select_domains(selected: list[str], domains: tuple[str, ...]) -> list[_AuthorityMatchers]:
+    """Return alternative lists of matchers for the authorities whose most specific domain is selected.
+
+    A wildcard excludes the domains below it that are not selected, as it would between virtual hosts.
+    """
+    unselected = [domain for domain in domains if domain not in selected]
+    if not unselected:
+        return [[]]
+    selected_by_exclusions: dict[tuple[str, ...], list[str]] = {}
+    for domain in selected:
+        below = [other for other in unselected if other.endswith(domain[1:])] if domain[0] == "*" else []
+        selected_by_exclusions.setdefault(tuple(below), []).append(domain)
+    alternatives = []
+    for excluded, included in selected_by_exclusions.items():
+        matchers = [_domains_matcher(included)]
+        if excluded:
+            matchers.append(_domains_matcher(excluded))
+            matchers[-1].invert_match = True
+        alternatives.append(matchers)
+    return alternatives
+
+
+def _domains_matcher(domains: Iterable[str]) -> route_components_pb2.HeaderMatcher:
+    """Match an authority against these hosts and wildcards, with or without a port."""
+    escaped = "|".join(domain.replace(".", "[.]").replace("*", ".+") for domain in domains)
     return route_actions.authority_matcher(f"(?i:{escaped})(?::[0-9]+)?")
 
 
