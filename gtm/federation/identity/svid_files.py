@@ -9,6 +9,7 @@ import threading
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
+from time import monotonic
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
@@ -28,6 +29,7 @@ from gtm.files.changes import file_change_stamp
 from gtm.model.errors import ConfigError, WireError
 
 READ_ATTEMPTS = 5
+RETRY_INTERVAL_S = 1.0
 
 Stamp = tuple[tuple[int, int, int], ...]
 
@@ -64,6 +66,7 @@ class IdentityFiles:
         self._lock = threading.Lock()
         self._last_stamp: Stamp | None = None
         self._current: Identity | None = None
+        self._retry_at = 0.0
         self.failures = 0
         self.last_error = ""
         """Why the latest files are invalid and the previous SVID is in use. Empty if they are valid."""
@@ -108,23 +111,27 @@ class IdentityFiles:
         """Return the last known good SVID, after reloading the files if they have changed.
 
         Raises ConfigError only if no valid SVID was ever loaded. An invalid update is logged once and counted
-        in `failures`.
+        in `failures`. It is retried every `RETRY_INTERVAL_S`, because clock skew and read errors can pass
+        without a change to the files.
         """
         with self._lock:
             stamp = self._stamp()
             if self._current is None:
                 self._current = self.load()
-            elif stamp != self._last_stamp:
-                self._reload(self._current)
+            elif stamp != self._last_stamp or (self.last_error and monotonic() >= self._retry_at):
+                self._reload(self._current, is_retry=stamp == self._last_stamp)
             self._last_stamp = stamp
             return self._current
 
-    def _reload(self, previous: Identity) -> None:
+    def _reload(self, previous: Identity, *, is_retry: bool) -> None:
         try:
             loaded = self.load()
             self._current = previous if loaded == previous else loaded
             self.last_error = ""
         except ConfigError as error:
+            self._retry_at = monotonic() + RETRY_INTERVAL_S
+            if is_retry and error.faults[0] == self.last_error:
+                return
             self.failures += 1
             self.last_error = error.faults[0]
             import structlog
