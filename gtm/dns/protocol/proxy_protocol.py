@@ -31,8 +31,8 @@ class TrustedProxies:
 def read_proxy_header(data: bytes | bytearray, sender: str) -> tuple[str, int] | None:
     """Return the client address and header size, or None if the header is incomplete.
 
-    For LOCAL commands and for families without IP addresses, the client is `sender`.
-    Raises MalformedMessageError.
+    For LOCAL commands and for families without IP addresses, the client is `sender`. An IPv4-mapped address,
+    which dual-stack load balancers send, is returned as IPv4. Raises MalformedMessageError.
     """
     if not _SIGNATURE.startswith(data[:12]):
         raise MalformedMessageError("no PROXY header of version 2")
@@ -49,4 +49,5 @@ def read_proxy_header(data: bytes | bytearray, sender: str) -> tuple[str, int] |
         return sender, size
     if length < 2 * address_size + 4:
         raise MalformedMessageError("PROXY header: too short for its addresses")
-    return str(address_class(bytes(data[_HEADER.size : _HEADER.size + address_size]))), size
+    client = address_class(bytes(data[_HEADER.size : _HEADER.size + address_size]))
+    return str(getattr(client, "ipv4_mapped", None) or client), size

@@ -96,7 +96,8 @@ async def test_limits_count_who_asked_and_not_the_balancer(port: int) -> None:
     assert not await asyncio.to_thread(truncated, "10.2.2.2")
 
 
-async def test_connections_count_for_who_asked(port: int) -> None:
+@pytest.mark.parametrize("prefix", ["", "::ffff:"])
+async def test_connections_count_for_who_asked(port: int, prefix: str) -> None:
     wire = dns.message.make_query("www.example.com", "A").to_wire(prepend_length=True)
 
     def served(clients: list[str]) -> list[bool]:
@@ -112,7 +113,7 @@ async def test_connections_count_for_who_asked(port: int) -> None:
             one.close()
         return found
 
-    clients = ["10.1.1.1", "10.1.1.2", "10.1.1.3", "10.1.1.1", "10.1.1.1"]
+    clients = [f"{prefix}10.1.1.{host}" for host in (1, 2, 3, 1)] + ["10.1.1.1"]
     assert await asyncio.to_thread(served, clients) == [True, True, True, True, False]
 
 
