@@ -26,6 +26,7 @@ from gtm.dns.tools.client import QueryFailed, query
 from gtm.dns.tools.compare import Agreement, HostComparison, compare_host, planned_addresses
 from gtm.model.errors import ConfigError
 from gtm.model.plan import RoutingPlan
+from gtm.model.syntax.ip_prefix import is_address
 
 _MAX_CONCURRENT_QUERIES = 20
 _RESOLV_CONF = Path("/etc/resolv.conf")
@@ -69,9 +70,14 @@ async def compare(
     semaphore = asyncio.Semaphore(_MAX_CONCURRENT_QUERIES)
 
     async def compare_with_live(service_name: str, host: str) -> HostComparison:
+        planned = planned_addresses(plan, service_name)
         async with semaphore:
-            live_addresses = await _resolve_addresses(servers, host)
-        return compare_host(service_name, host, planned_addresses(plan, service_name), live_addresses)
+            live_addresses, live_cnames = await _resolve(servers, host)
+            if live_addresses and not live_cnames:  # a flattened CNAME, as at a zone apex
+                for cname in [target for target in planned if not is_address(target)]:
+                    cname_addresses, _ = await _resolve(servers, cname)
+                    planned |= dict.fromkeys(sorted(cname_addresses), planned[cname])
+        return compare_host(service_name, host, planned, live_addresses, live_cnames)
 
     names = names or [name for name in sorted(plan.services) if namespace in ("", name.partition("/")[0])]
     comparisons = await asyncio.gather(
@@ -90,9 +96,10 @@ async def compare(
         raise typer.Exit(EXIT_FAILED)
 
 
-async def _resolve_addresses(resolvers: Sequence[tuple[str, int]], host: str) -> set[str]:
-    """Resolve a host's IPv4 and IPv6 addresses. Raises QueryFailed if no resolver responds."""
+async def _resolve(resolvers: Sequence[tuple[str, int]], host: str) -> tuple[set[str], set[str]]:
+    """Return a host's IP addresses and its CNAME chain. Raises QueryFailed if no resolver responds."""
     addresses: set[str] = set()
+    cnames: set[str] = set()
     for rtype in ("A", "AAAA"):
         for server in resolvers:
             try:
@@ -102,7 +109,8 @@ async def _resolve_addresses(resolvers: Sequence[tuple[str, int]], host: str) ->
                 if server == resolvers[-1]:
                     raise
         addresses |= {record.data for record in reply.answer if record.type == rtype}
-    return addresses
+        cnames |= {record.data for record in reply.answer if record.type == "CNAME"}
+    return addresses, cnames
 
 
 def _system_resolvers() -> list[tuple[str, int]]:
