@@ -64,7 +64,7 @@ IGNORED_FIELDS: Mapping[str, Mapping[Path, str]] = {
             for direction in ("ingress", "egress")
             for name, hint in (
                 ("bind", "the agent chooses the addresses"),
-                ("captureMode", "gtm doesn't intercept traffic"),
+                ("captureMode", "injected sidecars intercept traffic, and sidecars added by hand do not"),
             )
         },
     },
