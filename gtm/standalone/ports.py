@@ -125,8 +125,9 @@ def _describe_bind_error(error: OSError, port: int) -> str:
 def _surviving_worker_ports(directory: Path) -> set[int]:
     """Return the ports of the workers that outlived a killed process. The pool adopts or replaces them."""
     ports = set()
-    for slot, _ in enumerate(directory.glob("worker-*.pid")):
+    for pid_file in directory.glob("worker-*.pid"):
         with suppress(OSError, ValueError):
+            slot = int(pid_file.stem.removeprefix("worker-"))
             arguments = Path(f"/proc/{read_worker_pid(directory, slot)}/cmdline").read_bytes().split(b"\0")
             if os.fsencode(directory) in arguments:
                 ports |= {

@@ -6,6 +6,7 @@ import errno
 import select
 import socket
 import subprocess
+import sys
 
 import pytest
 
@@ -121,6 +122,17 @@ def test_the_default_port_skips_one_in_use_and_is_kept_across_restarts(tmp_path)
         chosen = choose()
     assert chosen.port != preferred
     assert choose() == chosen
+
+
+def test_a_surviving_worker_is_found_when_lower_slots_are_empty(tmp_path):
+    command = [sys.executable, "-c", "print(flush=True); input()", tmp_path, "--listen=127.0.0.1:5301"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as worker:
+        worker.stdout.readline()
+        (tmp_path / "worker-12.pid").write_text(str(worker.pid))
+        (tmp_path / "worker-copy.pid").touch()
+        worker_ports = ports._surviving_worker_ports(tmp_path)
+        worker.communicate(b"\n")
+    assert worker_ports == {5301}
 
 
 def test_a_privileged_port_names_the_capability():
