@@ -61,7 +61,7 @@ def test_a_ttl_of_zero_leaves_no_stale_answers():
     dns = type(service.spec.dns).model_validate({"ttl": "0s"})
     uncached = service.model_copy(update={"spec": service.spec.model_copy(update={"dns": dns})})
     before = before.evolve(documents=before.documents.set(service.key, uncached))
-    outlook = look(before, with_drain(before, "eu"))
+    outlook = look(before, with_drain(before, "ap"))  # DNS clients are routed to ap
     assert any(change.source.startswith("clients:") for change in outlook.shares)
     assert outlook.impact.stale == ()
 
