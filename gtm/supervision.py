@@ -61,13 +61,13 @@ class _TaskFailure:
 
 
 @contextmanager
-def log_and_suppress(log_event: str, **fields: object) -> Iterator[ContainedResult]:
+def log_and_suppress(log_event: str, **log_fields: object) -> Iterator[ContainedResult]:
     """Log any exception as `log_event` and suppress it. Cancellation and `FatalError` still propagate."""
     outcome = ContainedResult()
 
     def report(error: Exception) -> None:
         outcome.error = _summary(error)
-        _log.exception(log_event, **fields)
+        _log.exception(log_event, **log_fields)
 
     with _catching(report):
         yield outcome

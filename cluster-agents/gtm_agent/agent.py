@@ -86,7 +86,7 @@ class Agent:
             etcd_view,
             self.supervisor,
             self._registry,
-            unserved_since_s=self._managers.unserved_since_s,
+            no_manager_since_s=self._managers.unserved_since_s,
         )
         for task in leader.tasks():
             self.supervisor.start(task)

@@ -59,7 +59,7 @@ def open_source(
         source_settings = settings.sources[0].kubernetes
         return KubernetesSource(kubernetes, registry, source_settings.hosts if source_settings else ())
     assert settings.sources[0].static
-    return StaticSource(settings.sources[0].static.path, registry, wait_for_reports=True)
+    return StaticSource(settings.sources[0].static.path, registry, defer_initially_empty_file=True)
 
 
 def open_importer(

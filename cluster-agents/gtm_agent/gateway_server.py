@@ -111,11 +111,11 @@ class GatewayServer:
             peer_id in local_ids or is_operator(SpiffeId.parse(peer_id)) for peer_id in peer.spiffe_ids
         )
 
-    def _on_status(self, view_name: str, _node_id: str, status: ClientStatus) -> None:
-        gateway = self.replicas[gateway_of(view_name)]
-        gateway.record_status(view_name, status)
-        if not gateway.has_replica(view_name):
-            self.load_tracker.forget(view_name)
+    def _on_status(self, replica_node_id: str, _node_id: str, status: ClientStatus) -> None:
+        gateway = self.replicas[gateway_of(replica_node_id)]
+        gateway.record_status(replica_node_id, status)
+        if not gateway.has_replica(replica_node_id):
+            self.load_tracker.forget(replica_node_id)
 
     def _on_load(self, node_id: str, load: GatewayLoad) -> None:
         self.load_tracker.record(node_id, load, asyncio.get_running_loop().time())

@@ -42,7 +42,7 @@ class Leader:
         supervisor: TaskSupervisor,
         registry: CollectorRegistry,
         *,
-        unserved_since_s: Callable[[], float | None],
+        no_manager_since_s: Callable[[], float | None],
     ) -> None:
         self._settings = settings
         self._identities = identities
@@ -63,7 +63,7 @@ class Leader:
         )
         etcd_view.change_callbacks.append(self._witness.checker.on_state_change)
         heartbeat = self._witness.heartbeat_lease
-        heartbeat.unserved_since_s = unserved_since_s
+        heartbeat.unserved_since_s = no_manager_since_s
         heartbeat.task_alerts = lambda: [*local_cluster.alerts(), *supervisor.heartbeat_alerts()]
         heartbeat.pods_without_sidecar = local_cluster.pods_without_sidecar
         heartbeat.empty_signals = local_cluster.gateway_server.signal_tracker.empty_signals
@@ -130,7 +130,7 @@ class Leader:
         local, reporter, publisher = self._local, self._reporter, self._publisher
         await publisher.listed.wait()
         if isinstance(local.source, StaticSource):
-            local.source.set_has_reports(has_reports=reporter.has_stored_services())
+            local.source.set_has_reports(has_stored_service_reports=reporter.has_stored_services())
         await self._etcd_view.listed.wait()
         await local.observer.settled.wait()
         await local.gateway_addresses.refresh()

@@ -107,7 +107,7 @@ class DesiredService:
     ports: tuple[ServicePort, ...]
     endpoints: tuple[DesiredEndpoint, ...] = ()
     probe: ProbeSpec | None = None
-    generation: int = 0
+    static_change_count: int = 0
     """Counts the changes to a static service since the agent started; 0 for Kubernetes."""
     headless: bool = False
     export: Export | None = None
@@ -146,5 +146,5 @@ class EndpointProbeStatus(NamedTuple):
     """
 
     up: bool | None
-    reason: str = ""
+    failure_reason: str = ""
     inconclusive_reason: str = ""

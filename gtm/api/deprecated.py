@@ -20,7 +20,7 @@ CONDITIONAL = "documents"
 
 def role_for_route(method: str, path: str) -> tuple[Role, str]:
     """Return the minimum role for a path below /api/v1/, and the operation's name for error messages."""
-    route = next((each for each in ROUTES if (each.method, each.path) == (method, path)), None)
+    route = next((route for route in ROUTES if (route.method, route.path) == (method, path)), None)
     if method == "GET" or (route and route.required_role is Role.VIEWER):
         return Role.VIEWER, "asking"
     return (route.required_role, route.action_description) if route else (Role.OPERATOR, "changing anything")

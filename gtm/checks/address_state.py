@@ -18,28 +18,32 @@ class AddressState:
     """The reported health of one address, and the results behind it."""
 
     health: AddressHealth
-    confirmed: bool | None = None
+    confirmed_healthy: bool | None = None
     """The health after rise and fall. It is None until the first pass, or until `fall` failures."""
-    streak: int = 0
-    """The number of consecutive results that contradict `confirmed`."""
-    failure: str = ""
+    contrary_streak: int = 0
+    """The number of consecutive results that contradict `confirmed_healthy`."""
+    latest_failure_reason: str = ""
     """The reason for the latest failed check."""
-    first_failed_at: float = 0.0
+    failure_streak_started_at: float = 0.0
     """When the current streak of failures began."""
     last_failed_at: float = float("-inf")
 
     def confirm(self, *, healthy: bool) -> None:
-        self.confirmed = healthy
-        self.streak = 0
-        self.health = AddressHealth(healthy, self.health.last_failure_reason if healthy else self.failure)
+        self.confirmed_healthy = healthy
+        self.contrary_streak = 0
+        self.health = AddressHealth(
+            healthy, self.health.last_failure_reason if healthy else self.latest_failure_reason
+        )
 
 
 def apply_result(state: AddressState, failure_reason: str | None, thresholds: Thresholds) -> None:
     """Apply one result to an address that is in no group."""
     after = next_probe_state(
-        ProbeState(up=state.confirmed, contrary_streak=state.streak), failure_reason is None, thresholds
+        ProbeState(up=state.confirmed_healthy, results_against_state=state.contrary_streak),
+        failure_reason is None,
+        thresholds,
     )
-    state.confirmed, state.streak = after.up, after.contrary_streak
+    state.confirmed_healthy, state.contrary_streak = after.up, after.results_against_state
     state.health = AddressHealth(
         after.up, failure_reason if failure_reason and after.up is False else state.health.last_failure_reason
     )
@@ -60,25 +64,27 @@ def apply_group_result(
         state.health = state.health._replace(local_error="")
     if failure_reason is None:
         return _apply_pass(state, thresholds.rise, group_states)
-    state.failure, state.last_failed_at = failure_reason, now
-    if state.confirmed is False:
+    state.latest_failure_reason, state.last_failed_at = failure_reason, now
+    if state.confirmed_healthy is False:
         state.confirm(healthy=False)
         return []
-    if state.streak == 0:
-        state.first_failed_at = now
-    state.streak += 1
-    if state.confirmed is None:
+    if state.contrary_streak == 0:
+        state.failure_streak_started_at = now
+    state.contrary_streak += 1
+    if state.confirmed_healthy is None:
         state.health = AddressHealth(False, failure_reason)
-    if state.streak < thresholds.fall:
+    if state.contrary_streak < thresholds.fall:
         return []
-    others = [other for other in group_states if other is not state and other.confirmed is not False]
-    if all(other.streak >= thresholds.fall for other in others):
+    others = [other for other in group_states if other is not state and other.confirmed_healthy is not False]
+    if all(other.contrary_streak >= thresholds.fall for other in others):
         for address in (state, *others):
             address.confirm(healthy=False)
         return others
-    all_are_failing = all(other.streak or other.last_failed_at >= state.first_failed_at for other in others)
+    all_are_failing = all(
+        other.contrary_streak or other.last_failed_at >= state.failure_streak_started_at for other in others
+    )
     # One more check shows whether the others fail too, or whether a shared failure has already ended.
-    if not all_are_failing or state.streak > thresholds.fall:
+    if not all_are_failing or state.contrary_streak > thresholds.fall:
         state.confirm(healthy=False)
     return []
 
@@ -86,15 +92,17 @@ def apply_group_result(
 def _apply_pass(
     state: AddressState, rise_threshold: int, group_states: Iterable[AddressState]
 ) -> list[AddressState]:
-    if state.confirmed is not False:
+    if state.confirmed_healthy is not False:
         state.confirm(healthy=True)
         return []
-    state.streak += 1
-    if state.streak < rise_threshold:
+    state.contrary_streak += 1
+    if state.contrary_streak < rise_threshold:
         return []
     others = [other for other in group_states if other is not state]
-    is_first = all(other.confirmed is False for other in others)
-    recovering = [other for other in others if other.streak >= max(1, rise_threshold - 1)] if is_first else []
+    is_first = all(other.confirmed_healthy is False for other in others)
+    recovering = (
+        [other for other in others if other.contrary_streak >= max(1, rise_threshold - 1)] if is_first else []
+    )
     for address in (state, *recovering):
         address.confirm(healthy=True)
     return recovering

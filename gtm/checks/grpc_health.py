@@ -40,9 +40,9 @@ class ServingStatus(IntEnum):
     SERVICE_UNKNOWN = 3
 
 
-def encode_request(service: str) -> bytes:
+def encode_request(grpc_service_name: str) -> bytes:
     """Encode a HealthCheckRequest. An empty name checks the whole server."""
-    return bytes(health_pb2.HealthCheckRequest(service=service).SerializeToString())
+    return bytes(health_pb2.HealthCheckRequest(service=grpc_service_name).SerializeToString())
 
 
 def decode_response(body: bytes) -> ServingStatus:

@@ -36,7 +36,7 @@ def raise_if_local(error: OSError) -> None:
 
 
 @contextmanager
-def unexpected_errors_are_local(*expected: type[Exception]) -> Iterator[None]:
+def unexpected_errors_are_local(*passthrough_errors: type[Exception]) -> Iterator[None]:
     """Turn every other exception into a LocalCheckError.
 
     The message has the exception's type and origin, but not its text, which may quote a secret.
@@ -44,7 +44,7 @@ def unexpected_errors_are_local(*expected: type[Exception]) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        if isinstance(error, (LocalCheckError, *expected)):
+        if isinstance(error, (LocalCheckError, *passthrough_errors)):
             raise
         *_, (frame, line) = traceback.walk_tb(error.__traceback__)
         origin = f"{Path(frame.f_code.co_filename).name}:{line}"

@@ -137,7 +137,7 @@ class CheckScheduler(Generic[Key]):
             else:
                 old_addresses = target.state_by_address if target.spec.host == spec.host else {}
                 state_by_address = {
-                    address: _ScheduledAddress(old.health, old.confirmed)
+                    address: _ScheduledAddress(old.health, old.confirmed_healthy)
                     for address, old in old_addresses.items()
                 }
                 self._stop(key)
@@ -169,7 +169,7 @@ class CheckScheduler(Generic[Key]):
     def unconfirmed(self, key: Key) -> set[str]:
         """Return the addresses of a target that have neither passed a check nor failed `fall` of them."""
         addresses = self._targets[key].state_by_address if key in self._targets else {}
-        return {address for address, state in addresses.items() if state.confirmed is None}
+        return {address for address, state in addresses.items() if state.confirmed_healthy is None}
 
     def _restore(self, health: AddressHealth) -> _ScheduledAddress:
         """In a group, a saved pass holds only until the first check, because it may be very old."""
@@ -289,7 +289,7 @@ class CheckScheduler(Generic[Key]):
     ) -> None:
         check = self._targets[key].spec.check
         thresholds = Thresholds(rise=check.rise, fall=check.fall)
-        before = (state.health, state.confirmed)
+        before = (state.health, state.confirmed_healthy)
         changed = []
         if self._group_of is None:
             apply_result(state, failure_reason, thresholds)
@@ -297,7 +297,7 @@ class CheckScheduler(Generic[Key]):
             keys = self._keys_by_group[self._group_of(key)]
             if apply_group_result(state, failure_reason, thresholds, self._checkable_addresses(keys), now):
                 changed = keys
-        if not changed and (state.health, state.confirmed) != before:
+        if not changed and (state.health, state.confirmed_healthy) != before:
             changed = [key]
         for changed_key in changed:
             self._on_change(changed_key)

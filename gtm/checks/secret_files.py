@@ -24,9 +24,9 @@ class SecretFiles:
         self._values: dict[tuple[str, int], str] = {}
         self._cache_expires_at = 0.0
 
-    def read(self, name: str) -> str:
+    def read(self, file_name: str) -> str:
         """Return a file's single line. Raises LocalCheckError, whose message never contains the content."""
-        return self._cached(name, _MAX_BYTES, require_header_value)
+        return self._cached(file_name, _MAX_BYTES, require_header_value)
 
     def read_ca(self, file_name: str) -> str:
         """Return a file's PEM certificates. Raises LocalCheckError."""

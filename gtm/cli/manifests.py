@@ -62,7 +62,7 @@ def read_file(path: Path, max_bytes: int = MAX_BYTES) -> str:
     return text
 
 
-def read_manifests(paths: Path | Sequence[Path], namespace: str = "") -> tuple[list[Path], list[str]]:
+def read_manifests(paths: Path | Sequence[Path], default_namespace: str = "") -> tuple[list[Path], list[str]]:
     """Return the files that `paths` name and the text of each. Raises ConfigError."""
     files = []
     texts = []
@@ -77,7 +77,7 @@ def read_manifests(paths: Path | Sequence[Path], namespace: str = "") -> tuple[l
             if size > MAX_BYTES:
                 raise ConfigError([f"the files together are larger than {MAX_BYTES} bytes; pass fewer"])
             files.append(file)
-            texts.append(_with_namespace(file, text, namespace) if namespace else text)
+            texts.append(_with_namespace(file, text, default_namespace) if default_namespace else text)
     return files, texts
 
 
@@ -98,13 +98,13 @@ def _read_directory(directory: Path) -> Iterator[tuple[Path, str]]:
         raise ConfigError([f"{directory}: the directory has no manifests ({', '.join(_SUFFIXES)})"])
 
 
-def _with_namespace(file: Path, text: str, namespace: str) -> str:
-    """Return `text` with `namespace` set on each namespaced resource that has none.
+def _with_namespace(file: Path, text: str, default_namespace: str) -> str:
+    """Return `text` with `default_namespace` set on each namespaced resource that has none.
 
     Each YAML document is rewritten as JSON on its first line, so findings still point to the right resource.
     """
     documents, syntax_errors = read_text(text)
-    changed = [_set_namespace(file, document.value, namespace) for document in documents]
+    changed = [_set_namespace(file, document.value, default_namespace) for document in documents]
     if syntax_errors or not any(changed):
         return text  # the loader reports syntax errors
     lines: list[str] = []
@@ -114,7 +114,7 @@ def _with_namespace(file: Path, text: str, namespace: str) -> str:
     return _UNPRINTABLE_IN_YAML.sub(lambda match: f"\\u{ord(match[0]):04x}", "\n".join(lines))
 
 
-def _set_namespace(file: Path, resource: Raw, namespace: str) -> bool:
+def _set_namespace(file: Path, resource: Raw, default_namespace: str) -> bool:
     """Set the namespace of a resource, or of the items of a List. Return whether anything changed."""
     if not isinstance(resource, dict):
         return False
@@ -122,12 +122,12 @@ def _set_namespace(file: Path, resource: Raw, namespace: str) -> bool:
     metadata = resource.get("metadata")
     items = resource.get("items")
     if kind.endswith("List") and isinstance(items, list):
-        return sum(_set_namespace(file, item, namespace) for item in items) > 0
+        return sum(_set_namespace(file, item, default_namespace) for item in items) > 0
     if not is_namespaced(kind) or not isinstance(metadata, dict):
         return False
     declared_namespace = metadata.get("namespace")
-    if declared_namespace and declared_namespace != namespace:
+    if declared_namespace and declared_namespace != default_namespace:
         key = f"{kind}/{declared_namespace}/{metadata.get('name')}"
-        raise ConfigError([f"{file}: {key}: conflicts with --namespace {namespace}"])
-    resource["metadata"] = {**metadata, "namespace": namespace}
+        raise ConfigError([f"{file}: {key}: conflicts with --namespace {default_namespace}"])
+    resource["metadata"] = {**metadata, "namespace": default_namespace}
     return not declared_namespace

@@ -15,12 +15,12 @@ NamespaceOption = Annotated[
 ]
 
 
-def split_name(text: str, namespace: str) -> tuple[str, str]:
-    """Return (namespace, name). Raises ConfigError if `text` names a namespace other than `namespace`."""
+def split_name(text: str, namespace_flag: str) -> tuple[str, str]:
+    """Return (namespace, name). Raises ConfigError if `text` and the flag name different namespaces."""
     explicit_namespace, _, name = text.rpartition("/")
-    if explicit_namespace and namespace and explicit_namespace != namespace:
-        raise ConfigError([f"{text}: conflicts with --namespace {namespace}"])
-    return explicit_namespace or namespace, name
+    if explicit_namespace and namespace_flag and explicit_namespace != namespace_flag:
+        raise ConfigError([f"{text}: conflicts with --namespace {namespace_flag}"])
+    return explicit_namespace or namespace_flag, name
 
 
 def unique_namespace(name: str, matching_namespaces: Iterable[str]) -> str:

@@ -94,8 +94,8 @@ async def _listen(client: ApiClient, change_event: asyncio.Event) -> None:
 def _frame(
     value: Value,
     print_table: Callable[[Value, Console], None],
-    current_lines: dict[str, str],
-    previous_lines: dict[str, str],
+    current_line_by_item: dict[str, str],
+    previous_line_by_item: dict[str, str],
     output: Output,
 ) -> str:
     if output is Output.JSON:
@@ -106,16 +106,19 @@ def _frame(
         return _CLEAR + render(value, output, lambda console: print_table(value, console))
     timestamp = time.strftime("%H:%M:%S")
     return "".join(
-        f"{timestamp}  {escape_controls(line)}\n" for line in changed_lines(previous_lines, current_lines)
+        f"{timestamp}  {escape_controls(line)}\n"
+        for line in changed_lines(previous_line_by_item, current_line_by_item)
     )
 
 
-def changed_lines(previous_lines: dict[str, str], current_lines: dict[str, str]) -> list[str]:
+def changed_lines(previous_line_by_item: dict[str, str], current_line_by_item: dict[str, str]) -> list[str]:
     """Return one line for each item that was added, changed or removed."""
     lines = [
-        _format_line(name, text) for name, text in current_lines.items() if previous_lines.get(name) != text
+        _format_line(name, text)
+        for name, text in current_line_by_item.items()
+        if previous_line_by_item.get(name) != text
     ]
-    return lines + [f"gone: {name}" for name in previous_lines if name not in current_lines]
+    return lines + [f"gone: {name}" for name in previous_line_by_item if name not in current_line_by_item]
 
 
 def print_lines(console: Console, line_by_item: dict[str, str]) -> None:

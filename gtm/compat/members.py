@@ -64,9 +64,11 @@ def _wrap_method(method: object, wrap: Callable[[Function], Function]) -> object
 class _RenamedMember:
     """Forwards the old name of a method, property, attribute or field to the current one."""
 
-    def __init__(self, old: str, new: str, to_released: str = "", to_current: str = "") -> None:
+    def __init__(
+        self, old: str, new: str, released_converter_path: str = "", current_converter_path: str = ""
+    ) -> None:
         self._old, self._new = old, new
-        self._to_released, self._to_current = to_released, to_current
+        self._to_released, self._to_current = released_converter_path, current_converter_path
 
     def __get__(self, instance: object, owner: type) -> object:
         source = owner if instance is None else instance
@@ -99,21 +101,23 @@ class _RenamedMember:
         warn_at_caller(f"{owner}.{self._old} is deprecated; use {owner}.{self._new}")
 
 
-def _watch_subclasses(owner: type, members: _NewNames, keywords: Mapping[str, _NewNames]) -> None:
+def _watch_subclasses(
+    base_class: type, members: _NewNames, new_keywords_by_method: Mapping[str, _NewNames]
+) -> None:
     """Adapt the overrides of every later subclass outside gtm. The class's own hook still runs."""
-    own_hook = vars(owner).get("__init_subclass__")
-    own_packages = {*OWN_PACKAGES, owner.__module__.partition(".")[0]}
+    own_hook = vars(base_class).get("__init_subclass__")
+    own_packages = {*OWN_PACKAGES, base_class.__module__.partition(".")[0]}
 
     def init_subclass(subclass: type, /, **options: object) -> None:
         if own_hook is not None:
             own_hook.__func__(subclass, **options)
         else:
-            _super(owner, subclass).__init_subclass__(**options)
+            _super(base_class, subclass).__init_subclass__(**options)
         if subclass.__module__.partition(".")[0] not in own_packages:
             _adapt_members(subclass, members, own_packages)
-            _adapt_keywords(subclass, keywords)
+            _adapt_keywords(subclass, new_keywords_by_method)
 
-    type.__setattr__(owner, "__init_subclass__", classmethod(init_subclass))
+    type.__setattr__(base_class, "__init_subclass__", classmethod(init_subclass))
 
 
 def _adapt_members(subclass: type, members: _NewNames, own_packages: set[str]) -> None:
@@ -128,8 +132,8 @@ def _adapt_members(subclass: type, members: _NewNames, own_packages: set[str]) -
         setattr(subclass, new, vars(nearest)[old])
 
 
-def _adapt_keywords(subclass: type, keywords: Mapping[str, _NewNames]) -> None:
-    for name, new_names in keywords.items():
+def _adapt_keywords(subclass: type, new_keywords_by_method: Mapping[str, _NewNames]) -> None:
+    for name, new_names in new_keywords_by_method.items():
         method = next(vars(base)[name] for base in subclass.__mro__ if name in vars(base))
         if isinstance(method, FunctionType | classmethod | staticmethod):
             adapted = _wrap_method(method, partial(with_new_keywords, new_names=new_names))

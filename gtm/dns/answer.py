@@ -174,7 +174,9 @@ def _respond_signed(
     query_header = replace(
         query_header, question=None, tsig_key_name=signed_query.key_name, tsig_size=signer.signature_size
     )
-    response = _respond(query_header, query[:2] + signed_query.message[2:], client, table, now, draw)
+    response = _respond(
+        query_header, query[:2] + signed_query.message_without_tsig[2:], client, table, now, draw
+    )
     return replace(response, wire=signer.sign(response.wire, now), is_repeatable=False)
 
 
@@ -191,7 +193,7 @@ def _respond(
             parsed = replace(query_header, question=question_from_wire(query))
         elif not opcode and questions:
             return _empty_response(parsed, Rcode.FORMERR)
-        offset = parsed.question.end if parsed.question else 12
+        offset = parsed.question.end_offset if parsed.question else 12
         records, end = records_from_wire(query, offset, answers + authorities + additionals)
         edns = read_edns(records, query_header.transport)
     except MalformedMessageError:
@@ -287,7 +289,7 @@ def _answer_from_lookup(
             return failure
     scope = ecs_scope(table, result, client_address) if subnet is not None and subnet.source_prefixlen else 0
     has_affinity = result.selection is not None and result.selection.affinity_prefixlen is not None
-    is_repeatable = not has_affinity and (edns is None or edns.is_repeatable)
+    is_repeatable = not has_affinity and (edns is None or edns.has_no_options_except_ecs)
     is_compact_denial = result.is_signed and result.rcode == Rcode.NXDOMAIN and not (edns and edns.compact_ok)
     rcode = Rcode.NOERROR if is_compact_denial else result.rcode  # RFC 9824 section 5.1
     wire = _render(query, question, result, scope, rcode)
@@ -340,7 +342,7 @@ def _opt_record(
     rcode: int = 0,
     ede: Ede | None = None,
     ede_text: str = "",
-    is_signed: bool = False,
+    is_dnssec_signed: bool = False,
 ) -> bytes:
     """Return the response's OPT record, or empty bytes if the query had none."""
     if query.edns is None:
@@ -354,7 +356,7 @@ def _opt_record(
         nsid=query.secrets.nsid,
         keepalive_s=query.secrets.keepalive_s if query.transport == "tcp" else None,
         server_cookie=query.cookie.server_cookie if query.cookie else b"",
-        is_signed=is_signed,
+        is_dnssec_signed=is_dnssec_signed,
     )
 
 
@@ -388,10 +390,10 @@ def _render(
     """
     flags = AA if result.authoritative else 0
     code, text = CAVEATS.get(result.caveat, (None, ""))
-    opt = _opt_record(query, scope_prefixlen=scope_prefixlen, ede=code, is_signed=result.is_signed)
+    opt = _opt_record(query, scope_prefixlen=scope_prefixlen, ede=code, is_dnssec_signed=result.is_signed)
     opt_with_text = (
         _opt_record(
-            query, scope_prefixlen=scope_prefixlen, ede=code, ede_text=text, is_signed=result.is_signed
+            query, scope_prefixlen=scope_prefixlen, ede=code, ede_text=text, is_dnssec_signed=result.is_signed
         )
         if text and opt
         else opt

@@ -48,7 +48,7 @@ class Forecast(Impact, frozen=True, kw_only=True):
 
 
 def overrides_of(
-    spec: DrillPlanSpec, moved_fraction: float, *, owner: str, now: float, duration_s: float
+    spec: DrillPlanSpec, moved_fraction: float, *, owner: str, plan_time: float, duration_s: float
 ) -> list[Override]:
     """Return the overrides for the scenario's drains and withdrawals, moving `moved_fraction` of traffic."""
     overrides = []
@@ -61,8 +61,8 @@ def overrides_of(
             action=Action.DRAIN if isinstance(fault, DrainFault) else Action.FORCE_DOWN,
             owner=owner,
             reason=f"drill: {spec.title}",
-            created_at=now,
-            expires_at=now + duration_s,
+            created_at=plan_time,
+            expires_at=plan_time + duration_s,
             service=fault.service,
             step=moved_fraction,
             # One step, and no second one while the phase holds.
@@ -78,7 +78,7 @@ def world_during(world: World, spec: DrillPlanSpec, *, is_lab: bool) -> World:
     for action in spec.method:
         world = _after_fault(world, action.provider, is_lab=is_lab)
     overrides = world.overrides
-    drill_overrides = overrides_of(spec, 1.0, owner="forecast", now=world.clock, duration_s=1e9)
+    drill_overrides = overrides_of(spec, 1.0, owner="forecast", plan_time=world.clock, duration_s=1e9)
     for number, override in enumerate([*drill_overrides, *_expected_shifts(world, spec)]):
         overrides = overrides.set(f"forecast-{number}", override)
     return world.evolve(overrides=overrides)
@@ -116,7 +116,7 @@ class DrillBaseline:
 
     current_plan_result: ReplanResult
     baseline: ForecastBaseline
-    returning_percent: float
+    pending_failback_percent: float
 
 
 def drill_baseline(world: World) -> DrillBaseline:
@@ -140,7 +140,7 @@ def forecast_from(prepared_baseline: DrillBaseline, spec: DrillPlanSpec, *, is_l
         **asdict(compute_impact(prepared_baseline.baseline, faulted_world, plan, changes)),
         changes=changes,
         shares=_without_callers(shares_of(plan), _cut_link_clusters(spec)),
-        returning=prepared_baseline.returning_percent,
+        returning=prepared_baseline.pending_failback_percent,
     )
 
 
@@ -188,7 +188,9 @@ def _after_fault(world: World, fault: FaultPart, *, is_lab: bool) -> World:
         if is_lab and fault.peer is None:
             return mark_cluster_lost(world, fault.cluster)  # its agent is cut off as well
         peers = fault.clusters_cut_off(fault.cluster, active_agent_clusters(world))
-        return mark_links_down(world, [(fault.cluster, peer) for peer in peers], includes_public=is_lab)
+        return mark_links_down(
+            world, [(fault.cluster, peer) for peer in peers], also_fail_public_listeners=is_lab
+        )
     if (
         not isinstance(fault, ProcessFault)
         or fault.count != "all"
@@ -239,12 +241,14 @@ def _without_callers(all_shares: Shares, caller_clusters: frozenset[str]) -> Sha
 
 def active_agent_clusters(world: World) -> list[str]:
     """Return the active clusters that have an agent."""
-    return [name for name, view in view_fleet(world).items() if view.active and not view.is_agentless]
+    return [
+        name for name, view in view_fleet(world).items() if view.is_lifecycle_active and not view.is_agentless
+    ]
 
 
 def serving_clusters(world: World) -> list[str]:
     """Return the clusters that may take traffic, with or without an agent."""
-    return [name for name, view in view_fleet(world).items() if view.active]
+    return [name for name, view in view_fleet(world).items() if view.is_lifecycle_active]
 
 
 def affected_clusters(spec: DrillPlanSpec) -> frozenset[str]:

@@ -44,10 +44,12 @@ def unknown_name_errors(world: World, spec: DrillPlanSpec) -> list[str]:
     ]
 
 
-def check_fresh(world: World, plan: RoutingPlan, clusters: Collection[str] | None = None) -> list[str]:
-    """Reject a change if data is stale or incomplete, or during an incident in `clusters` (default: any)."""
+def check_fresh(world: World, plan: RoutingPlan, cluster_filter: Collection[str] | None = None) -> list[str]:
+    """Reject a change if data is stale or incomplete, or during an incident in these clusters (or any)."""
     verdicts = {
-        name: verdict for name, verdict in plan.clusters.items() if clusters is None or name in clusters
+        name: verdict
+        for name, verdict in plan.clusters.items()
+        if cluster_filter is None or name in cluster_filter
     }
     rejections = [
         f"{name} is {verdict.liveness.value}: its data is stale; wait until its agent reconnects"
@@ -143,7 +145,7 @@ def _check_overrides(world: World, spec: DrillPlanSpec) -> list[str]:
             overrides = overrides.delete(key)
     world = world.evolve(overrides=overrides)
     rejections = []
-    drill_overrides = overrides_of(spec, 1.0, owner="drill", now=world.clock, duration_s=1e9)
+    drill_overrides = overrides_of(spec, 1.0, owner="drill", plan_time=world.clock, duration_s=1e9)
     for number, override in enumerate(drill_overrides):
         rejections += check_override(world, override)
         world = world.evolve(overrides=world.overrides.set(f"{DRILL_PREFIX}{number}", override))

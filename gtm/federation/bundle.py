@@ -135,14 +135,17 @@ def render_bundle_map(bundles_by_trust_domain: Mapping[str, Bundle]) -> str:
 
 
 def bundle_from_pem(
-    pem: bytes, trust_domain: str, sequence: int | None = None, refresh_hint_s: int = DEFAULT_REFRESH_HINT_S
+    pem: bytes,
+    trust_domain: str,
+    spiffe_sequence: int | None = None,
+    refresh_hint_s: int = DEFAULT_REFRESH_HINT_S,
 ) -> Bundle:
     """Build a bundle from CA certificates in PEM. Raises WireError."""
     certificates = load_pem_chain(pem)
     for certificate in certificates:
         check_authority(certificate)
     der = tuple(certificate.public_bytes(Encoding.DER) for certificate in certificates)
-    return Bundle(check_trust_domain(trust_domain), der, sequence, refresh_hint_s)
+    return Bundle(check_trust_domain(trust_domain), der, spiffe_sequence, refresh_hint_s)
 
 
 def _load_object(text: str | bytes) -> dict[str, object]:

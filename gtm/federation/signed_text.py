@@ -116,10 +116,10 @@ def _check_signature(leaf: x509.Certificate, signed: SignedText, domain_separati
         raise WireError("its signature is invalid") from error
 
 
-def _check_path_length(ca_certificate: x509.Certificate, intermediate_count: int) -> None:
-    """Raise WireError if the CA's path length constraint forbids `intermediate_count` CAs below it."""
+def _check_path_length(ca_certificate: x509.Certificate, ca_count_below: int) -> None:
+    """Raise WireError if the CA's path length constraint forbids `ca_count_below` CAs below it."""
     max_depth = ca_certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.path_length
-    if max_depth is not None and intermediate_count > max_depth:
+    if max_depth is not None and ca_count_below > max_depth:
         raise WireError("its chain violates a CA's path length constraint")
 
 

@@ -19,14 +19,14 @@ from gtm.routing.optimizer.load_cost import load_limits_of
 class Headroom:
     """One service's routes and current demand by source, and the limits of its clusters in requests/s.
 
-    `max_rps_by_cluster` omits clusters that are drained or out of rotation, and is None if the capacity is
-    unknown.
+    `soft_limit_rps_by_cluster` omits clusters that are drained or out of rotation, and is None if the
+    capacity is unknown.
     """
 
     service: str
     route_by_source: Mapping[str, Route]
     rps_by_source: Mapping[str, float]
-    max_rps_by_cluster: Mapping[str, float] | None
+    soft_limit_rps_by_cluster: Mapping[str, float] | None
 
     @property
     def demand(self) -> float:
@@ -84,10 +84,10 @@ class Headroom:
         return {name: round(float(worst[number]), 3) for name, number in index.items()}
 
 
-def headrooms(world: World, plan: RoutingPlan, services: Container[str]) -> Iterator[Headroom]:
-    """Yield the headroom of each planned service in `services`."""
+def headrooms(world: World, plan: RoutingPlan, service_filter: Container[str]) -> Iterator[Headroom]:
+    """Yield the headroom of each planned service in `service_filter`."""
     demand = demand_of(world)
-    skipped_services = {str(key) for key in world.global_services() if str(key) not in services}
+    skipped_services = {str(key) for key in world.global_services() if str(key) not in service_filter}
     for service in all_service_inputs(world, view_fleet(world), skipped_services):
         service_name = str(service.key)
         if service_name in plan.services:

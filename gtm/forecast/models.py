@@ -99,16 +99,22 @@ class _Models:
             window: _moving_mean(values, window) for window in {*_AVERAGES.values(), *_LEVELS.values()}
         }
 
-    def run(self, origin_steps: Steps, steps_ahead: Steps) -> Values:
+    def run(self, last_known_indexes: Steps, steps_ahead: Steps) -> Values:
         """Return one row for each of `MODELS`, with NaN where a model lacks data."""
-        rows = [self._means[window][origin_steps] for window in _AVERAGES.values()]
+        rows = [self._means[window][last_known_indexes] for window in _AVERAGES.values()]
         recent = self._means[HOUR // 2]
-        slope = (recent[origin_steps] - recent[np.maximum(origin_steps - HOUR // 2, 0)]) / (HOUR // 2)
+        slope = (recent[last_known_indexes] - recent[np.maximum(last_known_indexes - HOUR // 2, 0)]) / (
+            HOUR // 2
+        )
         rows.append(
-            np.maximum(0.0, recent[origin_steps] + slope * (np.minimum(steps_ahead, 6 * HOUR) + HOUR // 4))
+            np.maximum(
+                0.0, recent[last_known_indexes] + slope * (np.minimum(steps_ahead, 6 * HOUR) + HOUR // 4)
+            )
         )
         for period, count in _SEASONS.values():
-            earlier = origin_steps - period * (np.arange(1, count + 1)[:, None] + (steps_ahead - 1) // period)
+            earlier = last_known_indexes - period * (
+                np.arange(1, count + 1)[:, None] + (steps_ahead - 1) // period
+            )
             seasonal_values = np.where(
                 earlier + steps_ahead >= 0, self._values[np.maximum(earlier + steps_ahead, 0)], np.nan
             )
@@ -117,7 +123,7 @@ class _Models:
                 # Scale each period by itself, so that a level shift between two of them does no harm.
                 level = self._means[window]
                 earlier_level = np.where(earlier >= 0, level[np.maximum(earlier, 0)], np.nan)
-                ratio = (level[origin_steps] + _EPSILON) / (earlier_level + _EPSILON)
+                ratio = (level[last_known_indexes] + _EPSILON) / (earlier_level + _EPSILON)
                 rows.append(
                     _column_medians(seasonal_values * np.clip(ratio, 1 / _MAX_LEVEL_RATIO, _MAX_LEVEL_RATIO))
                 )

@@ -12,9 +12,9 @@ from gtm.forecast.steps import STEP_S, format_utc_minute, step_at
 from gtm.routing.arrays import np
 
 
-def steps_between(start_s: float, end_s: float) -> Steps:
+def steps_between(start_unix_s: float, end_unix_s: float) -> Steps:
     """Return the steps that contain these two times and those between them."""
-    return np.arange(step_at(start_s), step_at(end_s) + 1)
+    return np.arange(step_at(start_unix_s), step_at(end_unix_s) + 1)
 
 
 def source_fractions(
@@ -45,17 +45,17 @@ def source_fractions(
 
 def fleet_overloads(headroom: Headroom, prediction: Prediction, now_s: float) -> list[PredictedOverload]:
     """Return when all clusters in rotation are overloaded, and when all but the largest are."""
-    if not headroom.max_rps_by_cluster:
+    if not headroom.soft_limit_rps_by_cluster:
         return []
-    total_limit = sum(headroom.max_rps_by_cluster.values())
-    largest = max(headroom.max_rps_by_cluster, key=headroom.max_rps_by_cluster.__getitem__)
+    total_limit = sum(headroom.soft_limit_rps_by_cluster.values())
+    largest = max(headroom.soft_limit_rps_by_cluster, key=headroom.soft_limit_rps_by_cluster.__getitem__)
     overloads = [
         PredictedOverload(
             "fleet", "", total_limit, *_limit_crossing_times(prediction, 1.0, total_limit, now_s)
         )
     ]
-    if len(headroom.max_rps_by_cluster) > 1:
-        remaining_limit = total_limit - headroom.max_rps_by_cluster[largest]
+    if len(headroom.soft_limit_rps_by_cluster) > 1:
+        remaining_limit = total_limit - headroom.soft_limit_rps_by_cluster[largest]
         overloads.append(
             PredictedOverload(
                 "without-largest",
@@ -81,7 +81,7 @@ def forecast_demand(
         PredictedOverload(
             "cluster", name, limit, *_limit_crossing_times(total_demand, shares.get(name, 0.0), limit, now_s)
         )
-        for name, limit in (headroom.max_rps_by_cluster or {}).items()
+        for name, limit in (headroom.soft_limit_rps_by_cluster or {}).items()
     ]
     rows = np.round(
         [
@@ -105,13 +105,15 @@ def forecast_demand(
     )
 
 
-def drain_warning(headroom: Headroom, prediction: Prediction, cluster: str, now_s: float) -> str | None:
+def drain_warning(
+    headroom: Headroom, prediction: Prediction, drained_cluster: str, now_s: float
+) -> str | None:
     """Return a warning if the predicted demand may exceed the limit of the clusters other than this one."""
     remaining_limit = sum(
-        limit for name, limit in (headroom.max_rps_by_cluster or {}).items() if name != cluster
+        limit for name, limit in (headroom.soft_limit_rps_by_cluster or {}).items() if name != drained_cluster
     )
     expected_at, earliest_at = _limit_crossing_times(prediction, 1.0, remaining_limit, now_s)
-    limit = f"the limit of {remaining_limit:.0f}/s without {cluster}"
+    limit = f"the limit of {remaining_limit:.0f}/s without {drained_cluster}"
     if expected_at is not None:
         peak = f"peak at {prediction.predicted_values.max():.0f}/s"
         return (

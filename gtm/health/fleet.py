@@ -26,7 +26,7 @@ class ClusterView:
     """
 
     name: str
-    active: bool
+    is_lifecycle_active: bool
     lifecycle_state: str
     site: str
     region: str
@@ -48,7 +48,7 @@ class ClusterView:
             or ledger.sides
             or ledger.links
             or self.self_probe_failed_listeners
-            or not self.active
+            or not self.is_lifecycle_active
         ):
             return False
         usable = bool(verdict.ingress_gateways and verdict.public_gateways)
@@ -83,7 +83,7 @@ def without_agent(cluster_view: ClusterView) -> ClusterView:
     active = cluster_view.lifecycle_state != "leaving"
     return replace(
         cluster_view,
-        active=active,
+        is_lifecycle_active=active,
         lifecycle_state="active" if active else cluster_view.lifecycle_state,
         ledger=ClusterLedger(),
         verdict=ClusterVerdict(liveness=Liveness.FRESH, active=active, agentless=True),
@@ -96,7 +96,7 @@ def without_agent(cluster_view: ClusterView) -> ClusterView:
 def _undeclared_cluster_view(cluster_name: str) -> ClusterView:
     return ClusterView(
         name=cluster_name,
-        active=True,
+        is_lifecycle_active=True,
         lifecycle_state="active",
         site=cluster_name,
         region="",
@@ -140,7 +140,7 @@ def _cluster_view(world: World, cluster_name: str, cluster: Cluster) -> ClusterV
     coordinates = cluster.spec.coordinates
     return ClusterView(
         name=cluster_name,
-        active=cluster.spec.state == "active",
+        is_lifecycle_active=cluster.spec.state == "active",
         lifecycle_state=cluster.spec.state,
         site=cluster.site,
         region=cluster.spec.locality.region,

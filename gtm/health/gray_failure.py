@@ -248,12 +248,14 @@ class GrayFailureDetector:
         limit = self.latency_limit_ms(rest.latency_ms(QUANTILE))
         return rest.attempts >= MIN_SAMPLE and (subset_signal.latency_ms(QUANTILE) or 0.0) > limit
 
-    def _is_unaffected(self, error_count: int, attempt_count: int, worst_error_ratio: float) -> bool:
-        """Return whether a part of the traffic clearly does not share the error ratio `worst_error_ratio`."""
+    def _is_unaffected(
+        self, error_count: int, attempt_count: int, suspect_traffic_error_ratio: float
+    ) -> bool:
+        """Return whether a part of the traffic clearly does not share the suspect traffic's error ratio."""
         return (
             attempt_count >= MIN_SAMPLE
-            and self.settings.factor * error_count / attempt_count < worst_error_ratio
-            and wilson_interval(error_count, attempt_count, LENIENT_Z)[1] < worst_error_ratio
+            and self.settings.factor * error_count / attempt_count < suspect_traffic_error_ratio
+            and wilson_interval(error_count, attempt_count, LENIENT_Z)[1] < suspect_traffic_error_ratio
         )
 
     def have_degraded(self, receiver_signals: Collection[Signal], evidence: ImpairmentEvidence) -> bool:

@@ -30,11 +30,11 @@ class Thresholds:
 class ProbeState:
     """`up` is None until decided.
 
-    `contrary_streak` counts consecutive contrary results, or failures until then.
+    `results_against_state` counts consecutive contrary results, or failures until then.
     """
 
     up: bool | None = None
-    contrary_streak: int = 0
+    results_against_state: int = 0
 
 
 UNKNOWN = ProbeState()
@@ -49,8 +49,8 @@ def next_probe_state(state: ProbeState, probe_passed: bool, thresholds: Threshol
     if state.up is None and probe_passed:
         return ProbeState(up=True)
     if probe_passed == state.up:
-        return ProbeState(up=state.up) if state.contrary_streak else state
-    streak = state.contrary_streak + 1
+        return ProbeState(up=state.up) if state.results_against_state else state
+    streak = state.results_against_state + 1
     if streak >= (thresholds.rise if probe_passed else thresholds.fall):
         return ProbeState(up=probe_passed)
-    return ProbeState(up=state.up, contrary_streak=streak)
+    return ProbeState(up=state.up, results_against_state=streak)

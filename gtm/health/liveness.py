@@ -143,18 +143,24 @@ class ClockWatch:
         self._last_proposal: tuple[float, float] | None = None
 
     def observe(
-        self, world: World, monotonic_s: float, is_etcd_connected: bool = True, *, extra_delay_s: float = 0.0
+        self,
+        world: World,
+        monotonic_s: float,
+        is_etcd_connected: bool = True,
+        *,
+        yield_to_other_planners_s: float = 0.0,
     ) -> ClockAdvance | None:
-        """Propose an advance at most every `interval_s`, waiting `extra_delay_s` longer to let others go
-        first.
-        """
+        """Propose an advance at most every `interval_s`, waiting `yield_to_other_planners_s` longer."""
         elapsed_s = self._stopwatch.lap(monotonic_s, is_etcd_connected)
         revision = world.revisions.get(keys.CLOCK, 0)
         self._unchanged_s += elapsed_s
         if self._last_clock != (world.clock, revision):
             self._restart_timer(world.clock, revision)
         proposed_at_s = self._last_proposal[1] if self._last_proposal is not None else 0.0
-        if not is_etcd_connected or self._unchanged_s - proposed_at_s < self._interval_s + extra_delay_s:
+        if (
+            not is_etcd_connected
+            or self._unchanged_s - proposed_at_s < self._interval_s + yield_to_other_planners_s
+        ):
             return None
         agreed = agreed_wall_time(world, self._clock_tolerance_s)
         plan_time = world.clock + min(self._unchanged_s, LONGEST_STEP_S)

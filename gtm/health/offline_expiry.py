@@ -14,14 +14,14 @@ class OfflineExpiry:
     def __init__(self) -> None:
         self._disconnected_at_s: float | None = None
 
-    def observe(self, world: World, now_s: float, is_etcd_connected: bool) -> World | None:
+    def observe(self, world: World, monotonic_s: float, is_etcd_connected: bool) -> World | None:
         """Return the state without drill overrides that expired during the outage, or None if none did."""
         if is_etcd_connected:
             self._disconnected_at_s = None
             return None
         if self._disconnected_at_s is None:
-            self._disconnected_at_s = now_s
-        estimated_plan_time = world.clock + now_s - self._disconnected_at_s
+            self._disconnected_at_s = monotonic_s
+        estimated_plan_time = world.clock + monotonic_s - self._disconnected_at_s
         expired = [
             name
             for name, override in world.overrides.items()

@@ -115,16 +115,18 @@ def witnesses_isolated_by(world: World, lost_site_names: Collection[str]) -> fro
     return frozenset(witness.name for witness in witnesses if reachable <= {witness.site})
 
 
-def probers(electorate: Electorate, cluster: str, cluster_site: str) -> tuple[RegisteredWitness, ...]:
+def probers(
+    electorate: Electorate, cluster_or_service: str, excluded_site: str
+) -> tuple[RegisteredWitness, ...]:
     """Return up to 15 witnesses at other sites to probe a cluster, by rendezvous hash across regions."""
     registered = electorate.witness_by_name
     queues = [
         (
             name
-            for name in _rank_witnesses(electorate.witnesses_by_region[region], cluster)
-            if registered[name].site != cluster_site
+            for name in _rank_witnesses(electorate.witnesses_by_region[region], cluster_or_service)
+            if registered[name].site != excluded_site
         )
-        for region in _rank_witnesses(frozenset(electorate.witnesses_by_region), cluster)
+        for region in _rank_witnesses(frozenset(electorate.witnesses_by_region), cluster_or_service)
     ]
     interleaved = filter(None, chain.from_iterable(zip_longest(*queues)))
     return tuple(registered[name] for name in sorted(islice(interleaved, MAX_COUNTED_WITNESSES)))
@@ -160,7 +162,7 @@ def tally(
     witnesses: Sequence[RegisteredWitness],
     probe_result_of: Callable[[str], bool | None],
     *,
-    is_cluster_stale: bool,
+    is_agent_silent: bool,
     heartbeat_loss: HeartbeatLoss | None,
 ) -> VoteTally:
     """Count one vote. `probe_result_of` returns a witness's probe result, or None if it has none.
@@ -172,7 +174,7 @@ def tally(
     for witness in witnesses:
         completed_round = electorate.completed_round_by_voter.get(witness.name)
         if completed_round is None or (
-            is_cluster_stale and not _round_began_after_loss(heartbeat_loss, witness.name, completed_round)
+            is_agent_silent and not _round_began_after_loss(heartbeat_loss, witness.name, completed_round)
         ):
             continue
         is_reachable = probe_result_of(witness.name)
@@ -204,10 +206,12 @@ def _round_began_after_loss(heartbeat_loss: HeartbeatLoss | None, witness: str, 
 
 
 @lru_cache(maxsize=1 << 15)
-def _rank_witnesses(witness_names: frozenset[str], cluster: str) -> tuple[str, ...]:
+def _rank_witnesses(witness_or_region_names: frozenset[str], cluster_or_service: str) -> tuple[str, ...]:
     """Rank members for a cluster by rendezvous hash. A new or removed witness re-ranks only its region."""
-    return tuple(sorted(witness_names, key=lambda member: (_affinity(member, cluster), member)))
+    return tuple(
+        sorted(witness_or_region_names, key=lambda member: (_affinity(member, cluster_or_service), member))
+    )
 
 
-def _affinity(witness_name: str, cluster: str) -> bytes:
-    return blake2b(f"{witness_name}\0{cluster}".encode(), digest_size=8).digest()
+def _affinity(witness_or_region_name: str, cluster_or_service: str) -> bytes:
+    return blake2b(f"{witness_or_region_name}\0{cluster_or_service}".encode(), digest_size=8).digest()

@@ -37,13 +37,13 @@ class RotationStatus:
 
     `is_usable_when_all_down` means that it would be in rotation if endpoint health were ignored. Only
     addressable clusters are used when all clusters are down. If there is none, DNS uses the clusters that are
-    `is_only_unreachable`: they are out only because their public gateways fail health checks.
+    `is_dns_last_resort`: they are out only because their public gateways fail health checks.
     """
 
     is_in_rotation: bool
     is_usable_when_all_down: bool
     because: Because | None = None
-    is_only_unreachable: bool = False
+    is_dns_last_resort: bool = False
 
 
 IN = RotationStatus(is_in_rotation=True, is_usable_when_all_down=True)
@@ -89,7 +89,7 @@ def evaluate_rotation(
             is_in_rotation=False,
             is_usable_when_all_down=False,
             because=out_reason,
-            is_only_unreachable=is_last_resort,
+            is_dns_last_resort=is_last_resort,
         )
     if overrides.force_up is not None:
         return RotationStatus(
@@ -115,7 +115,7 @@ def evaluate_targets(
     """Decide whether DNS may return a cluster's targets. `cluster_view` is the cluster without its agent."""
     details = {"cluster": cluster_view.name}
     addressable = any(address.address_or_cname for address in destinations.all)
-    if not cluster_view.active:
+    if not cluster_view.is_lifecycle_active:
         out_reason = Because(Reason.NOT_ACTIVE, details | {"state": cluster_view.lifecycle_state})
     elif (down := overrides.down(Side.PUBLIC)) is not None:
         out_reason = _override_reason(Reason.FORCED_DOWN, cluster_view, down)
@@ -144,7 +144,7 @@ def all_failing_status(cluster_view: ClusterView, destinations: ClusterDestinati
 def _unaddressable_reason(
     cluster_view: ClusterView, report: ServiceReport | None, side: Side | None
 ) -> Because | None:
-    if not cluster_view.active:
+    if not cluster_view.is_lifecycle_active:
         return Because(
             Reason.NOT_ACTIVE, {"cluster": cluster_view.name, "state": cluster_view.lifecycle_state}
         )

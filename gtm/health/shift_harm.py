@@ -67,26 +67,28 @@ def with_all_failures(detector: GrayFailureDetector, signal: Signal, reference_s
     return replace(signal, errors=min(signal.attempts, failures))
 
 
-def fails_more(detector: GrayFailureDetector, receiver_signal: Signal, source_signal: Signal) -> bool:
+def fails_more(detector: GrayFailureDetector, receiver_signal: Signal, shift_source_signal: Signal) -> bool:
     """Return whether a request is clearly more likely to fail in the receiver than in the source."""
-    source_failures = with_all_failures(detector, source_signal, receiver_signal).errors
-    source_at_most = wilson_interval(source_failures, source_signal.attempts, LENIENT_Z)[1]
-    return _failure_ratio_lower_bound(detector, receiver_signal, source_signal) > max(
+    source_failures = with_all_failures(detector, shift_source_signal, receiver_signal).errors
+    source_at_most = wilson_interval(source_failures, shift_source_signal.attempts, LENIENT_Z)[1]
+    return _failure_ratio_lower_bound(detector, receiver_signal, shift_source_signal) > max(
         detector.settings.error_rate, source_at_most
     )
 
 
-def fails_as_often(detector: GrayFailureDetector, receiver_signal: Signal, source_signal: Signal) -> bool:
-    """Return whether `receiver_signal` fails too many requests to be clearly better than `source_signal`."""
-    source_ratio = with_all_failures(detector, source_signal, receiver_signal).error_ratio
+def fails_as_often(
+    detector: GrayFailureDetector, receiver_signal: Signal, shift_source_signal: Signal
+) -> bool:
+    """Return whether a receiver fails too many requests to be clearly better than the shift's source."""
+    source_ratio = with_all_failures(detector, shift_source_signal, receiver_signal).error_ratio
     limit = max(detector.settings.error_rate, CLEAR_BELOW * source_ratio)
-    return _failure_ratio_lower_bound(detector, receiver_signal, source_signal) > limit
+    return _failure_ratio_lower_bound(detector, receiver_signal, shift_source_signal) > limit
 
 
 def fails_more_than_slow_source(
     detector: GrayFailureDetector,
     receiver_signal: Signal,
-    source_signal: Signal,
+    shift_source_signal: Signal,
     evidence: ImpairmentEvidence,
 ) -> bool:
     """Return whether `receiver_signal` fails even slightly more requests than a source that is only slow.
@@ -96,41 +98,43 @@ def fails_more_than_slow_source(
     if receiver_signal.attempts < MIN_SAMPLE:
         return False
     errors, attempts = (
-        source_signal.errors + evidence.error_ratio * evidence.attempts,
-        source_signal.attempts + evidence.attempts,
+        shift_source_signal.errors + evidence.error_ratio * evidence.attempts,
+        shift_source_signal.attempts + evidence.attempts,
     )
-    source_at_most = max(source_signal.error_ratio, wilson_interval(errors, attempts, LENIENT_Z)[1])
+    source_at_most = max(shift_source_signal.error_ratio, wilson_interval(errors, attempts, LENIENT_Z)[1])
     failures = max(
         receiver_signal.errors, receiver_signal.hung if receiver_signal.window_s >= HANG_WINDOW_S else 0
     )
     if wilson_interval(failures, receiver_signal.attempts, STRICT_Z)[0] > source_at_most + SLIGHTLY_MORE:
         return True
     # The callers of two regions differ more in their 4xx responses than in their errors.
-    usual_at_most = wilson_interval(source_signal.client_errors, source_signal.attempts, LENIENT_Z)[1]
+    usual_at_most = wilson_interval(
+        shift_source_signal.client_errors, shift_source_signal.attempts, LENIENT_Z
+    )[1]
     return (
-        source_signal.by_outcome
+        shift_source_signal.by_outcome
         and receiver_signal.client_error_ratio > usual_at_most + detector.settings.error_rate
     )
 
 
 def _failure_ratio_lower_bound(
-    detector: GrayFailureDetector, receiver_signal: Signal, source_signal: Signal
+    detector: GrayFailureDetector, receiver_signal: Signal, shift_source_signal: Signal
 ) -> float:
     if receiver_signal.attempts < MIN_SAMPLE:
         return 0.0
     if receiver_signal.window_s < HANG_WINDOW_S:
         receiver_signal = replace(receiver_signal, answered_late=receiver_signal.unanswered)
-    failures = with_all_failures(detector, receiver_signal, source_signal).errors
+    failures = with_all_failures(detector, receiver_signal, shift_source_signal).errors
     return wilson_interval(failures, receiver_signal.attempts, LENIENT_Z)[0]
 
 
-def is_no_faster(detector: GrayFailureDetector, receiver_signal: Signal, source_signal: Signal) -> bool:
+def is_no_faster(detector: GrayFailureDetector, receiver_signal: Signal, shift_source_signal: Signal) -> bool:
     """Return whether the receiver is about as slow as the source, and does not fail less often."""
-    latency_ms, source_ms = receiver_signal.latency_ms(QUANTILE), source_signal.latency_ms(QUANTILE)
+    latency_ms, source_ms = receiver_signal.latency_ms(QUANTILE), shift_source_signal.latency_ms(QUANTILE)
     if latency_ms is None or source_ms is None:
         return False
     return CLEARLY_FASTER * latency_ms > source_ms and not fails_more(
-        detector, source_signal, receiver_signal
+        detector, shift_source_signal, receiver_signal
     )
 
 

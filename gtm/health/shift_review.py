@@ -67,14 +67,14 @@ class ShiftReview:
         self._detector, self._settings = context.detector, context.detector.settings
         self._signal = context.signal_by_cluster.get(cluster, NO_TRAFFIC)
 
-    def reason_to_stop(self, max_utilisation: float = 1.0) -> ShiftBlocker | None:
+    def reason_to_stop(self, max_receiver_utilisation: float = 1.0) -> ShiftBlocker | None:
         """Return a reason that both prevents a shift and ends one."""
         if self._settings.action != "shift":
             return ShiftBlocker.ALERT_ONLY
         if self._cluster in self._context.forced_up_clusters:
             return ShiftBlocker.FORCED_UP
         shifted = [name for name, record in self._competing_impairments.items() if record.percent < 100]
-        is_full = self._context.utilisation_without(self._cluster, shifted) > max_utilisation
+        is_full = self._context.utilisation_without(self._cluster, shifted) > max_receiver_utilisation
         return ShiftBlocker.NO_CAPACITY if is_full else None
 
     def reason_not_to_start(self) -> ShiftBlocker | None:

@@ -23,7 +23,7 @@ class WantedCheck:
 
     target_key: str
     cluster: str
-    host: str
+    address_or_host_name: str
     port: int | None
     check: HealthCheck | None
 
@@ -41,7 +41,7 @@ def wanted_checks(world: World, witness: str) -> dict[ServiceKey, tuple[WantedCh
         if wanted and (
             checks_all
             or witnesses is None
-            or any(prober.name == witness for prober in probers(witnesses, str(key), cluster_site=""))
+            or any(prober.name == witness for prober in probers(witnesses, str(key), excluded_site=""))
         ):
             checks_by_service[key] = tuple(wanted.values())
     return checks_by_service
@@ -65,16 +65,24 @@ def service_checks(world: World, global_service: GlobalService) -> Iterator[Want
                     port = check.port or gateway.ports.public
                     for address in filter(is_address, gateway.addresses):
                         yield WantedCheck(
-                            target_key=address, cluster=cluster, host=address, port=port, check=check
+                            target_key=address,
+                            cluster=cluster,
+                            address_or_host_name=address,
+                            port=port,
+                            check=check,
                         )
     for target in spec.targets or ():
         key, cluster = target.key, target.cluster
         if check is not None and target.check:
             port = target.port or (spec.ports[0].port if check.default_port is None else check.default_port)
             own_check = check.model_copy(update={"host": target.host}) if target.host else check
-            yield WantedCheck(target_key=key, cluster=cluster, host=target.name, port=port, check=own_check)
+            yield WantedCheck(
+                target_key=key, cluster=cluster, address_or_host_name=target.name, port=port, check=own_check
+            )
         elif target.address is not None and not target.is_ip and not _is_checked(spec, key):
-            yield WantedCheck(target_key=key, cluster=cluster, host=target.name, port=None, check=None)
+            yield WantedCheck(
+                target_key=key, cluster=cluster, address_or_host_name=target.name, port=None, check=None
+            )
 
 
 def _is_checked(spec: GlobalServiceSpec, target_key: str) -> bool:
@@ -84,15 +92,15 @@ def _is_checked(spec: GlobalServiceSpec, target_key: str) -> bool:
     )
 
 
-def _with_default_host(check: HealthCheck | None, host: str | None) -> HealthCheck | None:
+def _with_default_host(check: HealthCheck | None, default_host_header: str | None) -> HealthCheck | None:
     """Fill in the Host header. A wildcard is not a valid host, so a name that it covers replaces it."""
-    if check is None or check.host is not None or host is None:
+    if check is None or check.host is not None or default_host_header is None:
         return check
-    return check.model_copy(update={"host": host.replace("*", "www")})
+    return check.model_copy(update={"host": default_host_header.replace("*", "www")})
 
 
 def undetected_loss_reason(
-    spec: GlobalServiceSpec, cluster: str, surviving_site_count: int, site_count: int
+    spec: GlobalServiceSpec, cluster: str, surviving_witness_site_count: int, witness_site_count: int
 ) -> str | None:
     """Return why DNS would keep returning a lost cluster's targets, or None if it would not.
 
@@ -105,14 +113,14 @@ def undetected_loss_reason(
     ]
     if unchecked:
         return f"{unchecked[0]} has check: false"
-    if site_count == 0:
+    if witness_site_count == 0:
         return "no witness runs the health check"
-    if surviving_site_count >= QUORUM_SITES:
+    if surviving_witness_site_count >= QUORUM_SITES:
         return None
     if spec.without_quorum == "hold":
         return (
             f"a quorum needs witnesses at {QUORUM_SITES} surviving sites "
-            f"and there would be {surviving_site_count}, and withoutQuorum is hold"
+            f"and there would be {surviving_witness_site_count}, and withoutQuorum is hold"
         )
     return None
 

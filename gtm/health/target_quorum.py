@@ -197,7 +197,7 @@ class ServiceVotes:
     spec: GlobalServiceSpec
     voters: TargetVoters = field(default_factory=TargetVoters)
     votes_by_witness: Mapping[str, TargetVotes] = field(default_factory=dict)
-    recorded_failed_ids: Collection[str] = ()
+    failed_destination_ids: Collection[str] = ()
     drain_by_address: Mapping[str, Override] = field(default_factory=dict)
 
     def of_targets(self) -> dict[str, ClusterDestinations]:
@@ -292,7 +292,7 @@ class ServiceVotes:
             )
         else:
             lenient = [(site, result.healthy or result.provisional) for site, result in results]
-            provisional = destination.id not in self.recorded_failed_ids and self._is_healthy(
+            provisional = destination.id not in self.failed_destination_ids and self._is_healthy(
                 destination, lenient
             )
         voting_site_count = len({site for site, _ in results})
@@ -313,7 +313,7 @@ class ServiceVotes:
         decides_alone = self.voters.is_single_site and self.spec.without_quorum != "hold"
         fails = failing > passing and (failing >= QUORUM_SITES or decides_alone)
         has_recovered = passing > 0 and passing >= failing
-        stays_failed = destination.id in self.recorded_failed_ids and not has_recovered
+        stays_failed = destination.id in self.failed_destination_ids and not has_recovered
         return not (fails or stays_failed)
 
 

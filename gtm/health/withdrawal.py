@@ -63,7 +63,7 @@ def cluster_ledger_writes(
     writes = [
         _cluster_ledger_write(world, view_by_cluster, view, witnesses, reporters.get(view.name, ()))
         for view in view_by_cluster.values()
-        if view.active and (view.name in reporters or _has_withdrawal(view))
+        if view.is_lifecycle_active and (view.name in reporters or _has_withdrawal(view))
     ]
     return tuple(write for write in writes if write is not None)
 
@@ -110,21 +110,21 @@ class _ClusterVoteCounter:
             self.electorate,
             self.counted_witnesses,
             lambda witness: self.probe_result(witness, gateway_names, side),
-            is_cluster_stale=self.is_stale,
+            is_agent_silent=self.is_stale,
             heartbeat_loss=self.cluster_view.ledger.silent,
         )
 
-    def withdraw(self, withdrawal_label: str, deciding_witnesses: tuple[str, ...]) -> Withdrawal:
+    def withdraw(self, subject_description: str, deciding_witnesses: tuple[str, ...]) -> Withdrawal:
         self.change_reasons.append(
-            f"{self.cluster_view.name} {withdrawal_label}: unreachable for {', '.join(deciding_witnesses)}"
+            f"{self.cluster_view.name} {subject_description}: unreachable for {', '.join(deciding_witnesses)}"
         )
         self.deciding_witnesses.update(deciding_witnesses)
         return Withdrawal(at=self.world.clock, voters=deciding_witnesses)
 
     def end_withdrawal(
-        self, withdrawal_label: str, deciding_witnesses: tuple[str, ...], reason: str = "reachable again"
+        self, subject_description: str, deciding_witnesses: tuple[str, ...], reason: str = "reachable again"
     ) -> None:
-        self.change_reasons.append(f"{self.cluster_view.name} {withdrawal_label}: {reason}")
+        self.change_reasons.append(f"{self.cluster_view.name} {subject_description}: {reason}")
         self.deciding_witnesses.update(deciding_witnesses)
 
 
@@ -133,7 +133,7 @@ def _cluster_ledger_write(
     view_by_cluster: Mapping[str, ClusterView],
     cluster_view: ClusterView,
     witnesses: Electorate,
-    reporting_witnesses: Collection[str],
+    witnesses_reporting_failure: Collection[str],
 ) -> LedgerWrite | None:
     vote_counter = _ClusterVoteCounter(
         world=world,
@@ -153,7 +153,7 @@ def _cluster_ledger_write(
         cluster_view.ledger,
         sides=_listener_withdrawals(vote_counter, tallies),
         gateways=_gateway_withdrawals(vote_counter),
-        links=_link_withdrawals(vote_counter, view_by_cluster, reporting_witnesses),
+        links=_link_withdrawals(vote_counter, view_by_cluster, witnesses_reporting_failure),
         lost=_lost_withdrawal(vote_counter, tallies),
     )
     if new_ledger == cluster_view.ledger:
@@ -189,11 +189,11 @@ def _gateway_withdrawals(vote_counter: _ClusterVoteCounter) -> dict[str, Withdra
 def _update_withdrawals(
     vote_counter: _ClusterVoteCounter,
     previous_withdrawals: dict[str, Withdrawal],
-    tally_by_ledger_key: Mapping[str, VoteTally],
+    tally_by_listener: Mapping[str, VoteTally],
 ) -> dict[str, Withdrawal]:
     """Return the withdrawals after the vote, dropping those whose subject does not exist any more."""
     withdrawals = {}
-    for subject, count in tally_by_ledger_key.items():
+    for subject, count in tally_by_listener.items():
         withdrawal = previous_withdrawals.get(subject)
         if withdrawal is None and count.has_quorum:
             withdrawals[subject] = vote_counter.withdraw(subject, count.voted_unreachable)
@@ -201,7 +201,7 @@ def _update_withdrawals(
             vote_counter.end_withdrawal(subject, count.voted_reachable)
         elif withdrawal is not None:
             withdrawals[subject] = withdrawal
-    for subject in sorted(previous_withdrawals.keys() - tally_by_ledger_key.keys()):
+    for subject in sorted(previous_withdrawals.keys() - tally_by_listener.keys()):
         vote_counter.end_withdrawal(subject, (), "no longer offered")
     return withdrawals
 
@@ -209,20 +209,22 @@ def _update_withdrawals(
 def _link_withdrawals(
     vote_counter: _ClusterVoteCounter,
     view_by_cluster: Mapping[str, ClusterView],
-    reporting_witnesses: Collection[str],
+    witnesses_reporting_failure: Collection[str],
 ) -> dict[str, Withdrawal]:
     """Return the sources that cannot reach any ingress gateway, by a valid vote of their own agent."""
     view = vote_counter.cluster_view
     gateway_names = gateways_with_listener(vote_counter.profile.gateways, Side.INGRESS)
     withdrawals = dict(view.ledger.links)
     change_count = 0
-    for source in sorted({*withdrawals, *reporting_witnesses}):
+    for source in sorted({*withdrawals, *witnesses_reporting_failure}):
         is_reachable = (
             vote_counter.probe_result(source, gateway_names, Side.INGRESS)
             if source in vote_counter.electorate.completed_round_by_voter
             else None
         )
-        is_active_peer = source in view_by_cluster and view_by_cluster[source].active and source != view.name
+        is_active_peer = (
+            source in view_by_cluster and view_by_cluster[source].is_lifecycle_active and source != view.name
+        )
         if source in withdrawals and (is_reachable or not is_active_peer or not gateway_names):
             del withdrawals[source]
             vote_counter.end_withdrawal(f"link from {source}", (source,) if is_reachable else ())

@@ -121,7 +121,9 @@ def _urgency(incident: Incident) -> tuple[bool, bool, float]:
 
 def _unix_offset_s(world: World, process_facts: ProcessFacts) -> float:
     offset_s = (
-        0.0 if process_facts.now_s is None else process_facts.now_s - process_facts.state_age_s - world.clock
+        0.0
+        if process_facts.unix_time_s is None
+        else process_facts.unix_time_s - process_facts.state_age_s - world.clock
     )
     return offset_s if abs(offset_s) > _PLAN_TIME_TOLERANCE_S else 0.0
 
@@ -134,7 +136,7 @@ def _with_start_times(
     first_seen = {incident.id: incident.started_s for incident in process_facts.previous_incidents}
     for incident in incidents:
         # A new store has plan time 0 until its clock is first written.
-        recorded_s = incident.started_s + offset_s if incident.started_s else process_facts.now_s
+        recorded_s = incident.started_s + offset_s if incident.started_s else process_facts.unix_time_s
         yield replace(incident, started_s=first_seen.get(incident.id) or recorded_s)
 
 

@@ -78,7 +78,7 @@ def process_incidents(world: World, process_facts: ProcessFacts) -> Iterator[Inc
         clusters = () if heartbeat.roles else (name,)
         for problem in _heartbeat_problems(name, heartbeat, process_facts):
             yield Incident(
-                id=f"{problem.kind}/{problem.subject}",
+                id=f"{problem.kind}/{problem.incident_id_suffix}",
                 kind=problem.kind,
                 severity=IncidentSeverity.WARNING,
                 summary=problem.summary,
@@ -147,7 +147,7 @@ def incident_from_text(kind: str, affected_component: str, text: str, next_step:
 
 class _HeartbeatProblem(NamedTuple):
     kind: str
-    subject: str
+    incident_id_suffix: str
     summary: str
     effect: str
     next_step: str
@@ -158,8 +158,8 @@ def _heartbeat_problems(
 ) -> Iterator[_HeartbeatProblem]:
     """Yield the problems that a process's heartbeat shows."""
     ahead_s = (
-        heartbeat.wall_time_s - process_facts.now_s
-        if heartbeat.wall_time_s and process_facts.now_s is not None
+        heartbeat.wall_time_s - process_facts.unix_time_s
+        if heartbeat.wall_time_s and process_facts.unix_time_s is not None
         else 0.0
     )
     if not -ALERT_CLOCK_SKEW_S - LONGEST_LEASE_S <= ahead_s <= ALERT_CLOCK_SKEW_S:

@@ -23,8 +23,11 @@ def local_answers_by_node(
         for name, heartbeat in world.heartbeats.items()
         if process_facts.is_etcd_connected and heartbeat.local_answers
     }
-    if process_facts.local_answers is not None:
-        nodes[process_facts.process_name] = process_facts.local_answers, len(process_facts.local_answers)
+    if process_facts.answers_differing_from_plan is not None:
+        nodes[process_facts.process_name] = (
+            process_facts.answers_differing_from_plan,
+            len(process_facts.answers_differing_from_plan),
+        )
     return dict(sorted(nodes.items()))
 
 

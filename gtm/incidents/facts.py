@@ -23,7 +23,7 @@ class ProcessFacts:
     """What only the responding process knows. The defaults describe a healthy process."""
 
     process_name: str = ""
-    now_s: float | None = None
+    unix_time_s: float | None = None
     """The process's Unix time. Without it, plan time counts as Unix time and no clock is checked."""
     state_age_s: float = 0.0
     """Seconds since the state was last known to be current."""
@@ -35,7 +35,7 @@ class ProcessFacts:
     errors: Sequence[str] = ()
     """The process's failures to load, plan, build or publish."""
     forecast_alerts: Sequence[str] = ()
-    local_answers: Sequence[LocalAnswer] | None = None
+    answers_differing_from_plan: Sequence[LocalAnswer] | None = None
     """How the process's DNS answers differ from the plan. None means that its heartbeat applies."""
     resource_findings: Sequence[Finding] = ()
     """The result of `gtm.incidents.resources.routing_findings`, which is too slow for every call."""

@@ -127,14 +127,14 @@ def client_arrivals(
 
 
 def arrival_percentages(
-    rates_by_cluster: Iterable[Mapping[str, float]], silent_clusters: SilentClusters
+    rps_by_cluster_per_source: Iterable[Mapping[str, float]], silent_clusters: SilentClusters
 ) -> dict[str, float]:
     """Add up rates by cluster, and return each cluster's percentage. The result is empty if it is unknown.
 
     It is unknown if clients last arrived at a STALE cluster, because they still do, at an unknown rate.
     """
     totals = defaultdict[str, float](float)
-    for rates in rates_by_cluster:
+    for rates in rps_by_cluster_per_source:
         for cluster, rate in rates.items():
             totals[cluster] += rate
     if not silent_clusters.stale.isdisjoint(totals):

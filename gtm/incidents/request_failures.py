@@ -86,7 +86,7 @@ def _loses_requests(world: World, service_name: str, cluster: str, impairment: I
     signal, service = world.current_signals(key).get(cluster), world.global_services().get(key)
     if signal is None or service is None:
         return False
-    failures = _failed_attempt_count(signal, is_ongoing=False, was_reported=False)
+    failures = _failed_attempt_count(signal, has_open_errors_incident=False, has_any_failure_incident=False)
     error_limit = detector_of(service.spec).settings.error_rate
     return wilson_interval(failures, signal.attempts, LENIENT_Z)[0] > error_limit
 
@@ -149,7 +149,10 @@ def error_incidents(
         suspects = set() if was_reported else _suspect_clusters(world, key)
         signals = {
             cluster: replace(
-                signal, errors=_failed_attempt_count(signal, is_ongoing=is_ongoing, was_reported=was_reported)
+                signal,
+                errors=_failed_attempt_count(
+                    signal, has_open_errors_incident=is_ongoing, has_any_failure_incident=was_reported
+                ),
             )
             for cluster, signal in _live_signals(world, key).items()
             if signal.attempts
@@ -204,18 +207,24 @@ def _live_signals(world: World, key: ServiceKey) -> Mapping[str, Signal]:
     return signals
 
 
-def _failed_attempt_count(signal: Signal, *, is_ongoing: bool, was_reported: bool) -> int:
+def _failed_attempt_count(
+    signal: Signal, *, has_open_errors_incident: bool, has_any_failure_incident: bool
+) -> int:
     """Return the attempts that failed or hang. An attempt that times out is in both counts.
 
     A short window cannot tell hung attempts from slow ones, so they only prolong a reported problem.
     A new subset has a shorter window than its service, so its failures are not diluted by earlier requests.
     """
-    hung = signal.hung if was_reported or signal.window_s >= HANG_WINDOW_S else 0
-    if is_ongoing:  # a short or slow sample is no sign of a recovery
+    hung = signal.hung if has_any_failure_incident or signal.window_s >= HANG_WINDOW_S else 0
+    if has_open_errors_incident:  # a short or slow sample is no sign of a recovery
         hung = signal.unanswered - signal.answered_late
     failures = max(signal.errors, hung)
     for subset in signal.subsets.values():
-        in_subset = _failed_attempt_count(subset, is_ongoing=is_ongoing, was_reported=was_reported)
+        in_subset = _failed_attempt_count(
+            subset,
+            has_open_errors_incident=has_open_errors_incident,
+            has_any_failure_incident=has_any_failure_incident,
+        )
         if in_subset >= _MIN_ERRORS and HANG_WINDOW_S <= subset.window_s < signal.window_s:
             failures = max(failures, round(in_subset * signal.window_s / subset.window_s))
     return min(signal.attempts, failures)

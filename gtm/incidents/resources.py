@@ -30,16 +30,17 @@ def routing_findings(world: World) -> list[Finding]:
 
 
 def resource_incidents(
-    findings: Iterable[Finding], blocked_services: Collection[str] = ()
+    findings: Iterable[Finding], services_with_policy_incident: Collection[str] = ()
 ) -> Iterator[Incident]:
     """Yield one incident for each resource that has findings.
 
-    The routing policies of `blocked_services` already have an incident from `gtm.incidents.policy`.
+    The routing policies of `services_with_policy_incident` already have an incident from
+    `gtm.incidents.policy`.
     """
     by_resource: dict[str, list[Finding]] = {}
     for finding in findings:
         service = finding.document.removeprefix("GlobalService/")
-        if service in blocked_services and finding.path.startswith("spec.routing.policy"):
+        if service in services_with_policy_incident and finding.path.startswith("spec.routing.policy"):
             continue
         by_resource.setdefault(finding.document, []).append(finding)
     for resource, (first, *rest) in by_resource.items():

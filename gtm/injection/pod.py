@@ -58,8 +58,14 @@ def inject_sidecar(original_pod: Manifest, template: SidecarTemplate) -> Manifes
     return pod
 
 
-def _conflicts(pod: Manifest, probe_ports: Iterable[int]) -> Iterator[str]:
-    reserved_ports = {ADMIN_PORT, PROXY_PORT, OUTBOUND_CAPTURE_PORT, INBOUND_CAPTURE_PORT, *probe_ports}
+def _conflicts(pod: Manifest, sidecar_probe_listener_ports: Iterable[int]) -> Iterator[str]:
+    reserved_ports = {
+        ADMIN_PORT,
+        PROXY_PORT,
+        OUTBOUND_CAPTURE_PORT,
+        INBOUND_CAPTURE_PORT,
+        *sidecar_probe_listener_ports,
+    }
     pod_user = (pod["spec"].get("securityContext") or {}).get("runAsUser")
     for container in all_containers(pod):
         if (container.get("securityContext") or {}).get("runAsUser", pod_user) == SIDECAR_UID:

@@ -24,8 +24,8 @@ def named_ports(container: Manifest) -> dict[str, int]:
 class ProbeRewriter:
     """Changes the parts of one pod in place, and assigns a listener port to each distinct target."""
 
-    def __init__(self, excluded_ports: Collection[int]) -> None:
-        self._excluded_ports = excluded_ports
+    def __init__(self, ports_bypassing_sidecar: Collection[int]) -> None:
+        self._excluded_ports = ports_bypassing_sidecar
         self.listener_ports: dict[ProbeTarget, int] = {}
 
     def rewrite_container(self, container: Manifest) -> None:

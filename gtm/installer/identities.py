@@ -31,7 +31,7 @@ from gtm.renewal.ca_secret import CaSecret
 
 
 async def check_identities(
-    fleet: FleetFile, clusters: Sequence[ClusterClient], *, import_dir: Path | None
+    fleet: FleetFile, clusters: Sequence[ClusterClient], *, ca_import_dir: Path | None
 ) -> None:
     """Raise ConfigError if `ensure_identities` would fail or a required Secret is missing. Writes nothing."""
     domains = managed_trust_domains(fleet, {})
@@ -41,16 +41,20 @@ async def check_identities(
     if missing := [secret for secret in required if secret not in stored]:
         fix = "with this identity.provider, create it first (see docs/operations/certificates.md)"
         raise ConfigError([f"{secret} is missing; {fix}" for secret in missing])
-    plan_secrets(fleet, domains, stored, import_dir=import_dir)
+    plan_secrets(fleet, domains, stored, ca_import_dir=ca_import_dir)
 
 
 async def ensure_identities(
-    fleet: FleetFile, clusters: Sequence[ClusterClient], addresses: FleetAddresses, *, import_dir: Path | None
+    fleet: FleetFile,
+    clusters: Sequence[ClusterClient],
+    addresses: FleetAddresses,
+    *,
+    ca_import_dir: Path | None,
 ) -> None:
     """Write all CA and identity Secrets. Raises ConfigError or CommandFailed."""
     domains = managed_trust_domains(fleet, addresses)
     store = SecretStore(clusters, [secret for domain in domains for secret in domain.secrets])
-    await store.update(partial(plan_secrets, fleet, domains, import_dir=import_dir))
+    await store.update(partial(plan_secrets, fleet, domains, ca_import_dir=ca_import_dir))
 
 
 def plan_secrets(
@@ -58,15 +62,15 @@ def plan_secrets(
     domains: Sequence[TrustDomain],
     stored_secrets: FleetSecrets,
     *,
-    import_dir: Path | None = None,
+    ca_import_dir: Path | None = None,
 ) -> dict[SecretRef, SecretData]:
-    """Return all Secrets. A stored CA overrides `import_dir`, because it may have been rotated."""
-    if import_dir and not import_dir.is_dir():
-        raise ConfigError([f"--import-keys: {import_dir} is not a directory"])
+    """Return all Secrets. A stored CA overrides `ca_import_dir`, because it may have been rotated."""
+    if ca_import_dir and not ca_import_dir.is_dir():
+        raise ConfigError([f"--import-keys: {ca_import_dir} is not a directory"])
     now = datetime.now(UTC)
     desired: dict[SecretRef, SecretData] = {}
     for domain in domains:
-        versioned_ca = stored_ca(domain, stored_secrets) or _import_ca(domain, import_dir)
+        versioned_ca = stored_ca(domain, stored_secrets) or _import_ca(domain, ca_import_dir)
         if versioned_ca is None:
             _check_unused(fleet, domain, stored_secrets)
             versioned_ca = VersionedCa(CaSecret.create(domain.name, now))
@@ -74,10 +78,10 @@ def plan_secrets(
     return desired
 
 
-def _import_ca(domain: TrustDomain, import_dir: Path | None) -> VersionedCa | None:
-    if import_dir is None or not (import_dir / domain.cluster_or_control).is_dir():
+def _import_ca(domain: TrustDomain, ca_import_dir: Path | None) -> VersionedCa | None:
+    if ca_import_dir is None or not (ca_import_dir / domain.cluster_or_control).is_dir():
         return None
-    key_store = CaKeyStore.open(import_dir / domain.cluster_or_control)
+    key_store = CaKeyStore.open(ca_import_dir / domain.cluster_or_control)
     if len(key_store.bundle.x509_authorities) > 1:
         raise ConfigError([f"{key_store.directory}: a root rotation is in progress; let it finish first"])
     ca = CaSecret((key_store.root.certificate,), key_store.root.key)

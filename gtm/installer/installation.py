@@ -45,7 +45,7 @@ class ApplyOptions:
     """The flags of `gtm fleet apply`."""
 
     timeout_s: float
-    import_dir: Path | None = None
+    ca_import_dir: Path | None = None
     stop_after: Stage | None = None
     wait_for_ready: bool = True
     force: bool = False
@@ -68,7 +68,7 @@ class Installation:
     state_by_cluster: FleetState
     pending_removals: list[FleetMember]
     """The clusters that are still to be removed."""
-    removed_states: Mapping[str, ClusterState] = field(default_factory=dict)
+    state_by_removed_cluster: Mapping[str, ClusterState] = field(default_factory=dict)
     known_incidents: IncidentBaseline | None = None
     """The incidents from before the first upgrade, or None until then."""
 
@@ -85,7 +85,8 @@ class Installation:
         leaving = [
             member.client(self.fleet.namespace)
             for member in self.pending_removals
-            if member.name in self.removed_states and self.removed_states[member.name].etcd_member
+            if member.name in self.state_by_removed_cluster
+            and self.state_by_removed_cluster[member.name].etcd_member
         ]
         return [
             cluster for cluster in self.clusters if self.state_by_cluster[cluster.name].etcd_member
@@ -178,7 +179,7 @@ async def inspect_fleet(
         check_helm_ownership({**state_by_cluster, **removed_states})
     if not options.wait_for_ready and (plan.removed_members or plan.clusters_joining_etcd):
         raise ConfigError(["--no-wait: removing a cluster or adding an etcd member requires waiting"])
-    await check_identities(fleet, clusters, import_dir=options.import_dir)
+    await check_identities(fleet, clusters, ca_import_dir=options.ca_import_dir)
     # An added cluster may take over the traffic, so the drain is then checked only when it starts.
     if plan.is_fleet_live and not plan.added_clusters and not options.force:
         for name in removed_states:
@@ -191,7 +192,7 @@ async def inspect_fleet(
         plan=plan,
         state_by_cluster=state_by_cluster,
         pending_removals=list(plan.removed_members),
-        removed_states=removed_states,
+        state_by_removed_cluster=removed_states,
     )
 
 
@@ -208,7 +209,7 @@ async def plan_warnings(installation: Installation) -> list[str]:
             "and requests can fail. Omit the flag to upgrade one cluster at a time."
         )
     for member in installation.pending_removals:
-        if member.name in installation.removed_states:
+        if member.name in installation.state_by_removed_cluster:
             warnings += await injected_pod_warnings(member.client(installation.fleet.namespace))
     return warnings
 

@@ -55,7 +55,7 @@ class InstalledRelease:
     description: str = ""
     """The revision's Helm description, with a digest of its chart and values."""
     revision: int = 1
-    started_at: float = 0.0
+    last_deployed_at: float = 0.0
 
     def matches(self, release: Release, values: HelmValues) -> bool:
         return self.status == "deployed" and self.description == release.description(values)
@@ -85,7 +85,7 @@ async def read_release(cluster: ClusterClient, release: Release) -> InstalledRel
         status=status["info"]["status"],
         description=status["info"].get("description", ""),
         revision=status["version"],
-        started_at=datetime.fromisoformat(status["info"]["last_deployed"]).timestamp(),
+        last_deployed_at=datetime.fromisoformat(status["info"]["last_deployed"]).timestamp(),
     )
 
 
@@ -109,7 +109,7 @@ async def _discard_abandoned_revision(cluster: ClusterClient, release: Release) 
     pending = await read_release(cluster, release)
     if pending is None or not pending.status.startswith("pending"):
         return
-    age_s = max(0.0, time.time() - pending.started_at)
+    age_s = max(0.0, time.time() - pending.last_deployed_at)
     await asyncio.sleep(max(0.0, _ABANDONED_AFTER_S - age_s))
     selector = f"owner=helm,name={release.name},version={pending.revision},status={pending.status}"
     await cluster.kubectl("delete", "secrets", f"--selector={selector}")

@@ -36,7 +36,7 @@ class _LiveCluster:
     """The flags of the installed etcd member, if there is one."""
 
 
-async def render_fleet(fleet: FleetFile, directory: Path, progress: Progress) -> None:
+async def render_fleet(fleet: FleetFile, output_dir: Path, progress: Progress) -> None:
     """Write the files. Until the load balancers have addresses, the values create only the Services."""
     live = await check_each(cluster_clients(fleet), partial(_read_cluster, fleet))
     if errors := list(override_errors(fleet)):
@@ -49,15 +49,15 @@ async def render_fleet(fleet: FleetFile, directory: Path, progress: Progress) ->
     documents = {"resources.yaml": fleet_resources(fleet, addresses) if addresses else []}
     for spec in fleet.clusters:
         documents |= _cluster_files(fleet, spec, addresses, live, progress)
-    _write_files(directory, {name: yaml.safe_dump_all(content) for name, content in documents.items()})
+    _write_files(output_dir, {name: yaml.safe_dump_all(content) for name, content in documents.items()})
 
     progress(
-        f"Wrote {directory}. In each cluster, sync clusters/NAME/manifests.yaml and these Helm releases:"
+        f"Wrote {output_dir}. In each cluster, sync clusters/NAME/manifests.yaml and these Helm releases:"
     )
     for release in (MANAGER, AGENT):
         progress(f"  {release.name}: charts/{release.chart}, clusters/NAME/{release.name}-values.yaml")
     progress(f"The files contain no keys. Before the first sync, {_PREPARE}.")
-    for path in sorted((directory / "clusters").iterdir()):
+    for path in sorted((output_dir / "clusters").iterdir()):
         if path.is_dir() and path.name not in live:
             progress(
                 f"warning: {path} left the fleet file. Drain it, remove its etcd member, then delete it."
@@ -67,7 +67,7 @@ async def render_fleet(fleet: FleetFile, directory: Path, progress: Progress) ->
             f"warning: the values create only Services. Render again when {pending} have their addresses."
         )
         return
-    progress(f"When the managers are ready, run: gtm apply -f {directory / 'resources.yaml'}")
+    progress(f"When the managers are ready, run: gtm apply -f {output_dir / 'resources.yaml'}")
     for line in describe_delegation(fleet, addresses):
         progress(line)
 

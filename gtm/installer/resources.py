@@ -84,12 +84,14 @@ def zone_resource(
     fleet: FleetFile,
     addresses: FleetAddresses,
     stored_resources: Sequence[Manifest],
-    removed_addresses: FleetAddresses | None = None,
+    removed_cluster_addresses: FleetAddresses | None = None,
 ) -> Manifest:
     """Return the zone with the fleet's name servers, and without those of the removed clusters."""
     origin = fleet.zone_origin
     servers = name_servers(fleet, addresses)
-    retired = {_name_server(fleet, name, hosts.dns) for name, hosts in (removed_addresses or {}).items()}
+    retired = {
+        _name_server(fleet, name, hosts.dns) for name, hosts in (removed_cluster_addresses or {}).items()
+    }
     replaced = {*servers, *retired}
     zone = _resource("DnsZone", origin.partition(".")[0], {"origin": origin})
     if find_resource(stored_resources, "DnsZone", zone["metadata"]["name"]):
@@ -124,9 +126,9 @@ def zone_resource(
 
 
 def obsolete_witnesses(
-    fleet: FleetFile, stored_resources: Sequence[Manifest], clusters: Collection[str]
+    fleet: FleetFile, stored_resources: Sequence[Manifest], cluster_filter: Collection[str]
 ) -> list[str]:
-    """Return the stored Witnesses of `clusters` whose pods are no longer part of the fleet."""
+    """Return the stored Witnesses of `cluster_filter` whose pods are no longer part of the fleet."""
     desired = {
         name
         for spec in fleet.control_plane_clusters
@@ -135,7 +137,7 @@ def obsolete_witnesses(
     }
     names = {resource["metadata"]["name"] for resource in stored_resources if resource["kind"] == "Witness"}
     matches = (_WITNESS_NAME.fullmatch(name) for name in sorted(names - desired))
-    return [match[0] for match in matches if match and match["cluster"] in clusters]
+    return [match[0] for match in matches if match and match["cluster"] in cluster_filter]
 
 
 def _witnesses(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddresses) -> list[Manifest]:

@@ -59,7 +59,7 @@ async def _issue_identities(installation: Installation) -> None:
         installation.fleet,
         installation.clusters,
         installation.addresses,
-        import_dir=installation.options.import_dir,
+        ca_import_dir=installation.options.ca_import_dir,
     )
 
 
@@ -90,7 +90,7 @@ async def _install_control_plane(installation: Installation) -> None:
 async def _create_etcd_users(installation: Installation) -> None:
     running_dns_nodes = [
         node
-        for name, state in {**installation.state_by_cluster, **installation.removed_states}.items()
+        for name, state in {**installation.state_by_cluster, **installation.state_by_removed_cluster}.items()
         if (values := state.workload_values(MANAGER))
         for node in release_process_names(name, values, "dns")
     ]

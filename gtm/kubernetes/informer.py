@@ -76,7 +76,7 @@ class InformerMetrics:
 
 @dataclass(frozen=True, slots=True)
 class WatchedResource(Generic[Shape]):
-    """A kind to follow. `collection_paths` has its collection in each API version, the preferred one first.
+    """A kind to follow. `paths_per_api_version` lists its collection paths, the preferred one first.
 
     `keep_on_mass_deletion` keeps objects that a suspect list lacks. `never_empty` marks a kind that every
     working cluster has. `may_be_absent` marks a kind whose CRD may be missing; if `missing_crd_poll_s` is
@@ -84,7 +84,7 @@ class WatchedResource(Generic[Shape]):
     """
 
     kind_name: str
-    collection_paths: tuple[str, ...]
+    paths_per_api_version: tuple[str, ...]
     object_type: type[Shape]
     metadata_only: bool = False
     keep_on_mass_deletion: bool = False
@@ -113,7 +113,7 @@ class Informer(Generic[Shape]):
         self._undelivered: list[ObjectChange[Shape]] = []
         self._decoder = msgspec.json.Decoder(resource.object_type)
         self._resource_versions: dict[ServiceKey, str] = {}
-        self._paths = list(resource.collection_paths)
+        self._paths = list(resource.paths_per_api_version)
         self._missing_api_version_count = 0
         self._suspect_missing: set[ServiceKey] = set()
         self._revision = ""
@@ -280,7 +280,7 @@ class Informer(Generic[Shape]):
         if self._missing_api_version_count < len(self._paths):
             return None
         self._missing_api_version_count = 0
-        self._paths = list(self._resource.collection_paths)
+        self._paths = list(self._resource.paths_per_api_version)
         self.is_served = False
         self.responded.set()
         if self._resource_versions:

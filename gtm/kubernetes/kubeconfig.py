@@ -164,27 +164,29 @@ def _read_kubeconfig(path: Path, context_name: str | None, previous: ClientConfi
     return ClientConfig(server, _credential(user, directory), plugin or user.auth_provider, name)
 
 
-def _server(cluster: _Cluster, directory: Path) -> Server:
+def _server(cluster: _Cluster, kubeconfig_directory: Path) -> Server:
     url = cluster.server.rstrip("/")
     data = cluster.certificate_authority_data
     ca = (
-        _read_inline_or_file(directory, cluster.certificate_authority, data)
+        _read_inline_or_file(kubeconfig_directory, cluster.certificate_authority, data)
         if url.startswith("https")
         else b""
     )
     return Server(url, ca, not cluster.insecure_skip_tls_verify, cluster.tls_server_name, cluster.proxy_url)
 
 
-def _credential(user: _User, directory: Path) -> Credential:
+def _credential(user: _User, kubeconfig_directory: Path) -> Credential:
     authorization = ""
-    if user.token_file and (not user.token or (directory / user.token_file).exists()):
-        authorization = bearer_header(_read_inline_or_file(directory, user.token_file).decode())
+    if user.token_file and (not user.token or (kubeconfig_directory / user.token_file).exists()):
+        authorization = bearer_header(_read_inline_or_file(kubeconfig_directory, user.token_file).decode())
     elif user.token:
         authorization = bearer_header(user.token)
     elif user.username and user.password:
         authorization = "Basic " + base64.b64encode(f"{user.username}:{user.password}".encode()).decode()
-    certificate = _read_inline_or_file(directory, user.client_certificate, user.client_certificate_data)
-    key = _read_inline_or_file(directory, user.client_key, user.client_key_data)
+    certificate = _read_inline_or_file(
+        kubeconfig_directory, user.client_certificate, user.client_certificate_data
+    )
+    key = _read_inline_or_file(kubeconfig_directory, user.client_key, user.client_key_data)
     return Credential(authorization, certificate + b"\n" + key if certificate else b"")
 
 

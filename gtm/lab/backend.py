@@ -55,11 +55,11 @@ class BackendBehavior(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
         """Identifies the requests that this behavior applies to. A narrower selector sorts later."""
         return self.endpoint, self.path, self.host_prefix
 
-    def matches(self, endpoint_ip: str, host: str, path: str) -> bool:
+    def matches(self, endpoint_ip: str, host_header: str, path: str) -> bool:
         return (
             self.endpoint in {"", endpoint_ip}
             and self.path in {"", path}
-            and host.startswith(self.host_prefix)
+            and host_header.startswith(self.host_prefix)
         )
 
 

@@ -29,7 +29,7 @@ async def run_lab_until_signalled(lab_dir: Path, progress_fd: int, *, enable_sid
                 print(text, file=pipe)
 
         try:
-            async with Lab(lab_dir, report, with_capacity=True, enable_sidecars=enable_sidecars):
+            async with Lab(lab_dir, report, declare_service_capacity=True, enable_sidecars=enable_sidecars):
                 cancel_during_start.cancel()
                 pipe.write("ready\n")
                 pipe.close()

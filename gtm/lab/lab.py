@@ -59,7 +59,7 @@ class LabStartError(LabError):
 class Lab:
     """A lab in `paths`. Use it as an async context manager, which stops and removes everything on exit.
 
-    With `with_capacity`, its services declare a capacity.
+    With `declare_service_capacity`, its services declare a capacity.
     With `enable_sidecars`, it also runs three sidecars.
     """
 
@@ -73,11 +73,11 @@ class Lab:
         directory: Path,
         on_progress: Progress,
         *,
-        with_capacity: bool = False,
+        declare_service_capacity: bool = False,
         enable_sidecars: bool = False,
     ) -> None:
         directory = directory.absolute()  # The processes run in other directories.
-        self._with_capacity = with_capacity
+        self._with_capacity = declare_service_capacity
         self._token = secrets.token_hex(8)
         self.paths = LabPaths(root=directory, data_dir=data_dir(self._token))
         ports = FreePorts()
@@ -154,7 +154,7 @@ class Lab:
 
     def write_files(self) -> None:
         """Write the identities, settings and manifests, before any process starts."""
-        write_lab(self.paths, self.topology, with_capacity=self._with_capacity)
+        write_lab(self.paths, self.topology, declare_service_capacity=self._with_capacity)
 
     async def _start(self) -> None:
         self._on_progress("writing identities, settings and manifests")
@@ -247,7 +247,7 @@ class Lab:
                 agent_address=cluster.agent_xds_address,
                 identity_source=identity,
                 admin_address=f"{gateway.address}:{gateway.admin_port}",
-                secrets_directory=secrets_dir,
+                sds_files_directory=secrets_dir,
                 memory_limit_bytes=self.gateway_memory_bytes,
             )
         )
@@ -306,7 +306,7 @@ class Lab:
                 role=role,
                 command=command,
                 log=log,
-                group_id=group,
+                unix_group_id=group,
                 environment=environment or {},
             )
         )

@@ -243,8 +243,8 @@ class LoadGenerator:
         request: LoggedRequest,
         session: aiohttp.ClientSession,
         gateway_urls: list[str],
-        host: str,
-        last_timeout_s: float = LAST_ATTEMPT_TIMEOUT_S,
+        host_header: str,
+        last_attempt_timeout_s: float = LAST_ATTEMPT_TIMEOUT_S,
         expected_status: int = HTTPStatus.OK,
     ) -> None:
         """Try the hops in order until a backend responds with the expected status.
@@ -252,7 +252,7 @@ class LoadGenerator:
         Only the last hop gets the long timeout. If it is down, a hop that was merely slow gets that timeout.
         """
         attempts = deque((hop, FIRST_ATTEMPT_TIMEOUT_S) for hop in gateway_urls[:-1])
-        attempts.extend((hop, last_timeout_s) for hop in gateway_urls[-1:])
+        attempts.extend((hop, last_attempt_timeout_s) for hop in gateway_urls[-1:])
         slow_hops: list[str] = []
         while attempts:
             hop, timeout_s = attempts.popleft()
@@ -260,8 +260,8 @@ class LoadGenerator:
             try:
                 async with session.get(
                     hop,
-                    headers={"Host": host},
-                    server_hostname=host if hop.startswith("https") else None,
+                    headers={"Host": host_header},
+                    server_hostname=host_header if hop.startswith("https") else None,
                     timeout=aiohttp.ClientTimeout(total=timeout_s),
                 ) as response:
                     body = await response.read()
@@ -276,7 +276,7 @@ class LoadGenerator:
                 if isinstance(error, TimeoutError):
                     slow_hops.append(hop)
                 elif slow_hops and not attempts:
-                    attempts.append((slow_hops.pop(), last_timeout_s))
+                    attempts.append((slow_hops.pop(), last_attempt_timeout_s))
         request.error = request.error or "no address"
 
     @staticmethod

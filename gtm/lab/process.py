@@ -37,7 +37,7 @@ class ProcessSpec:
     command: Sequence[str]
     log: Path
     environment: Mapping[str, str] = field(default_factory=dict)
-    group_id: int | None = None
+    unix_group_id: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,9 +106,9 @@ class ProcessTable:
             NAME_VARIABLE: spec.name,
         }
         command = spec.command
-        if spec.group_id is not None:
+        if spec.unix_group_id is not None:
             # subprocess's `group` argument would fork this process, and gRPC doesn't survive that.
-            command = ("setpriv", f"--regid={spec.group_id}", "--keep-groups", "--", *command)
+            command = ("setpriv", f"--regid={spec.unix_group_id}", "--keep-groups", "--", *command)
             command = with_core_limit(command)
         with spec.log.open("ab") as log:
             try:

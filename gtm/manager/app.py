@@ -194,9 +194,9 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         placement = PlacementService(
             self.name,
             self._snapshots,
-            cluster_of=self._cluster_of,
+            cluster_of_spiffe_ids=self._cluster_of,
             live_managers=lambda: live_managers(self.world),
-            is_healthy=self._can_take_over,
+            can_serve_cluster=self._can_take_over,
             position_to_serve=self._serving_position,
         )
         return XdsServer(
@@ -210,7 +210,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
                 streams_per_s=settings.streams_per_s, burst=max(1, round(settings.streams_per_s / 2))
             ),
             extra_services=[placement.register],
-            push_assignments=True,
+            use_assignment_streams=True,
         )
 
     def _identify_agent(self, peer: PeerIdentity, node: NodeInfo) -> str:
@@ -255,7 +255,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             self._trust_domain,
             access_file=self._access_file,
             oidc=OidcVerifier(settings.oidc) if settings.oidc else None,
-            requests_per_s=settings.requests_per_s,
+            requests_per_s_per_caller=settings.requests_per_s,
         )
         api = api_application(
             self,

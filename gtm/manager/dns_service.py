@@ -39,7 +39,7 @@ class DnsService:
             registry,
             max_state_age_s=settings.max_state_age,
             options=dns.server_options(settings.name),
-            notify_sources=dns.notify_source,
+            notify_source_addresses=dns.notify_source,
         )
         self.local_answers = LocalAnswers(
             settings.name,
@@ -58,7 +58,7 @@ class DnsService:
             state_age_s=state_age_s,
             alias_resolvers=[address.pair for address in dns.resolvers],
             geography_file=geography_file,
-            key_directory=dns.dnssec.keys,
+            dnssec_key_dir=dns.dnssec.keys,
             local_answers=self.local_answers,
             secondaries=self._secondaries,
         )

@@ -26,7 +26,7 @@ class CaptureRules:
     excluded_inbound_ports: tuple[int, ...] = ()
     excluded_outbound_ports: tuple[int, ...] = ()
     excluded_outbound_networks: tuple[str, ...] = ()
-    outbound_networks: tuple[str, ...] = ()
+    included_outbound_networks: tuple[str, ...] = ()
     """The only destinations to capture, such as the Service CIDRs. Empty means all destinations."""
 
 
@@ -35,7 +35,7 @@ class ClusterService:
     """The fields of an exported Kubernetes Service that interception needs."""
 
     key: ServiceKey
-    cluster_ips: tuple[str, ...]
+    intercepted_cluster_ips: tuple[str, ...]
     """The addresses to intercept. A headless Service has none, nor has a Service that opts out."""
     selector: frozenset[tuple[str, str]]
     target_ports: tuple[tuple[int, int | str], ...]

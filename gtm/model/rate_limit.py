@@ -26,7 +26,7 @@ class RateLimitRule:
     """A request counts against the limit if it satisfies all of these."""
     exemptions: tuple[tuple[FieldMatch, ...], ...] = ()
     """A request does not count if it satisfies every match of one entry."""
-    bucket_keys: tuple[str, ...] = ()
+    bucket_key_headers: tuple[str, ...] = ()
     """Headers (or ADDRESS) whose values get separate buckets. Requests without the header share one."""
     cost: int = 1
     """The number of requests that one request counts as."""

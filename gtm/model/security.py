@@ -164,7 +164,7 @@ class JwtIssuer:
     By default, tokens are read from `Authorization: Bearer` and the query parameter `access_token`.
     """
 
-    name: str
+    provider_name: str
     issuer: str
     audiences: tuple[str, ...] = ()
     jwks: str = ""
@@ -281,15 +281,15 @@ class ServiceSecurity:
         """Return the policies for a listener without client certificates, where Envoy would deny everyone."""
         return self._with_restricted_checks(RequestAttribute.IDENTITY)
 
-    def for_unknown_caller(self, *, for_connections: bool = False) -> "ServiceSecurity":
+    def for_unknown_caller(self, *, is_tcp_proxy: bool = False) -> "ServiceSecurity":
         """Return the policies for the egress listener, with checks on the caller resolved in its favour.
 
-        With `for_connections`, the ingress listener does not learn the client's address either.
+        With `is_tcp_proxy`, the ingress listener does not learn the client's address either.
         """
 
         def is_unknown(check: AttributeMatch) -> bool:
             return _needs_caller_data(check) or (
-                for_connections and check.attribute is RequestAttribute.CLIENT_ADDRESS
+                is_tcp_proxy and check.attribute is RequestAttribute.CLIENT_ADDRESS
             )
 
         def resolve_all(

@@ -44,8 +44,8 @@ class JwtClaimMatch:
 class Match:
     """Conditions that must all match. `claims` apply to validated tokens, on the public listener only.
 
-    `on_egress_listener` and `on_public_listener` select the listeners. `caller_ports` are the service ports
-    that in-cluster callers must have used; empty means all.
+    `on_egress_listener` and `on_public_listener` select the listeners. `called_service_ports` are the service
+    ports that in-cluster callers must have used; empty means all.
     """
 
     path: TextMatch | None = None
@@ -56,7 +56,7 @@ class Match:
     grpc_only: bool = False
     on_egress_listener: bool = True
     on_public_listener: bool = True
-    caller_ports: frozenset[int] = frozenset()
+    called_service_ports: frozenset[int] = frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,9 +81,9 @@ class PortChoice(NamedTuple):
     preserved_ports: tuple[int, ...] = ()
     """If the rule names no port, the caller ports that are kept as the destination port."""
 
-    def for_caller_port(self, port: int) -> "PortChoice":
-        """Return the destination port for callers of `port`."""
-        return PortChoice(port) if port in self.preserved_ports else self
+    def for_caller_port(self, called_service_port: int) -> "PortChoice":
+        """Return the destination port for callers of `called_service_port`."""
+        return PortChoice(called_service_port) if called_service_port in self.preserved_ports else self
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,7 +147,8 @@ class Retry:
     """A rule's retry settings. `max_retries` excludes the first attempt. Times are in seconds; 0 is no limit.
 
     Without `conditions` or `status_codes`, the gateway's default conditions apply together with the extra
-    ones. `timeout_only` means that the rule sets `per_try_timeout_s` but does not ask for retries.
+    ones. `only_sets_per_try_timeout` means that the rule sets `per_try_timeout_s` but does not ask for
+    retries.
     """
 
     max_retries: int
@@ -156,7 +157,7 @@ class Retry:
     extra_conditions: tuple[str, ...] = ()
     status_codes: tuple[int, ...] = ()
     backoff_s: float | None = None
-    timeout_only: bool = False
+    only_sets_per_try_timeout: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -230,15 +231,18 @@ class Rule:
     missing_destination_status: int = 503
     session: Session | None = None
 
-    def for_caller_port(self, port: int) -> "Rule":
+    def for_caller_port(self, called_service_port: int) -> "Rule":
         """Return the rule as it applies to callers of an additional port."""
         return replace(
             self,
             destinations=tuple(
-                replace(destination, port=destination.port.for_caller_port(port))
+                replace(destination, port=destination.port.for_caller_port(called_service_port))
                 for destination in self.destinations
             ),
-            mirrors=tuple(replace(mirror, port=mirror.port.for_caller_port(port)) for mirror in self.mirrors),
+            mirrors=tuple(
+                replace(mirror, port=mirror.port.for_caller_port(called_service_port))
+                for mirror in self.mirrors
+            ),
         )
 
 

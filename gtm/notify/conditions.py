@@ -65,7 +65,7 @@ _WORDING = {
 
 
 class ConditionChanges(msgspec.Struct, frozen=True, kw_only=True):
-    """The conditions at plan time `plan_time`, and those that began or ended but are in no message yet."""
+    """The conditions at `plan_time`, and those that began or ended but are in no message yet."""
 
     plan_time: float
     active: Conditions = {}
@@ -208,15 +208,15 @@ def _conditions(world: World, plan: RoutingPlan, before: ConditionChanges) -> tu
     )
 
 
-def _cluster_of(address: str, service: str, world: World, plan: RoutingPlan) -> str:
+def _cluster_of(failed_destination_id: str, service: str, world: World, plan: RoutingPlan) -> str:
     """Return the cluster of a target or external gateway, or an empty string if none has the address."""
     document = world.documents.get(DocumentKey("GlobalService", *ServiceKey.parse(service)))
     if isinstance(document, GlobalService):
         for target in document.spec.targets or ():
-            if f"{address} ".startswith(f"{target.key} "):
+            if f"{failed_destination_id} ".startswith(f"{target.key} "):
                 return target.cluster
     for name, cluster in plan.clusters.items():
-        if any(address in gateway.addresses for gateway in cluster.gateways):
+        if any(failed_destination_id in gateway.addresses for gateway in cluster.gateways):
             return name
     return ""
 

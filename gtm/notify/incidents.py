@@ -35,13 +35,14 @@ _MESSAGES_PER_STEP = 2
 class IncidentAnnouncer:
     """One manager's timers. What must survive the manager is in the stored incidents.
 
-    An incident is stored after `wait_s`, and ends after `quiet_s` in which no manager sees it.
+    An incident is stored after `announce_after_s`, and ends after `resolve_after_s` in which no manager sees
+    it.
     """
 
-    def __init__(self, manager_name: str, wait_s: float, quiet_s: float) -> None:
+    def __init__(self, manager_name: str, announce_after_s: float, resolve_after_s: float) -> None:
         self._name = manager_name
-        self._wait_s = wait_s
-        self._quiet_s = quiet_s
+        self._wait_s = announce_after_s
+        self._quiet_s = resolve_after_s
         self._first_and_last_seen: dict[str, tuple[float, float]] = {}
         """By id: when this manager first and last saw an incident."""
         self._unseen_since: dict[str, float] = {}
@@ -56,21 +57,22 @@ class IncidentAnnouncer:
         outgoing_messages: Sequence[Message],
         *,
         heartbeats: Mapping[str, WitnessHeartbeat],
-        changing_clusters: Collection[str],
+        clusters_with_pending_message: Collection[str],
         is_plan_settled: bool,
-        now: float,
+        monotonic_s: float,
     ) -> tuple[dict[str, OpenIncident], list[Message]]:
         """Return the incidents to store, and `outgoing_messages` with their incidents, then new ones.
 
-        `changing_clusters` will soon have a message of another type, so their incidents wait for it.
+        `clusters_with_pending_message` will soon have a message of another type, so their incidents wait for
+        it.
         """
-        self._note_announcements(stored_incidents, now)
-        self._note_sightings(stored_incidents, current_incidents, now)
+        self._note_announcements(stored_incidents, monotonic_s)
+        self._note_sightings(stored_incidents, current_incidents, monotonic_s)
         pending_incidents = _PendingIncidents(stored_incidents, current_incidents, self._name, heartbeats)
         # Without a heartbeat, the other managers would ignore this one's sighting and end its incidents.
         if self._name in heartbeats:
             for incident in current_incidents:
-                if now >= self._first_and_last_seen[incident.id][0] + self._wait_s:
+                if monotonic_s >= self._first_and_last_seen[incident.id][0] + self._wait_s:
                     pending_incidents.add(incident)
         result = [pending_incidents.attach_to(message) for message in outgoing_messages]
 
@@ -79,26 +81,33 @@ class IncidentAnnouncer:
                 return False
             is_new = (
                 incident.id in self._first_and_last_seen
-                and now < self._first_and_last_seen[incident.id][0] + self._quiet_s
+                and monotonic_s < self._first_and_last_seen[incident.id][0] + self._quiet_s
             )
             is_unconfirmed = is_new and (not is_plan_settled or incident.kind == "impaired")
-            return is_unconfirmed or any(cluster in changing_clusters for cluster in incident.clusters)
+            return is_unconfirmed or any(
+                cluster in clusters_with_pending_message for cluster in incident.clusters
+            )
 
-        due = self._due_messages(pending_incidents, awaits_another_type, now)
+        due = self._due_messages(pending_incidents, awaits_another_type, monotonic_s)
         result += islice(due, _MESSAGES_PER_STEP)
         return pending_incidents.entries, result
 
     def _due_messages(
-        self, pending_incidents: "_PendingIncidents", must_wait: Callable[[Incident], bool], now: float
+        self,
+        pending_incidents: "_PendingIncidents",
+        must_wait: Callable[[Incident], bool],
+        monotonic_s: float,
     ) -> Iterator[Message]:
         """Yield a message for each kind that is due. Only consumed messages change `pending_incidents`."""
         for kind, group in _by_kind(pending_incidents.unannounced(), must_wait).items():
             pause_s = self._wait_s if group[0].severity is IncidentSeverity.CRITICAL else self._quiet_s
-            if kind not in self._announced_at or now >= self._announced_at[kind] + pause_s:
+            if kind not in self._announced_at or monotonic_s >= self._announced_at[kind] + pause_s:
                 yield pending_incidents.announce(opening_message(group), group)
         unseen = pending_incidents.unseen()
-        self._unseen_since = {incident.id: self._unseen_since.get(incident.id, now) for incident in unseen}
-        quiet_s = {incident_id: now - since for incident_id, since in self._unseen_since.items()}
+        self._unseen_since = {
+            incident.id: self._unseen_since.get(incident.id, monotonic_s) for incident in unseen
+        }
+        quiet_s = {incident_id: monotonic_s - since for incident_id, since in self._unseen_since.items()}
         # Those that ended a little later join the message, so that a kind has at most two in `quiet_s`.
         ending = [incident for incident in unseen if quiet_s[incident.id] >= self._quiet_s / 2]
         for group in _by_kind(ending, must_wait).values():
@@ -106,26 +115,31 @@ class IncidentAnnouncer:
                 yield pending_incidents.resolve(group)
 
     def _note_sightings(
-        self, stored_incidents: Mapping[str, OpenIncident], current_incidents: Sequence[Incident], now: float
+        self,
+        stored_incidents: Mapping[str, OpenIncident],
+        current_incidents: Sequence[Incident],
+        monotonic_s: float,
     ) -> None:
         """Keep the first sighting across short gaps, so that an incident that flaps quickly still counts."""
         self._first_and_last_seen = {
-            key: times for key, times in self._first_and_last_seen.items() if now < times[1] + self._quiet_s
+            key: times
+            for key, times in self._first_and_last_seen.items()
+            if monotonic_s < times[1] + self._quiet_s
         }
         for incident in current_incidents:
             self._first_and_last_seen[incident.id] = (
-                self._first_and_last_seen.get(incident.id, (now, now))[0],
-                now,
+                self._first_and_last_seen.get(incident.id, (monotonic_s, monotonic_s))[0],
+                monotonic_s,
             )
         self._unseen_since = {
             key: since for key, since in self._unseen_since.items() if key in stored_incidents
         }
 
-    def _note_announcements(self, stored_incidents: Mapping[str, OpenIncident], now: float) -> None:
+    def _note_announcements(self, stored_incidents: Mapping[str, OpenIncident], monotonic_s: float) -> None:
         announced = {key for key, entry in stored_incidents.items() if entry.announced}
         if self._announced_ids is not None:
             for key in announced - self._announced_ids:
-                self._announced_at[stored_incidents[key].incident.kind] = now
+                self._announced_at[stored_incidents[key].incident.kind] = monotonic_s
             for key in self._announced_ids - stored_incidents.keys():
                 self._first_and_last_seen.pop(key, None)
         self._announced_ids = announced

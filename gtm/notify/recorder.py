@@ -140,9 +140,9 @@ class Recorder:
             current,
             messages,
             heartbeats=world.heartbeats,
-            changing_clusters=changes.unreported_by_cluster().keys(),
+            clusters_with_pending_message=changes.unreported_by_cluster().keys(),
             is_plan_settled=is_plan_settled,
-            now=now,
+            monotonic_s=now,
         )
 
     def _due_clusters(self, changes: ConditionChanges, *, is_plan_settled: bool) -> list[str]:

@@ -64,9 +64,9 @@ def last_events(world: World) -> Reported:
     }
 
 
-def replaces_a_run(last_reported_events: World, after: World) -> bool:
+def replaces_a_run(before: World, after: World) -> bool:
     """Return whether a rollout's last reported event is deleted or belongs to another run in `after`."""
-    return last_reported_events.rollouts is not after.rollouts and any(
+    return before.rollouts is not after.rollouts and any(
         key not in after.rollouts or after.rollouts[key].run_id != record.run_id
-        for key, record in last_reported_events.rollouts.items()
+        for key, record in before.rollouts.items()
     )

@@ -158,25 +158,25 @@ class Sender:
             return self._skip_rejected(accepted, [notification, *rejected], error)
         return replace(cursor, sequence=log_sequence, error="")
 
-    async def _try_later_entries(self, log_sequence: int) -> tuple[int | None, list[Notification]]:
-        """Try the entries after `log_sequence`. Return the first accepted, and the rejected ones before it.
+    async def _try_later_entries(self, rejected_sequence: int) -> tuple[int | None, list[Notification]]:
+        """Try the entries after a rejected one. Return the first accepted, and the rejected ones before it.
 
         Nothing is sent unless an entry is new, so a destination that rejects everything gets few requests.
         """
         later = []
-        while entry := await self._read_after(log_sequence):
-            log_sequence, notification = entry
+        while entry := await self._read_after(rejected_sequence):
+            rejected_sequence, notification = entry
             if self._webhook.wants(notification):
                 later.append(entry)
         rejected: list[Notification] = []
         if any(self._rejections.get(sequence, 0) < _SET_ASIDE_AFTER for sequence, _ in later):
-            for log_sequence, notification in later:
-                for _ in range(max(1, _SET_ASIDE_AFTER - self._rejections.get(log_sequence, 0))):
+            for rejected_sequence, notification in later:
+                for _ in range(max(1, _SET_ASIDE_AFTER - self._rejections.get(rejected_sequence, 0))):
                     if not self._election.leading:
                         return None, []
                     with suppress(Rejected):
-                        await self._deliver(log_sequence, notification)
-                        return log_sequence, rejected
+                        await self._deliver(rejected_sequence, notification)
+                        return rejected_sequence, rejected
                 rejected.append(notification)
         return None, []
 

@@ -98,26 +98,26 @@ def _to_json(document: Document) -> Raw:
     return cast("Raw", document.model_dump(mode="json"))
 
 
-def _diff_fields(path: Path, old_value: Raw, new_value: Raw) -> Iterator[FieldChange]:
+def _diff_fields(field_path: Path, old_value: Raw, new_value: Raw) -> Iterator[FieldChange]:
     if old_value == new_value and type(old_value) is type(new_value):
         return
     if isinstance(old_value, dict) and isinstance(new_value, dict):
         for key in [*old_value, *(key for key in new_value if key not in old_value)]:
-            yield from _diff_fields((*path, key), old_value.get(key), new_value.get(key))
+            yield from _diff_fields((*field_path, key), old_value.get(key), new_value.get(key))
     elif (
         isinstance(old_value, list)
         and isinstance(new_value, list)
         and all(_has_name(item) for item in [*old_value, *new_value])
     ):
-        yield from _diff_by_name(path, old_value, new_value)
+        yield from _diff_by_name(field_path, old_value, new_value)
     elif (
         isinstance(old_value, list)
         and isinstance(new_value, list)
         and not (_is_short_scalar_list(old_value) and _is_short_scalar_list(new_value))
     ):
-        yield from _diff_by_index(path, old_value, new_value)
+        yield from _diff_by_index(field_path, old_value, new_value)
     else:
-        yield FieldChange(path=render_path(path), old=old_value, new=new_value)
+        yield FieldChange(path=render_path(field_path), old=old_value, new=new_value)
 
 
 def _is_short_scalar_list(items: list[Raw]) -> bool:
@@ -128,13 +128,13 @@ def _is_short_scalar_list(items: list[Raw]) -> bool:
     )
 
 
-def _diff_by_index(path: Path, old: list[Raw], new: list[Raw]) -> Iterator[FieldChange]:
+def _diff_by_index(field_path: Path, old: list[Raw], new: list[Raw]) -> Iterator[FieldChange]:
     """Compare lists by index. Skip their common suffix so that an insertion is only one change."""
     suffix_length = _common_prefix_length(old[::-1], new[::-1])
     for index, (before, after) in enumerate(
         zip_longest(old[: len(old) - suffix_length], new[: len(new) - suffix_length])
     ):
-        yield from _diff_fields((*path, index), before, after)
+        yield from _diff_fields((*field_path, index), before, after)
 
 
 def _common_prefix_length(old: Sequence[object], new: Sequence[object]) -> int:
@@ -155,18 +155,18 @@ def _has_name(item: Raw) -> bool:
     return isinstance(item, dict) and isinstance(item.get("name"), str)
 
 
-def _diff_by_name(path: Path, old: list[Raw], new: list[Raw]) -> Iterator[FieldChange]:
+def _diff_by_name(field_path: Path, old: list[Raw], new: list[Raw]) -> Iterator[FieldChange]:
     """Compare list items by name, so that one insertion doesn't change every later item."""
     before = _by_name(old)
     after = _by_name(new)
     if len(before) != len(old) or len(after) != len(new):
-        yield from _diff_by_index(path, old, new)
+        yield from _diff_by_index(field_path, old, new)
         return
-    parent = (*path[:-1], str(path[-1]) if path else "")
+    parent = (*field_path[:-1], str(field_path[-1]) if field_path else "")
     for name in [*before, *(name for name in after if name not in before)]:
         yield from _diff_fields((*parent[:-1], f"{parent[-1]}[{name}]"), before.get(name), after.get(name))
     if [name for name in before if name in after] != [name for name in after if name in before]:
-        yield FieldChange(path=render_path(path), old=list(before), new=list(after))
+        yield FieldChange(path=render_path(field_path), old=list(before), new=list(after))
 
 
 def _by_name(items: list[Raw]) -> dict[str, Raw]:

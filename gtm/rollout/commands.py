@@ -25,7 +25,7 @@ def start(
     run_id: str,
     actor: str,
     reason: str = "",
-    trigger: str = "",
+    pipeline_token: str = "",
     plan: ServicePlan | None = None,
 ) -> RolloutRecord:
     """Begin the first step. The result replaces the service's finished record, if it has one."""
@@ -43,7 +43,7 @@ def start(
     record = RolloutRecord(
         name=rollout.metadata.name,
         run_id=run_id,
-        trigger=trigger,
+        trigger=pipeline_token,
         owner=actor,
         reason=reason,
         old_subset=spec.subsets.old if spec.subsets else "",

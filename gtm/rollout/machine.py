@@ -53,7 +53,7 @@ def advance(
                 now,
                 message,
             )
-    endpoint_failures = track_failures(world, service, record, observation.serving_clusters)
+    endpoint_failures = track_failures(world, service, record, observation.new_version_clusters)
     updated = _add_observation(
         replace(record, endpoint_failures=endpoint_failures or UNSET),
         observation,
@@ -95,7 +95,7 @@ def _add_observation(
         observed_at=now,
         data_at=now if has_data else record.data_at,
         baked_s=round(record.baked_s + elapsed_s, 3),
-        requests=round(record.requests + elapsed_s * observation.requests_per_second, 3),
+        requests=round(record.requests + elapsed_s * observation.new_version_rps, 3),
         new=observation.wave_comparison.new_version_sample,
         old=observation.wave_comparison.old_version_sample,
         baselines=observation.old_samples_by_cluster,
@@ -147,11 +147,11 @@ def _describe_regression(record: RolloutRecord, comparison: VersionComparison) -
     return f"{subject} has {comparison.regression.message} for {record.old_version}"
 
 
-def _describe_new_version(record: RolloutRecord, cluster: str) -> str:
-    """Name the new version in one cluster, or in the whole wave if `cluster` is empty."""
+def _describe_new_version(record: RolloutRecord, cluster_or_empty: str) -> str:
+    """Name the new version in one cluster, or in the whole wave if `cluster_or_empty` is empty."""
     if record.moves_subsets:
-        return f"Subset {record.new_subset}" + (f" in {cluster}" if cluster else "")
-    return cluster or record.new_version
+        return f"Subset {record.new_subset}" + (f" in {cluster_or_empty}" if cluster_or_empty else "")
+    return cluster_or_empty or record.new_version
 
 
 def _must_keep_record(world: World, service: ServiceKey, record: RolloutRecord) -> bool:

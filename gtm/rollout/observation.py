@@ -36,12 +36,12 @@ class RolloutObservation:
     wave_comparison: VersionComparison
     cluster_comparisons: tuple[VersionComparison, ...]
     old_samples_by_cluster: dict[str, RequestSample]
-    requests_per_second: float
+    new_version_rps: float
     unavailable_reason: str
     """Why the new version cannot take the step's traffic, or empty."""
     missing_data_reason: str
     """Why there is no data to compare, or empty."""
-    serving_clusters: Sequence[str] = ()
+    new_version_clusters: Sequence[str] = ()
 
 
 def observe(
@@ -66,7 +66,7 @@ def observe(
     )
     fleet_baseline = add_samples(live_baselines.values())
 
-    def compare(cluster_label: str, cluster_names: Collection[str]) -> VersionComparison:
+    def compare(cluster_name_or_empty: str, cluster_names: Collection[str]) -> VersionComparison:
         baseline_clusters = [name for name in cluster_names if name in baselines] or list(
             live_baselines or baselines
         )
@@ -80,7 +80,7 @@ def observe(
         ):
             regression = None  # the old version has become just as bad since the baseline was taken
         return VersionComparison(
-            cluster=cluster_label,
+            cluster=cluster_name_or_empty,
             new_version_sample=new_sample,
             old_version_sample=old_sample,
             regression=regression,
@@ -92,9 +92,9 @@ def observe(
     return RolloutObservation(
         wave_comparison=wave_comparison,
         cluster_comparisons=tuple(compare(name, [name]) for name in new_samples_by_cluster),
-        serving_clusters=serving,
+        new_version_clusters=serving,
         old_samples_by_cluster=dict(sorted(baselines.items())),
-        requests_per_second=sum(new_signals[name].requests_per_second for name in measured_clusters),
+        new_version_rps=sum(new_signals[name].requests_per_second for name in measured_clusters),
         unavailable_reason=next(_unavailable_reasons(world, record, plan), ""),
         missing_data_reason=_missing_data_reason(world, record, serving, wave_comparison),
     )
@@ -183,9 +183,12 @@ def _unavailable_reasons(world: World, record: RolloutRecord, plan: ServicePlan)
 
 
 def _missing_data_reason(
-    world: World, record: RolloutRecord, serving_clusters: Collection[str], wave_comparison: VersionComparison
+    world: World,
+    record: RolloutRecord,
+    new_version_clusters: Collection[str],
+    wave_comparison: VersionComparison,
 ) -> str:
-    silent = [name for name in serving_clusters if name not in world.heartbeats]
+    silent = [name for name in new_version_clusters if name not in world.heartbeats]
     if silent:
         return f"no data from {', '.join(silent)}: no agent heartbeat"
     if not wave_comparison.new_version_sample.requests:

@@ -46,7 +46,7 @@ class PlannedService:
     ledger_write: LedgerWrite | None
     is_complete: bool = True
     """False if only removals have been applied so far."""
-    load_by_ceiling: Mapping[Ceiling, float] = field(default_factory=dict)
+    unconstrained_load_by_ceiling: Mapping[Ceiling, float] = field(default_factory=dict)
     """The service's unconstrained load against each ceiling."""
     is_limited_by_ceiling: bool = False
     """Whether shared ceilings bind."""
@@ -69,7 +69,7 @@ class PlanCache:
     plan: RoutingPlan
     ceilings_applied: bool = True
     """Whether shared ceilings have been applied."""
-    pending_services: Collection[ServiceKey] = ()
+    services_to_recheck: Collection[ServiceKey] = ()
     """The services that may need replanning although none of their records change, sorted."""
     deferred_services: Sequence[ServiceKey] = ()
     """The services whose plans do not reflect the latest costs or demand yet, longest waiting first."""
@@ -87,15 +87,15 @@ class PlanCache:
 class ReplanResult:
     """The result of `replan`. `changed_services` holds the services that were replanned or deleted.
 
-    `incomplete_services` holds the services for which only removals were applied. The next `replan` completes
-    them.
+    `partly_planned_services` holds the services for which only removals were applied. The next `replan`
+    completes them.
     """
 
     plan: RoutingPlan
     writes: tuple[LedgerWrite, ...]
     plan_cache: PlanCache
     changed_services: frozenset[ServiceKey] = field(default_factory=frozenset)
-    incomplete_services: frozenset[ServiceKey] = field(default_factory=frozenset)
+    partly_planned_services: frozenset[ServiceKey] = field(default_factory=frozenset)
 
 
 def compute_plan(world: World) -> tuple[RoutingPlan, tuple[LedgerWrite, ...]]:
@@ -112,17 +112,17 @@ def replan(
     world: World,
     *,
     removals_only: bool = False,
-    max_rebalanced: int | None = None,
+    max_rebalanced_services: int | None = None,
 ) -> ReplanResult:
     """Do the same as `compute_plan`, reusing the `plan_cache` of an earlier call if there is one.
 
     With `removals_only`, an already planned service with capacity only loses its failed clusters and is not
     optimized again. Another `replan` of the same state completes the `incomplete_services`, with the same
-    result as a full plan. `max_rebalanced` limits the services that are replanned only for new costs or
-    demand. The others become `deferred_services`, and later calls take them up.
+    result as a full plan. `max_rebalanced_services` limits the services that are replanned only for new costs
+    or demand. The others become `deferred_services`, and later calls take them up.
     """
     fleet = fleet_inputs_of(world, plan_cache.fleet if plan_cache is not None else None)
-    keys_to_replan, deferred = _services_to_replan(plan_cache, fleet, max_rebalanced)
+    keys_to_replan, deferred = _services_to_replan(plan_cache, fleet, max_rebalanced_services)
     previous_planned = plan_cache.planned_services if plan_cache is not None else {}
     same_services = plan_cache is not None and plan_cache.fleet.services is fleet.services
     planned = (
@@ -151,7 +151,7 @@ def replan(
     else:
         planned = {key: planned[key] for key in fleet.services}
         service_plans = {str(key): planned_service.plan for key, planned_service in planned.items()}
-    unchecked = changed.union(plan_cache.pending_services if plan_cache is not None else ()) - deleted
+    unchecked = changed.union(plan_cache.services_to_recheck if plan_cache is not None else ()) - deleted
     pending = sorted(key for key in unchecked if _is_pending(world, key, planned[key]))
     reports = unreachable_reports(world, plan_cache.unreachable_reports if plan_cache is not None else None)
     plan = _assemble_plan(fleet, service_plans, [planned[key].plan for key in pending])
@@ -168,11 +168,11 @@ def replan(
             unreachable_reports=reports,
             plan=plan,
             ceilings_applied=not removals_only,
-            pending_services=pending,
+            services_to_recheck=pending,
             deferred_services=deferred,
         ),
         changed_services=changed,
-        incomplete_services=frozenset(key for key in keys_to_replan if not planned[key].is_complete),
+        partly_planned_services=frozenset(key for key in keys_to_replan if not planned[key].is_complete),
     )
 
 
@@ -202,12 +202,12 @@ def _is_pending(world: World, key: ServiceKey, planned_service: PlannedService) 
 def _plan_services(
     fleet: FleetInputs,
     keys_to_replan: Iterable[ServiceKey],
-    previous_planned: Mapping[ServiceKey, PlannedService],
+    results_to_prune: Mapping[ServiceKey, PlannedService],
 ) -> dict[ServiceKey, PlannedService]:
     services = [fleet.service_inputs(key) for key in keys_to_replan]
     planned = {}
     for service, candidates in _with_candidates(services, fleet):
-        previous_result = previous_planned.get(service.key)
+        previous_result = results_to_prune.get(service.key)
         previous = (
             previous_result.plan
             if previous_result is not None and previous_result.cluster_names == service.cluster_names
@@ -223,7 +223,7 @@ def _plan_services(
             plan=result.plan,
             ledger_write=write,
             is_complete=result.is_complete,
-            load_by_ceiling=result.load_by_ceiling,
+            unconstrained_load_by_ceiling=result.load_by_ceiling,
         )
     return planned
 
@@ -242,7 +242,8 @@ def _replan_under_ceilings(
 ) -> Collection[ServiceKey]:
     """Replan the services that share a ceiling that binds or has stopped binding, and return them."""
     if not exceeds_any_ceiling(
-        fleet.ceilings, [planned_service.load_by_ceiling for planned_service in planned_services.values()]
+        fleet.ceilings,
+        [planned_service.unconstrained_load_by_ceiling for planned_service in planned_services.values()],
     ):
         unconstrained = with_group_members(
             [
@@ -259,7 +260,7 @@ def _replan_under_ceilings(
         [
             key
             for key, planned_service in planned_services.items()
-            if planned_service.load_by_ceiling or planned_service.is_limited_by_ceiling
+            if planned_service.unconstrained_load_by_ceiling or planned_service.is_limited_by_ceiling
         ],
         fleet.services,
         fleet.services,
@@ -282,7 +283,7 @@ def _replan_under_ceilings(
             cluster_names=service.cluster_names,
             plan=result.plan,
             ledger_write=service_write(fleet.world, service, candidates, result.settled_shares, impaired),
-            load_by_ceiling=planned_services[key].load_by_ceiling,
+            unconstrained_load_by_ceiling=planned_services[key].unconstrained_load_by_ceiling,
             is_limited_by_ceiling=True,
         )
     return constrained
@@ -305,7 +306,7 @@ def _assemble_plan(
 
 
 def _services_to_replan(
-    plan_cache: PlanCache | None, fleet: FleetInputs, max_rebalanced: int | None
+    plan_cache: PlanCache | None, fleet: FleetInputs, max_rebalanced_services: int | None
 ) -> tuple[Collection[ServiceKey], Sequence[ServiceKey]]:
     """Return the services to replan now, in order, and those to defer."""
     if plan_cache is None or _affects_all_services(plan_cache.fleet, fleet):
@@ -313,7 +314,7 @@ def _services_to_replan(
     urgent, deferrable = _outdated_services(plan_cache, fleet)
     waiting = dict.fromkeys(filter(fleet.services.__contains__, [*plan_cache.deferred_services, *deferrable]))
     # Services under shared ceilings are solved together.
-    rebalanced = islice(waiting, None if fleet.ceilings else max_rebalanced)
+    rebalanced = islice(waiting, None if fleet.ceilings else max_rebalanced_services)
     keys_to_replan = with_group_members(
         sorted({*urgent, *rebalanced}), plan_cache.fleet.services, fleet.services
     )
@@ -400,7 +401,7 @@ def _services_to_check(
     """Return the services that may need replanning while clusters, costs and overrides are unchanged."""
     old_fleet = plan_cache.fleet
     world = fleet.world
-    keys = {*plan_cache.pending_services, *changed_keys(fleet.services, old_fleet.services)}
+    keys = {*plan_cache.services_to_recheck, *changed_keys(fleet.services, old_fleet.services)}
     for field_name in _PER_SERVICE_FIELDS:
         keys |= changed_keys(getattr(world, field_name), getattr(old_fleet.world, field_name))
     if old_fleet.health_check_voters != fleet.health_check_voters:

@@ -118,7 +118,7 @@ def _is_fully_eligible(service: ServiceInputs, cluster_name: str) -> bool:
     view = service.cluster_views[cluster_name]
     counts = service.counts_by_cluster[cluster_name]
     if (
-        service.has_ledger_history
+        service.has_rotation_history
         or service.active_overrides[cluster_name] is not NO_OVERRIDES
         or service.spec.routing.policy is not None
     ):
@@ -366,7 +366,7 @@ def _phase(
 ) -> tuple[RotationPhase, int, Because | None]:
     if not status.is_in_rotation:
         return RotationPhase.OUT, 0, status.because
-    if overrides is NO_OVERRIDES and not service.has_ledger_history:
+    if overrides is NO_OVERRIDES and not service.has_rotation_history:
         return RotationPhase.IN, 100, status.because
     values = {"cluster": view.name}
     remaining_percent = drain_percent(overrides, service.now)

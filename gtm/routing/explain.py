@@ -144,7 +144,7 @@ def _scope_lines(service: ServiceInputs, world: World) -> dict[Source, list[Expl
     declaration = service_declaration(resource)
     for name, cluster in world.clusters().items():
         if reason := cluster_scope(cluster, egress).why_hidden(
-            declaration, is_exporter=name in service.report_by_cluster
+            declaration, cluster_exports_service=name in service.report_by_cluster
         ):
             source = Source(SourceKind.CLUSTER, name)
             text = f"callers in {name} cannot call this service: {reason}"
@@ -370,11 +370,11 @@ def _gateway_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine
 
 
 def _locality_hosts(
-    service: ServiceInputs, source_cluster: str, cluster_name: str, weight: int
+    service: ServiceInputs, source_cluster: str, destination_cluster: str, weight: int
 ) -> LocalityHosts:
     """Return a locality's host counts: reported ones for the local cluster, one healthy host for a peer."""
-    counts = service.counts_by_cluster[cluster_name]
-    if cluster_name == source_cluster:
+    counts = service.counts_by_cluster[destination_cluster]
+    if destination_cluster == source_cluster:
         return LocalityHosts(weight, counts.total, counts.healthy, counts.degraded)
     return LocalityHosts(weight, 1, 1)
 

@@ -279,7 +279,7 @@ class _ServiceView:
                 return percent
         return 100
 
-    def utilisation_without(self, cluster_name: str, shifted_clusters: Collection[str]) -> float:
+    def utilisation_without(self, cluster_name: str, excluded_receivers: Collection[str]) -> float:
         service = self.service
         routes = self._routes_to(cluster_name)
         allowed = {cluster for route in routes for cluster in _clusters_of(route)}
@@ -295,9 +295,9 @@ class _ServiceView:
         receiving_clusters = [
             cluster
             for cluster in sharing_clusters
-            if cluster != cluster_name and cluster not in shifted_clusters
+            if cluster != cluster_name and cluster not in excluded_receivers
         ]
-        # A shift that is not in `shifted_clusters` gives way to this one, so its cluster counts in full.
+        # A shift that is not in `excluded_receivers` gives way to this one, so its cluster counts in full.
         percent_by_cluster = {**self.allowed_percent_by_cluster, **dict.fromkeys(self._shifted_clusters, 100)}
         endpoints = {
             cluster: service.counts_by_cluster[cluster].healthy * percent_by_cluster[cluster] / 100

@@ -111,7 +111,7 @@ def service_write(
         if len(ledger_builder.changed_clusters) >= MAX_CLUSTERS_PER_WRITE:
             break
         if (
-            service.has_ledger_history
+            service.has_rotation_history
             or candidate.phase is not RotationPhase.IN
             or candidate.allowed_share_percent < 100
         ):
@@ -181,59 +181,67 @@ def _transition(
             ledger_builder,
             candidate,
             key,
-            is_only_cluster=not _others_in_rotation(ledger_builder.service, candidates, candidate),
+            no_other_in_rotation=not _others_in_rotation(ledger_builder.service, candidates, candidate),
         )
     else:
         _record_ramp_progress(ledger_builder, candidate, key)
 
 
 def _record_removal(
-    ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, entry_key: str, reason: Reason
+    ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, cluster_access: str, reason: Reason
 ) -> None:
     now = ledger_builder.service.now
-    absence = ledger_builder.out_of_rotation.get(entry_key)
+    absence = ledger_builder.out_of_rotation.get(cluster_access)
     if absence is None:
-        ledger_builder.out_of_rotation[entry_key] = OutOfRotation(at=now, reason=reason.value)
+        ledger_builder.out_of_rotation[cluster_access] = OutOfRotation(at=now, reason=reason.value)
         if reason.value not in DELIBERATE_ABSENCES:
-            ledger_builder.flap_penalties[entry_key] = penalty_after_failure(
-                ledger_builder.flap_penalties.get(entry_key), now
+            ledger_builder.flap_penalties[cluster_access] = penalty_after_failure(
+                ledger_builder.flap_penalties.get(cluster_access), now
             )
-        ledger_builder.record_change(candidate.cluster, f"{entry_key} is out: {reason.value}")
+        ledger_builder.record_change(candidate.cluster, f"{cluster_access} is out: {reason.value}")
     elif (absence.reason in DELIBERATE_ABSENCES) != (reason.value in DELIBERATE_ABSENCES):
         since = absence.at if reason.value in DELIBERATE_ABSENCES else now
-        ledger_builder.out_of_rotation[entry_key] = OutOfRotation(at=since, reason=reason.value)
-        ledger_builder.record_change(candidate.cluster, f"{entry_key} stays out: {reason.value}")
-    ledger_builder.drain_schedules.pop(entry_key, None)
-    had_recovered = ledger_builder.recovered_at.pop(entry_key, None) is not None
+        ledger_builder.out_of_rotation[cluster_access] = OutOfRotation(at=since, reason=reason.value)
+        ledger_builder.record_change(candidate.cluster, f"{cluster_access} stays out: {reason.value}")
+    ledger_builder.drain_schedules.pop(cluster_access, None)
+    had_recovered = ledger_builder.recovered_at.pop(cluster_access, None) is not None
     if absence is not None and had_recovered and reason.value not in DELIBERATE_ABSENCES:
-        ledger_builder.flap_penalties[entry_key] = penalty_after_failure(
-            ledger_builder.flap_penalties.get(entry_key), now
+        ledger_builder.flap_penalties[cluster_access] = penalty_after_failure(
+            ledger_builder.flap_penalties.get(cluster_access), now
         )  # it flapped before failback
-    if ledger_builder.paused_ramp_percents.pop(entry_key, None) is not None or had_recovered:
-        ledger_builder.record_change(candidate.cluster, f"{entry_key} stopped recovering")
+    if ledger_builder.paused_ramp_percents.pop(cluster_access, None) is not None or had_recovered:
+        ledger_builder.record_change(candidate.cluster, f"{cluster_access} stopped recovering")
 
 
 def _record_recovery(
-    ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, entry_key: str, *, is_only_cluster: bool
+    ledger_builder: _LedgerBuilder,
+    candidate: RoutingCandidate,
+    cluster_access: str,
+    *,
+    no_other_in_rotation: bool,
 ) -> None:
     service = ledger_builder.service
     view = service.view(candidate.cluster, candidate.access)
-    if is_only_cluster or is_in_shared_outage(
-        ledger_builder.out_of_rotation[entry_key], service.spec, service.now
+    if no_other_in_rotation or is_in_shared_outage(
+        ledger_builder.out_of_rotation[cluster_access], service.spec, service.now
     ):
-        del ledger_builder.out_of_rotation[entry_key]
-        ledger_builder.recovered_at.pop(entry_key, None)
-        reason = "no other cluster is in rotation" if is_only_cluster else "all clusters had failed together"
-        ledger_builder.record_change(
-            candidate.cluster, f"{entry_key} recovered and takes traffic at once: {reason}"
+        del ledger_builder.out_of_rotation[cluster_access]
+        ledger_builder.recovered_at.pop(cluster_access, None)
+        reason = (
+            "no other cluster is in rotation" if no_other_in_rotation else "all clusters had failed together"
         )
-    elif failback_blocker(service, view, entry_key, service.active_overrides[candidate.cluster]) is None:
-        del ledger_builder.out_of_rotation[entry_key]
-        ledger_builder.recovered_at[entry_key] = service.now
-        ledger_builder.record_change(candidate.cluster, f"{entry_key} recovered and is ramping up")
-    elif entry_key not in ledger_builder.recovered_at:
-        ledger_builder.recovered_at[entry_key] = service.now
-        ledger_builder.record_change(candidate.cluster, f"{entry_key} recovered and is waiting for failback")
+        ledger_builder.record_change(
+            candidate.cluster, f"{cluster_access} recovered and takes traffic at once: {reason}"
+        )
+    elif failback_blocker(service, view, cluster_access, service.active_overrides[candidate.cluster]) is None:
+        del ledger_builder.out_of_rotation[cluster_access]
+        ledger_builder.recovered_at[cluster_access] = service.now
+        ledger_builder.record_change(candidate.cluster, f"{cluster_access} recovered and is ramping up")
+    elif cluster_access not in ledger_builder.recovered_at:
+        ledger_builder.recovered_at[cluster_access] = service.now
+        ledger_builder.record_change(
+            candidate.cluster, f"{cluster_access} recovered and is waiting for failback"
+        )
 
 
 def _record_shared_outage(ledger_builder: _LedgerBuilder, candidates: Sequence[RoutingCandidate]) -> None:
@@ -289,64 +297,68 @@ def _forget_shared_outage(ledger_builder: _LedgerBuilder, candidate: RoutingCand
 
 
 def _record_ramp_progress(
-    ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, entry_key: str
+    ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, cluster_access: str
 ) -> None:
     """Record a drain that starts or is undone, or a ramp that pauses, resumes or finishes."""
     service = ledger_builder.service
     view = service.view(candidate.cluster, candidate.access)
-    ramp = recovery_ramp(service, entry_key)
-    if _record_drain(ledger_builder, candidate, entry_key):
+    ramp = recovery_ramp(service, cluster_access)
+    if _record_drain(ledger_builder, candidate, cluster_access):
         return
-    if view.ramps_paused_at is not None and ramp is not None and ramp_percent(service, view, entry_key) < 100:
-        del ledger_builder.recovered_at[entry_key]
-        ledger_builder.paused_ramp_percents[entry_key] = ramp_percent(service, view, entry_key)
+    if (
+        view.ramps_paused_at is not None
+        and ramp is not None
+        and ramp_percent(service, view, cluster_access) < 100
+    ):
+        del ledger_builder.recovered_at[cluster_access]
+        ledger_builder.paused_ramp_percents[cluster_access] = ramp_percent(service, view, cluster_access)
         ledger_builder.record_change(
             candidate.cluster,
-            f"{entry_key} paused at {ledger_builder.paused_ramp_percents[entry_key]} % "
+            f"{cluster_access} paused at {ledger_builder.paused_ramp_percents[cluster_access]} % "
             f"while {candidate.cluster} is silent",
         )
-    elif view.ramps_paused_at is None and entry_key in ledger_builder.paused_ramp_percents:
+    elif view.ramps_paused_at is None and cluster_access in ledger_builder.paused_ramp_percents:
         ramp_settings = service.spec.routing.ramp
-        ledger_builder.recovered_at[entry_key] = resume_ramp(
-            ledger_builder.paused_ramp_percents.pop(entry_key),
+        ledger_builder.recovered_at[cluster_access] = resume_ramp(
+            ledger_builder.paused_ramp_percents.pop(cluster_access),
             service.now,
             ramp_settings.step,
             ramp_settings.every,
         ).started_at
-        ledger_builder.record_change(candidate.cluster, f"{entry_key} resumed ramping up")
+        ledger_builder.record_change(candidate.cluster, f"{cluster_access} resumed ramping up")
     elif ramp is not None and service.now >= ramp.ends_at + service.spec.dns.ttl.max:
-        del ledger_builder.recovered_at[entry_key]
-        ledger_builder.record_change(candidate.cluster, f"{entry_key} has ramped up")
+        del ledger_builder.recovered_at[cluster_access]
+        ledger_builder.record_change(candidate.cluster, f"{cluster_access} has ramped up")
 
 
-def _record_drain(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, entry_key: str) -> bool:
+def _record_drain(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, cluster_access: str) -> bool:
     """Record a drain that starts or ends. Returns True if one ended early and now ramps back up."""
     service = ledger_builder.service
     overrides = ledger_builder.service.overrides_for(candidate.cluster, candidate.access)
     if overrides.drains:
         furthest = max(overrides.drains, key=lambda drain: _drain_progress(service, drain))
         drain_schedule = (furthest.created_at, furthest.step, furthest.every_s)
-        if ledger_builder.drain_schedules.get(entry_key) != drain_schedule and all(
+        if ledger_builder.drain_schedules.get(cluster_access) != drain_schedule and all(
             map(math.isfinite, drain_schedule)
         ):
-            ledger_builder.drain_schedules[entry_key] = drain_schedule
-            ledger_builder.record_change(candidate.cluster, f"{entry_key} is being drained")
+            ledger_builder.drain_schedules[cluster_access] = drain_schedule
+            ledger_builder.record_change(candidate.cluster, f"{cluster_access} is being drained")
         return False
-    cancelled_percent = cancelled_drain_percent(service, overrides, entry_key)
+    cancelled_percent = cancelled_drain_percent(service, overrides, cluster_access)
     if cancelled_percent is None:
         return False
-    del ledger_builder.drain_schedules[entry_key]
-    ledger_builder.recovered_at.pop(entry_key, None)
+    del ledger_builder.drain_schedules[cluster_access]
+    ledger_builder.recovered_at.pop(cluster_access, None)
     if service.view(candidate.cluster, candidate.access).ramps_paused_at is not None:
-        ledger_builder.paused_ramp_percents[entry_key] = cancelled_percent
+        ledger_builder.paused_ramp_percents[cluster_access] = cancelled_percent
     elif cancelled_percent < 100:
         ramp_settings = service.spec.routing.ramp
-        ledger_builder.recovered_at[entry_key] = resume_ramp(
+        ledger_builder.recovered_at[cluster_access] = resume_ramp(
             cancelled_percent, service.now, ramp_settings.step, ramp_settings.every
         ).started_at
-        ledger_builder.paused_ramp_percents.pop(entry_key, None)
+        ledger_builder.paused_ramp_percents.pop(cluster_access, None)
     ledger_builder.record_change(
-        candidate.cluster, f"{entry_key} is no longer drained and ramps up from {cancelled_percent} %"
+        candidate.cluster, f"{cluster_access} is no longer drained and ramps up from {cancelled_percent} %"
     )
     return True
 
@@ -355,10 +367,10 @@ def _drain_progress(service: ServiceInputs, drain: Override) -> int:
     return StepRamp(drain.created_at, drain.step, drain.every_s).percent(service.now)
 
 
-def _record_below_half(ledger_builder: _LedgerBuilder, cluster_name: str, is_suppressed: bool) -> None:
+def _record_below_half(ledger_builder: _LedgerBuilder, cluster_name: str, is_flap_damped: bool) -> None:
     """Record that a cluster is under half healthy. A flapping one recovers only when damping ends."""
     is_low = is_below_half_healthy(ledger_builder.service.counts_by_cluster[cluster_name]) or (
-        is_suppressed and cluster_name in ledger_builder.below_half_healthy_since
+        is_flap_damped and cluster_name in ledger_builder.below_half_healthy_since
     )
     if is_low and cluster_name not in ledger_builder.below_half_healthy_since:
         ledger_builder.below_half_healthy_since[cluster_name] = ledger_builder.service.now

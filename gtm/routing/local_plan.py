@@ -71,7 +71,9 @@ def plan_with_local_results(
     pending_rows = {row for row, route in routes.items() if _is_client_route(route)}
     # Only if nothing in rotation passes may a cluster return before its recovery is recorded.
     for allow_recovery in (False, True):
-        local_inputs = _with_own_results(service, own_results, in_use, allow_recovery=allow_recovery)
+        local_inputs = _with_own_results(
+            service, own_results, in_use, allow_unrecorded_recovery=allow_recovery
+        )
         passing = {
             name
             for name, destinations in local_inputs.destinations_by_cluster.items()
@@ -138,16 +140,17 @@ def _own_result(
 
 def _with_own_results(
     service: ServiceInputs,
-    own_results: Mapping[str, OwnResults],
+    local_checks_by_cluster: Mapping[str, OwnResults],
     clusters_in_use: set[str],
     *,
-    allow_recovery: bool,
+    allow_unrecorded_recovery: bool,
 ) -> ServiceInputs:
     """Return the inputs with the node's results. A cluster that is not in use must pass to be chosen."""
     destinations = dict(service.destinations_by_cluster)
-    for name, results in own_results.items():
+    for name, results in local_checks_by_cluster.items():
         healthy = {
-            address: (address.healthy and result is not False) or (allow_recovery and result is True)
+            address: (address.healthy and result is not False)
+            or (allow_unrecorded_recovery and result is True)
             for address, result in results.items()
         }
         if name not in clusters_in_use and True not in results.values():
@@ -167,7 +170,7 @@ def _with_own_results(
             changed = tuple([replace(address, healthy=healthy[address]) for address in healthy])
             destinations[name] = ClusterDestinations(changed, are_targets)
     ledger = replace(service.ledger, declined={})
-    if allow_recovery:
+    if allow_unrecorded_recovery:
         ledger = replace(ledger, out={}, returned={}, held={})
     return dataclasses.replace(service, destinations_by_cluster=destinations, ledger=ledger)
 

@@ -223,7 +223,7 @@ class _PartitionedSources:
     """One problem for all sources with known demand, and the routes of the other sources by row."""
 
     context: "_ServiceContext"
-    routes_by_source_row: dict[int, Route]
+    waterfall_routes_by_row: dict[int, Route]
     problem: FlowProblem | None
 
 
@@ -234,7 +234,7 @@ def _routes(
     constrained_flows: ConstrainedFlows | None,
 ) -> BudgetedRoutes:
     partition = _partition_sources(service, candidates, fleet)
-    routes = dict(partition.routes_by_source_row)
+    routes = dict(partition.waterfall_routes_by_row)
     if partition.problem is not None:
         routes |= optimize_routes(partition.problem, constrained_flows)
     unrouted_rows = [row for row in range(len(fleet.traffic_sources)) if row not in routes]
@@ -261,7 +261,7 @@ def _partition_sources(
         _, routes = _route_each_source(
             service, candidates, fleet, context, rank_candidates(service, candidates, fleet, None, all_rows)
         )
-        return _PartitionedSources(context=context, routes_by_source_row=routes, problem=None)
+        return _PartitionedSources(context=context, waterfall_routes_by_row=routes, problem=None)
     costs = costs_of(service, fleet)
     uniform_sources = (
         group_uniform_sources(
@@ -285,7 +285,7 @@ def _partition_sources(
         problem = build_flow_problem(
             service, capacity, context.endpoint_rps_by_cluster, optimizer_sources, costs
         )
-    return _PartitionedSources(context=context, routes_by_source_row=routes, problem=problem)
+    return _PartitionedSources(context=context, waterfall_routes_by_row=routes, problem=problem)
 
 
 def _route_each_source(
@@ -317,7 +317,9 @@ def _route_each_source(
             if optimizer_source is not None:
                 optimizer_sources.append(optimizer_source)
                 continue
-        elif context.can_use_nearest and caller not in context.slow_path_callers and source_candidates:
+        elif (
+            context.can_use_nearest and caller not in context.slow_path_caller_clusters and source_candidates
+        ):
             nearest = nearest_route(
                 traffic_source.source,
                 caller,
@@ -360,7 +362,7 @@ class _ServiceContext:
     """Whether, in addition, all candidates are fully in rotation."""
     can_use_nearest: bool
     """Whether `nearest_route` gives the right route."""
-    slow_path_callers: Collection[str]
+    slow_path_caller_clusters: Collection[str]
     """The callers that cannot use the fast path."""
 
 
@@ -392,7 +394,7 @@ def _service_context(
         all_eligible=has_no_special_cases and all_fully_eligible(candidates.values()),
         can_use_nearest=has_no_special_cases
         and can_use_nearest_route(service.spec.routing, remote_candidates),
-        slow_path_callers={
+        slow_path_caller_clusters={
             name for name in service.cluster_names if not is_fully_in_or_out(candidates[name, Access.LOCAL])
         }
         | fleet.unreachable_by_source.keys(),

@@ -78,18 +78,20 @@ class LoadedSettings(Generic[Model]):
 def load_settings(
     model: type[Model],
     path: Path | None,
-    environment: Mapping[str, str],
+    environment_variables: Mapping[str, str],
     *,
     flag_values_by_path: Mapping[str, Raw] | None = None,
 ) -> Model:
     """Load the settings. Raises ConfigError with every error in the file, environment and flags."""
-    return load_with_origins(model, path, environment, flag_values_by_path=flag_values_by_path).settings
+    return load_with_origins(
+        model, path, environment_variables, flag_values_by_path=flag_values_by_path
+    ).settings
 
 
 def load_with_origins(
     model: type[Model],
     path: Path | None,
-    environment: Mapping[str, str],
+    environment_variables: Mapping[str, str],
     *,
     flag_values_by_path: Mapping[str, Raw] | None = None,
 ) -> LoadedSettings[Model]:
@@ -102,7 +104,7 @@ def load_with_origins(
     errors: list[str] = []
     origins: dict[tuple[str, ...], tuple[SettingOrigin, str]] = {}
     _record_origins(merged, (), (SettingOrigin.FILE, str(path)), origins)
-    for name, text in sorted(environment.items()):
+    for name, text in sorted(environment_variables.items()):
         if not _is_setting(name, text):
             continue
         keys = tuple(name.removeprefix(VARIABLE_PREFIX).lower().split("__"))
@@ -131,9 +133,9 @@ def load_with_origins(
     return LoadedSettings(settings=settings, origin_by_path=origins)
 
 
-def check_files(settings: BaseModel, path_prefix: str = "settings") -> tuple[str, ...]:
+def check_files(settings: BaseModel, setting_path_prefix: str = "settings") -> tuple[str, ...]:
     """Return errors for certificate, key and password files that are missing, unreadable or not private."""
-    return tuple(_section_file_errors(settings, path_prefix))
+    return tuple(_section_file_errors(settings, setting_path_prefix))
 
 
 def _section_file_errors(section: BaseModel, section_path: str) -> list[str]:
@@ -206,18 +208,18 @@ def _is_setting(variable_name: str, variable_value: str) -> bool:
 
 def _record_origins(
     value: Raw,
-    path: tuple[str, ...],
+    setting_path: tuple[str, ...],
     origin_and_name: tuple[SettingOrigin, str],
     origin_by_path: dict[tuple[str, ...], tuple[SettingOrigin, str]],
 ) -> None:
-    if path:
-        origin_by_path[path] = origin_and_name
+    if setting_path:
+        origin_by_path[setting_path] = origin_and_name
     if isinstance(value, dict):
         for key, child in value.items():
-            _record_origins(child, (*path, key), origin_and_name, origin_by_path)
+            _record_origins(child, (*setting_path, key), origin_and_name, origin_by_path)
     elif isinstance(value, list):
         for index, child in enumerate(value):
-            _record_origins(child, (*path, str(index)), origin_and_name, origin_by_path)
+            _record_origins(child, (*setting_path, str(index)), origin_and_name, origin_by_path)
 
 
 def _unknown_variable_error(model: type[BaseModel], setting_path: tuple[str, ...], variable_name: str) -> str:
@@ -275,7 +277,7 @@ def _set_value(
 
 def _error_with_location(
     error: FieldError,
-    path: Path,
+    settings_file: Path,
     line_by_path: Mapping[yaml_parser.Path, int],
     origin_by_path: Mapping[tuple[str, ...], tuple[SettingOrigin, str]],
 ) -> str:
@@ -286,30 +288,32 @@ def _error_with_location(
             if origin[0] is not SettingOrigin.FILE:
                 return f"{origin[0]} {origin[1]}: {error}"
             line = line_by_path.get(error.path[:depth])
-            return f"{path}{f':{line}' if line else ''}: {error}"
-    return f"{path}: {error}"
+            return f"{settings_file}{f':{line}' if line else ''}: {error}"
+    return f"{settings_file}: {error}"
 
 
 def _flatten_settings(
-    value: Raw, path: tuple[str, ...], origin_by_path: Mapping[tuple[str, ...], tuple[SettingOrigin, str]]
+    value: Raw,
+    setting_path: tuple[str, ...],
+    origin_by_path: Mapping[tuple[str, ...], tuple[SettingOrigin, str]],
 ) -> list[ShownSetting]:
     if isinstance(value, dict) and value:
         return [
             setting
             for key, child in value.items()
-            for setting in _flatten_settings(child, (*path, key), origin_by_path)
+            for setting in _flatten_settings(child, (*setting_path, key), origin_by_path)
         ]
     origin = (SettingOrigin.DEFAULT, "")
-    for depth in range(len(path), 0, -1):
-        if path[:depth] in origin_by_path:
+    for depth in range(len(setting_path), 0, -1):
+        if setting_path[:depth] in origin_by_path:
             # Values that a section omits are still defaults, even if the section was set.
-            if depth == len(path):
-                origin = origin_by_path[path]
+            if depth == len(setting_path):
+                origin = origin_by_path[setting_path]
             break
     yaml_text = yaml.safe_dump(value, default_flow_style=True, width=10_000, allow_unicode=True).strip()
     return [
         ShownSetting(
-            path=render_path(path),
+            path=render_path(setting_path),
             value=yaml_text.removesuffix("\n...").strip(),
             origin=origin[0],
             origin_name=origin[1],

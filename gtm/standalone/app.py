@@ -61,8 +61,8 @@ async def run_standalone(settings: StandaloneSettings, resource_file: Path, on_r
     state_dir = prepare_state_dir(settings.state_dir)
     store = SqliteStore(
         state_dir / DATABASE,
-        deferred_prefixes=_DEFERRED,
-        lazy_keys=(keys.CLOCK, keys.heartbeat(settings.name)),
+        write_behind_prefixes=_DEFERRED,
+        rarely_saved_keys=(keys.CLOCK, keys.heartbeat(settings.name)),
     )
     try:
         dns = {"listen": ports.dns_addresses(settings.dns.listen, state_dir)}

@@ -47,16 +47,18 @@ class _AppliedFile(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FileChange:
-    """What one version of the file changes. `owned_keys` lists all of its resources."""
+    """What one version of the file changes. `resource_keys_in_file` lists all of its resources."""
 
-    owned_keys: tuple[DocumentKey, ...]
+    resource_keys_in_file: tuple[DocumentKey, ...]
     documents_to_write: Sequence[Document]
     keys_to_delete: Sequence[DocumentKey]
     warnings: Sequence[str]
 
 
-def plan_file_change(world: World, owned_keys: Sequence[DocumentKey], file_text: str) -> FileChange:
-    """Plan replacing the `owned_keys` resources with those in `file_text`.
+def plan_file_change(
+    world: World, keys_in_previous_file: Sequence[DocumentKey], file_text: str
+) -> FileChange:
+    """Plan replacing the `keys_in_previous_file` resources with those in `file_text`.
 
     Raises ConfigError with all errors.
     """
@@ -66,7 +68,7 @@ def plan_file_change(world: World, owned_keys: Sequence[DocumentKey], file_text:
         raise ConfigError(["has no resources that `gtm up` serves; add a DnsZone"])
     keys = {resource.key for resource in documents}
     written = [resource for resource in documents if world.documents.get(resource.key) != resource]
-    deleted = [key for key in owned_keys if key not in keys and key in world.documents]
+    deleted = [key for key in keys_in_previous_file if key not in keys and key in world.documents]
     check_zone_sizes(written)
     planned = prepare(world, written, deleted, load_findings=loaded.findings)
     if errors := [
@@ -79,7 +81,10 @@ def plan_file_change(world: World, owned_keys: Sequence[DocumentKey], file_text:
     if len(documents) < len(loaded.documents):
         warnings.append("warning: Witness resources are skipped, because `gtm up` is its own only witness")
     return FileChange(
-        owned_keys=tuple(sorted(keys)), documents_to_write=written, keys_to_delete=deleted, warnings=warnings
+        resource_keys_in_file=tuple(sorted(keys)),
+        documents_to_write=written,
+        keys_to_delete=deleted,
+        warnings=warnings,
     )
 
 
@@ -146,7 +151,7 @@ class FileSync:
         change = await asyncio.to_thread(plan_file_change, world, self._applied.resources, text)
         if not await self.watcher.confirm(may_be_partial=self._may_be_partial(change, text)):
             return False
-        applied = _AppliedFile(str(self._path), change.owned_keys)
+        applied = _AppliedFile(str(self._path), change.resource_keys_in_file)
         record = Put(OWNED_KEY, msgspec.json.encode(applied))
         if change.documents_to_write or change.keys_to_delete:
             await transactions.write_documents(
@@ -156,7 +161,7 @@ class FileSync:
                 change.keys_to_delete,
                 self._actor,
                 "apply",
-                extra_guards=((), (record,)),
+                extra_compares_and_puts=((), (record,)),
                 confirm_deletion=bool(change.keys_to_delete),
             )
         elif applied != self._applied:

@@ -20,10 +20,11 @@ class _Worker:
     temporary_dir: bytes
 
 
-def describe_orphans(state_dir: Path | None) -> list[str]:
+def describe_orphans(state_dir_filter: Path | None) -> list[str]:
     """Return a message for each killed `gtm up` whose workers still run.
 
-    Without `state_dir`, only the instances that share this command's TMPDIR count, as for running ones.
+    Without `state_dir_filter`, only the instances that share this command's TMPDIR count, as for running
+    ones.
     """
     own_temporary_dir = _normalized(os.environb.get(b"TMPDIR", b""))
     by_state_dir: dict[Path, list[_Worker]] = defaultdict(list)
@@ -32,7 +33,9 @@ def describe_orphans(state_dir: Path | None) -> list[str]:
             worker = _read_worker(process)
             if worker is None or _is_supervised(worker.state_dir):
                 continue
-            if worker.state_dir == state_dir or (not state_dir and worker.temporary_dir == own_temporary_dir):
+            if worker.state_dir == state_dir_filter or (
+                not state_dir_filter and worker.temporary_dir == own_temporary_dir
+            ):
                 by_state_dir[worker.state_dir].append(worker)
     return [_describe(workers) for _, workers in sorted(by_state_dir.items())]
 

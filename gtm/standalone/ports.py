@@ -66,7 +66,7 @@ def _default_address(
     first_port: int,
     socket_types: Sequence[socket.SocketKind],
     port_file: Path,
-    worker_ports: set[int],
+    surviving_worker_ports: set[int],
 ) -> ListenAddress:
     """Return the first free loopback port. A restart tries its previous port first."""
     ports = list(range(first_port, first_port + _ALTERNATIVES))
@@ -76,7 +76,7 @@ def _default_address(
     for port in ports:
         address = ListenAddress(f"127.0.0.1:{port}")
         with suppress(ConfigError):
-            if port in worker_ports or _require_bindable(flag_name, address, socket_types):
+            if port in surviving_worker_ports or _require_bindable(flag_name, address, socket_types):
                 with suppress(OSError):
                     port_file.write_text(f"{port}\n")
                 return address
@@ -122,14 +122,15 @@ def _describe_bind_error(error: OSError, port: int) -> str:
             return str(error.strerror)
 
 
-def _surviving_worker_ports(directory: Path) -> set[int]:
+def _surviving_worker_ports(dns_state_dir: Path) -> set[int]:
     """Return the ports of the workers that outlived a killed process. The pool adopts or replaces them."""
     ports = set()
-    for pid_file in directory.glob("worker-*.pid"):
+    for pid_file in dns_state_dir.glob("worker-*.pid"):
         with suppress(OSError, ValueError):
             slot = int(pid_file.stem.removeprefix("worker-"))
-            arguments = Path(f"/proc/{read_worker_pid(directory, slot)}/cmdline").read_bytes().split(b"\0")
-            if os.fsencode(directory) in arguments:
+            pid = read_worker_pid(dns_state_dir, slot)
+            arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+            if os.fsencode(dns_state_dir) in arguments:
                 ports |= {
                     int(argument.rpartition(b":")[2])
                     for argument in arguments

@@ -31,11 +31,11 @@ async def catch_up_plan_time(store: Store, wall_time: float) -> None:
                 await store.commit((), [Put(keys.CLOCK, codec.encode(round(wall_time, 3)))])
 
 
-async def mark_passes_provisional(store: Store, witness: str) -> None:
+async def mark_passes_provisional(store: Store, witness_name: str) -> None:
     """Mark the passes in a witness's saved votes as provisional."""
     puts = [
         Put(entry.key, codec.encode(with_provisional_passes(votes)))
-        for entry in (await store.list(target_votes_prefix(witness))).entries
+        for entry in (await store.list(target_votes_prefix(witness_name))).entries
         if (votes := codec.decode_if_valid(entry, TargetVotes)) is not None
     ]
     with suppress(NotSaved):  # `gtm status` reports it

@@ -63,8 +63,8 @@ def signals(cluster: str, shard: str) -> str:
     return f"clusters/{cluster}/signals/{shard}"
 
 
-def gateway_status(cluster: str, node_id: str) -> str:
-    return f"clusters/{cluster}/gateways/{node_id}"
+def gateway_status(cluster: str, envoy_node_id: str) -> str:
+    return f"clusters/{cluster}/gateways/{envoy_node_id}"
 
 
 def log_requests(cluster: str) -> str:

@@ -61,9 +61,9 @@ class Election:
         """Whether this process is certainly the leader, by the local monotonic clock."""
         return time.monotonic() < self._leader_until_s
 
-    def publish_notes(self, *notes: str) -> None:
+    def publish_notes(self, *alerts: str) -> None:
         """Share these lines with other processes while leading. Only the first 20 are stored."""
-        truncated = tuple(note[:_MAX_NOTE_LENGTH] for note in notes[:_MAX_NOTES])
+        truncated = tuple(note[:_MAX_NOTE_LENGTH] for note in alerts[:_MAX_NOTES])
         if truncated != self._notes:
             self._notes = truncated
             self._notes_changed.set()

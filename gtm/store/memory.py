@@ -187,10 +187,10 @@ class MemoryStore:
         skipped = tuple(skip_prefixes)
         return [key for key in keys if not key.startswith(skipped)] if skipped else keys
 
-    def _next_batch(self, revision: int, prefix: str) -> Batch | None:
-        for batch in self._history[max(0, len(self._history) - (self._revision - revision)) :]:
+    def _next_batch(self, after_revision: int, prefix: str) -> Batch | None:
+        for batch in self._history[max(0, len(self._history) - (self._revision - after_revision)) :]:
             changes = tuple(change for change in batch.changes if change.key.startswith(prefix))
-            if batch.revision > revision and changes:
+            if batch.revision > after_revision and changes:
                 return Batch(changes, batch.revision)
         return None
 

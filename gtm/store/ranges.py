@@ -33,15 +33,15 @@ async def read_range(
 
 
 async def read_values(
-    store: Store, listed_entries: Sequence[Entry], known_keys: Container[str] = ()
+    store: Store, listed_entries: Sequence[Entry], keys_to_skip: Container[str] = ()
 ) -> AsyncIterator[tuple[str, list[Entry]]]:
-    """Read the values of a keys-only listing in chunks, from its end, leaving out `known_keys`.
+    """Read the values of a keys-only listing in chunks, from its end, leaving out `keys_to_skip`.
 
     Yields each chunk in key order, with the lowest key covered so far. Keys deleted meanwhile are left out.
     """
     for stop in range(len(listed_entries), 0, -_VALUES_PER_READ):
         chunk = [entry.key for entry in listed_entries[max(0, stop - _VALUES_PER_READ) : stop]]
-        if unread_keys := [key for key in chunk if key not in known_keys]:
+        if unread_keys := [key for key in chunk if key not in keys_to_skip]:
             count = chunk.index(unread_keys[-1]) - chunk.index(unread_keys[0]) + 1
             entries = await read_range(store, unread_keys[0], key_after(unread_keys[-1]), count)
             yield chunk[0], [entry for entry in entries if entry.key in unread_keys]

@@ -37,14 +37,15 @@ class SqliteStore(MemoryStore):
     `commit` returns once the change is on disk, unless all of its keys start with one of the deferred
     prefixes. Leases start again with their whole TTL when the file is opened, as in etcd.
 
-    `lazy_keys` are deferred keys that change all the time. They are saved with the next other change, on
-    `save_soon` and on `close`. The file reserves their revisions ahead, so a crash never lowers the revision.
+    `rarely_saved_keys` are deferred keys that change all the time. They are saved with the next other change,
+    on `save_soon` and on `close`. The file reserves their revisions ahead, so a crash never lowers the
+    revision.
 
     Raises ConfigError if the file is in use, corrupt, of a newer format or cannot be created.
     """
 
     def __init__(
-        self, path: Path, *, deferred_prefixes: Sequence[str] = (), lazy_keys: Sequence[str] = ()
+        self, path: Path, *, write_behind_prefixes: Sequence[str] = (), rarely_saved_keys: Sequence[str] = ()
     ) -> None:
         super().__init__()
         self._file = SqliteFile(path)
@@ -55,8 +56,8 @@ class SqliteStore(MemoryStore):
         self.replace(listing)
         self._leases = {lease: (ttl_s, self._timer(lease, ttl_s)) for lease, ttl_s in leases.items()}
         self._lease_ids = count(max(leases, default=0) + 1)
-        self._deferred_prefixes = tuple(deferred_prefixes)
-        self._lazy_keys = frozenset(lazy_keys)
+        self._deferred_prefixes = tuple(write_behind_prefixes)
+        self._lazy_keys = frozenset(rarely_saved_keys)
         self._save_due_revision = self._revision
         self._history_bytes = 0
         self._unsaved_keys: set[str] = set()

@@ -213,6 +213,6 @@ class WorldBuilder:
             self._mutations[world_field] = self.finished_map(world_field).mutate()
         return self._mutations[world_field]
 
-    def _discard(self, world_field: str, key: object) -> None:
-        if key in self.view(world_field):
-            del self._edit(world_field)[key]
+    def _discard(self, world_field: str, map_key: object) -> None:
+        if map_key in self.view(world_field):
+            del self._edit(world_field)[map_key]

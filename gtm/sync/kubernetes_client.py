@@ -86,7 +86,7 @@ class ClusterObjects:
         (group, version, plural), metadata = group_version_plural, manifest["metadata"]
         scope = f"namespaces/{metadata['namespace']}/" if metadata.get("namespace") else ""
         path = f"/apis/{group}/{version}/{scope}{plural}/{metadata['name']}/status"
-        with _translate_errors(ignored_status=NOT_FOUND):
+        with _translate_errors(ignored_http_status=NOT_FOUND):
             await self._api.patch(path, dict, {"status": status})
 
 
@@ -126,11 +126,11 @@ def _parse_path(path: str) -> tuple[GroupVersionPlural, str, str]:
 
 
 @contextmanager
-def _translate_errors(ignored_status: int | None = None) -> Iterator[None]:
+def _translate_errors(ignored_http_status: int | None = None) -> Iterator[None]:
     try:
         yield
     except KubernetesApiError as error:
-        if error.code != ignored_status:
+        if error.code != ignored_http_status:
             rejection = ClusterRefused(f"the cluster's API: {error}")
             rejection.retry_after_s = error.retry_after_s
             raise rejection from error

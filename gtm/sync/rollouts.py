@@ -31,11 +31,13 @@ def rollout_name(manifest: JsonObject) -> str:
     return f"{key.namespace}/{key.name}"
 
 
-def pending_trigger(manifest: JsonObject, run_view: JsonObject) -> str:
+def pending_trigger(manifest: JsonObject, latest_run_json: JsonObject) -> str:
     """Return the annotation's value if it has not started a run yet, or else ''."""
     trigger = _start_annotation(manifest)
     return (
-        "" if trigger in (run_view.get("trigger"), (manifest.get("status") or {}).get("trigger")) else trigger
+        ""
+        if trigger in (latest_run_json.get("trigger"), (manifest.get("status") or {}).get("trigger"))
+        else trigger
     )
 
 
@@ -52,7 +54,7 @@ def conflicting_rollouts(pending_manifests: Sequence[JsonObject]) -> set[str]:
 def render_rollout_status(
     manifest: JsonObject,
     result: SyncResult,
-    run_view: JsonObject,
+    latest_run_json: JsonObject,
     *,
     start_error: str,
     findings: Sequence[str],
@@ -61,22 +63,22 @@ def render_rollout_status(
     """Return the object's new `status`. `start_error` says why its annotation could not start a run."""
     before = manifest.get("status") or {}
     fields = {"phase": NOT_STARTED, "trigger": before.get("trigger", "")}
-    if run_view.get("run_id"):
+    if latest_run_json.get("run_id"):
         fields |= {
-            "phase": run_view["phase"],
-            "message": run_view["message"],
-            "runId": run_view["run_id"],
-            "wave": f"{run_view['wave']}/{len(run_view['waves'])}",
-            "step": f"{run_view['step']}/{len(run_view['steps'])}",
-            "weight": f"{run_view['weight']}%",
+            "phase": latest_run_json["phase"],
+            "message": latest_run_json["message"],
+            "runId": latest_run_json["run_id"],
+            "wave": f"{latest_run_json['wave']}/{len(latest_run_json['waves'])}",
+            "step": f"{latest_run_json['step']}/{len(latest_run_json['steps'])}",
+            "weight": f"{latest_run_json['weight']}%",
         }
-        if run_view["trigger"] and run_view["trigger"] == _start_annotation(manifest):
-            fields["trigger"] = run_view["trigger"]
+        if latest_run_json["trigger"] and latest_run_json["trigger"] == _start_annotation(manifest):
+            fields["trigger"] = latest_run_json["trigger"]
     elif before.get("phase") in _RESULTS:  # a later rollout of the service has replaced the run
         fields |= {
             name: before.get(name, "") for name in ("phase", "message", "runId", "wave", "step", "weight")
         }
-    if pending_trigger(manifest, run_view):
+    if pending_trigger(manifest, latest_run_json):
         fields |= {"phase": PENDING, "message": start_error or result.message}
     phase, message = fields["phase"], fields.get("message", "")
     reason = phase.title().replace("-", "")

@@ -69,9 +69,11 @@ def findings_by_document(findings: Iterable[str]) -> dict[str, tuple[str, ...]]:
     return by_resource
 
 
-def cluster_state(cluster_statuses: Iterable[JsonObject], name: str) -> JsonObject:
+def cluster_state(cluster_statuses: Iterable[JsonObject], cluster_name: str) -> JsonObject:
     """Return the status fields of a Cluster: its agent's liveness."""
-    return next(({"agent": row["liveness"] or ""} for row in cluster_statuses if row["name"] == name), {})
+    return next(
+        ({"agent": row["liveness"] or ""} for row in cluster_statuses if row["name"] == cluster_name), {}
+    )
 
 
 def service_state(share_rows_by_cluster: Mapping[str, JsonObject]) -> JsonObject:

@@ -153,11 +153,13 @@ def _unverified_context(only_curve: str | None = None) -> ssl.SSLContext:
     return context
 
 
-async def get_ready(stream: _Stream, host: str) -> float:
+async def get_ready(stream: _Stream, host_header: str) -> float:
     """Return the response time in seconds. Raises OSError, EOFError or WireError unless the status is 200."""
     reader, writer = stream
     sent_at = time.monotonic()
-    writer.write(f"GET {READY_PATH} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: gtm-witness\r\n\r\n".encode())
+    writer.write(
+        f"GET {READY_PATH} HTTP/1.1\r\nHost: {host_header}\r\nUser-Agent: gtm-witness\r\n\r\n".encode()
+    )
     head = await reader.readuntil(b"\r\n\r\n")
     elapsed_s = time.monotonic() - sent_at
     status, length, can_reuse = _parse_head(head)

@@ -27,7 +27,7 @@ def clusters_without_quorum(world: World) -> set[str]:
             continue
         counted = counted_witnesses(all_witnesses, name, cluster.site, cluster.spec.locality.region)
         if tally(
-            all_witnesses, counted, lambda _: False, is_cluster_stale=False, heartbeat_loss=None
+            all_witnesses, counted, lambda _: False, is_agent_silent=False, heartbeat_loss=None
         ).has_quorum:
             continue
         public = gateways_with_listener(world.profiles[name].gateways, Side.PUBLIC)
@@ -61,10 +61,10 @@ class LocalGatewayProbes:
         }
         self.results = saved_results
 
-    async def probe(self, world: World, clusters: Collection[str]) -> None:
+    async def probe(self, world: World, clusters_to_probe: Collection[str]) -> None:
         """Run one round, and forget all other clusters."""
         targets: list[ListenerTarget] = []
-        for cluster in clusters:
+        for cluster in clusters_to_probe:
             for gateway in world.profiles[cluster].gateways:
                 if not gateway.ports.public:
                     continue
@@ -75,7 +75,7 @@ class LocalGatewayProbes:
                         listener=Side.PUBLIC,
                         address=address,
                         port=gateway.ports.public,
-                        connect_only=gateway.is_foreign,
+                        is_tcp_check_only=gateway.is_foreign,
                     )
                     for address in gateway.addresses
                 ]

@@ -346,14 +346,14 @@ class WitnessLoop:
         votes = await self._store.list(target_votes_prefix(self._name))
         if self._inherited_vote_keys is None:
             self._inherited_vote_keys = frozenset(entry.key for entry in votes.entries)
-            self._inherited_until = time.monotonic() + self._settings.startup_grace_s
+            self._inherited_until = time.monotonic() + self._settings.keep_inherited_votes_s
         return {entry.key: entry.value for entry in (*vantages.entries, *votes.entries)}
 
-    def _restore_votes(self, stored_by_etcd_key: Mapping[str, bytes]) -> None:
+    def _restore_votes(self, stored_votes_by_key: Mapping[str, bytes]) -> None:
         """Restore the votes and the round number that were published before a restart."""
         previous = self.heartbeat_lease.previous
         newest_round = previous.round if previous else 0
-        for key, value in stored_by_etcd_key.items():
+        for key, value in stored_votes_by_key.items():
             try:
                 vantage = decode(key, value)
             except RecordError:

@@ -81,7 +81,7 @@ class Prober:
         try:
             if isinstance(target, PeerTarget):
                 return ReadyConnection(target.address, target.port, PEER_SERVER_NAME, self._peer_context())
-            if target.connect_only:
+            if target.is_tcp_check_only:
                 return PortProbe(target.address, target.port)
             if target.listener is Side.PUBLIC:
                 return PublicProbe(target.address, target.port)

@@ -17,7 +17,7 @@ class WitnessTiming:
     healthy_threshold: int = 5
     lease_ttl_s: int = 15
     heartbeat_interval_s: float = 5.0
-    startup_grace_s: float = 30.0
+    keep_inherited_votes_s: float = 30.0
     """How long a starting witness keeps votes on services that it does not check, while it loads state."""
 
     @property

@@ -172,7 +172,8 @@ class TargetChecker:
             if (check_target := _check_target(check))
         }
         self._update_lookups(
-            {key: check.host for key, check in checks_by_key.items() if key not in checked}, group
+            {key: check.address_or_host_name for key, check in checks_by_key.items() if key not in checked},
+            group,
         )
         known = {
             (service, target): {
@@ -190,7 +191,9 @@ class TargetChecker:
         target = check.target_key
         if target in self._results.get(service, ()):
             return self._results[service][target]
-        if is_address(check.host) and why_forbidden(check.host, self._allowed_networks):
+        if is_address(check.address_or_host_name) and why_forbidden(
+            check.address_or_host_name, self._allowed_networks
+        ):
             return {}  # no check would ever correct the old result
         stored = world.target_votes[service].get(self._name) if service in world.target_votes else None
         vote = self.saved_votes.get(service, stored)
@@ -278,7 +281,7 @@ def _inputs_of(world: World) -> _Inputs:
 def _check_target(check: WantedCheck) -> CheckTarget | None:
     if check.check is None or check.port is None:
         return None
-    return CheckTarget(check.check, check.host, check.port)
+    return CheckTarget(check.check, check.address_or_host_name, check.port)
 
 
 def _health_of(results: _Results) -> dict[str, tuple[bool, bool]]:

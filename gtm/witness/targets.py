@@ -20,7 +20,7 @@ class ListenerTarget:
     """One gateway listener at one address.
 
     For an ingress listener, `spiffe_id` is the only accepted ID and `trust_bundle` is its trust domain's
-    bundle (empty if unknown, which prevents verification). `connect_only` selects a TCP health check.
+    bundle (empty if unknown, which prevents verification). `is_tcp_check_only` selects a TCP health check.
     """
 
     cluster: str
@@ -31,7 +31,7 @@ class ListenerTarget:
     spiffe_id: str = ""
     server_name: str = ""
     trust_bundle: str = ""
-    connect_only: bool = False
+    is_tcp_check_only: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,7 +105,7 @@ def gateway_listener_targets(
                     listener=Side.PUBLIC,
                     address=address,
                     port=gateway.ports.public,
-                    connect_only=gateway.is_foreign,
+                    is_tcp_check_only=gateway.is_foreign,
                 )
             )
     return targets

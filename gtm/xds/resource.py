@@ -164,12 +164,12 @@ class UpdatedResources(dict[str, Resource]):
 
     __slots__ = ("_predecessor_token", "changed", "fingerprint_sum", "token")
 
-    def __init__(self, before: Mapping[str, Resource], changed: dict[str, Resource]) -> None:
+    def __init__(self, before: Mapping[str, Resource], added_or_replaced: dict[str, Resource]) -> None:
         super().__init__(before)
-        self.update(changed)
+        self.update(added_or_replaced)
         self.changed: dict[str, Resource] = {}
         self.fingerprint_sum: int = _fingerprint_sum(before)
-        for name, resource in changed.items():
+        for name, resource in added_or_replaced.items():
             old = before.get(name)
             if old is None or old.version != resource.version:
                 self.changed[name] = resource

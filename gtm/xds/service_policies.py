@@ -194,9 +194,9 @@ def _competing_services(claim_counts: Mapping[ServiceKey, int]) -> frozenset[Ser
 
 
 def _public_hosts(
-    document: GlobalService, granted_hosts: Mapping[ServiceKey, tuple[str, ...]]
+    document: GlobalService, hosts_after_conflicts: Mapping[ServiceKey, tuple[str, ...]]
 ) -> tuple[str, ...]:
-    return granted_hosts.get(document.service, document.spec.hosts)
+    return hosts_after_conflicts.get(document.service, document.spec.hosts)
 
 
 def _resolve_claims(conflicting_services: Sequence[GlobalService]) -> _HostAndPortClaims:

@@ -329,7 +329,7 @@ def _ingress_listener(
         jwt_policies,
         catalog.telemetry,
         catalog.partners,
-        plaintext=plaintext,
+        accepts_plaintext=plaintext,
     )
     chains = [port.ingress_chains for parts in exported_services for port in parts.tcp_listeners]
     return tcp_proxy.with_filter_chains(

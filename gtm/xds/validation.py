@@ -148,13 +148,17 @@ def _check_assignments(snapshot: XdsSnapshot, resources_to_check: ResourcesByNam
         yield from check(name, resource, clusters.get(name))
 
 
-def _check_assignment(envoy_cluster_name: str, resource: Resource, cluster: Resource | None) -> list[str]:
-    cluster_names, parts, part_errors = zip(*_assignment_parts(resource), strict=True)
+def _check_assignment(
+    envoy_cluster_name: str, load_assignment: Resource, envoy_cluster: Resource | None
+) -> list[str]:
+    cluster_names, parts, part_errors = zip(*_assignment_parts(load_assignment), strict=True)
     groups = tuple(chain.from_iterable(parts))
-    if cluster is None:
+    if envoy_cluster is None:
         messages = [f"load assignment {envoy_cluster_name}: belongs to no EnvoyCluster"]
     else:
-        messages = list(_check_against_cluster(envoy_cluster_name, groups, _merged_cluster_settings(cluster)))
+        messages = list(
+            _check_against_cluster(envoy_cluster_name, groups, _merged_cluster_settings(envoy_cluster))
+        )
     # When protobuf merges parts, the last value of a singular field wins.
     last_name = next(filter(None, reversed(cluster_names)), "")
     if last_name != envoy_cluster_name:
@@ -199,14 +203,14 @@ _read_part = lru_cache(maxsize=1 << 14)(_parse_assignment)
 """Cached, because the assignments of all clusters share a few parts."""
 
 
-def _passes_quick_check(groups: Groups) -> bool:
+def _passes_quick_check(locality_groups: Groups) -> bool:
     """Return true if a quick check shows that the priorities and addresses have no error.
 
     It requires that only the first priority has several localities, and that all addresses are distinct.
     """
-    if not groups:
+    if not locality_groups:
         return True
-    priorities, localities, weights, endpoint_sets, _ = zip(*groups, strict=True)
+    priorities, localities, weights, endpoint_sets, _ = zip(*locality_groups, strict=True)
     top_count = priorities.count(0)
     if not top_count or priorities[top_count:] != _FAILOVER_PRIORITIES[: len(priorities) - top_count]:
         return False
@@ -267,19 +271,21 @@ def _peer_label(endpoint: endpoint_components_pb2.LbEndpoint) -> str | None:
     return intern(labels.fields[PEER_LABEL].string_value) if labels is not None else None
 
 
-def _check_priorities(groups: Groups) -> Iterator[str]:
+def _check_priorities(locality_groups: Groups) -> Iterator[str]:
     """Check that priorities have no gaps, localities are unique in each, and weights are set and in range."""
-    priorities = {group.priority for group in groups}
+    priorities = {group.priority for group in locality_groups}
     if priorities != set(range(len(priorities))):
         yield f"priorities {sorted(priorities)} have a gap"
     if priorities and max(priorities) > MAX_PRIORITY:
         yield f"priority {max(priorities)} is above {MAX_PRIORITY}"
-    for (priority, locality), count in Counter((group.priority, group.locality) for group in groups).items():
+    for (priority, locality), count in Counter(
+        (group.priority, group.locality) for group in locality_groups
+    ).items():
         if count > 1:
             # Envoy merges duplicates and splits load evenly, ignoring weights. gRPC rejects the resource.
             yield f"locality {'/'.join(locality)} appears twice in priority {priority}"
     totals: Counter[int] = Counter()
-    for group in groups:
+    for group in locality_groups:
         totals[group.priority] += group.weight
         if group.weight == 0:
             yield f"locality {'/'.join(group.locality)} has no weight and would get no traffic"
@@ -288,9 +294,9 @@ def _check_priorities(groups: Groups) -> Iterator[str]:
             yield f"weights of priority {priority} sum to {total}, above {MAX_WEIGHTS}"
 
 
-def _check_addresses(groups: Groups) -> Iterator[str]:
+def _check_addresses(locality_groups: Groups) -> Iterator[str]:
     for body, count in Counter(
-        body for group in groups for body in group.endpoints.serialised_addresses
+        body for group in locality_groups for body in group.endpoints.serialised_addresses
     ).items():
         if count > 1:
             address = address_pb2.Address.FromString(body).socket_address
@@ -344,7 +350,7 @@ class _ClusterSettings(NamedTuple):
     uses_eds: bool
     socket_match_secrets: tuple[tuple[str, str], ...]
     peers_with_socket: frozenset[str]
-    weighs_localities: bool
+    uses_locality_weighted_lb: bool
     has_outlier_detection: bool
     sets_ejection_limit: bool
 
@@ -375,7 +381,7 @@ def _read_cluster_settings(serialised_cluster: bytes) -> _ClusterSettings:
         peers_with_socket=frozenset(
             intern(fields[PEER_LABEL].string_value) for fields in matches if PEER_LABEL in fields
         ),
-        weighs_localities=cluster.common_lb_config.HasField("locality_weighted_lb_config"),
+        uses_locality_weighted_lb=cluster.common_lb_config.HasField("locality_weighted_lb_config"),
         has_outlier_detection=cluster.HasField("outlier_detection"),
         # A lower limit is fine if a user set it. Unset means Envoy's default of 10%, which nobody chose.
         sets_ejection_limit=outlier.HasField("max_ejection_percent") or outlier.always_eject_one_host.value,
@@ -386,17 +392,17 @@ _TRAITS = SizeBoundedMemo(_read_cluster_settings)
 
 
 def _check_against_cluster(
-    envoy_cluster_name: str, groups: Groups, cluster_settings: _ClusterSettings
+    envoy_cluster_name: str, locality_groups: Groups, cluster_settings: _ClusterSettings
 ) -> Iterator[str]:
     """Check a load assignment for anything that its Envoy cluster would reject or ignore."""
-    peers = {group.endpoints.peer_labels for group in groups}
+    peers = {group.endpoints.peer_labels for group in locality_groups}
     if not all(map(cluster_settings.peers_with_socket.issuperset, peers)):
         local_owner = {LOCAL_ZONE} if is_local_cluster(envoy_cluster_name) else set()
         for peer in sorted(frozenset[str]().union(*peers) - cluster_settings.peers_with_socket - local_owner):
             # Every request to this peer would be rejected.
             yield f"load assignment {envoy_cluster_name}: no transport socket for peer {peer}"
-    priorities = {group.priority for group in groups}
-    if len(priorities) < len(groups) and not cluster_settings.weighs_localities:
+    priorities = {group.priority for group in locality_groups}
+    if len(priorities) < len(locality_groups) and not cluster_settings.uses_locality_weighted_lb:
         yield f"EnvoyCluster {envoy_cluster_name}: ignores the weights of localities"
     if (
         len(priorities) > 1

@@ -107,7 +107,7 @@ def gtm_pair(mesh: Mesh) -> Pair:
 async def minimal_pair(folder: Path, backend_port: int, *, http2: bool) -> AsyncIterator[Pair]:
     identity, spiffe_id = folder / "identity", SpiffeId.of(mtls.DOMAIN, "gateway", "a")
     Authority.create(folder / "ca", mtls.DOMAIN)
-    renew_due(folder / "ca", [IdentityRequest(directory=identity, spiffe_id=spiffe_id)])
+    renew_due(folder / "ca", [IdentityRequest(output_directory=identity, spiffe_id=spiffe_id)])
     egress, ingress = free_port(), free_port()
     peer = mtls.static_cluster("next", ingress, mtls.tls_socket("Upstream", identity))
     if http2:

@@ -142,7 +142,7 @@ async def compare_gateways(folder: Path, requests: int) -> None:
     """Requests through an egress side to an ingress side, over mutual TLS and plaintext in turns."""
     identity_folder = folder / "id"
     authority = Authority.create(folder / "speed", DOMAIN)
-    request = IdentityRequest(directory=identity_folder, spiffe_id=SpiffeId.of(DOMAIN, "gateway", "a"))
+    request = IdentityRequest(output_directory=identity_folder, spiffe_id=SpiffeId.of(DOMAIN, "gateway", "a"))
     renew_due(folder / "speed", [request])
     assert authority.trust_domain == DOMAIN
     identity = IdentityFiles(identity_folder)
@@ -214,12 +214,12 @@ def rotate_fleet(folder: Path, count: int) -> tuple[float, float]:
     """Issue every gateway's identity anew, and read each as its agent does: seconds, and cores used."""
     Authority.create(folder / "fleet", DOMAIN)
     requests = [identity_request(DOMAIN, "gateway", f"g{i}", folder / "ids" / f"g{i}") for i in range(count)]
-    files = [IdentityFiles(request.directory) for request in requests]
+    files = [IdentityFiles(request.output_directory) for request in requests]
     assert not renew_due(folder / "fleet", requests).errors
     first = [each.current().chain_pem for each in files]
     due = [identity_request(DOMAIN, "gateway", f"g{i}", folder / "ids" / f"g{i}") for i in range(count)]
     for request in due:
-        (request.directory / "svid.pem").unlink()  # as good as due
+        (request.output_directory / "svid.pem").unlink()  # as good as due
     began, used = time.perf_counter(), _processor_s()
     renewed = renew_due(folder / "fleet", due)
     seen = [each.current().chain_pem for each in files]

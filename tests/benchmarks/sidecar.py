@@ -64,7 +64,7 @@ async def measure_memory(cluster, cluster_count, service_count):
     await cluster.sidecars["orders"].kill()
     cluster.assignment = build_snapshot(fleet.world(), fleet.plan(), "eu")
     cluster.services = [WEB] + [
-        replace(WEB, key=service.service, cluster_ips=(f"10.97.{index // 256}.{index % 256}",))
+        replace(WEB, key=service.service, intercepted_cluster_ips=(f"10.97.{index // 256}.{index % 256}",))
         for index, service in enumerate(others)
     ]
 

@@ -28,7 +28,7 @@ from tests.support.ports import free_port
 _CLUSTER_IP = "172.30.0.10"
 _SERVICE = ClusterService(
     key=ServiceKey(LOCAL.namespace, LOCAL.name),
-    cluster_ips=(_CLUSTER_IP,),
+    intercepted_cluster_ips=(_CLUSTER_IP,),
     selector=frozenset(),
     target_ports=((80, 80), (GRPC_PORT, GRPC_PORT)),
 )
@@ -39,7 +39,7 @@ def intercepted_network():
     """Enter a network namespace that captures the cluster IP. Enter it before gRPC starts its threads."""
     with own_network():
         run_ip(f"route add {_CLUSTER_IP} dev lo src 127.0.0.1")
-        install_rules(CaptureRules(outbound_networks=(_CLUSTER_IP,)))
+        install_rules(CaptureRules(included_outbound_networks=(_CLUSTER_IP,)))
         yield
 
 

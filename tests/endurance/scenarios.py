@@ -32,7 +32,7 @@ async def run(files: Sequence[Path], times: int) -> bool:
     """Whether all passed; the lab has ended when this returns."""
     with tempfile.TemporaryDirectory() as place:
         async with Lab(
-            Path(place) / "lab", lambda text: print(text, file=sys.stderr), with_capacity=True
+            Path(place) / "lab", lambda text: print(text, file=sys.stderr), declare_service_capacity=True
         ) as lab:
             api = ",".join(node.api_address for node in lab.topology.managers)
             gtm = Command(Path(place), GTM_API=api, GTM_IDENTITY=str(lab.paths.operator))

@@ -162,7 +162,7 @@ class Soak:
         await catch_up(self.audit)
         assert not self.audit.chain_errors
         records = len((await stage.store.list("audit/0", keys_only=True)).entries)
-        assert (await audit_store.read_head(stage.store)).sequence == self.changes + 1
+        assert (await audit_store.read_head(stage.store)).last_sequence == self.changes + 1
         sample = Sample(
             day=self.hour / 24,
             changes=self.changes,

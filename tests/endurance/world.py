@@ -157,7 +157,7 @@ class World:
                 agent_address=self.agents[cluster],
                 identity_source=identity,
                 admin_address=f"{place.address}:{place.admin}",
-                secrets_directory=folder,
+                sds_files_directory=folder,
                 send_load_reports=REPORTS_LOAD,
             )
         )

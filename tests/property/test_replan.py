@@ -80,7 +80,7 @@ def test_deferred_services_end_with_the_full_plan(first: World, other: World, ch
     third = second.evolve(**{part: getattr(other, part) for part in changed})
     memory = replan(None, first).plan_cache
     for world in (second, third):
-        memory = replan(memory, world, max_rebalanced=0).plan_cache
+        memory = replan(memory, world, max_rebalanced_services=0).plan_cache
     same(memory, third)
 
 
@@ -105,7 +105,7 @@ def test_what_is_taken_out_at_once_agrees_with_the_full_plan_in_the_end(
     second = first.evolve(**{part: getattr(other, part) for part in changed}, position=Position(1, 8))
     quick = replan(memory, second, removals_only=True)
     found = same(quick.plan_cache, second)
-    assert found.changed_services >= quick.incomplete_services
+    assert found.changed_services >= quick.partly_planned_services
     for key, service in found.plan.services.items():
         for route in quick.plan.services[key].routes:
             full = service.route(route.source)
@@ -114,7 +114,8 @@ def test_what_is_taken_out_at_once_agrees_with_the_full_plan_in_the_end(
             gone = {each.cluster for each in full.excluded}
             assert full.outcome is not None or gone.isdisjoint(each.cluster for each in route.targets)
     assert (
-        replan(quick.plan_cache, second, removals_only=True).incomplete_services >= quick.incomplete_services
+        replan(quick.plan_cache, second, removals_only=True).partly_planned_services
+        >= quick.partly_planned_services
     )
 
 

@@ -73,7 +73,7 @@ def _bootstrap(identity: PurePath | SpireAgent) -> str:
         identity_source=identity,
         is_kubernetes_secret=True,
         admin_address="127.0.0.1:9901",
-        secrets_directory=PurePath("/etc/envoy"),
+        sds_files_directory=PurePath("/etc/envoy"),
         metrics_address="@LISTEN@:15090",
     )
 

@@ -103,7 +103,7 @@ class GatewayStats:
                 late_error_count=due[series, "late errors"],
                 late_success_count=due[series, "late"],
                 waiting_bucket_counts=[due[series, wait_s] for wait_s in _WAITS_S],
-                counts_by_status={
+                error_counts_by_http_status={
                     code: due[series, name] for name, code in _STATUSES.items() if due[series, name]
                 },
             )

@@ -81,7 +81,7 @@ async def start_injected_sidecar(directory, options, *, token, trust_domain, bun
         cluster="eu",
         agent_address=agent,
         admin_address=admin,
-        secrets_directory=directory,
+        sds_files_directory=directory,
         options=options,
     )
     return await Envoy.start(directory, bootstrap, admin, wrapper=as_user(SIDECAR_UID))

@@ -53,14 +53,14 @@ class GatewayAddressTracker:
             if gateway.address
         }
 
-    def gateways(self, region: str = "") -> tuple[Gateway, ...]:
+    def gateways(self, region_for_locality: str = "") -> tuple[Gateway, ...]:
         """Return the gateways whose address is known."""
         return tuple(
             Gateway(
                 name=gateway.name,
                 addresses=self._addresses_by_gateway[gateway.name].addresses,
                 ports=self._addresses_by_gateway[gateway.name].ports,
-                locality=Locality(region, gateway.zone),
+                locality=Locality(region_for_locality, gateway.zone),
                 limits=_limits(gateway),
                 connect_only=gateway.connect_only or msgspec.UNSET,
             )
@@ -157,9 +157,9 @@ def _is_valid_endpoint_address(address_text: str) -> bool:
     )
 
 
-def _load_balancer_port(service: Service, port: int) -> int:
-    """Return the load balancer port that targets `port`, or `port` if there is none."""
+def _load_balancer_port(service: Service, target_port: int) -> int:
+    """Return the load balancer port that targets `target_port`, or `target_port` if there is none."""
     for service_port in service.spec.ports:
-        if port and service_port.target_port == port:
+        if target_port and service_port.target_port == target_port:
             return service_port.port
-    return port
+    return target_port

@@ -43,14 +43,14 @@ class LoadBalancerTracker:
         """Return a service's load balancers, sorted. The old ones apply until a new one has an address."""
         return tuple(sorted(balancer.name for balancer in self._reported.get(key, ())))
 
-    def gateways(self, region: str) -> tuple[Gateway, ...]:
+    def gateways(self, region_for_locality: str) -> tuple[Gateway, ...]:
         """Return the load balancers with known addresses as gateways, sorted by name."""
         gateways = [
             Gateway(
                 name=balancer.name,
                 addresses=addresses,
                 ports=GatewayPorts(public=balancer.port),
-                locality=Locality(region),
+                locality=Locality(region_for_locality),
                 connect_only=True,
             )
             for balancer, addresses in self._addresses.items()
@@ -116,9 +116,9 @@ class LoadBalancerTracker:
                 "balancer_found",
                 addresses={balancer.name: addresses for balancer, addresses in changed_addresses.items()},
             )
-        self._reconcile(asyncio.get_running_loop().time(), has_changed=bool(changed_addresses))
+        self._reconcile(asyncio.get_running_loop().time(), have_addresses_changed=bool(changed_addresses))
 
-    def _reconcile(self, now: float, *, has_changed: bool = False) -> None:
+    def _reconcile(self, now: float, *, have_addresses_changed: bool = False) -> None:
         """Start tracking new load balancers and drop unused ones."""
         in_use = {balancer for balancers in self._declared.values() for balancer in balancers}
         added = {
@@ -143,7 +143,7 @@ class LoadBalancerTracker:
         self._addresses = {
             balancer: addresses for balancer, addresses in all_addresses.items() if balancer not in expired
         }
-        if has_changed or expired or any(added.values()) or self._reported != previously_reported:
+        if have_addresses_changed or expired or any(added.values()) or self._reported != previously_reported:
             self._on_change()
 
 

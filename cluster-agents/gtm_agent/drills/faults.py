@@ -61,11 +61,11 @@ class FaultInjector:
         self._active_settings: dict[int, Mapping[str, float]] = {}
 
     async def prepare(
-        self, fault: FaultPart, caller_spiffe_ids: Sequence[str], *, is_resumed: bool
+        self, fault: FaultPart, partitioned_caller_spiffe_ids: Sequence[str], *, is_resumed: bool
     ) -> PreparedFault:
         """Prepare a fault. Pods are deleted immediately, unless `is_resumed` is set.
 
-        `caller_spiffe_ids` are the remote end of a cut link. Raises OrderRejected.
+        `partitioned_caller_spiffe_ids` are the remote end of a cut link. Raises OrderRejected.
         """
         match fault:
             case ProcessFault(fault="pause"):
@@ -90,9 +90,12 @@ class FaultInjector:
                 description = f"{fault.share:.0%} of requests get HTTP {fault.status}"
                 return self._prepare_at_gateways(description, abort_settings(fault.status, fault.share))
             case CutFault():
-                names = ", ".join(dict.fromkeys(caller.rpartition("/")[2] for caller in caller_spiffe_ids))
+                names = ", ".join(
+                    dict.fromkeys(caller.rpartition("/")[2] for caller in partitioned_caller_spiffe_ids)
+                )
                 return self._prepare_at_gateways(
-                    f"requests from {names} get no response", partition_settings(caller_spiffe_ids)
+                    f"requests from {names} get no response",
+                    partition_settings(partitioned_caller_spiffe_ids),
                 )
         raise OrderRejected(f"{fault.fault}: agents cannot inject this fault")
 

@@ -187,7 +187,9 @@ class DrillOrderExecutor:
                 )
         return None
 
-    async def _begin(self, order: FaultOrder, deadline_s: float, *, is_resumed: bool) -> Callable[[], None]:
+    async def _begin(
+        self, order: FaultOrder, expires_at_loop_time_s: float, *, is_resumed: bool
+    ) -> Callable[[], None]:
         fault = read_fault(order, self._cluster, self._allowed_faults)
         prepared = await self._injector.prepare(fault, order.callers, is_resumed=is_resumed)
         _log.warning("drill_fault_begins", order=order.id, what=prepared.description, again=is_resumed)
@@ -196,7 +198,7 @@ class DrillOrderExecutor:
                 order.id,
                 FaultOrderResult(done=prepared.description, until_s=time.time() + _RESULT_RETENTION_S),
             )
-        self._active[order.id] = _ActiveFault(order.signed_s, deadline_s, prepared.stop_fault)
+        self._active[order.id] = _ActiveFault(order.signed_s, expires_at_loop_time_s, prepared.stop_fault)
         return prepared.start_fault
 
     async def _end(self, order_id: str) -> None:
@@ -223,10 +225,10 @@ class DrillOrderExecutor:
         self._publisher.want(put.key, put.value)
         return put
 
-    def _delete_expired_results(self, order_names: Collection[str]) -> None:
+    def _delete_expired_results(self, order_ids_to_keep: Collection[str]) -> None:
         """Delete the expired results of orders that are gone."""
         now_s = time.time()
-        needed = {*order_names, *self._active}
+        needed = {*order_ids_to_keep, *self._active}
         expired = [
             name for name, result in self._results.items() if name not in needed and result.until_s < now_s
         ]

@@ -102,7 +102,7 @@ def _evaluate_endpoint(
         return None
     if probe_status and probe_status.up is False:
         return EvaluatedEndpoint(
-            endpoint, EndpointCondition.UNHEALTHY, probe_status.reason, inconclusive_reason
+            endpoint, EndpointCondition.UNHEALTHY, probe_status.failure_reason, inconclusive_reason
         )
     return EvaluatedEndpoint(
         endpoint,
@@ -150,7 +150,7 @@ def summarize(
             FailingEndpoint(address=address, port=port, reason=reason)
             for address, port, reason in failing[:MAX_FAILING]
         ),
-        generation=service.generation,
+        generation=service.static_change_count,
         export=service.export or msgspec.UNSET,
         exposure=service.exposed_hosts or msgspec.UNSET,
         doubt=next(
@@ -187,7 +187,7 @@ def _health_sort_key(locality_health: Sequence[LocalityHealth]) -> tuple[float, 
 
 
 def _count_by_locality(
-    evaluated_endpoints: Sequence[EvaluatedEndpoint], default_region: str, subset: str = ""
+    evaluated_endpoints: Sequence[EvaluatedEndpoint], default_region: str, subset_name_to_report: str = ""
 ) -> list[LocalityHealth]:
     """Count endpoints by locality, in sorted order."""
     counts: dict[Locality, Counter[EndpointCondition]] = {}
@@ -198,7 +198,7 @@ def _count_by_locality(
     return [
         LocalityHealth(
             locality=locality,
-            subset=subset,
+            subset=subset_name_to_report,
             total=count.total(),
             healthy=count[EndpointCondition.HEALTHY],
             draining=count[EndpointCondition.DRAINING],

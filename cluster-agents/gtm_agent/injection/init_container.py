@@ -38,7 +38,7 @@ def capture_rules(config: PodConfig, environment: Mapping[str, str]) -> CaptureR
         excluded_inbound_ports=(*config.excluded_inbound_ports, *config.probes_by_listener_port),
         excluded_outbound_ports=config.excluded_outbound_ports,
         excluded_outbound_networks=tuple(excluded_networks),
-        outbound_networks=config.service_networks,
+        included_outbound_networks=config.service_networks,
     )
 
 
@@ -59,7 +59,7 @@ def write_bootstrap(
             cluster=agent.cluster,
             agent_address=agent.address,
             admin_address=f"127.0.0.1:{ADMIN_PORT}",
-            secrets_directory=output_directory,
+            sds_files_directory=output_directory,
             options=options,
             memory_limit_bytes=int(environment["SIDECAR_MEMORY_LIMIT"]),
         )

@@ -111,7 +111,7 @@ def plan_import_writes(
     service_import: ImportedService | None,
     existing_objects: Objects,
     egress_endpoints: EgressEndpoints,
-    api_version: str,
+    service_import_crd_version: str,
 ) -> Iterator[ImportWrite]:
     """Yield the next writes; more may follow. `service_import` is None if no cluster exports the
     service.
@@ -119,7 +119,7 @@ def plan_import_writes(
     While no local gateway is ready, the slices are left unchanged.
     """
     wanted = (
-        _wanted_manifests(key, service_import, existing_objects, egress_endpoints, api_version)
+        _wanted_manifests(key, service_import, existing_objects, egress_endpoints, service_import_crd_version)
         if service_import
         else {}
     )
@@ -159,13 +159,13 @@ def _wanted_manifests(
     service_import: ImportedService,
     existing_objects: Objects,
     egress_endpoints: EgressEndpoints,
-    api_version: str,
+    service_import_crd_version: str,
 ) -> dict[ImportObjectKind, dict[str, JsonObject]]:
     import_object = existing_objects[ImportObjectKind.ROOT].get(key.name)
     derived_service = existing_objects[ImportObjectKind.SERVICE].get(derived_service_name(key.name))
     wanted: dict[ImportObjectKind, dict[str, JsonObject]] = {}
     if import_object is not None:
-        owner = owner_reference_to(import_object, api_version)
+        owner = owner_reference_to(import_object, service_import_crd_version)
         wanted[ImportObjectKind.SERVICE] = {
             derived_service_name(key.name): build_service(key, service_import, owner)
         }
@@ -190,7 +190,7 @@ def _wanted_manifests(
     }
     return wanted | {
         ImportObjectKind.ROOT: {
-            key.name: build_service_import(key, service_import, api_version, addresses, status)
+            key.name: build_service_import(key, service_import, service_import_crd_version, addresses, status)
         }
     }
 
@@ -250,7 +250,7 @@ def derived_service_name(import_name: str) -> str:
 def build_service_import(
     key: ServiceKey,
     service_import: ImportedService,
-    api_version: str,
+    service_import_crd_version: str,
     address_fields: JsonObject,
     status: JsonObject,
 ) -> JsonObject:
@@ -269,7 +269,7 @@ def build_service_import(
     }
     return _with_content_hash(
         {
-            "apiVersion": f"{GROUP}/{api_version}",
+            "apiVersion": f"{GROUP}/{service_import_crd_version}",
             "kind": "ServiceImport",
             "metadata": {
                 "namespace": key.namespace,
@@ -345,10 +345,10 @@ def build_slices(
     return manifests
 
 
-def owner_reference_to(import_object: ImportedObject, api_version: str) -> JsonObject:
+def owner_reference_to(import_object: ImportedObject, service_import_crd_version: str) -> JsonObject:
     """Return the owner reference that deletes an object with its ServiceImport."""
     return {
-        "apiVersion": f"{GROUP}/{api_version}",
+        "apiVersion": f"{GROUP}/{service_import_crd_version}",
         "kind": "ServiceImport",
         "name": import_object.metadata.name,
         "uid": import_object.metadata.uid,
@@ -478,10 +478,10 @@ def _direct_slices(
 
 
 def _slices_by_ip_family(
-    ports: list[JsonObject], named_addresses: Iterable[tuple[str, str]], first_slice_number: int = 0
+    ports: list[JsonObject], hostname_address_pairs: Iterable[tuple[str, str]], first_slice_number: int = 0
 ) -> Iterator[_SliceContent]:
     families: dict[str, list[JsonObject]] = {}
-    for name, address in named_addresses:
+    for name, address in hostname_address_pairs:
         family = f"IPv{ip_address(address).version}"
         endpoint: JsonObject = {"addresses": [address], "conditions": {"ready": True}}
         families.setdefault(family, []).append({**endpoint, "hostname": name} if name else endpoint)

@@ -57,14 +57,14 @@ class _QueryProbe:
     spec: ProbeSpec
     task: "asyncio.Task[None]"
     state: ProbeState = UNKNOWN
-    reason: str = ""
+    failure_reason: str = ""
     inconclusive_reason: str = ""
-    has_error: bool = False
+    last_query_unanswered: bool = False
     """Whether the last query got no usable response."""
 
     @property
     def status(self) -> EndpointProbeStatus:
-        return EndpointProbeStatus(self.state.up, self.reason, self.inconclusive_reason)
+        return EndpointProbeStatus(self.state.up, self.failure_reason, self.inconclusive_reason)
 
 
 class ProbeScheduler:
@@ -162,7 +162,9 @@ class ProbeScheduler:
 
     def alerts(self) -> list[str]:
         """Return one alert for all queries that fail. It omits the reasons, which may quote a response."""
-        services = sorted(str(key.service) for key, query in self._queries.items() if query.has_error)
+        services = sorted(
+            str(key.service) for key, query in self._queries.items() if query.last_query_unanswered
+        )
         if not services:
             return []
         others = f" and {len(services) - 1} more" if len(services) > 1 else ""
@@ -210,9 +212,9 @@ class ProbeScheduler:
         query = self._queries.get(key)
         if query is None or query.spec is not spec or query.inconclusive_reason == reason:
             return
-        if not query.inconclusive_reason or (is_error and not query.has_error):
+        if not query.inconclusive_reason or (is_error and not query.last_query_unanswered):
             _log.warning("probe_unanswered", service=str(key.service), held=query.state.up, reason=reason)
-        query.inconclusive_reason, query.has_error = reason, is_error
+        query.inconclusive_reason, query.last_query_unanswered = reason, is_error
         self._on_change(key.service)
 
     def _record_result(self, key: EndpointKey, spec: ProbeSpec, failure_reason: str | None) -> None:
@@ -227,13 +229,13 @@ class ProbeScheduler:
         else:
             query.state = next_probe_state(query.state, failure_reason is None, spec.thresholds)
         if inconclusive_reason:
-            query.inconclusive_reason, query.has_error = "", False
+            query.inconclusive_reason, query.last_query_unanswered = "", False
             _log.info("probe_answered_again", service=str(key.service))
         if query.state.up == was_up:
             if inconclusive_reason:
                 self._on_change(key.service)
             return
-        query.reason = failure_reason or ""
+        query.failure_reason = failure_reason or ""
         _log_transition(key, was_up, query.status)
         self._on_change(key.service)
 
@@ -242,7 +244,11 @@ def _log_transition(key: EndpointKey, was_up: bool | None, status: EndpointProbe
     if status.up != was_up and (was_up is not None or not status.up):
         endpoint = f"{key.address}:{key.port}" if key.address else "all"
         _log.info(
-            "endpoint_turned", service=str(key.service), endpoint=endpoint, up=status.up, reason=status.reason
+            "endpoint_turned",
+            service=str(key.service),
+            endpoint=endpoint,
+            up=status.up,
+            reason=status.failure_reason,
         )
 
 

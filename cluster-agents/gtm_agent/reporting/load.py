@@ -44,8 +44,8 @@ def smooth_rate(previous_rate: float | None, sampled_rate: float, elapsed_s: flo
     return previous_rate + (sampled_rate - previous_rate) * -math.expm1(-max(0.0, elapsed_s) / constant_s)
 
 
-def rates_by_source(load: GatewayLoad, default_source: str) -> Rates:
-    """Split a report into rates by client locality, and attribute the rest to the source `default_source`."""
+def rates_by_source(load: GatewayLoad, source_of_unlocated_traffic: str) -> Rates:
+    """Split a report into rates by client locality. The rest goes to `source_of_unlocated_traffic`."""
     rates = {
         (service, str(Source(SourceKind.CLIENTS, locality))): rate
         for (service, locality), rate in load.public_rps_by_locality.items()
@@ -54,7 +54,7 @@ def rates_by_source(load: GatewayLoad, default_source: str) -> Rates:
     for (service, _), rate in rates.items():
         public[service] = public.get(service, 0.0) + rate
     for service, rate in load.requests_per_second.items():
-        rates[service, default_source] = max(0.0, rate - public.get(service, 0.0))
+        rates[service, source_of_unlocated_traffic] = max(0.0, rate - public.get(service, 0.0))
     return rates
 
 

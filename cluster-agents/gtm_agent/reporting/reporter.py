@@ -23,14 +23,14 @@ from gtm_agent.reporting.etcd_writer import ReportPublisher
 
 
 class Reporter:
-    """Passes the desired records to the publisher. `gateways_in_region` returns the gateways with their
+    """Passes the desired records to the publisher. `get_own_gateways` returns the gateways with their
     addresses, and `balancers` tracks external load balancers.
     """
 
     def __init__(
         self,
         cluster: str,
-        gateways_in_region: Callable[[str], tuple[Gateway, ...]],
+        get_own_gateways: Callable[[str], tuple[Gateway, ...]],
         replicas_by_gateway: Mapping[str, GatewayReplicas],
         is_listener_up: Callable[[str, Side], bool],
         observed_services: Callable[[], Mapping[ServiceKey, ObservedService]],
@@ -39,7 +39,7 @@ class Reporter:
     ) -> None:
         self._cluster = cluster
         self._services_prefix = keys.service_report(cluster, ServiceKey("", "")).rstrip("/") + "/"
-        self._gateways_in_region = gateways_in_region
+        self._gateways_in_region = get_own_gateways
         self._previous_gateways: tuple[Gateway, ...] = ()
         self._replicas = replicas_by_gateway
         self._is_listener_up = is_listener_up

@@ -48,7 +48,7 @@ def render_rules(rules: CaptureRules) -> str:
             "fib daddr type local return",
             *_skip_ports(rules.excluded_outbound_ports),
             *_match_networks(rules.excluded_outbound_networks, "return"),
-            *_match_networks(rules.outbound_networks or ("0.0.0.0/0", "::/0"), redirect),
+            *_match_networks(rules.included_outbound_networks or ("0.0.0.0/0", "::/0"), redirect),
         ],
         "inbound": [
             "type nat hook prerouting priority -100",

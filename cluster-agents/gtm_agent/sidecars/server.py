@@ -147,10 +147,10 @@ class SidecarXdsServer:
         *_, namespace, _, account = spiffe_id.split("/")
         return json.dumps([namespace, account, asdict(options)])
 
-    def _on_status(self, view_name: str, _node_id: str, status: ClientStatus) -> None:
-        if status.connected and view_name not in self._groups_by_view:
-            namespace, account, options = json.loads(view_name)
-            self._groups_by_view[view_name] = _SidecarGroup(
+    def _on_status(self, group_key_json: str, _node_id: str, status: ClientStatus) -> None:
+        if status.connected and group_key_json not in self._groups_by_view:
+            namespace, account, options = json.loads(group_key_json)
+            self._groups_by_view[group_key_json] = _SidecarGroup(
                 Workload(namespace, account), SidecarOptions(**options)
             )
             self._changed.set()
@@ -190,7 +190,7 @@ class SidecarXdsServer:
             if intercepted is not None:
                 interception = build_interception(intercepted, group.workload.namespace, group.options)
             snapshot = build_sidecar_snapshot(local, group.options, secret, inbound, interception)
-            self._snapshots.publish(name, snapshot, wake_others=False)
+            self._snapshots.publish(name, snapshot, wake_pending_of_all_views=False)
             group.last_snapshot_inputs = inputs
 
     async def _renew(self, workload: Workload, certificate: _Certificate) -> None:

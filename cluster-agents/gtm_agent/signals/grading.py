@@ -48,7 +48,11 @@ def _grade(stored: Signal | None, current: Signal | None) -> ChangeUrgency:
             return ChangeUrgency.URGENT
         return ChangeUrgency.NOTABLE if _is_busy(signal) else ChangeUrgency.DRIFT
     if _health_changed(
-        stored, current, min_error_fraction=0.05, min_client_error_fraction=0.2, min_latency_fraction=0.2
+        stored,
+        current,
+        min_error_ratio_change=0.05,
+        min_client_error_ratio_change=0.2,
+        min_fraction_changing_latency=0.2,
     ):
         return ChangeUrgency.URGENT
     # The first interval after a change also has attempts from before it, so its successor is wanted sooner.
@@ -62,9 +66,9 @@ def _grade(stored: Signal | None, current: Signal | None) -> ChangeUrgency:
         _health_changed(
             stored,
             current,
-            min_error_fraction=0.005,
-            min_client_error_fraction=0.01,
-            min_latency_fraction=0.01,
+            min_error_ratio_change=0.005,
+            min_client_error_ratio_change=0.01,
+            min_fraction_changing_latency=0.01,
         )
         or (grew and _is_busy(current))
         or _rate_changed(stored, current, 3.0)
@@ -126,14 +130,14 @@ def _health_changed(
     stored: Signal,
     current: Signal,
     *,
-    min_error_fraction: float,
-    min_client_error_fraction: float,
-    min_latency_fraction: float,
+    min_error_ratio_change: float,
+    min_client_error_ratio_change: float,
+    min_fraction_changing_latency: float,
 ) -> bool:
     """Return whether the given fraction of the attempts changed its outcome or its latency."""
     return (
         ratio_change_score(
-            stored.errors, stored.attempts, current.errors, current.attempts, min_error_fraction
+            stored.errors, stored.attempts, current.errors, current.attempts, min_error_ratio_change
         )
         > _SIGNIFICANT_SCORE
         or ratio_change_score(
@@ -141,10 +145,11 @@ def _health_changed(
             stored.attempts,
             current.client_errors,
             current.attempts,
-            min_client_error_fraction,
+            min_client_error_ratio_change,
         )
         > _SIGNIFICANT_SCORE
-        or latency_change_score(stored.latency, current.latency, min_latency_fraction) > _SIGNIFICANT_SCORE
+        or latency_change_score(stored.latency, current.latency, min_fraction_changing_latency)
+        > _SIGNIFICANT_SCORE
     )
 
 

@@ -41,20 +41,20 @@ def rate_change_score(
 
 
 def latency_change_score(
-    histogram: Sequence[int], other_histogram: Sequence[int], min_fraction: float
+    histogram: Sequence[int], other_histogram: Sequence[int], min_fraction_changing_latency: float
 ) -> float:
-    """Score two histograms. A fraction of `min_fraction` of the attempts must move by more than one bucket.
+    """Score two histograms. The given fraction of the attempts must move by more than one bucket.
 
     A move by one bucket is no evidence, because a steady latency can sit on the bound between two.
     """
     return max(
-        _slowdown_score(histogram, other_histogram, min_fraction),
-        _slowdown_score(other_histogram, histogram, min_fraction),
+        _slowdown_score(histogram, other_histogram, min_fraction_changing_latency),
+        _slowdown_score(other_histogram, histogram, min_fraction_changing_latency),
     )
 
 
 def _slowdown_score(
-    slow_histogram: Sequence[int], fast_histogram: Sequence[int], min_fraction: float
+    slow_histogram: Sequence[int], fast_histogram: Sequence[int], min_fraction_changing_latency: float
 ) -> float:
     slow_total, fast_total = sum(slow_histogram), sum(fast_histogram)
     slow_tail, fast_tail = slow_total, fast_total
@@ -65,7 +65,12 @@ def _slowdown_score(
         if not slow_tail:
             break
         if slow_tail * fast_total > fast_tail * slow_total:
-            best = max(best, ratio_change_score(slow_tail, slow_total, fast_tail, fast_total, min_fraction))
+            best = max(
+                best,
+                ratio_change_score(
+                    slow_tail, slow_total, fast_tail, fast_total, min_fraction_changing_latency
+                ),
+            )
         fast_tail -= fast_histogram[bucket] if bucket < len(fast_histogram) else 0
     return best
 

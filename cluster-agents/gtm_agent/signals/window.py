@@ -84,7 +84,7 @@ class Sample:
         if any(report.waiting_bucket_counts):
             moves = [entered - left for entered, left in pairwise((*report.waiting_bucket_counts, 0))]
             self.add(report.caller_class, 0, [0] * UNANSWERED_BUCKET + moves)
-        for status, count in report.counts_by_status.items():
+        for status, count in report.error_counts_by_http_status.items():
             self.statuses[status] = self.statuses.get(status, 0) + count
             if status < 500:
                 self.counts[_CLIENT_ERRORS] += count
@@ -223,13 +223,13 @@ class SignalWindow:
             },
         )
 
-    def _still_fails(self, error_ratio: float) -> bool:
+    def _still_fails(self, whole_window_error_ratio: float) -> bool:
         """Test only the latest attempts. At a low rate, a recovery takes minutes to restart the window."""
         totals, latest = self._running_totals, self._running_totals[-1]
         # The span ends at the report nearest to its limit, and has at least one interval.
         start = min(totals[:-1], key=lambda total: abs(latest[_MS] - total[_MS] - _RECENT_MS))
         errors, attempts = _errors_between(start, latest)
-        return errors >= max(_RECENT_ERRORS, error_ratio * attempts / 2)
+        return errors >= max(_RECENT_ERRORS, whole_window_error_ratio * attempts / 2)
 
     def _score(self, split_index: int) -> float:
         """Score the difference between the intervals before and after `split_index`."""

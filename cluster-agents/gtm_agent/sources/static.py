@@ -29,10 +29,13 @@ class StaticSource:
     """Watches a services file, and never reports a version that is still being written.
 
     The constructor reads the file and raises ConfigError if it is invalid, so the agent does not start.
-    With `wait_for_reports`, a file that is empty at the start has no effect before `set_has_reports`.
+    With `defer_initially_empty_file`, a file that is empty at the start has no effect before
+    `set_has_reports`.
     """
 
-    def __init__(self, path: Path, registry: CollectorRegistry, *, wait_for_reports: bool = False) -> None:
+    def __init__(
+        self, path: Path, registry: CollectorRegistry, *, defer_initially_empty_file: bool = False
+    ) -> None:
         self._path = path
         self._watcher = FileWatcher(path)
         content = _content(path)
@@ -40,7 +43,7 @@ class StaticSource:
         self._content = None if _is_empty(document) else content
         """The content of the version in effect, or None before the first version."""
         self._services = desired_services(document, path.name)
-        self._has_reports = None if wait_for_reports else False
+        self._has_reports = None if defer_initially_empty_file else False
         self._is_rejected = False
         self._errors = Counter(
             "gtm_source_errors",
@@ -61,9 +64,9 @@ class StaticSource:
     def want_labels(self) -> None:
         """Do nothing, because the file already includes labels."""
 
-    def set_has_reports(self, *, has_reports: bool) -> None:
+    def set_has_reports(self, *, has_stored_service_reports: bool) -> None:
         """Say whether etcd holds service reports of this cluster, which an empty file would withdraw."""
-        self._has_reports = has_reports
+        self._has_reports = has_stored_service_reports
 
     def alerts(self) -> list[str]:
         """Return an alert while the file is rejected. It omits the errors, which may quote a secret."""

@@ -220,7 +220,7 @@ async def test_a_board_follows_its_endpoints() -> None:
         await turns.until(lambda: up() is False)
         verdict = board.status(key)
         assert verdict is not None
-        assert verdict.reason == "HTTP 503"
+        assert verdict.failure_reason == "HTTP 503"
         backend.raw = b"HTTP/1.1 200 OK\r\n\r\n"
         await turns.until(lambda: up() is True)
         # A changed probe keeps what is known, a withdrawn endpoint is forgotten.

@@ -58,7 +58,7 @@ def inventory_with_service(cluster_ips, annotations):
 )
 def test_headless_and_opted_out_services_keep_only_their_inbound_ports(cluster_ips, annotations, expected):
     (service,) = inventory_with_service(cluster_ips, annotations).cluster_services()
-    assert service.cluster_ips == expected
+    assert service.intercepted_cluster_ips == expected
     assert (service.key, service.selector, service.target_ports) == (WEB, {("app", "web")}, ((80, "web"),))
 
 

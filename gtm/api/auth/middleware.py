@@ -60,13 +60,15 @@ class Authenticator:
         *,
         access_file: AccessFileWatcher | None = None,
         oidc: "OidcVerifier | None" = None,
-        requests_per_s: float = 200.0,
+        requests_per_s_per_caller: float = 200.0,
     ) -> None:
         self._trust_domain = trust_domain
         self._access_file = access_file
         self._oidc = oidc
         self._rate = AdmissionRate(
-            streams_per_s=requests_per_s, burst=max(1, round(requests_per_s)), max_wait_s=0.0
+            streams_per_s=requests_per_s_per_caller,
+            burst=max(1, round(requests_per_s_per_caller)),
+            max_wait_s=0.0,
         )
         self._next_slot_by_caller: OrderedDict[str, float] = OrderedDict()
 

@@ -49,8 +49,8 @@ class OidcVerifier:
         self._next_fetch_at = float("-inf")
         self._fetch_lock = asyncio.Lock()
 
-    async def verify(self, token: str, now_s: float) -> Caller:
-        """Return the token's caller at monotonic time `now_s`. Raises Unauthenticated if the token is
+    async def verify(self, token: str, monotonic_s: float) -> Caller:
+        """Return the token's caller at `monotonic_s`. Raises Unauthenticated if the token is
         invalid, Forbidden if it maps to no role, and UpstreamError if the provider's keys have never been
         fetched.
         """
@@ -60,7 +60,7 @@ class OidcVerifier:
             raise Unauthenticated(f"the bearer token is neither a gtm token nor a JWT: {error}") from error
         if header.get("alg") not in ALGORITHMS:
             raise Unauthenticated(f"the token's algorithm {str(header.get('alg'))[:20]!r} isn't accepted")
-        key = await self._key(str(header.get("kid", "")), now_s)
+        key = await self._key(str(header.get("kid", "")), monotonic_s)
         try:
             claims = jwt.decode(
                 token,
@@ -94,16 +94,16 @@ class OidcVerifier:
             )
         return Caller(name=name, role=max(roles, key=list(Role).index), auth_method=AuthMethod.OIDC)
 
-    async def _key(self, key_id: str, now_s: float) -> jwt.PyJWK:
+    async def _key(self, key_id: str, monotonic_s: float) -> jwt.PyJWK:
         """Return the key with id `key_id`. Fetch the keys again if it is unknown or the cache is old."""
         cached_key = self._find(key_id)
         if cached_key is not None and self._fetch_lock.locked():
             return cached_key  # a valid token must not wait for a provider that hangs
         async with self._fetch_lock:
-            is_stale = self._fetched_at is None or now_s - self._fetched_at > REFRESH_S
-            if (is_stale or self._find(key_id) is None) and now_s > self._next_fetch_at:
-                self._next_fetch_at = now_s + RETRY_S
-                await self._fetch(now_s)
+            is_stale = self._fetched_at is None or monotonic_s - self._fetched_at > REFRESH_S
+            if (is_stale or self._find(key_id) is None) and monotonic_s > self._next_fetch_at:
+                self._next_fetch_at = monotonic_s + RETRY_S
+                await self._fetch(monotonic_s)
         key = self._find(key_id)
         if key is not None:
             return key
@@ -118,7 +118,7 @@ class OidcVerifier:
             return next(iter(self._keys.values()))
         return self._keys.get(key_id)
 
-    async def _fetch(self, now_s: float) -> None:
+    async def _fetch(self, monotonic_s: float) -> None:
         """Replace the cached keys. If the fetch fails, keep them."""
         try:
             async with asyncio.timeout(_TIMEOUT_S), aiohttp.ClientSession() as session:
@@ -126,11 +126,11 @@ class OidcVerifier:
                 self._keys = _signing_keys(await self._get(session, url))
         except (aiohttp.ClientError, OSError, TimeoutError, ValueError) as error:
             if isinstance(error, _HttpError):
-                self._next_fetch_at = now_s + max(RETRY_S, error.retry_after_s or 0.0)
+                self._next_fetch_at = monotonic_s + max(RETRY_S, error.retry_after_s or 0.0)
             reason = str(error) or type(error).__name__
             _log.warning("oidc_keys_not_fetched", issuer=self._settings.issuer, reason=reason)
             return
-        self._fetched_at = now_s
+        self._fetched_at = monotonic_s
 
     async def _discover(self, session: aiohttp.ClientSession) -> str:
         issuer = self._settings.issuer

@@ -274,7 +274,7 @@ class Restores:
                     actor,
                     "restore",
                     create_only_puts=missing_records,
-                    extra_guards=guards,
+                    extra_compares_and_puts=guards,
                     audit_details=details,
                 )
             except (StoreUnavailable, StaleWrite) as error:

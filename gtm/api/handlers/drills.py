@@ -51,7 +51,7 @@ class Beat(msgspec.Struct, forbid_unknown_fields=True):
     phase: str
     """The drill's current phase."""
     events: list[Event] = []
-    """The events since the previous heartbeat."""
+    """All events so far. They replace the stored ones."""
     progress: dict[str, object] = {}
     """The measurements so far."""
 

@@ -134,7 +134,7 @@ def _drain_advice(
     steps = steps_between(now_s, now_s + drain_duration_s)
     warnings = []
     for headroom in service_headrooms:
-        if headroom.max_rps_by_cluster is None or time.thread_time() > deadline:
+        if headroom.soft_limit_rps_by_cluster is None or time.thread_time() > deadline:
             continue
         if history := forecaster.history(headroom.service).get(TOTAL):
             warnings.append(drain_warning(headroom, predict(history, steps), cluster, now_s))

@@ -107,10 +107,12 @@ class LogLevelHandlers:
         committed = await self._manager.store.commit([], [Put(keys.log_query(cluster, gateway_name), b"")])
         return await self._response(cluster, gateway_name, committed.revision)
 
-    async def _response(self, cluster: str, gateway_name: str, revision: int) -> GatewayLogLevels:
+    async def _response(self, cluster: str, gateway_name: str, min_store_revision: int) -> GatewayLogLevels:
         """Wait for the agent's response. Raises UpstreamError unless some replica reported its levels."""
         deadline = time.monotonic() + _REPLY_TIMEOUT_S
-        while (report := await self._report(cluster, gateway_name)) is None or report.revision < revision:
+        while (
+            report := await self._report(cluster, gateway_name)
+        ) is None or report.revision < min_store_revision:
             if time.monotonic() > deadline:
                 raise UpstreamError(
                     f"{cluster}: its agent did not respond; check that it runs, and upgrade it if it is "

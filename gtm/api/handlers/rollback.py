@@ -61,7 +61,7 @@ class _Record(msgspec.Struct):
     deleted: list[str] = []
     """The store keys of the deleted resources."""
     before: str = ""
-    """The previous values of the resources, as `audit_log.pack` encodes them."""
+    """The previous values of the resources, as `audit_log.pack_previous_values` encodes them."""
     bulk: str = ""
     """The ID of the bulk change, or empty for a single transaction."""
 
@@ -91,7 +91,7 @@ class AuditLog:
         after = request.query.get("after", "")
         limit = page_limit(request)
         first, last = await asyncio.gather(audit_store.first_sequence(store), audit_store.read_head(store))
-        end = last.sequence + 1
+        end = last.last_sequence + 1
         if after:
             end = int(after) if after.isascii() and after.isdigit() and len(after) <= 12 else 0
             if not end or not (await store.list(audit_log.key_of(end), keys_only=True)).entries:
@@ -105,7 +105,7 @@ class AuditLog:
             for entry in reversed(chunk)
         ]
         oldest = audit_log.sequence_of(records[0].key) if records else 0
-        total = last.sequence - first + 1 if first else 0
+        total = last.last_sequence - first + 1 if first else 0
         return json_response(rows, 200, page_headers(request, total, str(oldest) if oldest > first else ""))
 
 

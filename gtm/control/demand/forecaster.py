@@ -100,11 +100,13 @@ class DemandForecaster:
             if (current_step - series.last_step) * STEP_S <= MAX_HORIZON_S
         }
 
-    async def copy_seeds(self, service: str = "") -> None:
+    async def copy_seeds(self, service_filter: str = "") -> None:
         """Fetch new seeds. If the store is slow or unreachable, the earlier copies stay in use."""
         with suppress(StoreUnavailable, TimeoutError):
             async with asyncio.timeout(_SEED_WAIT_S):
-                if self._manager.connected and await copy_seeds(self._manager.store, self._file, service):
+                if self._manager.connected and await copy_seeds(
+                    self._manager.store, self._file, service_filter
+                ):
                     self._seed_changed.set()
 
     async def record_forever(self) -> None:
@@ -264,7 +266,9 @@ class DemandForecaster:
         assessment = _DemandAssessment()
         now_s = self.clock()
         predictions = self._predictions
-        for headroom in sorted(service_headrooms, key=lambda headroom: headroom.max_rps_by_cluster is None):
+        for headroom in sorted(
+            service_headrooms, key=lambda headroom: headroom.soft_limit_rps_by_cluster is None
+        ):
             step, prediction = predictions.get(headroom.service, (0, None))
             if len(assessment.requests_per_s_after_loss) < MAX_LOSS_GAUGES and headroom.demand:
                 assessment.requests_per_s_after_loss |= {

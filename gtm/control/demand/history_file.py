@@ -40,9 +40,9 @@ class HistoryFile:
         self._path = path
         self._lock = threading.Lock()
 
-    def record(self, time_step: int, request_rates: Mapping[SeriesName, float]) -> None:
+    def record(self, time_step_index: int, request_rates: Mapping[SeriesName, float]) -> None:
         """Store the rates of one step, and drop the oldest days beyond the limit."""
-        day, offset = divmod(time_step, DAY)
+        day, offset = divmod(time_step_index, DAY)
         with self._transaction(is_write=True) as db:
             for name, rate in request_rates.items():
                 query = "SELECT rates FROM days WHERE service = ? AND source = ? AND day = ?"
@@ -80,11 +80,11 @@ class HistoryFile:
         with self._transaction() as db:
             return dict(db.execute("SELECT service, revision FROM seeds"))
 
-    def seeds_ending_before(self, time_step: int) -> list[str]:
+    def seeds_ending_before(self, time_step_index: int) -> list[str]:
         """Return the services whose seed has no day after that of this step."""
         with self._transaction() as db:
             query = "SELECT service FROM seeds EXCEPT SELECT service FROM days WHERE source = ? AND day > ?"
-            return [service for (service,) in db.execute(query, (SEEDED, time_step // DAY))]
+            return [service for (service,) in db.execute(query, (SEEDED, time_step_index // DAY))]
 
     def replace_seed(self, service: str, revision: int, seed: Series | None) -> None:
         """Replace the copy of a service's seed. Revision 0 means that the store has none."""

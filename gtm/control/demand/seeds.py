@@ -35,12 +35,12 @@ class Seed(msgspec.Struct):
         return Series(step_at(self.start), np.array(self.rates, dtype=np.float64))
 
 
-async def copy_seeds(store: Store, file: HistoryFile, service: str = "") -> set[str]:
+async def copy_seeds(store: Store, file: HistoryFile, service_filter: str = "") -> set[str]:
     """Update the file's copies of all seeds, or of one service's. Return the services whose seed changed."""
-    listing = await store.list(keys.demand_seed(service), keys_only=True)
+    listing = await store.list(keys.demand_seed(service_filter), keys_only=True)
     stored = {entry.key.removeprefix(keys.demand_seed("")): entry.mod_revision for entry in listing.entries}
     copied = await asyncio.to_thread(file.seed_revisions)
-    names = {service} if service else stored.keys() | copied.keys()
+    names = {service_filter} if service_filter else stored.keys() | copied.keys()
     changed = {name for name in names if stored.get(name) != copied.get(name)}
     for name in changed:
         await asyncio.to_thread(file.replace_seed, name, *await _read_seed(store, name))

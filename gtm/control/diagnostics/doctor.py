@@ -272,7 +272,7 @@ def _has_failover_quorum(voters: Electorate, cluster_name: str, cluster: Cluster
     """Return whether the witnesses that can vote now would form a quorum if none reached the cluster."""
     counted = counted_witnesses(voters, cluster_name, cluster.site, cluster.spec.locality.region)
     return tally(
-        voters, counted, lambda _witness: False, is_cluster_stale=False, heartbeat_loss=None
+        voters, counted, lambda _witness: False, is_agent_silent=False, heartbeat_loss=None
     ).has_quorum
 
 

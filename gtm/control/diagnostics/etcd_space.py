@@ -29,7 +29,7 @@ def database_of(manager: object) -> Database | None:
 
 def etcd_shortage(database: Database | None) -> EtcdSpaceAlert | None:
     """For `gtm status`: etcd is full, or will be within a day."""
-    if database is None or not (problem := _shortage(database, max_fraction=0.9, full_within_s=_DAY_S)):
+    if database is None or not (problem := _shortage(database, max_quota_fraction=0.9, full_within_s=_DAY_S)):
         return None
     return EtcdSpaceAlert(problem=problem[0], fix=problem[1], is_full=database.nospace)
 
@@ -44,7 +44,7 @@ def database_risks(database: Database | None) -> Iterator[tuple[str, str]]:
     """For `gtm doctor`: problems with their fixes, weeks ahead."""
     if database is None:
         return
-    if problem := _shortage(database, max_fraction=0.8, full_within_s=30 * _DAY_S):
+    if problem := _shortage(database, max_quota_fraction=0.8, full_within_s=30 * _DAY_S):
         yield problem
     if database.compaction == "missing":
         yield (
@@ -59,7 +59,9 @@ def describe_size(size_bytes: int, quota_bytes: int | None, full_in_s: float | N
     return f"{text}, full in {_format_duration(full_in_s)}" if full_in_s else text
 
 
-def _shortage(database: Database, *, max_fraction: float, full_within_s: float) -> tuple[str, str] | None:
+def _shortage(
+    database: Database, *, max_quota_fraction: float, full_within_s: float
+) -> tuple[str, str] | None:
     size = describe_size(database.size_bytes, database.quota_bytes, database.full_in_s)
     if database.nospace:
         problem = (
@@ -67,7 +69,7 @@ def _shortage(database: Database, *, max_fraction: float, full_within_s: float) 
             "stopped; traffic is still being served"
         )
         return problem, f"compact and defragment etcd, then disarm the alarm ({_GUIDE})"
-    limit = max_fraction * database.quota_bytes if database.quota_bytes else float("inf")
+    limit = max_quota_fraction * database.quota_bytes if database.quota_bytes else float("inf")
     problem = f"etcd is running out of space ({size}). When it is full, reports, drains and failover stop"
     if database.in_use_bytes >= limit or (
         database.full_in_s is not None and database.full_in_s < full_within_s

@@ -73,10 +73,10 @@ class DrillOrders:
         puts = [put for put in await self.signed_orders(state) if put.key in revisions]
         return [Compare(put.key, revisions[put.key]) for put in puts], puts
 
-    async def stored_orders(self, drill_id: str = "") -> list[Entry]:
+    async def stored_orders(self, drill_id_filter: str = "") -> list[Entry]:
         """Return the orders in etcd, for one drill or for all."""
         entries = (await self._manager.store.list(keys.drill_orders(""))).entries
-        return [entry for entry in entries if entry.key.rpartition("/")[2].startswith(drill_id)]
+        return [entry for entry in entries if entry.key.rpartition("/")[2].startswith(drill_id_filter)]
 
     async def wait_for_agents(self, state: State) -> tuple[str, ...]:
         """Wait for the agents and return what each did. Raises GuardRefused if one rejects or is silent."""

@@ -50,8 +50,8 @@ class DrillIndex:
         self._store = store
         self.summaries: dict[str, DrillRecordSummary] = {}
 
-    async def refresh(self, budget_bytes: int | None = None) -> bool:
-        """Read what changed. Return False if `budget_bytes` ran out first; the next call continues."""
+    async def refresh(self, max_read_bytes: int | None = None) -> bool:
+        """Read what changed. Return False if `max_read_bytes` ran out first; the next call continues."""
         entries = (await self._store.list(keys.drill(""), keys_only=True)).entries
         listed = [entry for entry in entries if entry.key.endswith(("/state", "/report"))]
         summaries = {
@@ -61,17 +61,17 @@ class DrillIndex:
         }
         read_bytes = 0
         is_complete = True
-        async for start, chunk in read_values(self._store, listed, known_keys=frozenset(summaries)):
+        async for start, chunk in read_values(self._store, listed, keys_to_skip=frozenset(summaries)):
             summaries |= {entry.key: _summarize(entry) for entry in chunk}
             read_bytes += sum(len(entry.value) for entry in chunk)
-            if budget_bytes is not None and read_bytes >= budget_bytes and start != listed[0].key:
+            if max_read_bytes is not None and read_bytes >= max_read_bytes and start != listed[0].key:
                 is_complete = False
                 break
         self.summaries = summaries
         return is_complete
 
-    async def overview(self, now: float) -> View:
-        """The kill switch, the drill that runs at plan time `now`, all drills (latest first), and faults."""
+    async def overview(self, plan_time: float) -> View:
+        """The kill switch, the drill that runs at `plan_time`, all drills (latest first), and faults."""
         chain_ends = await self._read_chain_ends()
         while True:  # repeat if a drill ended or was pruned meanwhile, which would look like a broken chain
             await self.refresh()
@@ -83,7 +83,7 @@ class DrillIndex:
             if (chain_ends := await self._read_chain_ends()) == previous_ends:
                 break
         lock = decode_entry(lock_entry, DrillLock)
-        running_id = lock.drill if lock is not None and lock.expires_at > now else ""
+        running_id = lock.drill if lock is not None and lock.expires_at > plan_time else ""
         rows = []
         for state in (
             summary.list_columns
@@ -111,9 +111,9 @@ class DrillIndex:
         return [entry.value if entry else None for entry in entries]
 
 
-async def overview(store: Store, now: float) -> View:
+async def overview(store: Store, plan_time: float) -> View:
     """`DrillIndex.overview` for a caller that asks only once."""
-    return await DrillIndex(store).overview(now)
+    return await DrillIndex(store).overview(plan_time)
 
 
 async def read_drill(store: Store, drill_id: str) -> View:

@@ -17,20 +17,20 @@ T = TypeVar("T")
 _ROLLOUTS = "rollouts/"
 
 
-async def require_can_start(store: Store, now: float, actor: Actor) -> list[Compare]:
-    """Return the compares for starting a drill at plan time `now`. Raises GuardRefused if none can start."""
+async def require_can_start(store: Store, plan_time: float, actor: Actor) -> list[Compare]:
+    """Return the compares for starting a drill at `plan_time`. Raises GuardRefused if none can start."""
     if (stop := await entry_at(store, STOP)) is not None:
         raise GuardRefused(describe_kill_switch(stop))
-    compares = [await require_no_drill(store, now), Compare(STOP, 0)]
+    compares = [await require_no_drill(store, plan_time), Compare(STOP, 0)]
     compares += await transactions.require_unlocked(store, actor)
     return compares if actor.forced else [*compares, await _require_no_rollout(store)]
 
 
-async def require_no_drill(store: Store, now: float) -> Compare:
+async def require_no_drill(store: Store, plan_time: float) -> Compare:
     """Return the compare that keeps the drill lock free until commit. Raises GuardRefused if it is held."""
     lock = await entry_at(store, LOCK)
     holder = decode_entry(lock, DrillLock)
-    if holder is not None and holder.expires_at > now:
+    if holder is not None and holder.expires_at > plan_time:
         raise GuardRefused(
             f"{holder.drill} by {holder.owner} is running; see `gtm drill status`, or end it with "
             "`gtm drill abort`"
@@ -51,10 +51,10 @@ async def _require_no_rollout(store: Store) -> Compare:
     return Compare(keys.OVERRIDES_REVISION, counter.mod_revision if counter else 0)
 
 
-async def start_blockers(store: Store, now: float, *, forced: bool = False) -> list[str]:
+async def start_blockers(store: Store, plan_time: float, *, forced: bool = False) -> list[str]:
     """Return why no drill, or no `forced` drill, can start now. The forecast reports an etcd outage."""
     try:
-        await require_can_start(store, now, Actor(name="", reason="", forced=forced))
+        await require_can_start(store, plan_time, Actor(name="", reason="", forced=forced))
     except GuardRefused as error:
         return [str(error)]
     except StoreUnavailable:

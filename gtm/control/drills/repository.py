@@ -168,7 +168,9 @@ class DrillRepository:
         if failed_checks and not actor.forced:
             raise GuardRefused("\n".join(failed_checks))
         share = spec.phases[phase_number - 1].share
-        overrides = overrides_of(spec, share, owner=state.owner, now=world.clock, duration_s=DRILL_TTL_S)
+        overrides = overrides_of(
+            spec, share, owner=state.owner, plan_time=world.clock, duration_s=DRILL_TTL_S
+        )
         overrides_by_id = {
             f"{drill_id}-{number}": override for number, override in enumerate(overrides, start=1)
         }

@@ -98,7 +98,7 @@ class RolloutRepository:
                 run_id=uuid.uuid4().hex[:12],
                 actor=actor.name,
                 reason=actor.reason[:_MAX_REASON_LENGTH],
-                trigger=trigger_token,
+                pipeline_token=trigger_token,
                 plan=plan.services.get(str(rollout.service)),
             )
             compares += await self._require_locks_free(actor)
@@ -115,44 +115,53 @@ class RolloutRepository:
 
         return await self._retry(attempt)
 
-    async def pause(self, actor: Actor, run_id: str) -> RolloutRow:
+    async def pause(self, actor: Actor, expected_run_id: str) -> RolloutRow:
         """Keep the current split until `resume`."""
-        return await self._change("pause", commands.pause, actor, run_id)
+        return await self._change("pause", commands.pause, actor, expected_run_id)
 
-    async def abort(self, actor: Actor, run_id: str) -> RolloutRow:
+    async def abort(self, actor: Actor, expected_run_id: str) -> RolloutRow:
         """Return all traffic to the old version."""
-        return await self._change("abort", commands.abort, actor, run_id)
+        return await self._change("abort", commands.abort, actor, expected_run_id)
 
-    async def resume(self, actor: Actor, run_id: str) -> RolloutRow:
+    async def resume(self, actor: Actor, expected_run_id: str) -> RolloutRow:
         """End an operator's pause."""
-        return await self._change("resume", commands.resume, actor, run_id, safety_check=lambda _record: [])
+        return await self._change(
+            "resume", commands.resume, actor, expected_run_id, safety_check=lambda _record: []
+        )
 
     async def promote(
-        self, actor: Actor, run_id: str, *, skip_remaining_steps: bool, wave_and_step: tuple[int, int] | None
+        self,
+        actor: Actor,
+        expected_run_id: str,
+        *,
+        skip_remaining_steps: bool,
+        wave_and_step: tuple[int, int] | None,
     ) -> RolloutRow:
         """Move past the step `wave_and_step` (wave and step, from 1), or else past the step that is current
         now.
         """
 
-        def promote(record: RolloutRecord, now: float, actor_name: str, reason: str) -> RolloutRecord:
+        def promote(record: RolloutRecord, plan_time: float, actor_name: str, reason: str) -> RolloutRecord:
             nonlocal wave_and_step
             current = (record.wave + 1, record.step + 1)
             wave_and_step = wave_and_step or current  # a retry must not promote the following step
             if wave_and_step != current and not skip_remaining_steps:
                 raise GuardRefused(f"rollout {self._name} is at another step: {record.message}")
-            return commands.promote(record, now, actor_name, reason, skip_all_steps=skip_remaining_steps)
+            return commands.promote(
+                record, plan_time, actor_name, reason, skip_all_steps=skip_remaining_steps
+            )
 
         def check(record: RolloutRecord) -> list[str]:
             return admission.check_promotion(record, actor.name, skip_remaining_steps=skip_remaining_steps)
 
-        return await self._change("promote", promote, actor, run_id, safety_check=check)
+        return await self._change("promote", promote, actor, expected_run_id, safety_check=check)
 
     async def _change(
         self,
         audit_verb: str,
         apply_command: Callable[[RolloutRecord, float, str, str], RolloutRecord],
         actor: Actor,
-        run_id: str,
+        expected_run_id: str,
         *,
         safety_check: Callable[[RolloutRecord], list[str]] | None = None,
     ) -> RolloutRow:
@@ -165,7 +174,7 @@ class RolloutRepository:
                 if self._resource(manager.world) is None:
                     raise self._not_found()
                 raise GuardRefused(f"rollout {self._name} has not been started; see `gtm rollout start`")
-            if run_id not in ("", run.record.run_id):
+            if expected_run_id not in ("", run.record.run_id):
                 raise GuardRefused(f"rollout {self._name} was started again; see `gtm rollout status`")
             record = apply_command(
                 run.record, manager.world.clock, actor.name, actor.reason[:_MAX_REASON_LENGTH]

@@ -114,13 +114,13 @@ class TimelineUpdate:
         return self.now_s - max(0.0, self._plan_time - plan_time)
 
     def event(
-        self, source_id: str, kind: EventKind, at_s: float, clusters: Iterable[str] = ()
+        self, deduplication_key: str, kind: EventKind, at_s: float, clusters: Iterable[str] = ()
     ) -> StoredEvent:
-        """Return the event that `source_id` identifies.
+        """Return the event that `deduplication_key` identifies.
 
         If there is none, return a new one that is not saved.
         """
-        event_id = hashlib.sha256(source_id.encode()).hexdigest()[:16]
+        event_id = hashlib.sha256(deduplication_key.encode()).hexdigest()[:16]
         at_s = round(at_s, 3)
         return self.events.get(event_id) or StoredEvent(
             id=event_id, kind=kind, started_s=at_s, updated_s=at_s, summary="", clusters=tuple(clusters)

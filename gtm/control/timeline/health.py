@@ -199,10 +199,10 @@ def _covers(event: StoredEvent, services: Collection[str]) -> bool:
 
 
 def _latest_event(
-    draft: TimelineUpdate, change_type: str, cluster: str, services: Collection[str]
+    draft: TimelineUpdate, change_type: str, cluster: str, service_filter: Collection[str]
 ) -> StoredEvent | None:
-    """Return a cluster's latest event with this topic. If `services` are given, it must have one of them."""
-    service_names = set(services)
+    """Return a cluster's latest event with this topic. With a filter, it must name one of those services."""
+    service_names = set(service_filter)
     candidates = (
         event
         for event in draft.events.values()

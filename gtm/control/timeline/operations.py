@@ -129,18 +129,20 @@ def record_overrides(draft: TimelineUpdate, world: World, active_override_ids: s
 
 
 def record_rollouts(
-    draft: TimelineUpdate, recorded_progress: Mapping[str, tuple[str, int]], world: World
+    draft: TimelineUpdate, last_run_and_step_by_service: Mapping[str, tuple[str, int]], world: World
 ) -> dict[str, tuple[str, int]]:
-    """Add the rollout steps after `recorded_progress`.
+    """Add the rollout steps after `last_run_and_step_by_service`.
 
     Return each service's run and its last recorded step.
     """
     recorded = {
-        str(key): recorded_progress[str(key)] for key in world.rollouts if str(key) in recorded_progress
+        str(key): last_run_and_step_by_service[str(key)]
+        for key in world.rollouts
+        if str(key) in last_run_and_step_by_service
     }
     for key, run in world.rollouts.items():
         service = str(key)
-        run_id, last_step = recorded_progress.get(service, ("", 0))
+        run_id, last_step = last_run_and_step_by_service.get(service, ("", 0))
         steps = [step for step in run.events if run_id != run.run_id or step.number > last_step]
         if draft.is_full or not steps:
             continue

@@ -57,7 +57,7 @@ class TimelineRecorder:
         stored = await self._reader.read()
         if stored.head and world.position < stored.head.position:
             return False
-        last_sequence = (await audit_store.read_head(self._store)).sequence
+        last_sequence = (await audit_store.read_head(self._store)).last_sequence
         head = stored.head or TimelineHead(
             position=world.position,
             audit_sequence=max(0, last_sequence - _AUDIT_BACKFILL),

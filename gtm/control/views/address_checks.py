@@ -90,7 +90,7 @@ class CheckTable:
                 self._replace_rows(at_s, key, str(key), target_statuses(world, inputs))
         self._rows = {key: rows for key, rows in self._rows.items() if key in self._inputs}
 
-    def rows(self, service: str = "", search: str = "") -> list[AddressCheck]:
+    def rows(self, service_filter: str = "", search: str = "") -> list[AddressCheck]:
         """Return the addresses of one service or of all, the worst first. `search` matches any name."""
         order = get_args(CheckState)
         search_text = search.lower()
@@ -98,7 +98,7 @@ class CheckTable:
             (
                 row
                 for row in chain.from_iterable(self._rows.values())
-                if service in ("", row.service) and search_text in row_key(row).lower()
+                if service_filter in ("", row.service) and search_text in row_key(row).lower()
             ),
             key=lambda row: (order.index(row.state), row_key(row)),
         )

@@ -106,14 +106,14 @@ class IncidentTracker:
         forecaster = forecaster_of(self._manager)
         return ProcessFacts(
             process_name=manager.name,
-            now_s=float(round(time.time())),
+            unix_time_s=float(round(time.time())),
             state_age_s=round(manager.state_age_s()),
             is_etcd_connected=manager.connected,
             has_loaded_state=manager.ready,
             etcd_shortage=etcd_shortage(database or database_of(manager)),
             errors=manager.faults(),
             forecast_alerts=forecaster.alerts if forecaster else (),
-            local_answers=local_answers_of(manager),
+            answers_differing_from_plan=local_answers_of(manager),
             resource_findings=self._findings,
         )
 
@@ -138,7 +138,9 @@ def active_incidents(manager: Manager, database: Database | None = None) -> list
 def current_activity(manager: Manager) -> list[Activity]:
     """Return the rollouts, drains and drills that run as planned."""
     incidents = tracker_of(manager).latest
-    facts = ProcessFacts(now_s=time.time(), state_age_s=manager.state_age_s(), previous_incidents=incidents)
+    facts = ProcessFacts(
+        unix_time_s=time.time(), state_age_s=manager.state_age_s(), previous_incidents=incidents
+    )
     return compute_activity(manager.world, facts)
 
 

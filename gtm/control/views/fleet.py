@@ -250,7 +250,7 @@ def _target_rows(world: World, service: ServiceKey) -> list[TargetStatus]:
     return target_statuses(world, service_inputs_of(world, view_fleet(world), overrides, service, document))
 
 
-def _failback_rows(ledger: ServiceLedger, now: float) -> list[View]:
+def _failback_rows(ledger: ServiceLedger, plan_time: float) -> list[View]:
     """Return the failback state by cluster and listener: time out of rotation, reason and flap penalty."""
     rows = []
     for path in sorted(ledger.out.keys() | ledger.penalty.keys() | ledger.returned.keys()):
@@ -263,12 +263,12 @@ def _failback_rows(ledger: ServiceLedger, now: float) -> list[View]:
             {
                 "cluster": cluster,
                 "side": listener,
-                "out_s": max(0.0, now - removal.at) if removal else None,
+                "out_s": max(0.0, plan_time - removal.at) if removal else None,
                 "reason": removal.reason if removal else "",
-                "returned_s": max(0.0, now - returned_at) if returned_at is not None else None,
-                "penalty": round(decayed_penalty(penalty, now)) if penalty else 0,
+                "returned_s": max(0.0, plan_time - returned_at) if returned_at is not None else None,
+                "penalty": round(decayed_penalty(penalty, plan_time)) if penalty else 0,
                 "out_above": SUPPRESS_ABOVE,
-                "reuse_in_s": max(0.0, reuse - now) if reuse is not None else None,
+                "reuse_in_s": max(0.0, reuse - plan_time) if reuse is not None else None,
             }
         )
     return rows
@@ -305,7 +305,7 @@ def document_views(
 
 
 def gateway_views(
-    world: World, assignment_digests: Mapping[str, str], *, etcd_connected: bool = True
+    world: World, assignment_digest_by_cluster: Mapping[str, str], *, etcd_connected: bool = True
 ) -> list[View]:
     """Return one row per gateway: its applied and desired configuration and its NACKs.
 
@@ -316,11 +316,15 @@ def gateway_views(
             "cluster": cluster,
             "gateway": node,
             **_gateway_state(
-                world, cluster, status, assignment_digests.get(cluster, ""), etcd_connected=etcd_connected
+                world,
+                cluster,
+                status,
+                assignment_digest_by_cluster.get(cluster, ""),
+                etcd_connected=etcd_connected,
             ),
             "applied": status.applied_digest,
             "wanted": status.wanted_digest,
-            "assignment": assignment_digests.get(cluster, ""),
+            "assignment": assignment_digest_by_cluster.get(cluster, ""),
             "remaining": {listener: to_json_value(traffic) for listener, traffic in status.remaining.items()},
             "nacks": [
                 {
@@ -366,5 +370,7 @@ def alarms(
     world: World, plan: RoutingPlan, now_s: float, *, etcd_connected: bool, has_loaded_state: bool = True
 ) -> list[str]:
     """Return one line for each incident that the state shows. `now_s` is this process's Unix time."""
-    facts = ProcessFacts(now_s=now_s, is_etcd_connected=etcd_connected, has_loaded_state=has_loaded_state)
+    facts = ProcessFacts(
+        unix_time_s=now_s, is_etcd_connected=etcd_connected, has_loaded_state=has_loaded_state
+    )
     return [alert_text(incident) for incident in compute_incidents(world, plan, facts)]

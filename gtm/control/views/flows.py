@@ -35,12 +35,12 @@ class Flow(msgspec.Struct, frozen=True, kw_only=True):
     """The number of services that contribute to this flow."""
 
 
-def flows(world: World, plan: RoutingPlan, service: str = "") -> list[Flow]:
-    """Return the flows of all services, or of `service`, sorted by source and cluster."""
+def flows(world: World, plan: RoutingPlan, service_filter: str = "") -> list[Flow]:
+    """Return the flows of all services, or of `service_filter`, sorted by source and cluster."""
     silent = figures.SilentClusters.of(plan)
     demand = figures.demand_in_effect(demand_of(world), silent)
     current = figures.current_demand(demand, silent)
-    names = [service] if service else list(plan.services)
+    names = [service_filter] if service_filter else list(plan.services)
     planned = defaultdict[tuple[str, str], _PlannedFlow](_PlannedFlow)
     source_rates = defaultdict[str, float](float)
     source_routes = Counter[str]()

@@ -24,16 +24,18 @@ def local_answers_of(manager: object) -> tuple[LocalAnswer, ...] | None:
     return manager.local_answers() if isinstance(manager, AnswersLocally) else None
 
 
-def local_answer_alerts(manager: Manager, service: str = "") -> list[str]:
+def local_answer_alerts(manager: Manager, service_filter: str = "") -> list[str]:
     """Return the deviations of this process and, while etcd is reachable, those of other DNS nodes.
 
-    `service` limits them to one service, as `namespace/name`.
+    `service_filter` limits them to one service, as `namespace/name`.
     """
     own = local_answers_of(manager)
-    facts = ProcessFacts(process_name=manager.name, is_etcd_connected=manager.connected, local_answers=own)
+    facts = ProcessFacts(
+        process_name=manager.name, is_etcd_connected=manager.connected, answers_differing_from_plan=own
+    )
     alerts = []
     for node, (answers, count) in local_answers_by_node(manager.world, facts).items():
-        shown = [answer for answer in answers if service in ("", answer.service)]
+        shown = [answer for answer in answers if service_filter in ("", answer.service)]
         alerts += [alert_text(local_answer_incident(node, [answer])) for answer in shown]
         if not shown and count > len(answers):
             hint = "query its API to see whether this service is affected"

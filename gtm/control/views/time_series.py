@@ -136,13 +136,13 @@ class SeriesStore:
         )
         return max(0, after - 1) * size
 
-    def _drop_before(self, since_s: float) -> None:
-        self._since = since_s
+    def _drop_before(self, cutoff_time_s: float) -> None:
+        self._since = cutoff_time_s
         self.point_count = 0
         self._series_count = 0
         for group, group_series in list(self._groups.items()):
             for name, data in list(group_series.items()):
-                del data[: self._offset_at(data, since_s)]
+                del data[: self._offset_at(data, cutoff_time_s)]
                 if data[8:] == self._no_data:
                     del group_series[name]
                 else:

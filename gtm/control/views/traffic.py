@@ -295,7 +295,7 @@ class TrafficTable:
             )
         return rows
 
-    def _subsets(self, service_name: str, service_rate: float | None) -> list[SubsetTraffic]:
+    def _subsets(self, service_name: str, service_requests_per_s: float | None) -> list[SubsetTraffic]:
         endpoints = defaultdict[str, list[LocalityHealth]](list)
         for cluster, report in (self._world.services.get(ServiceKey.parse(service_name)) or {}).items():
             for counts in report.localities:
@@ -310,7 +310,11 @@ class TrafficTable:
             measured = _measure(signals[subset])
             rate = measured.get("requests_per_s")
             # The windows of a subset and of its service differ, so the quotient can exceed 1.
-            share = round(min(1.0, rate / service_rate), 3) if rate is not None and service_rate else None
+            share = (
+                round(min(1.0, rate / service_requests_per_s), 3)
+                if rate is not None and service_requests_per_s
+                else None
+            )
             rows.append(
                 SubsetTraffic(
                     subset=subset,

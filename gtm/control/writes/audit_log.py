@@ -27,8 +27,8 @@ _DIGITS = 12
 class AuditLogHead:
     """The end of the chain. `mod_revision` is that of the head key, or 0 if there is no record yet."""
 
-    sequence: int = 0
-    digest: str = ""
+    last_sequence: int = 0
+    last_record_digest: str = ""
     mod_revision: int = 0
 
 
@@ -57,21 +57,21 @@ def read_head(stored_head: bytes, mod_revision: int) -> AuditLogHead:
     return AuditLogHead(sequence, digest, mod_revision)
 
 
-def head_after_break(last_key: str, mod_revision: int) -> AuditLogHead:
-    """Return a head that continues after the key `last_key` ("" for none), in place of an unreadable head."""
-    digits = last_key[-_DIGITS:]
+def head_after_break(last_record_store_key: str, mod_revision: int) -> AuditLogHead:
+    """Return a head that continues after the last record ("" for none), in place of an unreadable head."""
+    digits = last_record_store_key[-_DIGITS:]
     return AuditLogHead(int(digits) if digits.isdecimal() else 0, "unreadable", mod_revision)
 
 
-def is_behind(head: AuditLogHead, last_key: str) -> bool:
+def is_behind(head: AuditLogHead, last_record_store_key: str) -> bool:
     """Return whether a record exists beyond the head."""
-    return last_key > key_of(head.sequence)
+    return last_record_store_key > key_of(head.last_sequence)
 
 
 def next_records(head: AuditLogHead, record_fields: Mapping[str, object]) -> list[Put]:
     """Return the puts that append one record after `head`."""
-    sequence = head.sequence + 1
-    value = msgspec.json.encode({"sequence": sequence, "previous": head.digest, **record_fields})
+    sequence = head.last_sequence + 1
+    value = msgspec.json.encode({"sequence": sequence, "previous": head.last_record_digest, **record_fields})
     encoded_head = msgspec.json.encode((sequence, _digest(value)))
     return [Put(key_of(sequence), value), Put(HEAD, encoded_head)]
 
@@ -118,7 +118,7 @@ def check_links(link_by_key: Mapping[str, Link], stored_head: bytes | None) -> l
         head = read_head(stored_head, 0)
     except ValueError as error:
         return [*problems, str(error)]
-    last = key_of(head.sequence)
+    last = key_of(head.last_sequence)
     present = [*(key for key in records if key < last), last]
     expected_digest: str | None = None
     for previous_key, key in zip(["", *present], present, strict=False):
@@ -131,16 +131,18 @@ def check_links(link_by_key: Mapping[str, Link], stored_head: bytes | None) -> l
         elif expected_digest is not None and link.previous_digest != expected_digest:
             problems.append(f"{key}: doesn't follow the record before it; one of them was altered")
         expected_digest = link.digest if link else None
-    if expected_digest is not None and expected_digest != head.digest:
+    if expected_digest is not None and expected_digest != head.last_record_digest:
         problems.append(f"{last}: does not match {HEAD}; it was altered")
     return problems + [f"{key}: is beyond the end of the log" for key in records if key > last]
 
 
-def check_start(stored_checkpoint: bytes | None, first_sequence: int, link: Link | None) -> list[str]:
+def check_start(
+    stored_checkpoint: bytes | None, first_sequence: int, first_record_link: Link | None
+) -> list[str]:
     """Check that the oldest stored record, number `first_sequence` (0 = none), directly follows the
     checkpoint.
 
-    `link` is None while that record has not been read.
+    `first_record_link` is None while that record has not been read.
     """
     name = keys.AUDIT_CHECKPOINT
     try:
@@ -154,7 +156,7 @@ def check_start(stored_checkpoint: bytes | None, first_sequence: int, link: Link
         missing = f"records {checkpoint.sequence + 1} to {first_sequence - 1}"
         return [f"before {key_of(first_sequence)}: {missing} are missing, and retention did not remove them"]
     if first_sequence <= checkpoint.sequence or (
-        link is not None and link.previous_digest not in (None, checkpoint.digest)
+        first_record_link is not None and first_record_link.previous_digest not in (None, checkpoint.digest)
     ):
         return [f"{key_of(first_sequence)}: doesn't follow {name}; one of them was altered"]
     return []
@@ -164,9 +166,9 @@ def key_of(sequence: int) -> str:
     return keys.audit(f"{sequence:0{_DIGITS}d}")
 
 
-def sequence_of(key: str) -> int:
+def sequence_of(store_key: str) -> int:
     """The number in a record's key, or 0 for any other key."""
-    digits = key.removeprefix(keys.audit(""))
+    digits = store_key.removeprefix(keys.audit(""))
     return int(digits) if len(digits) == _DIGITS and digits.isascii() and digits.isdigit() else 0
 
 

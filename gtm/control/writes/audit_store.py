@@ -24,7 +24,9 @@ async def read_head(store: Store) -> audit_log.AuditLogHead:
         head = audit_log.read_head(entry.value, revision) if entry else audit_log.AuditLogHead()
     except ValueError:
         head = audit_log.head_after_break("", revision)
-    beyond = (await store.list(PREFIX, start=audit_log.key_of(head.sequence + 1), keys_only=True)).entries
+    beyond = (
+        await store.list(PREFIX, start=audit_log.key_of(head.last_sequence + 1), keys_only=True)
+    ).entries
     last = max((entry.key for entry in beyond if audit_log.sequence_of(entry.key)), default="")
     return audit_log.head_after_break(last, revision) if last else head
 

@@ -94,7 +94,7 @@ class _ConflictCheck:
             for key, revision in self._expected_revisions.items():
                 if revisions.get(key, 0) != revision:
                     raise StaleWrite(f"{key}: another change was written first; apply again")
-        self._checked_audit_sequence = head.sequence
+        self._checked_audit_sequence = head.last_sequence
 
     async def _resources_changed_since(self, audit_sequence: int) -> bool:
         """Skipping the listing after a drain keeps frequent drains from starving the bulk change."""

@@ -186,21 +186,21 @@ async def write_documents(
     audit_action: str,
     *,
     create_only_puts: Sequence[Put] = (),
-    extra_guards: tuple[Sequence[Compare], Sequence[Put]] = ((), ()),
+    extra_compares_and_puts: tuple[Sequence[Compare], Sequence[Put]] = ((), ()),
     audit_details: Mapping[str, object] | None = None,
     confirm_deletion: bool = False,
     on_progress: Progress = no_progress,
 ) -> int:
     """Write one change with its audit record, and return its revision. Call `guard_documents` first.
 
-    `create_only_puts` are puts of keys that must not exist yet, and `extra_guards` is compared and written
-    besides. A change that etcd rejects for its size is written as a bulk change. `confirm_deletion` lets
-    whoever finishes that bulk change confirm its mass deletion.
+    `create_only_puts` are puts of keys that must not exist yet, and `extra_compares_and_puts` is compared and
+    written besides. A change that etcd rejects for its size is written as a bulk change. `confirm_deletion`
+    lets whoever finishes that bulk change confirm its mass deletion.
     """
     writes, previous, before = await asyncio.to_thread(_encode, world, documents_to_write, keys_to_delete)
     names = [str(key) for key in (*(document.key for document in documents_to_write), *keys_to_delete)]
     deleted_keys = [keys.document(key) for key in keys_to_delete]
-    guard_compares, guard_puts = extra_guards
+    guard_compares, guard_puts = extra_compares_and_puts
     other_compares = [*(Compare(put.key, 0) for put in create_only_puts), *guard_compares]
     other_puts = [*create_only_puts, *guard_puts]
     if before is not None:
@@ -387,11 +387,15 @@ async def confirm_deletions(store: Store, world: World, actor: Actor) -> int:
     return len(world.held)
 
 
-async def accept_deletions(store: Store, world: World, revision: int, actor: Actor, key_count: int) -> None:
-    """Tell all followers that the bulk deletions up to revision `revision` are intended."""
-    record = DeletionApproval(owner=actor.name, reason=actor.reason, at=revision)
+async def accept_deletions(
+    store: Store, world: World, up_to_revision: int, actor: Actor, deleted_key_count: int
+) -> None:
+    """Tell all followers that the bulk deletions up to `up_to_revision` are intended."""
+    record = DeletionApproval(owner=actor.name, reason=actor.reason, at=up_to_revision)
     put = Put(keys.CONFIRM, codec.encode(record))
-    await commit(store, world, [], [put], actor, "confirm", {"keys": key_count, "revision": revision})
+    await commit(
+        store, world, [], [put], actor, "confirm", {"keys": deleted_key_count, "revision": up_to_revision}
+    )
 
 
 async def write_audit_record(

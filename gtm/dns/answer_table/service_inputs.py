@@ -46,19 +46,19 @@ DEFAULT_SERVICE_DNS = ServiceDns()
 
 def service_dns(
     services: Iterable[GlobalService],
-    create_revisions: Mapping[str, int] | None = None,
+    create_revision_by_service: Mapping[str, int] | None = None,
     reported_endpoints: ReportedEndpoints | None = None,
     previous: Mapping[str, ServiceDns] | None = None,
 ) -> dict[str, ServiceDns]:
     """Return each service's DNS inputs by `namespace/name`, reusing unchanged entries from `previous`.
 
-    `create_revisions` holds creation revisions by the same key, and `reported_endpoints` the ready endpoints
-    from agents.
+    `create_revision_by_service` holds creation revisions by the same key, and `reported_endpoints` the ready
+    endpoints from agents.
     """
     dns_by_service = {}
     for service in services:
         key = str(service.service)
-        create_revision = create_revisions.get(key, 0) if create_revisions else 0
+        create_revision = create_revision_by_service.get(key, 0) if create_revision_by_service else 0
         cached = previous.get(key) if previous else None
         if (
             cached

@@ -90,7 +90,7 @@ class SteeredSet(msgspec.Struct, frozen=True, array_like=True):
 
 
 def with_cnames(
-    cnames: SteeredSet, family_set: SteeredSet | None, locality_index: int
+    cnames: SteeredSet, address_set: SteeredSet | None, locality_index: int
 ) -> tuple[SteeredSet, Shares]:
     """Combine a name's CNAME set with its set for the queried type, for a locality that gets a CNAME.
 
@@ -98,10 +98,10 @@ def with_cnames(
     clusters' share goes to those that answer the type. If none does, it stays with them and gets NODATA.
     """
     shares = cnames.shares_of(locality_index) or ()
-    family_shares = family_set.shares_of(locality_index) if family_set is not None else None
-    if family_set is None or family_shares is None:
+    family_shares = address_set.shares_of(locality_index) if address_set is not None else None
+    if address_set is None or family_shares is None:
         return cnames, shares
-    addresses = {family_set.clusters[index]: family_set.addresses[index] for index, _ in family_shares}
+    addresses = {address_set.clusters[index]: address_set.addresses[index] for index, _ in family_shares}
     rdatas = tuple(
         [
             targets or addresses.get(name, ())
@@ -118,7 +118,7 @@ def with_cnames(
         for index, weight in shares
         if rdatas[index]
     ]
-    weights = {family_set.clusters[index]: family_set.weights_of(index) for index, _ in family_shares}
+    weights = {address_set.clusters[index]: address_set.weights_of(index) for index, _ in family_shares}
     address_weights = tuple(
         [cnames.weights_of(index) or weights.get(name, ()) for index, name in enumerate(cnames.clusters)]
     )
@@ -178,11 +178,11 @@ def rotate(rdatas: tuple[bytes, ...], positions: int, max_records: int | None = 
 
 
 def draw_addresses(
-    steered: SteeredSet, cluster_cycle: Sequence[int], draw: int
+    steered: SteeredSet, cluster_index_cycle: Sequence[int], draw: int
 ) -> tuple[int, tuple[bytes, ...]]:
     """Return the cluster of variant `draw` mod n, and its addresses for turn `draw` div n."""
-    cluster = cluster_cycle[draw % len(cluster_cycle)]
-    return cluster, steered.answer_of(cluster, draw // len(cluster_cycle))
+    cluster = cluster_index_cycle[draw % len(cluster_index_cycle)]
+    return cluster, steered.answer_of(cluster, draw // len(cluster_index_cycle))
 
 
 def draw_with_affinity(
@@ -221,7 +221,7 @@ class VariantCycle:
 
     draw_by_variant: tuple[int, ...]
     metric_labels: tuple[str, ...]
-    order: tuple[int, ...]
+    variant_by_draw: tuple[int, ...]
 
 
 def answer_label(cluster: str, reason: str | None) -> str:
@@ -229,24 +229,24 @@ def answer_label(cluster: str, reason: str | None) -> str:
 
 
 def steered_cycle(
-    steered: SteeredSet, cluster_cycle: Sequence[int], reason_by_cluster_index: Mapping[int, str]
+    steered: SteeredSet, cluster_index_cycle: Sequence[int], reason_by_cluster_index: Mapping[int, str]
 ) -> VariantCycle:
     """Return a cycle that covers each variant with each rotation of its gateways equally often.
 
     If that cycle would be too long, the rotations are uneven, but the cluster shares stay exact.
     """
-    rotations = {cluster: steered.rotation_of(cluster) for cluster in set(cluster_cycle)}
+    rotations = {cluster: steered.rotation_of(cluster) for cluster in set(cluster_index_cycle)}
     counts = {cluster: len(rotation) for cluster, rotation in rotations.items()}
     turns = math.lcm(*counts.values())
-    if turns * len(cluster_cycle) > _MAX_CYCLE_LENGTH:
+    if turns * len(cluster_index_cycle) > _MAX_CYCLE_LENGTH:
         turns = max(counts.values())
     draws: list[int] = []
     labels: list[str] = []
     variant_indices: dict[tuple[int, int], int] = {}
     order = []
-    for draw in range(turns * len(cluster_cycle)):
-        cluster = cluster_cycle[draw % len(cluster_cycle)]
-        variant_key = (cluster, rotations[cluster][draw // len(cluster_cycle) % counts[cluster]])
+    for draw in range(turns * len(cluster_index_cycle)):
+        cluster = cluster_index_cycle[draw % len(cluster_index_cycle)]
+        variant_key = (cluster, rotations[cluster][draw // len(cluster_index_cycle) % counts[cluster]])
         if variant_key not in variant_indices:
             variant_indices[variant_key] = len(draws)
             draws.append(draw)

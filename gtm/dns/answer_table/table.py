@@ -176,35 +176,35 @@ class AnswerTable:
         self._variants: dict[Shares, tuple[int, ...]] = {}
         self._steered: dict[bytes, SteeredSet] = {}
 
-    def find_zone(self, key: bytes) -> ZoneTable | None:
-        """Return the zone with the longest origin that contains the lowercase name `key`."""
+    def find_zone(self, lower_name: bytes) -> ZoneTable | None:
+        """Return the zone with the longest origin that contains `lower_name`."""
         zones = self.zones
         while True:
-            zone = zones.get(key)
+            zone = zones.get(lower_name)
             if zone is not None:
                 return zone
-            if not key[0]:
+            if not lower_name[0]:
                 return None
-            key = key[1 + key[0] :]
+            lower_name = lower_name[1 + lower_name[0] :]
 
-    def is_missing(self, key: bytes, zone: ZoneTable | None) -> bool:
-        """Return whether `key` belongs to a zone below `zone` that failed to load. The parent zone must then
-        neither answer for the name nor deny it.
+    def is_missing(self, lower_name: bytes, enclosing_zone: ZoneTable | None) -> bool:
+        """Return whether the name belongs to a zone below `enclosing_zone` that failed to load. The parent
+        zone must then neither answer for the name nor deny it.
         """
         if not self.missing_origins:
             return False
-        apex = zone.origin.lower() if zone is not None else b""
-        while len(key) > len(apex):
-            if key in self.missing_origins:
+        apex = enclosing_zone.origin.lower() if enclosing_zone is not None else b""
+        while len(lower_name) > len(apex):
+            if lower_name in self.missing_origins:
                 return True
-            key = key[1 + key[0] :] if key[0] else b""
+            lower_name = lower_name[1 + lower_name[0] :] if lower_name[0] else b""
         return False
 
-    def uses_ecs(self, key: bytes) -> bool:
-        """Return whether EDNS Client Subnet applies to lowercase `key`. Only its zone can turn that off."""
+    def uses_ecs(self, lower_name: bytes) -> bool:
+        """Return whether EDNS Client Subnet applies to the name. Only its zone can turn that off."""
         if not self.zones_ignoring_ecs:
             return True
-        zone = self.find_zone(key)
+        zone = self.find_zone(lower_name)
         return zone is None or zone.client_subnet
 
     def locate(self, client: IPAddress) -> str:
@@ -242,9 +242,11 @@ class AnswerTable:
         """Return a copy with another serial for the zones that derive theirs."""
         return self._copy(serial, not_ready=self.not_ready)
 
-    def with_zones(self, zones: Mapping[bytes, ZoneTable], previous: "AnswerTable | None") -> "AnswerTable":
-        """Return a copy in which `zones` are replaced. Zones shared with `previous` are not encoded again."""
-        body = msgspec.structs.replace(self._body, zones={**self.zones, **zones})
+    def with_zones(
+        self, replacement_zones: Mapping[bytes, ZoneTable], previous: "AnswerTable | None"
+    ) -> "AnswerTable":
+        """Return a copy with the replacement zones. Zones shared with `previous` are not encoded again."""
+        body = msgspec.structs.replace(self._body, zones={**self.zones, **replacement_zones})
         return build_table(
             body, self.serial, self.findings, self.inputs, localities=self.localities, previous=previous
         )

@@ -40,22 +40,22 @@ class AnswerDecision(StrEnum):
 class NativeCacheEntry:
     """One variant of a response, in the format of the compiled loop.
 
-    `name` is lowercase. `header` is the 12-byte header, whose counts exclude OPT. `body` holds the records
-    between the question and OPT, and `ede_option` the last EDNS option. `requires_dnssec_ok` restricts the
-    entry to queries with the DO bit, in a table that has a signed zone.
+    `name` is lowercase. `header` is the 12-byte header, whose counts exclude OPT. `records_wire` holds the
+    records between the question and OPT, and `ede_option` the last EDNS option. `requires_dnssec_ok`
+    restricts the entry to queries with the DO bit, in a table that has a signed zone.
     """
 
     name: bytes
     qtype: int
-    locality: int
+    locality_index: int
     is_steered: bool
-    next_index: Callable[[], int]
+    next_variant_index: Callable[[], int]
     variant_count: int
     variant_index: int
     header: bytes
-    body: bytes
+    records_wire: bytes
     ede_option: bytes
-    labels: QueryLabels
+    metric_labels: QueryLabels
     requires_dnssec_ok: bool
 
 
@@ -65,7 +65,7 @@ class FrontCache(Protocol):
     def set_table(self, table: AnswerTable, secrets: Secrets) -> bool:
         """Switch to this table and clear the cache."""
 
-    def create_rotation(self, order: Sequence[int]) -> Callable[[], int] | None:
+    def create_rotation(self, variant_order: Sequence[int]) -> Callable[[], int] | None:
         """Return a shared counter over the cycle, or None if one cannot be allocated."""
 
     def add_entry(self, entry: NativeCacheEntry) -> bool:
@@ -80,11 +80,13 @@ class FrontCache(Protocol):
 
 @dataclass(slots=True)
 class CacheEntry:
-    """All response variants for one normalized query; unrendered ones are None. `next_index` returns the next
-    index. `ede_options` holds the encodings of the extended error, if any, that ends an EDNS response.
+    """All response variants for one normalized query. Unrendered ones are None.
+
+    `next_variant_index` returns the next index. `ede_option_encodings` holds the encodings of the extended
+    error, if any, that ends an EDNS response.
     """
 
-    next_index: Callable[[], int]
+    next_variant_index: Callable[[], int]
     variants: list[Variant | None]
     cycle: VariantCycle
     query: bytes
@@ -94,8 +96,8 @@ class CacheEntry:
     qtype: int
     decision: AnswerDecision
     is_steered: bool
-    locality: int
-    ede_options: tuple[bytes, ...] = ()
+    locality_index: int
+    ede_option_encodings: tuple[bytes, ...] = ()
 
 
 class CachePool:
@@ -121,9 +123,9 @@ _LABELED_META_TYPES = frozenset((251, 252, 255))
 """The types above 65 that get their own metric label: IXFR, AXFR and ANY."""
 
 
-def query_labels(qtype: int, rcode: int, decision: AnswerDecision, cluster: str) -> QueryLabels:
+def query_labels(qtype: int, rcode: int, decision: AnswerDecision, cluster_and_reason: str) -> QueryLabels:
     """Return the metric labels for a response. Rare query types share one label."""
-    return qtype if qtype <= 65 or qtype in _LABELED_META_TYPES else 0, rcode, decision, cluster
+    return qtype if qtype <= 65 or qtype in _LABELED_META_TYPES else 0, rcode, decision, cluster_and_reason
 
 
 def to_native_entry(
@@ -146,7 +148,7 @@ def to_native_entry(
     edns_flags = entry.query[qname_end + 11] if has_signed_zone and len(entry.query) > qname_end + 4 else 0
     if edns_flags & 0xC0 == 0xC0:  # the CO flag changes the RCODE of a denial
         return None
-    ede_option = entry.ede_options[0] if entry.ede_options else b""
+    ede_option = entry.ede_option_encodings[0] if entry.ede_option_encodings else b""
     opt_size = 11 + len(ede_option) if len(entry.query) > qname_end + 4 else 0
     expected_additionals = sum(len(rrset.rdatas) for rrset in (*result.glue, *result.additional))
     additionals = int.from_bytes(wire[10:12], "big") - (opt_size > 0)
@@ -155,15 +157,15 @@ def to_native_entry(
     return NativeCacheEntry(
         name=entry.query[12:qname_end],
         qtype=entry.qtype,
-        locality=entry.locality,
+        locality_index=entry.locality_index,
         is_steered=entry.is_steered,
-        next_index=entry.next_index,
+        next_variant_index=entry.next_variant_index,
         variant_count=len(entry.variants),
         variant_index=variant_index,
         header=wire[:10] + additionals.to_bytes(2, "big"),
-        body=wire[qname_end + 4 : len(wire) - opt_size],
+        records_wire=wire[qname_end + 4 : len(wire) - opt_size],
         ede_option=ede_option,
-        labels=metric_labels,
+        metric_labels=metric_labels,
         requires_dnssec_ok=edns_flags & 0x80 != 0,
     )
 
@@ -182,8 +184,8 @@ def decision_of(response: Response) -> AnswerDecision:
     return AnswerDecision.STATIC if result.answer else AnswerDecision.NODATA
 
 
-def with_fallback_decision(decision: AnswerDecision, cluster: str) -> AnswerDecision:
+def with_fallback_decision(decision: AnswerDecision, cluster_and_reason: str) -> AnswerDecision:
     """Return FALLBACK for an answer steered to the fallback addresses, otherwise `decision`."""
-    if decision == AnswerDecision.STEERED and cluster.partition(" ")[0] == FALLBACK:
+    if decision == AnswerDecision.STEERED and cluster_and_reason.partition(" ")[0] == FALLBACK:
         return AnswerDecision.FALLBACK
     return decision

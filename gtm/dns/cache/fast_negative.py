@@ -207,12 +207,14 @@ def _redirects(node: Node) -> bool:
     return node.cut or Type.DNAME in node.sets
 
 
-def _is_redirected(nodes: dict[bytes, Node], name: bytes, encloser_offset: int, origin_offset: int) -> bool:
+def _is_redirected(
+    nodes: dict[bytes, Node], lower_qname: bytes, encloser_offset: int, origin_offset: int
+) -> bool:
     """Return whether there is a delegation or DNAME at or above the closest encloser."""
     while encloser_offset <= origin_offset:
-        if _redirects(nodes[name[encloser_offset:]]):
+        if _redirects(nodes[lower_qname[encloser_offset:]]):
             return True
-        encloser_offset += 1 + name[encloser_offset]
+        encloser_offset += 1 + lower_qname[encloser_offset]
     return False
 
 

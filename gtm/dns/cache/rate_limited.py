@@ -30,7 +30,9 @@ class RateLimitAccounts(Protocol):
     def counts(self) -> Mapping[tuple[ResponseKind, RateLimitAction], int]:
         """The number of limited responses."""
 
-    def charge(self, client_network: bytes, kind: ResponseKind, name: bytes, now: float) -> RateLimitAction:
+    def charge(
+        self, client_network: bytes, kind: ResponseKind, account_name: bytes, now: float
+    ) -> RateLimitAction:
         """Charge a response, and return its action."""
 
 
@@ -45,19 +47,19 @@ class RateLimitedResponder:
         self._limiter = RateLimiter(limits) if limiter is None else limiter
         self._prefixes: dict[str, bytes] = {}
 
-    def answer(self, query: bytes, host: str, now: float) -> bytes | None:
+    def answer(self, query: bytes, client_ip: str, now: float) -> bytes | None:
         """Return the response to a UDP query, a truncated one, or None to drop it. `now` is monotonic."""
         cache = self._cache
-        entry = cache.cache_of(host).get(query[2:])
+        entry = cache.cache_of(client_ip).get(query[2:])
         if entry is not None:
             reply = cache.next_response(entry, query[:2])
         else:
-            reply = cache.answer(query, host)
+            reply = cache.answer(query, client_ip)
             if cache.last_query_had_valid_cookie:
                 return reply
         if reply is None:
             return None
-        action = self._limiter.charge(self._prefix(host), *classify_response(reply), now)
+        action = self._limiter.charge(self._prefix(client_ip), *classify_response(reply), now)
         if action is RateLimitAction.SEND:
             return reply
         return slip_response(reply, query) if action is RateLimitAction.SLIP else None

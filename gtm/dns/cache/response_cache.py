@@ -51,7 +51,7 @@ _ALWAYS_FIRST = cycle((0,)).__next__
 
 
 class ResponseCache:
-    """One worker's response cache. `random_start` returns a random position in a cycle of a given length.
+    """One worker's response cache. `pick_cycle_start` returns a random position in a cycle of a given length.
 
     The caller keeps `now` at wall-clock time. `caches` holds the results of `cache_of` by host.
     `last_query_had_valid_cookie` means that the last query answered proved its source address.
@@ -61,12 +61,12 @@ class ResponseCache:
         self,
         table: AnswerTable,
         secrets: Secrets,
-        random_start: Callable[[int], int],
+        pick_cycle_start: Callable[[int], int],
         front_cache: FrontCache | None = None,
     ) -> None:
         self._front_cache = front_cache
         self._secrets = secrets
-        self._random_start = random_start
+        self._random_start = pick_cycle_start
         self._counters: dict[QueryLabels, QueryCounter] = {}
         self._negative_counters: dict[tuple[int, int, AnswerDecision], QueryCounter] = {}
         self._rotations: dict[RotationKey, tuple[VariantCycle, Callable[[], int]]] = {}
@@ -147,9 +147,9 @@ class ResponseCache:
         """Return the cache for plain UDP queries if there is only one locality, otherwise None."""
         return self._udp_pools[0].raw if len(self._udp_pools) == 1 else None
 
-    def locality(self, host: str) -> int:
+    def locality(self, client_ip: str) -> int:
         """Return the locality index for a client address."""
-        return self._locate_client(host)[0]
+        return self._locate_client(client_ip)[0]
 
     def _locate_client(self, client_ip: str) -> tuple[int, IPAddress]:
         """Return the locality index and parsed address for `client_ip`, using a bounded cache."""
@@ -161,23 +161,23 @@ class ResponseCache:
             located = self._located_clients[client_ip] = (self.table.localities.locate(address), address)
         return located
 
-    def cache_of(self, host: str) -> dict[bytes, CacheEntry]:
+    def cache_of(self, client_ip: str) -> dict[bytes, CacheEntry]:
         """Return the cache for this client's plain UDP queries."""
         if len(self.caches) >= _MAX_HOSTS:
             self.caches.clear()
-        cache = self.caches[host] = self._udp_pools[self.locality(host)].raw
+        cache = self.caches[client_ip] = self._udp_pools[self.locality(client_ip)].raw
         return cache
 
     def next_response(self, entry: CacheEntry, message_id: bytes) -> bytes | None:
         """Return the next variant of a cached response with this message ID."""
-        index = entry.next_index()
+        index = entry.next_variant_index()
         variant = entry.variants[index] or self.render_variant(entry, index)
         if variant is None:
             return None
         variant[1][0] += 1
         return message_id + variant[0]
 
-    def answer(self, query: bytes, host: str, transport: str = "udp") -> bytes | None:
+    def answer(self, query: bytes, client_ip: str, transport: str = "udp") -> bytes | None:
         """Respond to a query that missed the caller's cache.
 
         The first zero byte is taken as the end of the QNAME. That is safe because only well-formed names are
@@ -186,16 +186,16 @@ class ResponseCache:
         self.last_query_had_valid_cookie = False
         qname_end = query.find(b"\0", 12) + 1
         if not qname_end:
-            return self._answer_uncached(query, host, transport)
+            return self._answer_uncached(query, client_ip, transport)
         name = query[12:qname_end]
         lower_name = name.lower()
         if len(query) - qname_end in _BARE_SIZES:
-            return self._answer_without_options(query, qname_end, name, lower_name, host, transport)
-        shape = self._query_shape(host, query[qname_end + 4 :], transport)
+            return self._answer_without_options(query, qname_end, name, lower_name, client_ip, transport)
+        shape = self._query_shape(client_ip, query[qname_end + 4 :], transport)
         self.last_query_had_valid_cookie = shape is not None and shape.has_valid_cookie
         if shape is None or not shape.is_cacheable:
-            return self._answer_uncached(query, host, transport)
-        return self._answer_with_options(query, qname_end, lower_name, shape, host, transport)
+            return self._answer_uncached(query, client_ip, transport)
+        return self._answer_with_options(query, qname_end, lower_name, shape, client_ip, transport)
 
     def _answer_without_options(
         self, query: bytes, qname_end: int, name: bytes, lower_name: bytes, client_ip: str, transport: str
@@ -281,7 +281,7 @@ class ResponseCache:
             if entry is None:
                 return self._answer_uncached(query, client_ip, transport)
             self._store(pool, key, entry)
-        index = entry.next_index()
+        index = entry.next_variant_index()
         variant = entry.variants[index] or self.render_variant(entry, index)
         if variant is None:
             return None
@@ -293,8 +293,10 @@ class ResponseCache:
             else shape.options_without_scope
         )
         ede_size = 0
-        if entry.ede_options:  # the extended error follows all other options
-            ede_option = next(ede_option for ede_option in entry.ede_options if body.endswith(ede_option))
+        if entry.ede_option_encodings:  # the extended error follows all other options
+            ede_option = next(
+                ede_option for ede_option in entry.ede_option_encodings if body.endswith(ede_option)
+            )
             ede_size = len(ede_option)
             options = (
                 (int.from_bytes(options[:2], "big") + ede_size).to_bytes(2, "big") + options[2:] + ede_option
@@ -342,7 +344,7 @@ class ResponseCache:
         if response is None or response.lookup_result is None or not response.is_repeatable:
             return None
         result = response.lookup_result
-        if not result.name_exists or result.is_synthesized or not is_valid_qname(query, qname_end):
+        if not result.name_exists or result.used_wildcard_or_dname or not is_valid_qname(query, qname_end):
             return None
         is_signed_or_steered = (
             result.is_signed or result.selection is not None
@@ -351,7 +353,7 @@ class ResponseCache:
             return None
         variant_cycle, next_index = self._rotation(result, result.cycle(self.table))
         entry = CacheEntry(
-            next_index=next_index,
+            next_variant_index=next_index,
             variants=[None] * len(variant_cycle.draw_by_variant),
             cycle=variant_cycle,
             query=query,
@@ -361,8 +363,8 @@ class ResponseCache:
             qtype=response.qtype,
             decision=decision_of(response),
             is_steered=result.selection is not None,
-            locality=locality_index,
-            ede_options=caveat_options(result.caveat),
+            locality_index=locality_index,
+            ede_option_encodings=caveat_options(result.caveat),
         )
         if variant_cycle.draw_by_variant[0] == 0:
             self._render(entry, 0, response)
@@ -379,7 +381,7 @@ class ResponseCache:
     ) -> CacheEntry:
         """Create an entry with a single variant."""
         return CacheEntry(
-            next_index=_ALWAYS_FIRST,
+            next_variant_index=_ALWAYS_FIRST,
             variants=[(response_wire[2:], self._counter(qtype, Rcode.NOERROR, AnswerDecision.STATIC, ""))],
             cycle=_SINGLE_VARIANT_CYCLE,
             query=query,
@@ -389,20 +391,20 @@ class ResponseCache:
             qtype=qtype,
             decision=AnswerDecision.STATIC,
             is_steered=False,
-            locality=locality_index,
+            locality_index=locality_index,
         )
 
     def _rotation(
         self, result: LookupResult, variant_cycle: VariantCycle
     ) -> tuple[VariantCycle, Callable[[], int]]:
         """Return the shared cycle and counter for (name, type, locality). One variant needs no counter."""
-        if len(variant_cycle.order) == 1:
+        if len(variant_cycle.variant_by_draw) == 1:
             return variant_cycle, _ALWAYS_FIRST
         rotation = self._rotations.get(result.rotation_key) or self._previous_rotations.get(
             result.rotation_key
         )
         if rotation is None or rotation[0] != variant_cycle:
-            rotation = (variant_cycle, self._start_rotation(variant_cycle.order))
+            rotation = (variant_cycle, self._start_rotation(variant_cycle.variant_by_draw))
         self._rotations[result.rotation_key] = rotation
         return rotation
 
@@ -412,11 +414,11 @@ class ResponseCache:
         shared = self._front_cache.create_rotation(variant_order) if self._front_cache is not None else None
         return cycle(variant_order).__next__ if shared is None else shared
 
-    def render_variant(self, entry: CacheEntry, index: int) -> Variant | None:
-        """Render and cache the variant at `index`."""
-        draw = entry.cycle.draw_by_variant[index]
+    def render_variant(self, entry: CacheEntry, variant_index: int) -> Variant | None:
+        """Render and cache the variant at `variant_index`."""
+        draw = entry.cycle.draw_by_variant[variant_index]
         response = self._respond(entry.query, entry.client, entry.transport, draw)
-        return None if response is None else self._render(entry, index, response)
+        return None if response is None else self._render(entry, variant_index, response)
 
     def _render(self, entry: CacheEntry, variant_index: int, response: Response) -> Variant:
         label = entry.cycle.metric_labels[variant_index]
@@ -457,7 +459,7 @@ class ResponseCache:
         result = response.lookup_result
         if result is not None and (result.answer or result.selection):
             variant_cycle = result.cycle(self.table)
-            if len(variant_cycle.order) > 1:
+            if len(variant_cycle.variant_by_draw) > 1:
                 variant_cycle, next_index = self._rotation(result, variant_cycle)
                 index = next_index()
                 label = variant_cycle.metric_labels[index]

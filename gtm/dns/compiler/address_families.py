@@ -58,21 +58,21 @@ def family_weights(
 def fail_over_families(
     weights: Weights,
     records: ClusterRecords,
-    failed_families: Mapping[str, int],
+    failed_rtype_by_cluster: Mapping[str, int],
     route: Route,
     settings: ServiceDns,
 ) -> tuple[dict[int, Weights], Weights]:
     """Return the weights of each family, and the weights that decide the shares of CNAME targets.
 
-    `failed_families` holds the family that is down, by cluster, and `records` includes those addresses. A
-    CNAME applies to every query type, so it follows IPv4, which more clients depend on.
+    `failed_rtype_by_cluster` holds the family that is down, by cluster, and `records` includes those
+    addresses. A CNAME applies to every query type, so it follows IPv4, which more clients depend on.
     """
     weights_by_family = family_weights(
         weights, records, route, answers_partial_family=settings.answers_partial_family
     )
     cname_weights = weights
     for rtype in FAMILIES:
-        down = {name for name, family in failed_families.items() if family == rtype}
+        down = {name for name, family in failed_rtype_by_cluster.items() if family == rtype}
         if down.isdisjoint(weights_by_family[rtype]):
             continue
         types = (Type.A, Type.CNAME) if rtype == Type.A else (Type.AAAA,)
@@ -105,12 +105,12 @@ def _without_clusters(
 
 def partial_family_warnings(
     route_weights: Sequence[Weights],
-    answered_weights: Sequence[Mapping[int, Weights]],
+    family_weights_per_route: Sequence[Mapping[int, Weights]],
     records: ClusterRecords,
 ) -> list[str]:
     """Describe each family that only some clusters of a route have.
 
-    `answered_weights` holds each route's result of `family_weights`.
+    `family_weights_per_route` holds each route's result of `family_weights`.
     """
     if (
         len({(not rdatas.get(Type.A), not rdatas.get(Type.AAAA)) for rdatas in records.values() if rdatas})
@@ -120,7 +120,7 @@ def partial_family_warnings(
     warnings = []
     for rtype, family in FAMILIES.items():
         without_family, is_withheld = set[str](), False
-        for weights, result in zip(route_weights, answered_weights, strict=True):
+        for weights, result in zip(route_weights, family_weights_per_route, strict=True):
             with_address = {name for name in weights if any(map(records[name].get, FAMILIES))}
             with_family = {name for name in with_address if records[name].get(rtype)}
             if with_family and with_family != with_address:

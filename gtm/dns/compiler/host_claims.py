@@ -63,7 +63,7 @@ class HostClaims:
                 else:
                     self._claim(service, service_plan, host, key)
         for claim in reported_claims:
-            self._claim(*claim, is_cluster_reported=True)
+            self._claim(*claim, is_host_only_from_clusters=True)
         return tuple(self.claim_errors)
 
     def _service_dns(self, service: str) -> ServiceDns:
@@ -94,14 +94,14 @@ class HostClaims:
         host: str,
         owner_name: bytes,
         *,
-        is_cluster_reported: bool = False,
+        is_host_only_from_clusters: bool = False,
     ) -> None:
         apex = apex_of(self.tables_by_origin, owner_name)
         if apex is None:
             return
         zone = self.tables_by_origin[apex]
         error = self._claim_error(zone, self.zones[apex].namespaces, owner_name, service)
-        if error is None and is_cluster_reported:
+        if error is None and is_host_only_from_clusters:
             error = _reported_host_error(self.zones[apex], zone, owner_name)
         if error:
             self.claim_errors.append(f"{service}: host {host}: {error}")

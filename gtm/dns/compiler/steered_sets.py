@@ -109,7 +109,7 @@ def _changed_services(
     plan: RoutingPlan,
     services: Mapping[str, ServiceDns],
     gateway_addresses: GatewayAddresses,
-    stale_clusters: frozenset[str],
+    clusters_with_stale_reports: frozenset[str],
     previous: TableInputs,
 ) -> set[str]:
     """Return the services whose steered sets may have changed. An identity check skips most services."""
@@ -127,7 +127,7 @@ def _changed_services(
     clusters = gateway_addresses.keys() | previous.gateway_addresses.keys()
     changed_clusters = {
         name for name in clusters if gateway_addresses.get(name) != previous.gateway_addresses.get(name)
-    } | (stale_clusters ^ previous.stale_clusters)
+    } | (clusters_with_stale_reports ^ previous.stale_clusters)
     if changed_clusters:
         changed_services |= {
             name
@@ -166,11 +166,11 @@ def _compile_service(service: str, inputs: TableInputs) -> ServiceSteeredSets:
 
 
 def service_sets(
-    service: str, inputs: TableInputs, replaced_cnames: Mapping[bytes, Outside] | None = None
+    service: str, inputs: TableInputs, flattened_cnames: Mapping[bytes, Outside] | None = None
 ) -> tuple[dict[int, SteeredSet], tuple[str, ...]]:
     """Return a service's steered sets by type, and warnings.
 
-    `replaced_cnames` maps CNAME targets to the addresses to answer instead; without addresses, the target is
+    `flattened_cnames` maps CNAME targets to the addresses to answer instead; without addresses, the target is
     not answered.
 
     There is always an A and an AAAA set, so that a family without addresses answers NODATA. There is a CNAME
@@ -179,7 +179,7 @@ def service_sets(
     service_plan, settings = inputs.plans[service], inputs.services.get(service, DEFAULT_SERVICE_DNS)
     routes = _client_routes(service_plan, inputs.localities)
     failed_families = _failed_families(service_plan)
-    clusters = service_plan.clusters.keys() if replaced_cnames or failed_families else set[str]()
+    clusters = service_plan.clusters.keys() if flattened_cnames or failed_families else set[str]()
     records = {
         name: _cluster_records(name, service_plan, inputs.gateway_addresses)
         for name in {FALLBACK, *clusters, *_target_clusters(routes)}
@@ -187,8 +187,8 @@ def service_sets(
     weights = [_weights(route) for route in routes]
     caveats = [_caveat(route, inputs.stale_clusters) for route in routes]
     ttl_by_cluster = {}
-    if replaced_cnames:
-        ttl_by_cluster = _replace_cnames(records, replaced_cnames)
+    if flattened_cnames:
+        ttl_by_cluster = _replace_cnames(records, flattened_cnames)
         for locality, route in enumerate(routes):
             if (
                 route
@@ -233,7 +233,7 @@ def service_sets(
     sets = _family_sets(base_set, routes, answered_weights, records)
     if any(Type.CNAME in rdatas for rdatas in records.values()):
         sets |= _cname_set(base_set, routes, weights, records)
-    return with_address_weights(sets, service_plan, replaced_cnames or {}), warnings
+    return with_address_weights(sets, service_plan, flattened_cnames or {}), warnings
 
 
 def _last_resort_settings(settings: ServiceDns, service_plan: ServicePlan, route: Route) -> ServiceDns:
@@ -260,7 +260,7 @@ def _failed_families(service_plan: ServicePlan) -> dict[str, int]:
 def _family_sets(
     base_set: SteeredSet,
     routes: _Routes,
-    answered_weights: Sequence[Mapping[int, Weights]],
+    family_weights_per_route: Sequence[Mapping[int, Weights]],
     records: ClusterRecords,
 ) -> dict[int, SteeredSet]:
     sets: dict[int, SteeredSet] = {}
@@ -268,7 +268,7 @@ def _family_sets(
     previous_key = None
     for rtype in FAMILIES:
         clusters = tuple(sorted([name for name, rdatas in records.items() if rtype in rdatas]))
-        weights = [by_family[rtype] for by_family in answered_weights]
+        weights = [by_family[rtype] for by_family in family_weights_per_route]
         if (clusters, weights) != previous_key:
             with_shares = _with_shares(base_set, clusters, routes, weights)
             previous_key = (clusters, weights)
@@ -296,20 +296,20 @@ def _cname_set(
 
 
 def _replace_cnames(
-    records_by_cluster: dict[str, Mapping[int, tuple[bytes, ...]]], replaced_cnames: Mapping[bytes, Outside]
+    records_by_cluster: dict[str, Mapping[int, tuple[bytes, ...]]], flattened_cnames: Mapping[bytes, Outside]
 ) -> dict[str, int]:
     """Replace CNAME targets in `records_by_cluster`. Return the lowest TTL of each changed cluster."""
     ttls = {}
     for name, rdatas in records_by_cluster.items():
         cnames = rdatas.get(Type.CNAME, ())
-        if replacements := [replaced_cnames[cname] for cname in cnames if cname in replaced_cnames]:
+        if replacements := [flattened_cnames[cname] for cname in cnames if cname in flattened_cnames]:
             ttls[name] = min(
                 (addresses.ttl for addresses in replacements if addresses.v4 or addresses.v6), default=MAX_TTL
             )
             records_by_cluster[name] = _by_type(
                 [address for addresses in replacements for address in addresses.v4],
                 [address for addresses in replacements for address in addresses.v6],
-                [cname for cname in cnames if cname not in replaced_cnames],
+                [cname for cname in cnames if cname not in flattened_cnames],
             )
     return ttls
 
@@ -320,7 +320,7 @@ def _first_fallback(route: Route, records: ClusterRecords) -> Weights:
     return next(({name: 1} for name in names if records.get(name)), {})
 
 
-def _caveat(route: Route | None, stale_clusters: frozenset[str]) -> Caveat:
+def _caveat(route: Route | None, clusters_with_stale_reports: frozenset[str]) -> Caveat:
     """Return the caveat for this route's clients. It is the same for both address families."""
     reason = route.outcome.reason if route is not None and route.outcome is not None else None
     if reason == Reason.FAIL_OPEN:
@@ -329,7 +329,9 @@ def _caveat(route: Route | None, stale_clusters: frozenset[str]) -> Caveat:
         return Caveat.FALLBACK
     if route is None or not route.targets:
         return Caveat.ALL_DOWN
-    has_stale_target = stale_clusters and any(target.cluster in stale_clusters for target in route.targets)
+    has_stale_target = clusters_with_stale_reports and any(
+        target.cluster in clusters_with_stale_reports for target in route.targets
+    )
     return Caveat.STALE if has_stale_target else Caveat.NONE
 
 

@@ -44,7 +44,9 @@ def _increase_serial(soa: RecordSet, serial_increase: int) -> RecordSet:
     return RecordSet(soa.ttl, (rdata[:-20] + serial.to_bytes(4, "big") + rdata[-16:],))
 
 
-def with_keys(zone: Zone, key_sets: KeySets, validity_s: int = VALIDITY_S, serial_increase: int = 0) -> Zone:
+def with_keys(
+    zone: Zone, key_sets: KeySets, signature_validity_s: int = VALIDITY_S, serial_increase: int = 0
+) -> Zone:
     """Return the zone with these keys and its serial increased by `serial_increase`.
 
     Existing DNSSEC records are dropped with a warning.
@@ -67,7 +69,7 @@ def with_keys(zone: Zone, key_sets: KeySets, validity_s: int = VALIDITY_S, seria
     return replace(
         zone,
         records={owner: types for owner, types in records.items() if types},
-        signing=Signing(key_sets.signing_keys, validity_s),
+        signing=Signing(key_sets.signing_keys, signature_validity_s),
         warnings=(*zone.warnings, warning) if has_dnssec_records else zone.warnings,
     )
 

@@ -72,11 +72,11 @@ STAGES: Mapping[tuple[bool, RolloverStage], RolloverTransition] = {
 
 @dataclass(frozen=True, slots=True)
 class RolloverState:
-    """The state of a rollover. `ends_at` is the end of the stage, or None if it needs outside action."""
+    """The state of a rollover. `stage_ends_at` is None if the stage needs outside action."""
 
     is_ksk: bool
     stage: RolloverStage
-    ends_at: int | None = None
+    stage_ends_at: int | None = None
 
     @property
     def transition(self) -> RolloverTransition | None:

@@ -33,15 +33,15 @@ class ZoneKeyStore:
     Raises ConfigError if the directory is missing, because a node must not start without its keys.
     """
 
-    def __init__(self, directory: Path | None, registry: CollectorRegistry) -> None:
-        if directory is not None and not directory.is_dir():
-            raise ConfigError([f"dnssec keys {directory}: no such directory; mount or create it"])
+    def __init__(self, key_dir: Path | None, registry: CollectorRegistry) -> None:
+        if key_dir is not None and not key_dir.is_dir():
+            raise ConfigError([f"dnssec keys {key_dir}: no such directory; mount or create it"])
         self._directory = None
-        if directory is not None:
+        if key_dir is not None:
             from gtm.dns.dnssec.key_dir import KeyDirectory  # slow to import
 
-            self._directory = KeyDirectory(directory)
-        self.validity_s = VALIDITY_S if directory is not None else 0
+            self._directory = KeyDirectory(key_dir)
+        self.validity_s = VALIDITY_S if key_dir is not None else 0
         self._loaded_keys = LoadedKeys()
         self._signed_zones = SignedZones()
         self._next_change_at: float | None = None

@@ -103,9 +103,11 @@ def _private_key_from_bytes(algorithm: int, key_bytes: bytes) -> PrivateKey:
     return derive_private_key(int.from_bytes(key_bytes, "big"), SECP256R1())
 
 
-def _read_times(fields: Mapping[str, str]) -> KeyTimes:
+def _read_times(private_file_fields: Mapping[str, str]) -> KeyTimes:
     """Parse the timing metadata. A key without a schedule is active from its creation."""
-    parsed = {name: _parse_time(fields[name]) for name in _TIME_FIELDS if name in fields}
+    parsed = {
+        name: _parse_time(private_file_fields[name]) for name in _TIME_FIELDS if name in private_file_fields
+    }
     times = KeyTimes(
         created=parsed.get("Created", 0),
         publish=parsed.get("Publish"),

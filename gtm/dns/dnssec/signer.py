@@ -110,18 +110,18 @@ class SignatureCache:
         self._existing_names, self._nonexistent_names = _Pool(), _Pool()
         self.created_count = self.hit_count = 0
 
-    def get(self, key: bytes, *, is_nonexistent: bool) -> bytes | None:
-        signature = (self._nonexistent_names if is_nonexistent else self._existing_names).get(key)
+    def get(self, cache_key: bytes, *, is_nonexistent_name: bool) -> bytes | None:
+        signature = (self._nonexistent_names if is_nonexistent_name else self._existing_names).get(cache_key)
         self.hit_count += signature is not None
         return signature
 
-    def put(self, key: bytes, signature: bytes, *, is_nonexistent: bool) -> None:
+    def put(self, cache_key: bytes, signature: bytes, *, is_nonexistent_name: bool) -> None:
         self.created_count += 1
-        (self._nonexistent_names if is_nonexistent else self._existing_names).put(key, signature)
+        (self._nonexistent_names if is_nonexistent_name else self._existing_names).put(cache_key, signature)
 
 
 class Signer:
-    """Signs RRsets during one time step. `keys` maps DNSKEY RDATA to signing functions.
+    """Signs RRsets during one time step. `sign_function_by_dnskey` maps DNSKEY RDATA to signing functions.
 
     `step_start` is wall time. `cache` is shared between steps. `budgets` are the UDP and TCP rate
     limits for nonexistent names.
@@ -129,21 +129,26 @@ class Signer:
 
     def __init__(
         self,
-        keys: Mapping[bytes, Sign],
+        sign_function_by_dnskey: Mapping[bytes, Sign],
         now: float,
         cache: SignatureCache | None = None,
         udp_tcp_budgets: tuple[SigningBudget, SigningBudget] | None = None,
     ) -> None:
-        self.keys = keys
+        self.keys = sign_function_by_dnskey
         self.step_start = int(now) // STEP_S * STEP_S
         self.cache = cache or SignatureCache()
         self.budgets = udp_tcp_budgets or (SigningBudget(0), SigningBudget(0))
 
-    def renewed(self, now: float, keys: Mapping[bytes, Sign] | None = None) -> "Signer":
+    def renewed(self, now: float, sign_function_by_dnskey: Mapping[bytes, Sign] | None = None) -> "Signer":
         """Return a signer for a new time step or new keys, or self if neither changed."""
-        if keys is None and int(now) // STEP_S * STEP_S == self.step_start:
+        if sign_function_by_dnskey is None and int(now) // STEP_S * STEP_S == self.step_start:
             return self
-        return Signer(self.keys if keys is None else keys, now, self.cache, self.budgets)
+        return Signer(
+            self.keys if sign_function_by_dnskey is None else sign_function_by_dnskey,
+            now,
+            self.cache,
+            self.budgets,
+        )
 
     def spend(self, now: float, *, over_tcp: bool, cost: int = 1) -> None:
         """Charge the rate limit for a nonexistent name. Raises SigningBudgetExceeded."""
@@ -188,7 +193,7 @@ class Signer:
     ) -> bytes:
         cache_key = blake2b(rrsig_header + rrset_wire, digest_size=16, key=key.dnskey[-32:]).digest()
         is_nonexistent = charge_budget is not None
-        signature = self.cache.get(cache_key, is_nonexistent=is_nonexistent)
+        signature = self.cache.get(cache_key, is_nonexistent_name=is_nonexistent)
         if signature is None:
             sign = self.keys.get(key.dnskey)
             if sign is None:
@@ -196,7 +201,7 @@ class Signer:
             if charge_budget is not None:
                 charge_budget()
             signature = sign(rrsig_header + rrset_wire)
-            self.cache.put(cache_key, signature, is_nonexistent=is_nonexistent)
+            self.cache.put(cache_key, signature, is_nonexistent_name=is_nonexistent)
         return rrsig_header + signature
 
     def _validity_window(self, rrset: Rrset, validity_s: int) -> tuple[int, int]:

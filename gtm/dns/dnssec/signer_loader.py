@@ -18,8 +18,8 @@ from gtm.dns.protocol.name import name_to_text
 class SignerLoader:
     """Provides a worker's signer. `error` lists missing keys, and `signing_s` is the time spent signing."""
 
-    def __init__(self, directory: Path, denials_per_s: float) -> None:
-        self._directory = KeyDirectory(directory)
+    def __init__(self, key_dir: Path, denials_per_s: float) -> None:
+        self._directory = KeyDirectory(key_dir)
         self._budgets = (SigningBudget(denials_per_s), SigningBudget(denials_per_s))
         self._loaded_pairs: object = None
         self.signing_s = 0.0

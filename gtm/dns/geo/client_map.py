@@ -156,12 +156,14 @@ def _flatten_prefixes(
 
 
 def _overlay_intervals(
-    base: AddressIntervals, interval_starts: Sequence[tuple[int, int]], default_locality_index: int
+    base: AddressIntervals, start_locality_pairs: Sequence[tuple[int, int]], default_locality_index: int
 ) -> AddressIntervals:
     """Overlay the prefix intervals on `base`, and assign unmatched addresses to `default_locality_index`."""
     return merge_intervals(
         base.address_bits,
-        _overlay_points(base, merge_intervals(base.address_bits, interval_starts), default_locality_index),
+        _overlay_points(
+            base, merge_intervals(base.address_bits, start_locality_pairs), default_locality_index
+        ),
     )
 
 
@@ -188,11 +190,11 @@ def _overlay_points(
             base_index += 1
 
 
-def merge_intervals(address_bits: int, interval_starts: Iterable[tuple[int, int]]) -> AddressIntervals:
+def merge_intervals(address_bits: int, start_locality_pairs: Iterable[tuple[int, int]]) -> AddressIntervals:
     """Turn sorted points into intervals, merging neighbors with one owner. The later of equal starts wins."""
     starts: list[int] = []
     locality_indices: list[int] = []
-    for start, locality_index in interval_starts:
+    for start, locality_index in start_locality_pairs:
         if starts and starts[-1] == start:
             starts.pop()
             locality_indices.pop()

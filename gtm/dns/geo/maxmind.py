@@ -99,18 +99,18 @@ def _missing_fields(path: Path, seen_places: Collection[Place], places: PlaceLoc
 
 
 def _append(
-    interval_starts: list[tuple[int, int]], network: IPv4Network | IPv6Network, locality_index: int
+    start_locality_pairs: list[tuple[int, int]], network: IPv4Network | IPv6Network, locality_index: int
 ) -> None:
     """Append a network. Networks arrive in ascending order, and gaps between them map to NO_LOCALITY."""
     start = int(network.network_address)
-    if interval_starts[-1][0] == start:
-        interval_starts.pop()
-    if not interval_starts or interval_starts[-1][1] != locality_index:
-        interval_starts.append((start, locality_index))
-    interval_starts.append((start + network.num_addresses, NO_LOCALITY))
+    if start_locality_pairs[-1][0] == start:
+        start_locality_pairs.pop()
+    if not start_locality_pairs or start_locality_pairs[-1][1] != locality_index:
+        start_locality_pairs.append((start, locality_index))
+    start_locality_pairs.append((start + network.num_addresses, NO_LOCALITY))
 
 
 def _within_address_space(
-    interval_starts: list[tuple[int, int]], address_bits: int
+    start_locality_pairs: list[tuple[int, int]], address_bits: int
 ) -> Iterator[tuple[int, int]]:
-    return (point for point in interval_starts if point[0] < 1 << address_bits)
+    return (point for point in start_locality_pairs if point[0] < 1 << address_bits)

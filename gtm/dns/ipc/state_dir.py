@@ -23,15 +23,15 @@ COOKIE_FILE = "cookie.key"
 _SECRET_AGE_S = 86400.0
 
 
-def save_table(state_dir: Path, table: AnswerTable, age_s: float = 0.0) -> None:
+def save_table(state_dir: Path, table: AnswerTable, source_data_age_s: float = 0.0) -> None:
     """Replace the table on disk atomically. Raises OSError.
 
-    The file is backdated by `age_s`, the age of its source data, before it becomes visible.
+    The file is backdated by `source_data_age_s`, the age of its source data, before it becomes visible.
     """
     with replacing(state_dir / TABLE_FILE, "table.next") as temporary:
         temporary.write_bytes(table.to_bytes())
-        if age_s > 0:
-            mtime = time.time() - age_s
+        if source_data_age_s > 0:
+            mtime = time.time() - source_data_age_s
             os.utime(temporary, (mtime, mtime))
 
 
@@ -73,10 +73,10 @@ def load_table(state_dir: Path) -> AnswerTable | None:
         raise AnswerTableError(f"{state_dir / TABLE_FILE}: {parse_error}") from parse_error
 
 
-def confirm_table(state_dir: Path, age_s: float = 0.0) -> None:
-    """Record that the saved table was current `age_s` seconds ago."""
+def confirm_table(state_dir: Path, source_data_age_s: float = 0.0) -> None:
+    """Record that the saved table was current `source_data_age_s` seconds ago."""
     with contextlib.suppress(OSError):
-        mtime = time.time() - age_s
+        mtime = time.time() - source_data_age_s
         os.utime(state_dir / TABLE_FILE, (mtime, mtime))
 
 

@@ -205,8 +205,8 @@ class CompiledLoop:
 
     def add_entry(self, entry: NativeCacheEntry) -> bool:
         """Cache an answer. Return False if the cache is full and must be cleared first."""
-        rotation = entry.next_index if isinstance(entry.next_index, SharedRotation) else None
-        counter_index = self._counter_index(entry.labels)
+        rotation = entry.next_variant_index if isinstance(entry.next_variant_index, SharedRotation) else None
+        counter_index = self._counter_index(entry.metric_labels)
         if (
             counter_index is None
             or entry.variant_count > _MAX_VARIANTS
@@ -217,9 +217,9 @@ class CompiledLoop:
         rcode = entry.header[3] & 0xF
         counts = struct.unpack("!HHH", entry.header[6:12])
         c_entry = _CacheEntry(
-            entry.name, entry.body, entry.ede_option, address,
-            len(entry.name), len(entry.body), len(entry.ede_option), counter_index,
-            entry.qtype, entry.locality, entry.variant_count, entry.variant_index,
+            entry.name, entry.records_wire, entry.ede_option, address,
+            len(entry.name), len(entry.records_wire), len(entry.ede_option), counter_index,
+            entry.qtype, entry.locality_index, entry.variant_count, entry.variant_index,
             *counts, entry.header[2] & 0x7E, rcode, entry.is_steered, entry.requires_dnssec_ok,
         )  # fmt: skip
         if rotation is not None and address is not None:
@@ -236,11 +236,11 @@ class CompiledLoop:
         self._lib.gtm_forget(self._server)
         self._rotations.clear()
 
-    def _counter_index(self, labels: QueryLabels) -> int | None:
-        """Return the counter index of `labels`, or None if all counters are in use."""
-        index = self._counter_indices.get(labels)
+    def _counter_index(self, metric_labels: QueryLabels) -> int | None:
+        """Return the counter index of `metric_labels`, or None if all counters are in use."""
+        index = self._counter_indices.get(metric_labels)
         if index is None and 3 * _COUNTED_TYPES + len(self._counter_indices) < _MAX_COUNTERS:
-            index = self._counter_indices[labels] = 3 * _COUNTED_TYPES + len(self._counter_indices)
+            index = self._counter_indices[metric_labels] = 3 * _COUNTED_TYPES + len(self._counter_indices)
         return index
 
     def counts(self) -> Iterator[tuple[QueryLabels, int]]:
@@ -255,14 +255,14 @@ class CompiledLoop:
             yield labels, self._counters[index]
 
     def answer(
-        self, query: bytes, address: bytes, now: int, monotonic_s: int = 0, *, over_tcp: bool = False
+        self, query: bytes, packed_client_ip: bytes, now: int, monotonic_s: int = 0, *, over_tcp: bool = False
     ) -> bytes | None:
         """Answer one query from a packed address. Return None if Python must handle it, and empty bytes if a
         rate limit drops the response.
         """
         size = self._lib.gtm_answer(
-            self._server, query, len(query), address, len(address), now & 0xFFFFFFFF, monotonic_s, over_tcp,
-            self._reply,
+            self._server, query, len(query), packed_client_ip, len(packed_client_ip), now & 0xFFFFFFFF,
+            monotonic_s, over_tcp, self._reply,
         )  # fmt: skip
         if size == _DROPPED:
             return b""

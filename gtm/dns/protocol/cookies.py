@@ -66,8 +66,10 @@ def is_valid_cookie_length(option_data: bytes) -> bool:
     return len(option_data) == CLIENT_SIZE or 16 <= len(option_data) <= 40
 
 
-def check_cookie(option_data: bytes, address: bytes, now: float, secrets: CookieSecrets) -> CookieCheck:
-    """Verify a COOKIE option of valid length from the packed `address` at wall-clock time `now`.
+def check_cookie(
+    option_data: bytes, packed_client_ip: bytes, now: float, secrets: CookieSecrets
+) -> CookieCheck:
+    """Verify a COOKIE option of valid length from `packed_client_ip` at wall-clock time `now`.
 
     A valid cookie is echoed unless it is over 30 minutes old, is dated in the future or uses an older secret.
     In all other cases the response gets a new cookie (RFC 9018 section 4.3).
@@ -79,19 +81,22 @@ def check_cookie(option_data: bytes, address: bytes, now: float, secrets: Cookie
         age = _age(seconds, int.from_bytes(server_cookie[4:8], "big"))
         if -_MAX_CLOCK_SKEW_S <= age <= _MAX_AGE_S:
             for index, secret in enumerate(secrets.secrets):
-                if siphash24(secret, client_cookie + server_cookie[:8] + address) == server_cookie[8:]:
+                if (
+                    siphash24(secret, client_cookie + server_cookie[:8] + packed_client_ip)
+                    == server_cookie[8:]
+                ):
                     is_valid = True
                     needs_renewal = bool(index) or age > _RENEW_S or age < 0
                     break
     if is_valid and not needs_renewal:
         return CookieCheck(server_cookie, True)
-    return CookieCheck(make_cookie(client_cookie, address, now, secrets), is_valid)
+    return CookieCheck(make_cookie(client_cookie, packed_client_ip, now, secrets), is_valid)
 
 
-def make_cookie(client_cookie: bytes, address: bytes, now: float, secrets: CookieSecrets) -> bytes:
+def make_cookie(client_cookie: bytes, packed_client_ip: bytes, now: float, secrets: CookieSecrets) -> bytes:
     """Create a server cookie for this client cookie and address (RFC 9018 section 4)."""
     header = _VERSION + (int(now) & 0xFFFFFFFF).to_bytes(4, "big")
-    return header + siphash24(secrets.secrets[0], client_cookie + header + address)
+    return header + siphash24(secrets.secrets[0], client_cookie + header + packed_client_ip)
 
 
 def _age(now: int, timestamp: int) -> int:

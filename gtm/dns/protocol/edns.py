@@ -108,8 +108,8 @@ class Edns:
     """A query's OPT record.
 
     `error` describes a malformed option. `cookie` is the first COOKIE option (RFC 7873 section 5.2).
-    `compact_ok` allows NXDOMAIN in a compact denial (RFC 9824 section 5.1). `is_repeatable` means that there
-    is no option except Client Subnet, so an identical query is likely to follow.
+    `compact_ok` allows NXDOMAIN in a compact denial (RFC 9824 section 5.1). `has_no_options_except_ecs` means
+    that there is no option except Client Subnet, so an identical query is likely to follow.
     """
 
     udp_size: int
@@ -120,7 +120,7 @@ class Edns:
     wants_keepalive: bool = False
     cookie: bytes = b""
     error: str | None = None
-    is_repeatable: bool = True
+    has_no_options_except_ecs: bool = True
     compact_ok: bool = False
 
 
@@ -169,7 +169,7 @@ def has_option(query: bytes, option_code: int) -> bool:
     """Return whether the query has an option with this code. A malformed query has none."""
     try:
         records, _ = records_from_wire(
-            query, question_from_wire(query).end, sum(HEADER.unpack_from(query)[3:])
+            query, question_from_wire(query).end_offset, sum(HEADER.unpack_from(query)[3:])
         )
         opt_rdatas = [record.rdata for record in records if record.rtype == Type.OPT]
         return any(code == option_code for rdata in opt_rdatas for code, _ in split_options(rdata))
@@ -210,7 +210,7 @@ def _with_options(base: Edns, options: Sequence[tuple[int, bytes]], transport: s
         wants_keepalive=keepalive and not error,
         cookie=b"" if error else cookie,
         error=error,
-        is_repeatable=all(code == ECS for code, _ in options),
+        has_no_options_except_ecs=all(code == ECS for code, _ in options),
         compact_ok=base.compact_ok,
     )
 
@@ -245,7 +245,7 @@ def opt_to_wire(
     nsid: bytes = b"",
     keepalive_s: float | None = None,
     server_cookie: bytes = b"",
-    is_signed: bool = False,
+    is_dnssec_signed: bool = False,
 ) -> bytes:
     """Build the response's OPT record, with version 0. It copies DO, and also CO for a signed zone. Other
     flags are 0, and unknown options are not echoed.
@@ -259,7 +259,7 @@ def opt_to_wire(
         options += option_to_wire(KEEPALIVE, min(65535, int(keepalive_s * 10)).to_bytes(2, "big"))
     if ede is not None:
         options += option_to_wire(EDE, ede.to_bytes(2, "big") + ede_text.encode())
-    flags = (_DO if query_edns.dnssec_ok else 0) | (_CO if is_signed and query_edns.compact_ok else 0)
+    flags = (_DO if query_edns.dnssec_ok else 0) | (_CO if is_dnssec_signed and query_edns.compact_ok else 0)
     ttl = (extended_rcode << 24) | flags
     return b"\0" + struct.pack("!HHIH", Type.OPT, UDP_SIZE, ttl, len(options)) + options
 

@@ -83,13 +83,13 @@ class Rrset:
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """The question. `name` keeps its case, `wire` is the whole section, and `end` is the offset after it."""
+    """The question. `name` keeps its case, and `wire` is the whole section."""
 
     name: bytes
     qtype: int
     qclass: int
     wire: bytes
-    end: int
+    end_offset: int
 
 
 def question_from_wire(message: bytes) -> Question:

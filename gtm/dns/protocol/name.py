@@ -130,17 +130,17 @@ def parent_of(wire: bytes) -> bytes:
     return wire[1 + wire[0] :] if wire[0] else wire
 
 
-def is_within(key: bytes, origin: bytes) -> bool:
-    """Return whether `key` is `origin` or a subdomain of it. Both must be lowercase."""
-    while len(key) > len(origin):
-        key = key[1 + key[0] :]
-    return key == origin
+def is_within(lower_name: bytes, origin: bytes) -> bool:
+    """Return whether `lower_name` is `origin` or a subdomain of it. Both must be lowercase."""
+    while len(lower_name) > len(origin):
+        lower_name = lower_name[1 + lower_name[0] :]
+    return lower_name == origin
 
 
-def ancestors(key: bytes, origin: bytes) -> list[bytes]:
-    """Return `key` and its ancestors through `origin`, nearest first. `key` must be within `origin`."""
-    names = [key]
-    while len(key) > len(origin):
-        key = key[1 + key[0] :]
-        names.append(key)
+def ancestors(lower_name: bytes, origin: bytes) -> list[bytes]:
+    """Return the name and its ancestors through `origin`, nearest first. It must be within `origin`."""
+    names = [lower_name]
+    while len(lower_name) > len(origin):
+        lower_name = lower_name[1 + lower_name[0] :]
+        names.append(lower_name)
     return names

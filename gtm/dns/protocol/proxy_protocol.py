@@ -22,17 +22,17 @@ class TrustedProxies:
     def __init__(self, networks: Sequence[str]) -> None:
         self._networks = [ip_network(network) for network in networks]
 
-    def trusts(self, host: str) -> bool:
+    def trusts(self, peer_ip: str) -> bool:
         """Return whether this address is trusted. PROXY listeners answer no other address."""
-        address = ip_address(host.partition("%")[0])
+        address = ip_address(peer_ip.partition("%")[0])
         return any(address in network for network in self._networks)
 
 
-def read_proxy_header(data: bytes | bytearray, sender: str) -> tuple[str, int] | None:
+def read_proxy_header(data: bytes | bytearray, proxy_ip: str) -> tuple[str, int] | None:
     """Return the client address and header size, or None if the header is incomplete.
 
-    For LOCAL commands and for families without IP addresses, the client is `sender`. An IPv4-mapped address,
-    which dual-stack load balancers send, is returned as IPv4. Raises MalformedMessageError.
+    For LOCAL commands and for families without IP addresses, the client is `proxy_ip`. An IPv4-mapped
+    address, which dual-stack load balancers send, is returned as IPv4. Raises MalformedMessageError.
     """
     if not _SIGNATURE.startswith(data[:12]):
         raise MalformedMessageError("no PROXY header of version 2")
@@ -46,7 +46,7 @@ def read_proxy_header(data: bytes | bytearray, sender: str) -> tuple[str, int] |
         return None
     address_class, address_size = _ADDRESSES.get(family >> 4, (IPv4Address, 0))
     if command == _LOCAL or not address_size:
-        return sender, size
+        return proxy_ip, size
     if length < 2 * address_size + 4:
         raise MalformedMessageError("PROXY header: too short for its addresses")
     client = address_class(bytes(data[_HEADER.size : _HEADER.size + address_size]))

@@ -91,9 +91,9 @@ def parse_keys(text: str, source_name: str) -> tuple[TsigKey, ...]:
 
 @dataclass(frozen=True, slots=True)
 class SignedQuery:
-    """A query's TSIG record. `message` is the query as signed: without that record, with its original ID."""
+    """A query's TSIG record. `message_without_tsig` is the query as it was signed, with its original ID."""
 
-    message: bytes
+    message_without_tsig: bytes
     key_name: bytes
     algorithm: bytes
     time_signed: int
@@ -118,7 +118,7 @@ def tsig_from_wire(query: bytes) -> SignedQuery | None:
     count = answers + authorities + additionals
     if questions != 1 or not count:
         return None
-    records, start = records_from_wire(query, question_from_wire(query).end, count - 1)
+    records, start = records_from_wire(query, question_from_wire(query).end_offset, count - 1)
     last, end = records_from_wire(query, start, 1)
     if any(record.rtype == Type.TSIG for record in records):
         raise MalformedMessageError("a TSIG record isn't the last one (RFC 8945 section 5.1)")
@@ -165,7 +165,9 @@ def verify_tsig(query: SignedQuery, keys: TsigKeys, now: float) -> TsigError:
     full_mac_size = _MAC_SIZES[key.algorithm]
     if not max(10, full_mac_size // 2) <= len(query.mac) <= full_mac_size:
         raise MalformedMessageError("invalid MAC length (RFC 8945 section 5.2.2.1)")
-    if not hmac.compare_digest(key.digest(query.message + query.variables())[: len(query.mac)], query.mac):
+    if not hmac.compare_digest(
+        key.digest(query.message_without_tsig + query.variables())[: len(query.mac)], query.mac
+    ):
         return TsigError.BADSIG
     if abs(int(now) - query.time_signed) > query.fudge:
         return TsigError.BADTIME

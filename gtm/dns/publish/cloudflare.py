@@ -172,13 +172,13 @@ class Cloudflare(Provider):
             raise self._invalid_response()
         return body
 
-    def _api_error(self, status: int, detail: str, retry_after: str | None) -> PublishFault:
+    def _api_error(self, status: int, detail: str, retry_after_header: str | None) -> PublishFault:
         text = f"HTTP {status} {detail}".strip()
         if status in (400, 404, 409):
             return ChangeRejected(f"{self.title}: {text}")
         if status in (401, 403):
             text += "; the token needs the permissions Zone Read and DNS Edit for this zone"
-        return self._error(text, retry_after)
+        return self._error(text, retry_after_header)
 
     def _read_token(self) -> str:
         if self._settings.token_file:

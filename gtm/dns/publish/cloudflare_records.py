@@ -59,13 +59,13 @@ class CloudflareBatch:
         self,
         name: bytes,
         existing_records: Sequence[CloudflareRecord],
-        rdata: bytes | None,
+        new_rdata: bytes | None,
         comment: str = "",
     ) -> None:
         """Add a compare-and-swap: the batch fails if another writer has already deleted a record's ID."""
         self.deletes += [{"id": record.id} for record in existing_records]
-        if rdata is not None:
-            body = _body(name, Type.TXT, REGISTRY_TTL_S, rdata)
+        if new_rdata is not None:
+            body = _body(name, Type.TXT, REGISTRY_TTL_S, new_rdata)
             self.posts.append(body | {"comment": comment} if comment else body)
 
     def add(self, change: NameChange, zone_records: Zone) -> None:

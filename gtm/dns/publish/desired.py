@@ -200,7 +200,7 @@ def steered_shares(
 
 
 def choose_addresses(
-    shares: Collection[PublishedShare], min_share: float, max_answers: int
+    shares: Collection[PublishedShare], min_fraction_of_heaviest: float, max_answers: int
 ) -> tuple[bytes, ...]:
     """Pick up to `max_answers` addresses round-robin, by descending weight and then name.
 
@@ -208,7 +208,7 @@ def choose_addresses(
     """
     heaviest = max((share.weight for share in shares), default=0)
     eligible = sorted(
-        (share for share in shares if share.weight >= min_share * heaviest),
+        (share for share in shares if share.weight >= min_fraction_of_heaviest * heaviest),
         key=lambda share: (-share.weight, share.cluster),
     )
     rounds = zip_longest(*(share.addresses for share in eligible))

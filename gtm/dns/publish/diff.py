@@ -41,19 +41,19 @@ class NameChangeKind(StrEnum):
 class NameChange:
     """An atomic change to one name.
 
-    The prerequisites are that the registry records equal `registry_rdatas` and that the `absent_types` types
-    do not exist. `new_claim` is the new registry record, or None to delete it. `old_rrsets` and `new_rrsets`
-    hold only owned types.
+    The prerequisites are that the registry records equal `expected_registry_rdatas` and that the
+    `required_absent_types` types do not exist. `new_claim` is the new registry record, or None to delete it.
+    `old_rrsets` and `new_rrsets` hold only owned types.
     """
 
     kind: NameChangeKind
     name: bytes
     registry_name: bytes
-    registry_rdatas: tuple[bytes, ...]
+    expected_registry_rdatas: tuple[bytes, ...]
     new_claim: OwnerClaim | None
     old_rrsets: Mapping[int, Records]
     new_rrsets: Mapping[int, Records]
-    absent_types: tuple[int, ...] = ()
+    required_absent_types: tuple[int, ...] = ()
 
     @property
     def name_text(self) -> str:
@@ -179,7 +179,7 @@ def _diff_name(
     owned_rrsets = {rtype: present[rtype] for rtype in owned_types if rtype in present}
     if desired is None:
         return NameChange(kind=NameChangeKind.WITHDRAW, name=name, registry_name=registry,
-                          registry_rdatas=registry_rdatas, new_claim=None,
+                          expected_registry_rdatas=registry_rdatas, new_claim=None,
                       old_rrsets=owned_rrsets, new_rrsets={})  # fmt: skip
     if desired.is_unresolved:
         reason = "needs the addresses of a CNAME target, which gtm cannot publish, so it is left as it is"
@@ -194,7 +194,7 @@ def _diff_name(
         kind=NameChangeKind.CHANGE if claim else NameChangeKind.CLAIM,
         name=name,
         registry_name=registry,
-        registry_rdatas=registry_rdatas,
+        expected_registry_rdatas=registry_rdatas,
         new_claim=OwnerClaim(
             owner_id=owner_id,
             owned_types=desired.owned_types,
@@ -203,7 +203,7 @@ def _diff_name(
         ),
         old_rrsets={**owned_rrsets, **existing},
         new_rrsets=desired.rrsets,
-        absent_types=()
+        required_absent_types=()
         if adopt_existing
         else tuple(rtype for rtype in _exclusive_types(desired) if rtype not in owned_types),
     )

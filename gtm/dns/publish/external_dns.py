@@ -217,12 +217,12 @@ def _weighted_endpoints(
     ttl: int,
     shares: Sequence[PublishedShare],
     max_answers: int,
-    known_addresses: Mapping[str, Targets],
+    known_targets_by_cluster: Mapping[str, Targets],
     previous_endpoints: Sequence[ExternalDnsEndpoint],
 ) -> list[ExternalDnsEndpoint]:
     weights = percentages({set_identifier(share.cluster): share.weight for share in shares})
     current = {
-        **known_addresses,
+        **known_targets_by_cluster,
         **{set_identifier(share.cluster): _texts(share.addresses, rtype) for share in shares},
     }
     published = [
@@ -258,12 +258,12 @@ def _known_addresses(
     return {name: targets for name, targets in targets_by_cluster.items() if targets}
 
 
-def _of_type(addresses: Iterable[str], rtype: str) -> Targets:
+def _of_type(addresses_or_cnames: Iterable[str], rtype: str) -> Targets:
     """Return the valid targets for a record type. Raises KeyError for a type that gtm does not publish."""
     if rtype == "CNAME":
-        return tuple(filter(None, addresses))
+        return tuple(filter(None, addresses_or_cnames))
     version, parsed = _IP_VERSIONS[rtype], []
-    for text in addresses:
+    for text in addresses_or_cnames:
         with suppress(ValueError):  # an agent may report a host name
             parsed.append(ip_address(text))
     return tuple(dict.fromkeys(str(address) for address in parsed if address.version == version))

@@ -44,7 +44,11 @@ class DirectoryPublication:
         return await asyncio.to_thread(self._publish, inputs, dry_run, force, may_write)
 
     def _publish(
-        self, inputs: PublicationInputs, dry_run: bool, force: bool, may_write: Callable[[], bool]
+        self,
+        inputs: PublicationInputs,
+        dry_run: bool,
+        allow_mass_deletion: bool,
+        may_write: Callable[[], bool],
     ) -> Proposal:
         try:
             texts, foreign_names = self._read()
@@ -58,12 +62,12 @@ class DirectoryPublication:
                     for name, endpoint_object in desired.items()
                     if endpoint_object.manifest_text == texts.get(name)
                 },
-                foreign_reasons={
+                reason_by_foreign_name={
                     name: f"{name}.yaml: has another owner; gtm does not update it"
                     for name in foreign_names & desired.keys()
                 },
                 findings=findings,
-                force=force,
+                allow_mass_deletion=allow_mass_deletion,
                 was_written=not dry_run,
             )
             if not dry_run:

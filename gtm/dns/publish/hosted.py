@@ -63,25 +63,34 @@ class HostedPublication:
         weighted = self._provider.has_weights
         desired = await asyncio.to_thread(desired_records, self._spec, inputs, use_weighted_records=weighted)
         if dry_run:
-            diff = self._compare(desired, await self._provider.read_zone(), force=force)
+            diff = self._compare(desired, await self._provider.read_zone(), allow_mass_deletion=force)
             return proposal_of(diff, desired.findings, was_written=False)
         if recheck or _now() >= self._recheck_at:
             self.clear_cache()
         try:
-            return await self._sync(desired, may_write, force=force, one_by_one=False)
+            return await self._sync(desired, may_write, allow_mass_deletion=force, one_by_one=False)
         except ChangeRejected:
             # Another writer came first, or the provider rejects a name, which must not block the others.
             self.clear_cache()
-            return await self._sync(desired, may_write, force=force, one_by_one=True)
+            return await self._sync(desired, may_write, allow_mass_deletion=force, one_by_one=True)
 
     async def _sync(
-        self, desired: DesiredRecords, may_write: Callable[[], bool], *, force: bool, one_by_one: bool
+        self,
+        desired: DesiredRecords,
+        may_write: Callable[[], bool],
+        *,
+        allow_mass_deletion: bool,
+        one_by_one: bool,
     ) -> Proposal:
         lease_is_due = _now() >= self._lease_due_at
         if self._active_peer and not lease_is_due:
             return Proposal(active_node=self._active_peer)
         contents = self._contents
-        diff = None if contents is None else self._compare(desired, contents, force=force)
+        diff = (
+            None
+            if contents is None
+            else self._compare(desired, contents, allow_mass_deletion=allow_mass_deletion)
+        )
         if diff is not None and not diff.changes and not lease_is_due:
             return proposal_of(diff, desired.findings, was_written=True)
 
@@ -97,7 +106,7 @@ class HostedPublication:
         if contents is None or diff is None or diff.changes or not is_lease_holder:
             contents = await self._provider.read_zone()
             self._recheck_at = _now() + self._spec.recheck
-            diff = self._compare(desired, contents, force=force)
+            diff = self._compare(desired, contents, allow_mass_deletion=allow_mass_deletion)
         if one_by_one:
             await self._write_one_by_one(diff.changes, may_write)
         else:
@@ -128,7 +137,9 @@ class HostedPublication:
         self._observations[self._lease_key] = observation
         return observation
 
-    def _compare(self, desired: DesiredRecords, contents: Contents, *, force: bool) -> PublicationDiff:
+    def _compare(
+        self, desired: DesiredRecords, contents: Contents, *, allow_mass_deletion: bool
+    ) -> PublicationDiff:
         spec, names = self._spec, self._provider.adapt(desired.names)
         return compare(
             names,
@@ -136,7 +147,7 @@ class HostedPublication:
             owner_id=spec.owner,
             registry_label=spec.registry_label,
             adopt_existing=spec.adopt,
-            allow_mass_deletion=force,
+            allow_mass_deletion=allow_mass_deletion,
         )
 
     def _batches(self, changes: Sequence[NameChange]) -> Iterator[list[NameChange]]:

@@ -76,7 +76,11 @@ class KubernetesPublication:
             raise PublishFault(f"cannot reach the Kubernetes API server: {reason}") from error
 
     async def _sync(
-        self, inputs: PublicationInputs, dry_run: bool, force: bool, may_write: Callable[[], bool]
+        self,
+        inputs: PublicationInputs,
+        dry_run: bool,
+        allow_mass_deletion: bool,
+        may_write: Callable[[], bool],
     ) -> Proposal:
         """List, compare and write. Conflicts are routine: external-dns updates each object's status."""
         first_proposal = None
@@ -84,7 +88,9 @@ class KubernetesPublication:
         rejected: dict[str, KubernetesApiError] = {}
         for _ in range(_PASSES):
             present = await self._list()
-            proposal, bodies = await asyncio.to_thread(self._compare, inputs, present, dry_run, force)
+            proposal, bodies = await asyncio.to_thread(
+                self._compare, inputs, present, dry_run, allow_mass_deletion
+            )
             if dry_run:
                 return proposal
             first_proposal = first_proposal or proposal
@@ -113,7 +119,11 @@ class KubernetesPublication:
         return {metadata_of(item)["name"]: item for item in items}
 
     def _compare(
-        self, inputs: PublicationInputs, existing_objects: Mapping[str, Body], dry_run: bool, force: bool
+        self,
+        inputs: PublicationInputs,
+        existing_objects: Mapping[str, Body],
+        dry_run: bool,
+        allow_mass_deletion: bool,
     ) -> tuple[Proposal, dict[str, Body]]:
         """Return the changes, and for each the object to create, the merge patch or the object to delete."""
         desired, findings = endpoint_objects(self._name, self._spec, self._settings, inputs, existing_objects)
@@ -133,9 +143,9 @@ class KubernetesPublication:
             desired,
             owned,
             unchanged_names=unchanged,
-            foreign_reasons=foreign,
+            reason_by_foreign_name=foreign,
             findings=findings,
-            force=force,
+            allow_mass_deletion=allow_mass_deletion,
             was_written=not dry_run,
         )
         return proposal, bodies

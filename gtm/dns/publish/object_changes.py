@@ -15,14 +15,14 @@ def propose_changes(
     owned_objects: Mapping[str, Body],
     *,
     unchanged_names: Collection[str],
-    foreign_reasons: Mapping[str, str],
+    reason_by_foreign_name: Mapping[str, str],
     findings: Sequence[str],
-    force: bool,
+    allow_mass_deletion: bool,
     was_written: bool,
 ) -> Proposal:
-    """Return the changes by object name. `foreign_reasons` explains each name that another owner uses.
+    """Return the changes by object name. `reason_by_foreign_name` explains each name that another owner uses.
 
-    A mass removal of records is held back unless `force` is set.
+    A mass removal of records is held back unless `allow_mass_deletion` is set.
     """
     changes = [
         Line(
@@ -32,15 +32,15 @@ def propose_changes(
             after=desired_objects[name].record_lines if name in desired_objects else (),
         )
         for name in sorted(desired_objects.keys() | owned_objects.keys())
-        if name not in foreign_reasons and name not in unchanged_names
+        if name not in reason_by_foreign_name and name not in unchanged_names
     ]
     pending_deletions = {line.name: line for line in changes if line.before and not line.after}
-    if force or not is_mass_deletion(len(pending_deletions), len(owned_objects)):
+    if allow_mass_deletion or not is_mass_deletion(len(pending_deletions), len(owned_objects)):
         pending_deletions = {}
     return Proposal(
         changes=tuple(line for line in changes if line.name not in pending_deletions),
         held=tuple(pending_deletions.values()),
-        foreign=tuple(message for _, message in sorted(foreign_reasons.items())),
+        foreign=tuple(message for _, message in sorted(reason_by_foreign_name.items())),
         findings=(
             *findings,
             *_withdrawn_finding(

@@ -88,9 +88,9 @@ class Provider(ABC):
         except (msgspec.MsgspecError, ValueError, LookupError, TypeError, AttributeError, RecursionError):
             raise self._invalid_response() from None
 
-    def _error(self, text: str, retry_after: str | None = None) -> PublishFault:
+    def _error(self, text: str, retry_after_header: str | None = None) -> PublishFault:
         error = PublishFault(f"{self.title}: {text}")
-        error.retry_after_s = parse_retry_after(retry_after, limit_s=_MAX_RETRY_AFTER_S)
+        error.retry_after_s = parse_retry_after(retry_after_header, limit_s=_MAX_RETRY_AFTER_S)
         return error
 
     def _invalid_response(self) -> PublishFault:

@@ -42,7 +42,7 @@ class ServerPublication:
         """Sync the zone with `inputs`, or with `dry_run` only return the changes. Raises PublishFault."""
         desired = await asyncio.to_thread(desired_records, self._spec, inputs)
         for _ in range(_ATTEMPTS):
-            contents = await self._contents(recheck=recheck or dry_run)
+            contents = await self._contents(check_serial=recheck or dry_run)
             diff = compare(
                 desired.names,
                 contents,
@@ -61,8 +61,8 @@ class ServerPublication:
         names = f"{len(conflicting)} of {len(diff.changes)}"
         raise PublishFault(f"{names} changes conflicted with another writer {_ATTEMPTS} times in a row")
 
-    async def _contents(self, *, recheck: bool) -> Contents:
-        if self._cached_contents is not None and recheck and await self._server.serial() != self._serial:
+    async def _contents(self, *, check_serial: bool) -> Contents:
+        if self._cached_contents is not None and check_serial and await self._server.serial() != self._serial:
             self._cached_contents = None
         if self._cached_contents is None:
             self._serial, self._cached_contents = await self._server.read()

@@ -38,11 +38,11 @@ def render_update(origin: bytes, changes: Iterable[NameChange], message_id: int)
 
 def _add_prerequisites(message: dns.update.UpdateMessage, change: NameChange) -> None:
     registry = _name(change.registry_name)
-    if change.registry_rdatas:
-        message.present(registry, *(_rdata(Type.TXT, rdata) for rdata in change.registry_rdatas))
+    if change.expected_registry_rdatas:
+        message.present(registry, *(_rdata(Type.TXT, rdata) for rdata in change.expected_registry_rdatas))
     else:
         message.absent(registry, dns.rdatatype.TXT)
-    for rtype in change.absent_types:
+    for rtype in change.required_absent_types:
         message.absent(_name(change.name), dns.rdatatype.RdataType.make(rtype))
 
 

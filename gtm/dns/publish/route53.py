@@ -169,14 +169,16 @@ class Route53(Provider):
             fix = "set credentialsFile, or check profile, ~/.aws and the AWS environment variables"
             raise self._error(f"no usable credentials ({type(error).__name__}); {fix}") from None
 
-    def _api_error(self, status: int, code: str, message: str, retry_after: str | None) -> PublishFault:
+    def _api_error(
+        self, status: int, code: str, message: str, retry_after_header: str | None
+    ) -> PublishFault:
         if status in (401, 403) or code == "ExpiredToken":
             self._client = None  # look for credentials again
         if code in _REJECTED:
             return ChangeRejected(f"{self.title}: {code}: {redact(message, self._get_secrets())}")
         # Other messages are not shown, because those about signatures repeat the session token.
         detail = f" {code}; {_FIXES[code]}" if code in _FIXES else ""
-        return self._error(f"HTTP {status}{detail}", retry_after)
+        return self._error(f"HTTP {status}{detail}", retry_after_header)
 
     def _connect(self) -> object:
         """Return a client, which is new if the credentials file has changed. botocore refreshes roles."""

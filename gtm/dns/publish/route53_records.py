@@ -89,9 +89,9 @@ def render_record_sets(name: bytes, rtype: int, records: Records) -> list[Record
     ]
 
 
-def replace_txt(name: bytes, existing_sets: Sequence[RecordSet], rdata: bytes | None) -> list[Change]:
+def replace_txt(name: bytes, existing_sets: Sequence[RecordSet], new_rdata: bytes | None) -> list[Change]:
     """Return a compare-and-swap: DELETE fails unless the values match, and CREATE fails if a set exists."""
-    created = render_record_sets(name, Type.TXT, Records(REGISTRY_TTL_S, (rdata,))) if rdata else []
+    created = render_record_sets(name, Type.TXT, Records(REGISTRY_TTL_S, (new_rdata,))) if new_rdata else []
     return [("DELETE", old) for old in existing_sets] + [("CREATE", new) for new in created]
 
 

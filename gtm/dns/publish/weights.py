@@ -36,12 +36,15 @@ def percentages(weight_by_cluster: Mapping[str, int]) -> dict[str, int]:
 
 
 def with_departed_clusters(
-    current_targets: Mapping[str, Targets], published_targets: Iterable[tuple[str, Targets]]
+    current_targets_by_cluster: Mapping[str, Targets],
+    published_cluster_targets: Iterable[tuple[str, Targets]],
 ) -> list[tuple[str, Targets]]:
     """Return the current clusters by name, then the published ones that have no current address.
 
     The order puts the latest departures first, so the limit drops clusters that have long been at weight 0.
     """
-    departed = {name: targets for name, targets in published_targets if name not in current_targets}
-    free_slots = max(0, MAX_WEIGHTED_RECORDS - len(current_targets))
-    return sorted(current_targets.items()) + list(departed.items())[:free_slots]
+    departed = {
+        name: targets for name, targets in published_cluster_targets if name not in current_targets_by_cluster
+    }
+    free_slots = max(0, MAX_WEIGHTED_RECORDS - len(current_targets_by_cluster))
+    return sorted(current_targets_by_cluster.items()) + list(departed.items())[:free_slots]

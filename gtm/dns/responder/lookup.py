@@ -81,13 +81,13 @@ def lookup(
     return result
 
 
-def zone_for(table: AnswerTable, key: bytes, qtype: int) -> ZoneTable | None:
+def zone_for(table: AnswerTable, lower_name: bytes, qtype: int) -> ZoneTable | None:
     """Find the zone by longest match. DS at an apex goes to a served parent (RFC 4035 section 3.1.4.1)."""
-    if qtype == Type.DS and key in table.zones and key[0]:
-        ancestor = table.find_zone(parent_of(key))
+    if qtype == Type.DS and lower_name in table.zones and lower_name[0]:
+        ancestor = table.find_zone(parent_of(lower_name))
         if ancestor is not None:
             return ancestor
-    return table.find_zone(key)
+    return table.find_zone(lower_name)
 
 
 def _look_up_in_zone(
@@ -116,7 +116,7 @@ def _look_up_in_zone(
         result.authority.append(negative_soa(request.table, zone))
         return None
     result.steps.append(LookupStep(LookupStepKind.WILDCARD, name, wildcard))
-    result.is_synthesized = True
+    result.used_wildcard_or_dname = True
     return _answer_node(request, node, name, wildcard, result)
 
 
@@ -152,7 +152,7 @@ def _apply_dname(
     result.dname_prefixes[dname_owner] = prefix.lower()
     target = prefix + dname.rdatas[0]
     result.steps.append(LookupStep(LookupStepKind.DNAME, dname_owner, dname.rdatas[0]))
-    result.is_synthesized = True
+    result.used_wildcard_or_dname = True
     if earlier_prefix is None:
         result.answer.append(Rrset(name[len(prefix) :], Type.DNAME, dname.ttl, dname.rdatas))
     if len(target) > MAX_NAME:

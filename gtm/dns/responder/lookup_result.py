@@ -52,15 +52,15 @@ class SteeredSelection:
     """The steered set behind an answer, and the selected cluster.
 
     `affinity_prefixlen` is the length of the client prefix that shares this answer, or None without affinity.
-    `reasons` explains each cluster's share, by index. `cname_cluster_indices` holds the indices of the
-    clusters that are answered with a CNAME.
+    `reason_by_cluster_index` explains each cluster's share, by index. `cname_cluster_indices` holds the
+    indices of the clusters that are answered with a CNAME.
     """
 
     steered: SteeredSet
     shares: Shares
     cluster: str
     affinity_prefixlen: int | None = None
-    reasons: Mapping[int, str] = field(default_factory=dict)
+    reason_by_cluster_index: Mapping[int, str] = field(default_factory=dict)
     cname_cluster_indices: frozenset[int] = frozenset()
 
 
@@ -70,9 +70,9 @@ class LookupResult:
 
     `glue` must fit in the response, but `additional` may be dropped. `rotation_key` is the name, type and
     locality of the final answer, and identifies its rotation counter; `rotated_record_count` is the number of
-    records to rotate. `name_exists` means that the QNAME or a CNAME target has a node. `is_synthesized` means
-    that a wildcard or DNAME was used. `caveat` is sent as an extended error. `is_signed` means that the last
-    name's zone, and this result, are signed.
+    records to rotate. `name_exists` means that the QNAME or a CNAME target has a node.
+    `used_wildcard_or_dname` means that a wildcard or DNAME was used. `caveat` is sent as an extended error.
+    `is_signed` means that the last name's zone, and this result, are signed.
     """
 
     rcode: Rcode = Rcode.NOERROR
@@ -86,7 +86,7 @@ class LookupResult:
     rotation_key: tuple[bytes, int, int] = (b"", 0, 0)
     rotated_record_count: int = 1
     name_exists: bool = False
-    is_synthesized: bool = False
+    used_wildcard_or_dname: bool = False
     caveat: Caveat = Caveat.NONE
     is_signed: bool = False
     steps: list[LookupStep] = field(default_factory=list)
@@ -95,10 +95,14 @@ class LookupResult:
 
     def cycle(self, table: AnswerTable) -> VariantCycle:
         if self.selection is not None and self.selection.affinity_prefixlen is not None:
-            reason = self.selection.reasons.get(self.selection.steered.clusters.index(self.selection.cluster))
+            reason = self.selection.reason_by_cluster_index.get(
+                self.selection.steered.clusters.index(self.selection.cluster)
+            )
             return VariantCycle((0,), (answer_label(self.selection.cluster, reason),), (0,))
         if self.selection is not None:
             return steered_cycle(
-                self.selection.steered, table.variants(self.selection.shares), self.selection.reasons
+                self.selection.steered,
+                table.variants(self.selection.shares),
+                self.selection.reason_by_cluster_index,
             )
         return static_cycle(self.rotated_record_count)

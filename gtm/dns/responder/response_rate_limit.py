@@ -97,12 +97,14 @@ class RateLimiter:
     def __len__(self) -> int:
         return len(self._recent_accounts) + len(self._older_accounts)
 
-    def charge(self, client_network: bytes, kind: ResponseKind, name: bytes, now: float) -> RateLimitAction:
-        """Decide whether to send, slip or drop a response about `name` to `client_network`.
+    def charge(
+        self, client_network: bytes, kind: ResponseKind, account_name: bytes, now: float
+    ) -> RateLimitAction:
+        """Decide whether to send, slip or drop a response about `account_name` to `client_network`.
 
         `now` is monotonic.
         """
-        action = self._spend((client_network, kind, name), self._rates[kind], now)
+        action = self._spend((client_network, kind, account_name), self._rates[kind], now)
         all_rate = self._rates[ResponseKind.ALL]
         if action is RateLimitAction.SEND and all_rate:
             kind = ResponseKind.ALL
@@ -151,7 +153,7 @@ class ResponseClass(NamedTuple):
     """A response's kind and the name for its account. For NXDOMAIN that is the zone's name."""
 
     kind: ResponseKind
-    name: bytes
+    account_name: bytes
 
 
 def classify_response(reply: bytes) -> ResponseClass:
@@ -165,12 +167,12 @@ def classify_response(reply: bytes) -> ResponseClass:
         return ResponseClass(ResponseKind.ERROR, b"")
     name = question.name.lower()
     if rcode:
-        return ResponseClass(ResponseKind.NXDOMAIN, _first_owner(reply, question.end, name))
+        return ResponseClass(ResponseKind.NXDOMAIN, _first_owner(reply, question.end_offset, name))
     if not authoritative:
-        return ResponseClass(ResponseKind.REFERRAL, _first_owner(reply, question.end, name))
+        return ResponseClass(ResponseKind.REFERRAL, _first_owner(reply, question.end_offset, name))
     if reply[6:8] == b"\0\0" and not reply[2] & 0x02:
         if NXNAME_BITMAP in reply:  # a compact denial, which has NXNAME instead of NXDOMAIN
-            return ResponseClass(ResponseKind.NXDOMAIN, _first_owner(reply, question.end, name))
+            return ResponseClass(ResponseKind.NXDOMAIN, _first_owner(reply, question.end_offset, name))
         return ResponseClass(ResponseKind.NODATA, name)
     return ResponseClass(ResponseKind.ANSWER, name + question.qtype.to_bytes(2, "big"))
 
@@ -187,7 +189,7 @@ def _first_owner(reply: bytes, question_end: int, qname: bytes) -> bytes:
 def slip_response(reply: bytes, query: bytes) -> bytes:
     """Build a slip response: the question, the TC flag, and an empty OPT record if the query had one."""
     try:
-        question_end = question_from_wire(reply).end
+        question_end = question_from_wire(reply).end_offset
     except MalformedMessageError:
         return reply
     opt = b""

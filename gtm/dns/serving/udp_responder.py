@@ -54,7 +54,7 @@ class UdpResponder:
                 if entry is None:
                     reply = answer(query, peer[0]) if peer[1] else None
                 else:
-                    index = entry.next_index()
+                    index = entry.next_variant_index()
                     variant = entry.variants[index] or response_cache.render_variant(entry, index)
                     if variant is None:
                         reply = None

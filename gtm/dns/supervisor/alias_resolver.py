@@ -26,7 +26,7 @@ _log = structlog.get_logger()
 
 @dataclass(slots=True)
 class _AliasTarget:
-    due_at: float = 0.0
+    next_refresh_at: float = 0.0
     addresses: Outside | None = None
     error: str = ""
     backoff: Backoff = field(default_factory=lambda: Backoff(MIN_REFRESH_S, RETRY_S))
@@ -65,7 +65,7 @@ class AliasResolver:
         while True:
             self._wakeup.clear()
             now = loop.time()
-            due = [(name, target) for name, target in self._targets.items() if target.due_at <= now]
+            due = [(name, target) for name, target in self._targets.items() if target.next_refresh_at <= now]
             await asyncio.gather(*(self._resolve(name, target) for name, target in due))
             addresses = {
                 name: target.addresses for name, target in sorted(self._targets.items()) if target.addresses
@@ -73,7 +73,7 @@ class AliasResolver:
             if addresses != self.addresses:
                 self.addresses = addresses
                 on_change()
-            next_due = min((target.due_at for target in self._targets.values()), default=None)
+            next_due = min((target.next_refresh_at for target in self._targets.values()), default=None)
             await wait_for_event(self._wakeup, None if next_due is None else next_due - loop.time())
 
     async def _resolve(self, name: bytes, target: _AliasTarget) -> None:
@@ -85,14 +85,14 @@ class AliasResolver:
             if not target.error:
                 _log.warning("alias_target_unresolved", target=name_to_text(name), reason=str(error))
             target.error = str(error)
-            target.due_at = loop.time() + target.backoff.next_s()
+            target.next_refresh_at = loop.time() + target.backoff.next_s()
             return
         ttls = [record.ttl_s for reply in (v4, v6) for record in (*reply.answer, *reply.authority)]
         ttl_s = min(max(float(min(ttls, default=0)), MIN_REFRESH_S), MAX_REFRESH_S)
         addresses = Outside(int(ttl_s), _addresses(v4, "A"), _addresses(v6, "AAAA"))
         if target.addresses is None or _has_resolution_changed(target.addresses, addresses):
             target.addresses = addresses
-        target.due_at = loop.time() + ttl_s
+        target.next_refresh_at = loop.time() + ttl_s
         target.error = ""
         target.backoff.reset()
 

@@ -56,7 +56,7 @@ class WorkerPool:
 
     If the state on disk is older than `max_state_age_s`, new workers answer SERVFAIL with extended error 14
     until the first `publish`. Adopted workers keep serving their current table. `initial_table` replaces
-    the state on disk. NOTIFY messages leave from `notify_sources`, or else from `listen`.
+    the state on disk. NOTIFY messages leave from `notify_source_addresses`, or else from `listen`.
     """
 
     def __init__(
@@ -69,7 +69,7 @@ class WorkerPool:
         max_state_age_s: float = MAX_STATE_AGE_S,
         options: ServerOptions | None = None,
         initial_table: AnswerTable | None = None,
-        notify_sources: Sequence[str] = (),
+        notify_source_addresses: Sequence[str] = (),
     ) -> None:
         self._listen = tuple(listen)
         self._state_dir = state_dir
@@ -102,7 +102,7 @@ class WorkerPool:
         self._starts = Gauge(
             "gtm_dns_worker_starts", "Times the worker was started.", ["slot"], registry=registry
         )
-        self.notifier = Notifier(registry, notify_sources or [host for host, _ in listen])
+        self.notifier = Notifier(registry, notify_source_addresses or [host for host, _ in listen])
         self._publishes = Counter("gtm_dns_publishes", "Tables published.", registry=registry)
 
     async def __aenter__(self) -> Self:
@@ -144,17 +144,17 @@ class WorkerPool:
         self._tasks = [asyncio.create_task(slot.supervise()) for slot in self._slots]
         self._tasks += [asyncio.create_task(self._renew_secret()), asyncio.create_task(self._saver.run())]
 
-    async def publish(self, table: AnswerTable, *, age_s: float = 0.0) -> None:
+    async def publish(self, table: AnswerTable, *, source_data_age_s: float = 0.0) -> None:
         """Send `table` to all workers, and wait until they report its digest.
 
-        `age_s` is the age of the source data, which the next start uses to detect stale state.
+        `source_data_age_s` is the age of the source data, which the next start uses to detect stale state.
 
         If the digest is unchanged, only the serial is sent. A full or hung disk does not block publishing.
         Raises TimeoutError if a worker is neither updated nor replaced in time; supervision continues.
         """
         async with self._publish_lock:
             changed = self._published is None or self._is_stale or table.digest != self._published.digest
-            up_to_date_at = time.monotonic() - age_s
+            up_to_date_at = time.monotonic() - source_data_age_s
             if changed:
                 self._share_table(table)
             if changed or self.disk_error:
@@ -164,7 +164,7 @@ class WorkerPool:
             self._published = table
             async with asyncio.timeout(_PUBLISH_TIMEOUT_S):
                 await asyncio.gather(
-                    *(self._sync_worker(slot, table, should_load=changed) for slot in self._slots)
+                    *(self._sync_worker(slot, table, has_table_changed=changed) for slot in self._slots)
                 )
             self._publishes.inc()
             if up_to_date_at - self._confirmed_at > self._max_state_age_s / _CONFIRMS_PER_MAX_AGE:
@@ -349,9 +349,9 @@ class WorkerPool:
             return WorkerCommand("watch", names=watched)
         return None
 
-    async def _sync_worker(self, slot: WorkerSlot, table: AnswerTable, *, should_load: bool) -> None:
+    async def _sync_worker(self, slot: WorkerSlot, table: AnswerTable, *, has_table_changed: bool) -> None:
         """Retry until the slot's worker, or its replacement, reports the table's digest."""
-        command = WorkerCommand("load") if should_load else WorkerCommand("serial", table.serial)
+        command = WorkerCommand("load") if has_table_changed else WorkerCommand("serial", table.serial)
         backoff = Backoff(0.01, 0.03)
         while True:
             try:

@@ -60,14 +60,14 @@ class RemovedNames:
         """The names whose queries the workers should count."""
         return tuple(self._removals)
 
-    def export(self, unix_offset_s: float) -> list[SavedRemoval]:
-        """Return the removals. `unix_offset_s` is Unix time minus monotonic time."""
+    def export(self, unix_minus_monotonic_s: float) -> list[SavedRemoval]:
+        """Return the removals. `unix_minus_monotonic_s` is Unix time minus monotonic time."""
         return [
             SavedRemoval(
                 name,
-                removal.removed_at + unix_offset_s,
+                removal.removed_at + unix_minus_monotonic_s,
                 removal.query_count,
-                removal.last_queried_at + unix_offset_s,
+                removal.last_queried_at + unix_minus_monotonic_s,
             )
             for name, removal in self._removals.items()
         ]
@@ -76,7 +76,7 @@ class RemovedNames:
         self,
         saved_removals: Sequence[SavedRemoval],
         last_answered_names: Iterable[bytes],
-        unix_offset_s: float,
+        unix_minus_monotonic_s: float,
     ) -> None:
         """Continue after a restart.
 
@@ -85,7 +85,9 @@ class RemovedNames:
         self._is_steered_by_name = dict.fromkeys(last_answered_names, True)
         self._removals = {
             removal.name: _RemovedName(
-                removal.removed_at - unix_offset_s, removal.query_count, removal.queried_at - unix_offset_s
+                removal.removed_at - unix_minus_monotonic_s,
+                removal.query_count,
+                removal.queried_at - unix_minus_monotonic_s,
             )
             for removal in saved_removals[:MAX_NAMES]
         }

@@ -38,9 +38,9 @@ Server = tuple[str, int]
 class _SecondaryZoneWatch:
     """One zone on one secondary."""
 
-    due_at: float
-    is_polled: bool = True
-    sample_index: int = 0
+    next_poll_at: float
+    is_polling_enabled: bool = True
+    name_sample_index: int = 0
     state: SecondaryState = field(default_factory=SecondaryState)
 
 
@@ -96,9 +96,9 @@ class Secondaries:
                 watch = self._watches.get(target.host_and_port, {}).get(zone.key) or _SecondaryZoneWatch(
                     first_poll_at
                 )
-                watch.is_polled = target.poll is not False
+                watch.is_polling_enabled = target.poll is not False
                 if versions[zone.key] != self._versions.get(zone.key):
-                    watch.due_at = min(watch.due_at, first_poll_at)
+                    watch.next_poll_at = min(watch.next_poll_at, first_poll_at)
                 watches[target.host_and_port][zone.key] = watch
         if watches.keys() != self._watches.keys():
             self._failing_gauge.clear()
@@ -131,21 +131,23 @@ class Secondaries:
         failure: SecondaryPollResult | None = None
         for key, watch in self._watches.get(server, {}).items():
             table, version = self._table, self._versions.get(key)
-            if table is None or version is None or watch.due_at > time.monotonic():
+            if table is None or version is None or watch.next_poll_at > time.monotonic():
                 continue
-            if watch.is_polled:
+            if watch.is_polling_enabled:
                 try:
                     source = self._pool.notifier.source_for(server)
-                    poll = failure or await poll_secondary(server, source, table, key, watch.sample_index)
+                    poll = failure or await poll_secondary(
+                        server, source, table, key, watch.name_sample_index
+                    )
                 except QueryFailed as error:
                     poll = failure = SecondaryPollResult(error=f"does not respond ({error})")
                 self._evaluate(server, key, watch, poll, version)
-            is_synced = watch.state.is_synced or not watch.is_polled
+            is_synced = watch.state.is_synced or not watch.is_polling_enabled
             if not is_synced or self._pool.notifier.rejection(key, server):
                 self._pool.notifier.repeat(key, server)
             retry_s = max(1, int.from_bytes(table.soas[key].rdatas[0][-12:-8], "big"))
             if version == self._versions.get(key):
-                watch.due_at = time.monotonic() + min(retry_s, _SYNCED_S if is_synced else _UNSYNCED_S)
+                watch.next_poll_at = time.monotonic() + min(retry_s, _SYNCED_S if is_synced else _UNSYNCED_S)
 
     def _evaluate(
         self,
@@ -159,7 +161,7 @@ class Secondaries:
             poll, local_version, time.monotonic(), is_local_state_outdated=self._is_outdated()
         )
         if not poll.differing_name:
-            watch.sample_index += 1
+            watch.name_sample_index += 1
         if min_serial is not None:
             self._min_serials[zone_origin] = later_serial(
                 min_serial, self._min_serials.get(zone_origin, min_serial)
@@ -190,7 +192,7 @@ class Secondaries:
 
 
 def _polled_problem(watch: _SecondaryZoneWatch) -> str:
-    return watch.state.alert_text if watch.is_polled else ""
+    return watch.state.alert_text if watch.is_polling_enabled else ""
 
 
 def _address(server: Server) -> str:

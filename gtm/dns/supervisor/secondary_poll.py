@@ -26,11 +26,11 @@ async def poll_secondary(
     source_address: str | None,
     table: AnswerTable,
     zone_origin: bytes,
-    sample_index: int,
+    name_sample_index: int,
 ) -> SecondaryPollResult:
     """Poll the zone `zone_origin`.
 
-    Each `sample_index` compares other names. Raises QueryFailed if there is no response.
+    Each `name_sample_index` compares other names. Raises QueryFailed if there is no response.
     """
     try:
         soas = await _query_values(server, source_address, zone_origin, Type.SOA)
@@ -39,7 +39,7 @@ async def poll_secondary(
         serial = int(soas.pop().split()[-5])
         if is_after(serial_of(table.soas[zone_origin]), serial):
             return SecondaryPollResult(serial)
-        for name in _sample_names(table, zone_origin, sample_index):
+        for name in _sample_names(table, zone_origin, name_sample_index):
             for rtype, expected in _expected_rrsets(table, zone_origin, name):
                 if await _query_values(server, source_address, name, rtype) != expected:
                     return SecondaryPollResult(serial, differing_name=name_to_text(name))
@@ -50,10 +50,10 @@ async def poll_secondary(
     return SecondaryPollResult(serial)
 
 
-def _sample_names(table: AnswerTable, zone_origin: bytes, sample_index: int) -> Sequence[bytes]:
+def _sample_names(table: AnswerTable, zone_origin: bytes, name_sample_index: int) -> Sequence[bytes]:
     names = [name for name, node in table.zones[zone_origin].nodes.items() if node.steered]
     sample_count = len(names) // _NAMES_PER_POLL + 1
-    return names[sample_index % sample_count :: sample_count]
+    return names[name_sample_index % sample_count :: sample_count]
 
 
 def _expected_rrsets(table: AnswerTable, zone_origin: bytes, name: bytes) -> Iterator[tuple[Type, set[str]]]:

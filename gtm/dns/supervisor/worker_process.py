@@ -269,15 +269,15 @@ async def receive(
     sock: socket.socket,
     timeout_s: float,
     worker_pid: int,
-    cpu_clock: Callable[[int], float | None] | None = None,
+    get_cpu_time_s: Callable[[int], float | None] | None = None,
 ) -> bytes:
     """Receive the next datagram from process `worker_pid`. Raises TimeoutError.
 
     Time that the worker spends waiting for a CPU does not count, because a replacement would be starved too.
-    If this process was itself stalled, the timeout restarts, up to a few times. `cpu_clock` replaces the CPU
-    time from /proc.
+    If this process was itself stalled, the timeout restarts, up to a few times. `get_cpu_time_s` replaces the
+    CPU time from /proc.
     """
-    cpu_clock = cpu_clock or _cpu_time_s
+    get_cpu_time_s = get_cpu_time_s or _cpu_time_s
     loop = asyncio.get_running_loop()
     received = asyncio.ensure_future(loop.sock_recv(sock, 1 << 20))
     initial_cpu_s: float | None = None
@@ -288,7 +288,7 @@ async def receive(
             await asyncio.wait({received}, timeout=timeout_s)
             if received.done():
                 return received.result()
-            late_s, cpu_s = loop.time() - deadline, cpu_clock(worker_pid)
+            late_s, cpu_s = loop.time() - deadline, get_cpu_time_s(worker_pid)
             initial_cpu_s = cpu_s if initial_cpu_s is None else initial_cpu_s
             if cpu_s is not None and initial_cpu_s is not None and cpu_s - initial_cpu_s < timeout_s:
                 continue

@@ -122,7 +122,7 @@ def trace(
         ttl_s=ttl_s,
         ttl_reason=_ttl_reason(result, service_plan, trace_inputs),
         service=service,
-        variants=len(result.cycle(table).order),
+        variants=len(result.cycle(table).variant_by_draw),
         caveat="" if result.caveat is Caveat.NONE else CAVEATS[result.caveat][1],
         steps=(*intro, *_describe_steps(table, result, rtype)),
         shares=_shares(result, _route(service_plan, table.locate(client))),

@@ -79,17 +79,17 @@ class Notifier:
                 for target in rule.notify:
                     self._start(zone_key, target)
 
-    def repeat(self, zone_key: bytes, secondary: tuple[str, int]) -> None:
+    def repeat(self, zone_origin: bytes, secondary: tuple[str, int]) -> None:
         """Notify a secondary again, unless an earlier NOTIFY is still being retried."""
-        for target in self._targets.get(zone_key, ()):
-            task = self._tasks.get((zone_key, target))
-            if target[:2] == secondary and zone_key in self._soas and (task is None or task.done()):
-                self._start(zone_key, target)
+        for target in self._targets.get(zone_origin, ()):
+            task = self._tasks.get((zone_origin, target))
+            if target[:2] == secondary and zone_origin in self._soas and (task is None or task.done()):
+                self._start(zone_origin, target)
 
-    def rejection(self, zone_key: bytes, secondary: tuple[str, int]) -> str:
+    def rejection(self, zone_origin: bytes, secondary: tuple[str, int]) -> str:
         """Return why a secondary did not accept the zone's last NOTIFY, or ""."""
-        targets = (target for target in self._targets.get(zone_key, ()) if target[:2] == secondary)
-        return next((self._rejections.get((zone_key, target), "") for target in targets), "")
+        targets = (target for target in self._targets.get(zone_origin, ()) if target[:2] == secondary)
+        return next((self._rejections.get((zone_origin, target), "") for target in targets), "")
 
     def source_for(self, secondary: tuple[str, int]) -> str | None:
         """Return the local address for messages to `secondary`, or None to leave the choice to the kernel."""
@@ -108,14 +108,14 @@ class Notifier:
                 return str(routed)
         return str(usable[0])
 
-    def _start(self, zone_key: bytes, target: Target) -> None:
-        if (zone_key, target) in self._pending:
+    def _start(self, zone_origin: bytes, target: Target) -> None:
+        if (zone_origin, target) in self._pending:
             return  # the pending NOTIFY covers this change; restarting it could starve it
-        task = self._tasks.get((zone_key, target))
+        task = self._tasks.get((zone_origin, target))
         if task is not None:
             task.cancel()
-        self._pending.add((zone_key, target))
-        self._tasks[zone_key, target] = asyncio.create_task(self._notify(zone_key, target))
+        self._pending.add((zone_origin, target))
+        self._tasks[zone_origin, target] = asyncio.create_task(self._notify(zone_origin, target))
 
     async def _changed_zones(self, table: AnswerTable) -> frozenset[bytes]:
         """Return the changed zones. Comparing transferable zones is slow, so it runs in a thread."""
@@ -128,12 +128,12 @@ class Notifier:
         await cancel_and_wait(*self._tasks.values())
         self._tasks = {}
 
-    async def _notify(self, zone_key: bytes, target: Target) -> None:
+    async def _notify(self, zone_origin: bytes, target: Target) -> None:
         host, port, tsig_key_name = target
         await asyncio.sleep(_COALESCE_S)
-        self._pending.discard((zone_key, target))
+        self._pending.discard((zone_origin, target))
         outcome, rejection = "unanswered", ""
-        soa = self._soas[zone_key]
+        soa = self._soas[zone_origin]
         source = self.source_for((host, port))
         loop = asyncio.get_running_loop()
         timeouts = Backoff(_FIRST_TIMEOUT_S, _LAST_TIMEOUT_S, jitter_fraction=1 / 3)
@@ -145,7 +145,7 @@ class Notifier:
             due = loop.time() + wait_s
             try:
                 async with asyncio.timeout(wait_s):
-                    message = self._message(zone_key, soa, tsig_key_name)
+                    message = self._message(zone_origin, soa, tsig_key_name)
                     reply, _ = await exchange((host, port), message, transport="udp", source_address=source)
                 rcode = reply[3] & 0xF
                 outcome = "heard" if rcode == Rcode.NOERROR else f"rcode-{rcode}"
@@ -163,8 +163,8 @@ class Notifier:
             except OSError:
                 continue
         self._notify_counter.labels(outcome).inc()
-        self._rejections[zone_key, target] = rejection
-        zone = name_to_text(zone_key)
+        self._rejections[zone_origin, target] = rejection
+        zone = name_to_text(zone_origin)
         if outcome == "heard":
             _log.info("dns_secondary_notified", zone=zone, server=f"{host}:{port}")
         else:
@@ -172,9 +172,9 @@ class Notifier:
                 "dns_secondary_not_notified", zone=zone, server=f"{host}:{port}", reason=rejection or outcome
             )
 
-    def _message(self, zone_key: bytes, soa: Rrset, tsig_key_name: bytes) -> bytes:
+    def _message(self, zone_origin: bytes, soa: Rrset, tsig_key_name: bytes) -> bytes:
         """Build a NOTIFY with the SOA as a hint (section 3.7). Raises KeyError for an unknown TSIG key."""
-        writer = MessageWriter(Question(zone_key, Type.SOA, CLASS_IN, zone_key + b"\0\6\0\1", 0))
+        writer = MessageWriter(Question(zone_origin, Type.SOA, CLASS_IN, zone_origin + b"\0\6\0\1", 0))
         writer.rrset(soa)
         HEADER.pack_into(writer.buffer, 0, secrets.randbelow(1 << 16), _NOTIFY | AA, 1, 1, 0, 0)
         message = bytes(writer.buffer)

@@ -45,7 +45,7 @@ class ZoneVersion:
     """
 
     serial: int
-    last_checked_hour: int | None
+    checked_hour_start_unix_s: int | None
     change_count: int
 
 
@@ -82,17 +82,21 @@ class ZoneSerials:
                 continue
             version = self._advance(key, table, now, is_local_state_outdated=is_local_state_outdated)
             serial = later_serial(version.serial, min_serial_by_zone.get(key, version.serial))
-            versions[key] = ZoneVersion(serial, version.last_checked_hour, version.change_count)
+            versions[key] = ZoneVersion(serial, version.checked_hour_start_unix_s, version.change_count)
             zones[key] = self._reuse(key, zone, serial) or _with_serial(zone, serial)
         served = table.with_zones(zones, self._served_table) if zones else table
         self._last_input_table, self._served_table, self.versions = table, served, versions
         return served
 
     def _advance(
-        self, zone_key: bytes, table: AnswerTable, now: float, *, is_local_state_outdated: bool
+        self, zone_origin: bytes, table: AnswerTable, now: float, *, is_local_state_outdated: bool
     ) -> ZoneVersion:
-        zone, hour, previous = table.zones[zone_key], signature_hour_start(now), self.versions.get(zone_key)
-        compiled_serial = serial_of(table.soas[zone_key])
+        zone, hour, previous = (
+            table.zones[zone_origin],
+            signature_hour_start(now),
+            self.versions.get(zone_origin),
+        )
+        compiled_serial = serial_of(table.soas[zone_origin])
         if not zone.serial_derived:
             change_serial = hour_serial = compiled_serial  # the zone file's serial
         elif is_local_state_outdated:
@@ -104,35 +108,35 @@ class ZoneSerials:
             change_serial = later_serial(change_serial, next_serial(compiled_serial))
         if previous is None:
             return ZoneVersion(change_serial % _MODULUS, hour, 0)
-        if self._has_changed(zone_key, table):
+        if self._has_changed(zone_origin, table):
             return ZoneVersion(
                 later_serial(next_serial(previous.serial), change_serial), hour, previous.change_count + 1
             )
-        is_renewed = zone.signing is not None and hour != previous.last_checked_hour
+        is_renewed = zone.signing is not None and hour != previous.checked_hour_start_unix_s
         serial = next_serial(previous.serial) if is_renewed else previous.serial
         return ZoneVersion(later_serial(serial, hour_serial), hour, previous.change_count)
 
-    def _has_changed(self, zone_key: bytes, table: AnswerTable) -> bool:
+    def _has_changed(self, zone_origin: bytes, table: AnswerTable) -> bool:
         """Return whether a transfer would differ from the last one in more than its serial and signatures."""
         source = self._last_input_table
-        delta = zone_delta(zone_key, table, source)
+        delta = zone_delta(zone_origin, table, source)
         return (
             source is None
             or delta is None
             or delta.size > 0
-            or table.zones[zone_key].signing != source.zones[zone_key].signing
-            or _without_serial(table.soas[zone_key]) != _without_serial(source.soas[zone_key])
+            or table.zones[zone_origin].signing != source.zones[zone_origin].signing
+            or _without_serial(table.soas[zone_origin]) != _without_serial(source.soas[zone_origin])
         )
 
-    def _reuse(self, zone_key: bytes, zone: ZoneTable, serial: int) -> ZoneTable | None:
+    def _reuse(self, zone_origin: bytes, zone: ZoneTable, serial: int) -> ZoneTable | None:
         """Return the served zone if it is still correct, so that it is not encoded again."""
         if (
             self._last_input_table is None
             or self._served_table is None
-            or self._last_input_table.zones.get(zone_key) is not zone
+            or self._last_input_table.zones.get(zone_origin) is not zone
         ):
             return None
-        return self._served_table.zones[zone_key] if self.versions[zone_key].serial == serial else None
+        return self._served_table.zones[zone_origin] if self.versions[zone_origin].serial == serial else None
 
 
 def _without_serial(soa: Rrset) -> tuple[int, bytes]:

@@ -63,7 +63,7 @@ def transfer(
         ):
             return None
         request = _request_from_wire(
-            query[:2] + signed_query.message[2:] if signed_query is not None else query
+            query[:2] + signed_query.message_without_tsig[2:] if signed_query is not None else query
         )
     except MalformedMessageError:
         return None
@@ -105,7 +105,7 @@ def _request_from_wire(message: bytes) -> _TransferRequest:
     """Parse a transfer request. Raises MalformedMessageError if it is malformed."""
     question = question_from_wire(message)
     counts = HEADER.unpack_from(message)
-    records, end = records_from_wire(message, question.end, sum(counts[3:]))
+    records, end = records_from_wire(message, question.end_offset, sum(counts[3:]))
     edns = read_edns(records, "tcp")
     serials = [
         record.rdata[-20:-16] for record in records if record.rtype == Type.SOA and len(record.rdata) > 21
@@ -141,23 +141,23 @@ def _axfr_records(
 
 
 def _ixfr_records(
-    table: AnswerTable, journal: Journal, zone_key: bytes, client_serial: int, client: IPAddress
+    table: AnswerTable, journal: Journal, zone_origin: bytes, client_serial: int, client: IPAddress
 ) -> Sequence[Rrset] | None:
     """Return the IXFR records, or only the SOA if the client is current (RFC 1995 section 2, RFC 1982).
 
     Return None if the changes are unknown or larger than the zone, or if the zone is signed.
     """
-    soa = table.soas[zone_key]
+    soa = table.soas[zone_origin]
     if (client_serial - serial_of(soa)) & 0xFFFFFFFF < 0x80000000:
         return (soa,)
-    zone = table.zones[zone_key]
+    zone = table.zones[zone_origin]
     if (
         zone.transfer
         and zone.transfer.node_serials
-        and not journal.has_transferred(zone_key, client_serial, client)
+        and not journal.has_transferred(zone_origin, client_serial, client)
     ):
         return None  # another node may have sent it other records under that serial
-    changes = journal.changes_since(zone_key, client_serial)
+    changes = journal.changes_since(zone_origin, client_serial)
     if changes is None or len(changes) > len(zone.nodes) + 8 or zone.signing is not None:
         return None
     return (soa, *changes, soa)

@@ -172,7 +172,7 @@ def _freshness_lifetime_s(response: bytes) -> int:
     """Return the HTTP freshness lifetime, which is the lowest record TTL (section 5.1)."""
     counts = HEADER.unpack_from(response)
     try:
-        start = question_from_wire(response).end if counts[2] else 12
+        start = question_from_wire(response).end_offset if counts[2] else 12
         records, _ = records_from_wire(response, start, counts[3] + counts[4])
     except MalformedMessageError:
         return 0

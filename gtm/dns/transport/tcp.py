@@ -32,8 +32,8 @@ QueryHandler = Callable[[bytes, str], bytes | Iterator[bytes] | None]
 class TcpOffload(Protocol):
     """Answers queries on connections that have nothing buffered here (gtm.dns.native.tcp)."""
 
-    def add(self, fd: int, host: str) -> None:
-        """Serve this connection from `host`."""
+    def add(self, fd: int, client_ip: str) -> None:
+        """Serve this connection from `client_ip`."""
 
     def remove(self, fd: int) -> None:
         """Stop serving this connection."""

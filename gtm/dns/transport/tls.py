@@ -108,7 +108,7 @@ def pad_response(query: bytes, response: bytes) -> bytes:
     counts = HEADER.unpack_from(response)
     if not counts[5] or not has_option(query, PADDING):
         return response  # no OPT means that the query's OPT was rejected
-    start = question_from_wire(response).end if counts[2] else 12
+    start = question_from_wire(response).end_offset if counts[2] else 12
     _, start = records_from_wire(response, start, sum(counts[3:]) - 1)
     last, end = records_from_wire(response, start, 1)
     if last[0].rtype != Type.OPT or end != len(response):

@@ -137,9 +137,9 @@ class _ReadAhead:
         self._include = include
         self._texts: dict[str, list[str]] = {}
 
-    def read(self, name: str) -> str:
-        text = self._include(name)
-        self._texts.setdefault(name, []).append(text)
+    def read(self, file_name: str) -> str:
+        text = self._include(file_name)
+        self._texts.setdefault(file_name, []).append(text)
         return text
 
     def take(self, file_name: str) -> str:
@@ -180,7 +180,9 @@ def _scan(text: str) -> tuple[ZoneFileSize, list[str]]:
     for index, line in enumerate(lines):
         if line[:1] == "$":
             entry = next(
-                _logical_lines(lines[index : index + _MAX_DIRECTIVE_LINES], 0, stop_at_owner=False),
+                _logical_lines(
+                    lines[index : index + _MAX_DIRECTIVE_LINES], 0, owner_ends_open_parenthesis=False
+                ),
                 _LogicalLine(index),
             )
             name = entry.tokens[0].text.upper() if entry.tokens else ""
@@ -222,7 +224,7 @@ def split_fields(text: str) -> tuple[Token, ...]:
 def _entries(text: str) -> Iterator[_LogicalLine]:
     """Yield logical lines, joining the lines within parentheses. An invalid line carries its error."""
     lines = text.split("\n")
-    unclosed_index = yield from _logical_lines(lines, 0, stop_at_owner=False)
+    unclosed_index = yield from _logical_lines(lines, 0, owner_ends_open_parenthesis=False)
     if unclosed_index is None:
         return
     yield _LogicalLine(unclosed_index + 1, error=_UNCLOSED)
@@ -230,23 +232,23 @@ def _entries(text: str) -> Iterator[_LogicalLine]:
     owner_lines = (
         index for index in range(unclosed_index + 1, len(lines)) if _starts_with_owner(lines[index])
     )
-    last = yield from _logical_lines(lines, next(owner_lines, len(lines)), stop_at_owner=True)
+    last = yield from _logical_lines(lines, next(owner_lines, len(lines)), owner_ends_open_parenthesis=True)
     if last is not None:
         yield _LogicalLine(last + 1, error=_UNCLOSED)
 
 
 def _logical_lines(
-    lines: Sequence[str], start_index: int, *, stop_at_owner: bool
+    lines: Sequence[str], start_index: int, *, owner_ends_open_parenthesis: bool
 ) -> Generator[_LogicalLine, None, int | None]:
     """Yield logical lines from index `start_index`. Return the index of the line left unclosed, if any.
 
-    With `stop_at_owner`, a line that has an owner name ends an open parenthesis with an error.
+    With `owner_ends_open_parenthesis`, a line that has an owner name ends an open parenthesis with an error.
     """
     tokens: list[Token] = []
     depth, first_index = 0, start_index
     invalid_entry: _LogicalLine | None = None
     for index in range(start_index, len(lines)):
-        if depth and stop_at_owner and _starts_with_owner(lines[index]):
+        if depth and owner_ends_open_parenthesis and _starts_with_owner(lines[index]):
             yield _LogicalLine(first_index + 1, error=_UNCLOSED)
             depth = 0
         if not depth:

@@ -208,14 +208,14 @@ def by_second(
     samples: Iterable[RequestSample],
     started_at: float,
     affected_clusters: Collection[str],
-    mark_times_s: Iterable[float] = (),
-    services: Collection[str] = (),
+    phase_start_offsets_s: Iterable[float] = (),
+    affected_services: Collection[str] = (),
 ) -> tuple[Second, ...]:
     """Aggregate the requests for charts.
 
-    No interval spans one of `mark_times_s` (seconds after `started_at`).
+    No interval spans one of `phase_start_offsets_s` (seconds after `started_at`).
 
-    If `services` are given, `on_target` covers only their requests.
+    If `affected_services` are given, `on_target` covers only their requests.
     """
     requests = sorted(
         (sample for sample in samples if sample.kind != "dns" and sample.at >= started_at),
@@ -227,7 +227,7 @@ def by_second(
     end = times[-1] + 0.001
     width = max(1.0, end / MAX_INTERVALS)
     edges = []
-    for begin, until in pairwise(sorted({0.0, end, *(at for at in mark_times_s if at < end)})):
+    for begin, until in pairwise(sorted({0.0, end, *(at for at in phase_start_offsets_s if at < end)})):
         # Equal parts leave no short remainder, whose few requests would give an extreme share.
         interval_count = max(1, int((until - begin) / width))
         edges += [
@@ -239,7 +239,7 @@ def by_second(
         if not interval_requests:
             continue
         served_requests = [
-            sample for sample in samples_of_services(interval_requests, services) if sample.clusters
+            sample for sample in samples_of_services(interval_requests, affected_services) if sample.clusters
         ]
         intervals.append(
             Second(

@@ -45,17 +45,17 @@ class BundleEndpointConfig:
 
 async def fetch_bundle(
     endpoint: BundleEndpointConfig,
-    endpoint_bundle: Bundle | None = None,
+    server_trust_bundle: Bundle | None = None,
     *,
     web_context: ssl.SSLContext | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> Bundle:
     """Fetch the endpoint's current bundle. Raises FetchFailed.
 
-    https_spiffe requires `endpoint_bundle`, the current bundle of the trust domain in the endpoint's SPIFFE
-    ID. `web_context` is the TLS context for https_web; the default uses the system's trust store.
+    https_spiffe requires `server_trust_bundle`, the current bundle of the trust domain in the endpoint's
+    SPIFFE ID. `web_context` is the TLS context for https_web; the default uses the system's trust store.
     """
-    context = _context(endpoint, endpoint_bundle, web_context)
+    context = _context(endpoint, server_trust_bundle, web_context)
     url = endpoint.url
     try:
         async with asyncio.timeout(timeout_s):
@@ -70,16 +70,20 @@ async def fetch_bundle(
 
 
 def _context(
-    endpoint: BundleEndpointConfig, endpoint_bundle: Bundle | None, web_context: ssl.SSLContext | None
+    endpoint: BundleEndpointConfig, server_trust_bundle: Bundle | None, web_context: ssl.SSLContext | None
 ) -> ssl.SSLContext:
     if endpoint.spiffe_id is None:
         return web_context or ssl.create_default_context()
     domain = endpoint.spiffe_id.trust_domain
-    if endpoint_bundle is None or endpoint_bundle.trust_domain != domain or endpoint_bundle.trusts_nobody:
+    if (
+        server_trust_bundle is None
+        or server_trust_bundle.trust_domain != domain
+        or server_trust_bundle.trusts_nobody
+    ):
         raise FetchFailed(
             f"{endpoint.url}: no bundle for {domain} to authenticate the endpoint with; set `spec.bundle`"
         )
-    return bundle_endpoint_context(endpoint_bundle, endpoint.spiffe_id)
+    return bundle_endpoint_context(server_trust_bundle, endpoint.spiffe_id)
 
 
 async def _read(endpoint: BundleEndpointConfig, context: ssl.SSLContext) -> bytes:

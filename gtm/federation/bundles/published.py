@@ -17,14 +17,14 @@ from gtm.store import keys
 _EPOCH_BITS = 40
 
 
-def served_bundles(world: World, control_domain: str) -> dict[str, Bundle]:
+def served_bundles(world: World, control_trust_domain: str) -> dict[str, Bundle]:
     """Return the control plane's bundle and each cluster's published bundle, keyed by trust domain."""
     records: dict[str, tuple[str, str]] = {}
     for name, cluster in world.clusters().items():
         if name in world.bundles:
             records.setdefault(cluster.spec.trust_domain, (keys.bundle(name), world.bundles[name]))
-    if control_domain in world.trust:
-        records[control_domain] = (keys.trust(control_domain), world.trust[control_domain])
+    if control_trust_domain in world.trust:
+        records[control_trust_domain] = (keys.trust(control_trust_domain), world.trust[control_trust_domain])
     bundles = {}
     for domain, (key, text) in sorted(records.items()):
         try:

@@ -21,38 +21,42 @@ class StoredBundle:
     """A federated bundle as stored in etcd.
 
     `source` is the URL it was fetched from, or `SOURCE_MANUAL`. `fetched_at` is the plan time at which the
-    source last confirmed it. `seed_digest` is the digest of `spec.bundle` at that time.
+    source last confirmed it. `spec_bundle_digest` is the digest of `spec.bundle` at that time.
     """
 
     bundle: Bundle
     source: str
     fetched_at: float
-    seed_digest: str = ""
+    spec_bundle_digest: str = ""
 
 
 def render_stored_bundle(stored: StoredBundle) -> str:
     document = json.loads(render_bundle(stored.bundle))
-    document[_MEMBER] = {"source": stored.source, "fetched_at": stored.fetched_at, "seed": stored.seed_digest}
+    document[_MEMBER] = {
+        "source": stored.source,
+        "fetched_at": stored.fetched_at,
+        "seed": stored.spec_bundle_digest,
+    }
     return json.dumps(document, indent=1) + "\n"
 
 
 @lru_cache(maxsize=1 << 10)
-def strip_fetch_metadata(text: str) -> str:
+def strip_fetch_metadata(stored_bundle_json: str) -> str:
     """Return the record without its fetch metadata, so that the text changes only when the bundle does."""
     try:
-        document = json.loads(text)
+        document = json.loads(stored_bundle_json)
     except (ValueError, RecursionError):
-        return text
+        return stored_bundle_json
     if not isinstance(document, dict) or not isinstance(document.get(_MEMBER), dict):
-        return text
+        return stored_bundle_json
     return json.dumps(document | {_MEMBER: {}}, sort_keys=True)
 
 
 @lru_cache(maxsize=1 << 10)
-def parse_stored_bundle(text: str, trust_domain: str) -> StoredBundle | None:
+def parse_stored_bundle(stored_bundle_json: str, trust_domain: str) -> StoredBundle | None:
     """Parse a record, or return None for the control plane's own bundle. Raises WireError."""
-    bundle = parse_bundle(text, trust_domain)
-    metadata = json.loads(text).get(_MEMBER)
+    bundle = parse_bundle(stored_bundle_json, trust_domain)
+    metadata = json.loads(stored_bundle_json).get(_MEMBER)
     if not isinstance(metadata, dict):
         return None
     fetched_at = metadata.get("fetched_at")
@@ -60,5 +64,5 @@ def parse_stored_bundle(text: str, trust_domain: str) -> StoredBundle | None:
         bundle=bundle,
         source=str(metadata.get("source", "")),
         fetched_at=float(fetched_at) if isinstance(fetched_at, int | float) else 0.0,
-        seed_digest=str(metadata.get("seed", "")),
+        spec_bundle_digest=str(metadata.get("seed", "")),
     )

@@ -67,20 +67,22 @@ def must_seed(stored: StoredBundle | None, spec_bundle: str | None) -> bool:
 
     An unchanged `spec.bundle` never overwrites a fetched bundle, which authenticates the next fetch.
     """
-    return spec_bundle is not None and (stored is None or stored.seed_digest != seed_digest(spec_bundle))
+    return spec_bundle is not None and (
+        stored is None or stored.spec_bundle_digest != seed_digest(spec_bundle)
+    )
 
 
-def manual_bundle_record(bundle: Bundle, spec_bundle: str, now: float) -> StoredBundle:
+def manual_bundle_record(bundle: Bundle, spec_bundle: str, plan_time: float) -> StoredBundle:
     """Build the record for a bundle supplied in `spec.bundle`."""
     return StoredBundle(
-        bundle=bundle, source=SOURCE_MANUAL, fetched_at=now, seed_digest=seed_digest(spec_bundle)
+        bundle=bundle, source=SOURCE_MANUAL, fetched_at=plan_time, spec_bundle_digest=seed_digest(spec_bundle)
     )
 
 
 def apply_fetched_bundle(
-    stored: StoredBundle | None, fetched: Bundle, source_url: str, now: float
+    stored: StoredBundle | None, fetched: Bundle, source_url: str, plan_time: float
 ) -> BundleRefreshResult:
-    """Decide what to store after a successful fetch from `source_url` at plan time `now`.
+    """Decide what to store after a successful fetch from `source_url` at `plan_time`.
 
     Raises WireError if a CA certificate names another trust domain, which suggests the wrong endpoint.
     """
@@ -95,8 +97,8 @@ def apply_fetched_bundle(
             "if the publisher reset its sequence, put the new bundle in `spec.bundle`"
         )
         return BundleRefreshResult(bundle_to_store=stored, alert=alert)
-    seed = stored.seed_digest if stored else ""
-    record = StoredBundle(bundle=fetched, source=source_url, fetched_at=now, seed_digest=seed)
+    seed = stored.spec_bundle_digest if stored else ""
+    record = StoredBundle(bundle=fetched, source=source_url, fetched_at=plan_time, spec_bundle_digest=seed)
     if update is BundleUpdate.REPLACE_AND_ALARM:
         return BundleRefreshResult(
             bundle_to_store=record, alert=f"the bundle changed but still has sequence {fetched.sequence}"

@@ -92,11 +92,11 @@ class TrustBundleStatus:
         }
 
 
-def trust_bundle_statuses(world: World, control_domain: str, now: datetime) -> list[TrustBundleStatus]:
+def trust_bundle_statuses(world: World, control_trust_domain: str, now: datetime) -> list[TrustBundleStatus]:
     """Return the status of local trust domains, then of federated ones, each sorted by name."""
     local = [
-        trust_bundle_status(domain, bundle, now, source="published here")
-        for domain, bundle in served_bundles(world, control_domain).items()
+        trust_bundle_status(domain, bundle, now, source_url_or_label="published here")
+        for domain, bundle in served_bundles(world, control_trust_domain).items()
     ]
     return [*local, *(_federated_status(federation, world, now) for federation in world.federations())]
 
@@ -124,8 +124,8 @@ def trust_bundle_status(
     bundle: Bundle,
     now: datetime,
     federation_name: str = "",
-    source: str = "",
-    age_s: float | None = None,
+    source_url_or_label: str = "",
+    since_confirmed_s: float | None = None,
     *,
     is_stale: bool = False,
 ) -> TrustBundleStatus:
@@ -143,8 +143,8 @@ def trust_bundle_status(
         trust_domain=trust_domain,
         state=state,
         federation=federation_name,
-        source=source,
-        age_s=age_s,
+        source=source_url_or_label,
+        age_s=since_confirmed_s,
         authorities=len(periods),
         sequence=bundle.sequence,
         refresh_s=bundle.refresh_s,

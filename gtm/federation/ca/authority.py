@@ -142,7 +142,7 @@ class Authority:
         with self._key_store.locked():
             self._replace_intermediate()
 
-    def change_root(self, wait_s: float | None = None) -> datetime:
+    def change_root(self, signing_delay_s: float | None = None) -> datetime:
         """Start a root rotation by publishing a new root, and return the time at which it starts signing.
 
         By default that is after every SVID has been renewed and five bundle refresh intervals have passed.
@@ -164,7 +164,7 @@ class Authority:
             current = store.root.certificate
             lifetime = current.not_valid_after_utc - current.not_valid_before_utc
             store.prepare_root(new_root(_domain_id(self.trust_domain), now, now + lifetime))
-            rotation = root_rotation.begin_rotation(store.state, now.timestamp(), wait_s)
+            rotation = root_rotation.begin_rotation(store.state, now.timestamp(), signing_delay_s)
             store.save(msgspec.structs.replace(store.state, sequence=store.state.sequence + 1, turn=rotation))
         return datetime.fromtimestamp(rotation.signs_at, UTC)
 
@@ -198,7 +198,7 @@ class Authority:
         if errors:
             raise ConfigError(errors)
 
-    def _renew_intermediate(self, ttl_s: float) -> None:
+    def _renew_intermediate(self, svid_ttl_s: float) -> None:
         """Renew the intermediate in the last sixth of its lifetime, or if it would shorten an SVID's."""
         if self._key_store.root.certificate.not_valid_after_utc <= _now():
             raise ConfigError(
@@ -209,16 +209,16 @@ class Authority:
                     )
                 ]
             )
-        if self._is_intermediate_due(ttl_s):
+        if self._is_intermediate_due(svid_ttl_s):
             with self._key_store.locked():
-                if self._is_intermediate_due(ttl_s):
+                if self._is_intermediate_due(svid_ttl_s):
                     self._replace_intermediate()
 
-    def _is_intermediate_due(self, ttl_s: float) -> bool:
+    def _is_intermediate_due(self, svid_ttl_s: float) -> bool:
         certificate = self._key_store.intermediate.certificate
         end = certificate.not_valid_after_utc
         lifetime = end - certificate.not_valid_before_utc
-        min_remaining = max(lifetime / 6, min(timedelta(seconds=ttl_s), lifetime / 2))
+        min_remaining = max(lifetime / 6, min(timedelta(seconds=svid_ttl_s), lifetime / 2))
         return end - _now() < min_remaining and self._intermediate_end() > end
 
     def _intermediate_end(self) -> datetime:

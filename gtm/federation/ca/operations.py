@@ -26,7 +26,7 @@ _WORKLOAD_NAME = re.compile(rf"{_NAME.pattern}/[a-z0-9]([a-z0-9.-]{{0,251}}[a-z0
 class IdentityRequest:
     """The names and TTL of an SVID to issue, and the directory to write it to."""
 
-    directory: Path
+    output_directory: Path
     spiffe_id: SpiffeId
     common_name: str = ""
     dns_names: tuple[str, ...] = ()
@@ -60,16 +60,16 @@ KINDS: dict[str, _IdentityKind] = {
 }
 
 
-def init_trust_domain(directory: Path, trust_domain: str) -> Authority:
-    """Create a trust domain's CA in `directory`. Raises ConfigError if one already exists."""
-    return Authority.create(directory, trust_domain)
+def init_trust_domain(ca_directory: Path, trust_domain: str) -> Authority:
+    """Create a trust domain's CA in `ca_directory`. Raises ConfigError if one already exists."""
+    return Authority.create(ca_directory, trust_domain)
 
 
 def identity_request(
     trust_domain: str,
     identity_kind: str,
     identity_name: str,
-    directory: Path,
+    output_directory: Path,
     *,
     dns_names: Sequence[str] = (),
     ip_addresses: Sequence[str] = (),
@@ -98,7 +98,7 @@ def identity_request(
             [f"{identity_name!r}: a name has up to 63 characters of a-z, 0-9 and '-', no '-' at the ends"]
         )
     return IdentityRequest(
-        directory=directory,
+        output_directory=output_directory,
         spiffe_id=spiffe_id,
         common_name=defaults.etcd_user_template.format(name=identity_name),
         dns_names=tuple(dict.fromkeys((*defaults.dns_names, *dns_names))),
@@ -116,7 +116,7 @@ def issue_request(authority: Authority, request: IdentityRequest) -> IssuedSvid:
         ip_addresses=request.ip_addresses,
         ttl_s=request.ttl_s,
     )
-    write_identity(request.directory, issued)
+    write_identity(request.output_directory, issued)
     return issued
 
 

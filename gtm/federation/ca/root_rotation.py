@@ -37,10 +37,10 @@ class AuthorityState(msgspec.Struct, frozen=True, kw_only=True):
     """The root rotation in progress, if any."""
 
 
-def begin_rotation(state: AuthorityState, now_s: float, wait_s: float | None = None) -> RootRotation:
-    """Schedule the next root to sign after `wait_s`, or by default once it has reached all peers."""
+def begin_rotation(state: AuthorityState, now_s: float, signing_delay_s: float | None = None) -> RootRotation:
+    """Schedule the next root to sign after `signing_delay_s`, or by default once it has reached all peers."""
     propagation_s = max(state.longest_ttl_s, FETCHES_BEFORE_USE * state.refresh_hint_s)
-    return RootRotation(signs_at=now_s + (propagation_s if wait_s is None else wait_s))
+    return RootRotation(signs_at=now_s + (propagation_s if signing_delay_s is None else signing_delay_s))
 
 
 def advance_rotation(state: AuthorityState, now_s: float) -> AuthorityState:

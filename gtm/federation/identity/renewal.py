@@ -71,7 +71,9 @@ async def renew_identities(
     while True:
         renewed = await asyncio.to_thread(renew_due, ca_directory, requests)
         for request in renewed.renewed_requests:
-            log.info("identity_renewed", spiffe_id=str(request.spiffe_id), folder=str(request.directory))
+            log.info(
+                "identity_renewed", spiffe_id=str(request.spiffe_id), folder=str(request.output_directory)
+            )
             on_renewed(request)
         wait_s = renewed.next_due_in_s
         if renewed.errors:
@@ -84,7 +86,7 @@ async def renew_identities(
 
 def _due_in_s(request: IdentityRequest) -> float:
     try:
-        identity = IdentityFiles(request.directory).load()
+        identity = IdentityFiles(request.output_directory).load()
     except ConfigError:
         return 0.0
     if identity.spiffe_id != request.spiffe_id:

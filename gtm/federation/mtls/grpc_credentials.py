@@ -58,11 +58,13 @@ class GrpcContext(Protocol):
         """Return the connection's authentication properties."""
 
 
-def peer_spiffe_ids_from_grpc(context: GrpcContext, trust_domain: str | None = None) -> tuple[str, ...]:
+def peer_spiffe_ids_from_grpc(
+    context: GrpcContext, required_trust_domain: str | None = None
+) -> tuple[str, ...]:
     """Return the caller's SPIFFE ID in a tuple, which is empty unless it has a currently valid X509-SVID.
 
-    If `trust_domain` is set, IDs from other domains are ignored. gRPC's own `peer_spiffe_id` is not used
-    because it does not validate the leaf.
+    If `required_trust_domain` is set, IDs from other domains are ignored. gRPC's own `peer_spiffe_id` is not
+    used because it does not validate the leaf.
     """
     certificates = list(context.auth_context().get("x509_pem_cert", ()))
     if len(certificates) != 1:
@@ -71,7 +73,7 @@ def peer_spiffe_ids_from_grpc(context: GrpcContext, trust_domain: str | None = N
         peer = check_leaf(x509.load_pem_x509_certificate(certificates[0]), datetime.now(UTC))
     except (WireError, ValueError):
         return ()
-    return (str(peer),) if trust_domain in (None, peer.trust_domain) else ()
+    return (str(peer),) if required_trust_domain in (None, peer.trust_domain) else ()
 
 
 def _grpc_configuration(identity: Identity) -> grpc.ServerCertificateConfiguration:

@@ -107,7 +107,7 @@ def desired_secrets(
     ca = versioned_ca.ca
     desired = dict.fromkeys(domain.ca_secrets, versioned_ca.to_data())
     desired |= dict.fromkeys(domain.bundle_secrets, ca.without_keys().to_data())
-    for secret in (*domain.identities, *domain.extra_identities):
+    for secret in (*domain.identities, *domain.operator_issued_identities):
         with _invalid_secret(secret):
             identity = _renew(domain, ca, stored_secrets[secret], now) if secret in stored_secrets else None
             spec = domain.identities.get(secret)
@@ -118,8 +118,8 @@ def desired_secrets(
                     "root" if spec.kind == "root" else secret.cluster,
                     now,
                     lifetime=domain.identity_lifetime,
-                    dns_names=[host for host in spec.hosts if not is_address(host)],
-                    ip_addresses=[host for host in spec.hosts if is_address(host)],
+                    dns_names=[host for host in spec.extra_subject_alt_names if not is_address(host)],
+                    ip_addresses=[host for host in spec.extra_subject_alt_names if is_address(host)],
                 )
             if identity:
                 desired[secret] = identity.to_data()
@@ -138,7 +138,7 @@ def _renew(domain: TrustDomain, ca: CaSecret, identity_data: SecretData, now: da
 
 def _has_hosts(identity: IdentitySecret, spec: IdentitySpec) -> bool:
     names = identity.chain[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    hosts = {ip_address(host) if is_address(host) else host for host in spec.hosts}
+    hosts = {ip_address(host) if is_address(host) else host for host in spec.extra_subject_alt_names}
     return hosts <= {name.value for name in names}
 
 

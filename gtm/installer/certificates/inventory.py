@@ -33,7 +33,7 @@ class IdentitySpec:
 
     kind: str
     """A kind of `gtm ca issue`."""
-    hosts: tuple[str, ...] = ()
+    extra_subject_alt_names: tuple[str, ...] = ()
     """Host names and IP addresses, in addition to the kind's defaults."""
 
 
@@ -50,12 +50,12 @@ class TrustDomain:
     bundle_secrets: list[SecretRef] = field(default_factory=list)
     """The copies of the CA without its key."""
     identities: dict[SecretRef, IdentitySpec] = field(default_factory=dict)
-    extra_identities: list[SecretRef] = field(default_factory=list)
+    operator_issued_identities: list[SecretRef] = field(default_factory=list)
     """Identities that an operator issued. The installer renews them, but never creates them."""
 
     @property
     def secrets(self) -> list[SecretRef]:
-        return [*self.ca_secrets, *self.bundle_secrets, *self.identities, *self.extra_identities]
+        return [*self.ca_secrets, *self.bundle_secrets, *self.identities, *self.operator_issued_identities]
 
 
 def managed_trust_domains(fleet: FleetFile, addresses: FleetAddresses) -> list[TrustDomain]:
@@ -157,7 +157,7 @@ def _control_domain(
         identities = _site_identities(fleet, values)
         domain.ca_secrets.append(SecretRef(cluster, renewal["caSecret"] or f"{MANAGER.name}-ca"))
         domain.identities |= {SecretRef(cluster, name): spec for name, spec in identities.items()}
-        domain.extra_identities += [
+        domain.operator_issued_identities += [
             SecretRef(cluster, name) for name in renewal["extraSecrets"] if name not in identities
         ]
     for cluster, values in agent_values_by_cluster.items():

@@ -110,7 +110,7 @@ async def _run_stage(
     ca_by_secret = {
         secret: cas[domain.cluster_or_control]
         for domain in domains
-        for secret in (*domain.identities, *domain.extra_identities)
+        for secret in (*domain.identities, *domain.operator_issued_identities)
     }
 
     async def find_obstacle() -> str:

@@ -42,8 +42,8 @@ class CallerTrafficSummary:
     request_count: int
     failed_fraction: float
     median_latency_ms: float
-    gateway_share: float
-    dns_share: float
+    local_request_fraction: float
+    local_dns_answer_fraction: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,11 +61,11 @@ class GrayFailureResult:
 
 
 def summarize_caller_traffic(
-    records: Sequence[LoggedRequest], cluster: str, gateway_addresses: Collection[str]
+    records: Sequence[LoggedRequest], source_cluster: str, gateway_addresses: Collection[str]
 ) -> CallerTrafficSummary:
-    """Summarize the traffic from `cluster`, whose gateways have the addresses `gateway_addresses`."""
+    """Summarize the traffic from `source_cluster`, whose gateways have the addresses `gateway_addresses`."""
     cluster_records = [
-        record for record in records if record.source == cluster and record.target.startswith("web.")
+        record for record in records if record.source == source_cluster and record.target.startswith("web.")
     ]
     requests = [record for record in cluster_records if record.kind != "dns"]
 
@@ -78,10 +78,10 @@ def summarize_caller_traffic(
         request_count=len(requests),
         failed_fraction=share([not request.ok for request in requests]),
         median_latency_ms=statistics.median([request.took_ms for request in requests] or [0.0]),
-        gateway_share=share(
-            [record.cluster == cluster for record in cluster_records if record.kind == "egress"]
+        local_request_fraction=share(
+            [record.cluster == source_cluster for record in cluster_records if record.kind == "egress"]
         ),
-        dns_share=share(
+        local_dns_answer_fraction=share(
             [
                 any(address in gateway_addresses for address in record.answers)
                 for record in cluster_records
@@ -154,7 +154,8 @@ def evaluate_shift(step_result: StepResult, measurement: GrayFailureResult) -> N
     step_result.notes += [
         f"down to a trickle after {shifted_s:.1f} s",
         (
-            f"then in {during.gateway_share:.1%} of gateway requests and {during.dns_share:.1%} of DNS "
+            f"then in {during.local_request_fraction:.1%} of gateway requests "
+            f"and {during.local_dns_answer_fraction:.1%} of DNS "
             f"answers; {during.failed_fraction:.1%} of {during.request_count} requests failed, "
             f"median {during.median_latency_ms:.0f} ms"
         ),
@@ -164,8 +165,8 @@ def evaluate_shift(step_result: StepResult, measurement: GrayFailureResult) -> N
             f"the return took {measurement.failback_after_s:.1f} s from the end of the fault"
         )
     step_result.expect(shifted_s <= SHIFT_WITHIN_S, f"the shift took more than {SHIFT_WITHIN_S:.0f} s")
-    step_result.expect(during.gateway_share <= MAX_SHARE, "gateways still sent more than a trickle")
-    step_result.expect(during.dns_share <= MAX_SHARE, "DNS still sent more than a trickle")
+    step_result.expect(during.local_request_fraction <= MAX_SHARE, "gateways still sent more than a trickle")
+    step_result.expect(during.local_dns_answer_fraction <= MAX_SHARE, "DNS still sent more than a trickle")
     step_result.expect(
         during.failed_fraction < MAX_FAILED_SHARE,
         f"{MAX_FAILED_SHARE:.0%} or more of the requests still failed",
@@ -216,11 +217,11 @@ async def _gray_failure_action(runner: DemoRunner, action: str) -> AsyncIterator
 
 @asynccontextmanager
 async def _backend_fault(
-    runner: DemoRunner, cluster: str, fault_fields: Mapping[str, object]
+    runner: DemoRunner, cluster_filter: str, fault_fields: Mapping[str, object]
 ) -> AsyncIterator[None]:
     """Apply a fault to the web service in one cluster, or in all, for the duration of the block."""
     faults = LabFaults(runner.lab.paths.fault_socket)
-    fault = {"fault": "backend", "service": WEB, "cluster": cluster or None, **fault_fields}
+    fault = {"fault": "backend", "service": WEB, "cluster": cluster_filter or None, **fault_fields}
     try:
         await faults.inject(BackendFault.model_validate(fault))
         yield

@@ -62,7 +62,7 @@ class ExpectedFaultEffects:
     removed_addresses: Collection[str]
     source_cluster: str = "eu"
     vacated_clusters: Collection[str] | None = ("eu",)
-    reports_fault: Callable[[ObservedEvent], bool] = lambda _change: True
+    is_fault_report: Callable[[ObservedEvent], bool] = lambda _change: True
     had_partly_moved: bool = False
     may_lose_quorum: bool = False
     moves_gradually: bool = False
@@ -84,11 +84,11 @@ class MeasuredStep:
 class DemoRunner:
     """Helpers that all steps share for measuring, waiting and querying the managers.
 
-    `slack_factor` multiplies the limits on how soon DNS and the gateways must follow a report.
+    `time_limit_factor` multiplies the limits on how soon DNS and the gateways must follow a report.
     """
 
     def __init__(
-        self, lab: Lab, observations: Observations, on_progress: Progress, *, slack_factor: float = 1.0
+        self, lab: Lab, observations: Observations, on_progress: Progress, *, time_limit_factor: float = 1.0
     ) -> None:
         self.lab = lab
         self.observations = observations
@@ -96,23 +96,23 @@ class DemoRunner:
         self.current_step: MeasuredStep | None = None
         self.lost_processes: list[str] = []
         """The processes that died with their cluster, for the step that restarts them."""
-        self._slack_factor = slack_factor
+        self._slack_factor = time_limit_factor
         self._checked_count = 0
 
     def skip_start(self) -> None:
         """Exclude the requests sent during lab startup."""
         self._checked_count = len(self.observations.requests)
 
-    async def begin(self, step_name: str) -> MeasuredStep:
+    async def begin(self, step_description: str) -> MeasuredStep:
         """Start a step, say what it shows, and record the current plan digest."""
         self.observations.reset_meters()
         now = time.monotonic()
-        self.on_progress(step_name)
+        self.on_progress(step_description)
         plan_digest = (
             _plan_digest(self.observations.manager_events[-1]) if self.observations.manager_events else ""
         )
         self.current_step = MeasuredStep(
-            result=StepResult(name=step_name),
+            result=StepResult(name=step_description),
             started_at=now,
             fault_at=now,
             plan_digest_before=plan_digest,
@@ -168,7 +168,7 @@ class DemoRunner:
             step.fault_at,
             lambda change: (
                 change.etcd_key_or_manager.startswith(expected_effects.etcd_key_prefixes)
-                and expected_effects.reports_fault(change)
+                and expected_effects.is_fault_report(change)
             ),
         )
         new_plans = [

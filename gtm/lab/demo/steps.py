@@ -157,9 +157,11 @@ async def gateway_frozen(runner: DemoRunner) -> StepResult:
     )
 
 
-async def _run_gateway_loss_step(runner: DemoRunner, step_name: str, *, should_freeze: bool) -> StepResult:
+async def _run_gateway_loss_step(
+    runner: DemoRunner, step_description: str, *, should_freeze: bool
+) -> StepResult:
     gateway = _eu(runner).gateways[0]
-    step = await runner.begin(step_name)
+    step = await runner.begin(step_description)
     runner.mark_fault(step, gateway.address)
     if should_freeze:
         runner.freeze(gateway.name)
@@ -338,7 +340,7 @@ async def cluster_killed(runner: DemoRunner) -> StepResult:
             etcd_key_prefixes=("ledger/eu",),
             removed_addresses=gateway_addresses(runner, "eu"),
             vacated_clusters=None,
-            reports_fault=withdraws_public_listener,
+            is_fault_report=withdraws_public_listener,
             may_lose_quorum=True,
         ),
         may_fail=lambda request: request.at < removed_at + _DNS_CACHE_S,

@@ -19,19 +19,22 @@ DNS_PER_SECOND = 20.0
 
 
 class LabTraffic:
-    """Half of the lab's usual load. Implements gtm.drill.probes.Traffic.
+    """Half of the lab's usual load. Implements gtm.drill.probes.TrafficGenerator.
 
     The two mappings translate each record's host name to a service, and its DNS answers to clusters.
     """
 
     def __init__(
-        self, config_file: Path, service_by_host: Mapping[str, str], cluster_by_address: Mapping[str, str]
+        self,
+        load_config_file: Path,
+        service_by_host: Mapping[str, str],
+        cluster_by_address: Mapping[str, str],
     ) -> None:
         self.samples: list[RequestSample] = []
         self._service_by_host = service_by_host
         self._cluster_by_address = cluster_by_address
         self._extra_loads: list[ExtraLoad] = []
-        lab_load = msgspec.json.decode(config_file.read_bytes(), type=LoadConfig)
+        lab_load = msgspec.json.decode(load_config_file.read_bytes(), type=LoadConfig)
         # Omit the pinned client: it always fails with its gateway, which says nothing about the drill.
         self._config = replace(
             lab_load,

@@ -99,9 +99,9 @@ class FaultServer:
         self._connection_tasks: set[asyncio.Task[None]] = set()
         self._is_closing = False
 
-    async def start(self, path: Path) -> None:
-        """Listen at `path`, which must be in a private directory."""
-        self._server = await asyncio.start_unix_server(self._accept, path)
+    async def start(self, socket_path: Path) -> None:
+        """Listen at `socket_path`, which must be in a private directory."""
+        self._server = await asyncio.start_unix_server(self._accept, socket_path)
 
     async def close(self) -> None:
         """Close all connections without undoing their faults, because the lab is stopping."""
@@ -323,7 +323,7 @@ async def _undo(undo_steps: Sequence[Undo]) -> list[str]:
 
 
 class LabFaults:
-    """The client of `FaultServer`. Implements gtm.drill.probes.Faults.
+    """The client of `FaultServer`. Implements gtm.drill.probes.FaultInjector.
 
     `traffic` sends the requests of load faults.
     """

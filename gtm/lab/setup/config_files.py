@@ -134,7 +134,7 @@ class FreePorts:
         raise OSError(f"{address}: no free port found")
 
 
-def write_lab(paths: LabPaths, topology: Topology, *, with_capacity: bool = False) -> None:
+def write_lab(paths: LabPaths, topology: Topology, *, declare_service_capacity: bool = False) -> None:
     """Write all of the lab's files. The directory is private to this user."""
     paths.root.mkdir(mode=0o700, parents=True, exist_ok=True)
     (paths.root / "config").mkdir()
@@ -143,7 +143,7 @@ def write_lab(paths: LabPaths, topology: Topology, *, with_capacity: bool = Fals
     token, digest = new_token()
     paths.token.write_text(token + "\n")
     _write_yaml(paths.access, {"tokens": {"lab": {"role": "admin", "sha256": digest}}})
-    documents = manifests.render_documents(topology, with_capacity=with_capacity)
+    documents = manifests.render_documents(topology, declare_service_capacity=declare_service_capacity)
     if any(cluster.sidecars for cluster in topology.clusters):
         domain = sidecars.WORKLOAD_DOMAIN
         documents += sidecars.render_manifests(topology, Authority.create(paths.ca_dir(domain), domain))
@@ -249,7 +249,7 @@ def _write_identities(paths: LabPaths, topology: Topology) -> None:
 
 def _issue(
     ca: Authority,
-    directory: Path,
+    identity_dir: Path,
     identity_kind: str,
     identity_name: str,
     *,
@@ -261,7 +261,7 @@ def _issue(
     issued = ca.issue(
         spiffe_id, common_name=common_name, dns_names=dns_names, ip_addresses=ips, ttl_s=IDENTITY_TTL_S
     )
-    write_identity(directory, issued)
+    write_identity(identity_dir, issued)
 
 
 def _write_yaml(path: Path, content: dict[str, object]) -> None:

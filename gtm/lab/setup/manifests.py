@@ -18,13 +18,15 @@ ENDPOINT_CAPACITY = 40
 _Raw = dict[str, Any]
 
 
-def render_documents(topology: Topology, *, with_capacity: bool = False) -> str:
+def render_documents(topology: Topology, *, declare_service_capacity: bool = False) -> str:
     """Return all resources as one manifest.
 
-    With `with_capacity`, the services declare one, so gtm forecasts their load and plans by demand. Without
-    it, the shares depend only on health, which makes them repeatable.
+    With `declare_service_capacity`, the services declare one, so gtm forecasts their load and plans by
+    demand. Without it, the shares depend only on health, which makes them repeatable.
     """
-    limits = {"capacity": {"requestsPerSecondPerEndpoint": ENDPOINT_CAPACITY}} if with_capacity else {}
+    limits = (
+        {"capacity": {"requestsPerSecondPerEndpoint": ENDPOINT_CAPACITY}} if declare_service_capacity else {}
+    )
     documents = [
         *(_cluster(cluster) for cluster in topology.clusters),
         *(
@@ -127,13 +129,13 @@ def _client_map(topology: Topology) -> _Raw:
     return _resource("ClientMap", "clients", {"localities": localities, "default": topology.clusters[0].name})
 
 
-def _service(name: str, host: str, routing: _Raw, limit_fields: _Raw) -> _Raw:
+def _service(name: str, host: str, routing: _Raw, capacity_fields: _Raw) -> _Raw:
     ramp = {"step": f"{RAMP_STEP:.0%}", "every": render_duration(RAMP_EVERY_S)}
     spec = {
         "hosts": [host],
         "ports": [{"name": "http", "port": 80, "protocol": "HTTP"}],
         "routing": {**routing, "ramp": ramp},
         "dns": {"ttl": {"min": "1s", "max": "3s"}},
-        **limit_fields,
+        **capacity_fields,
     }
     return _resource("GlobalService", name, spec, namespace="shop")

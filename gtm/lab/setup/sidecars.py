@@ -76,7 +76,7 @@ def write_sidecar(
         cluster=cluster.name,
         agent_address=cluster.sidecar_xds_address,
         admin_address=f"{sidecar.address}:{sidecar.admin_port}",
-        secrets_directory=directory,
+        sds_files_directory=directory,
         options=SidecarOptions(service=sidecar.workload, inbound=sidecar.address, outbound=sidecar.proxy),
     )
     for name, text in files.items():

@@ -52,7 +52,7 @@ class AnswerOutput:
     """Compiles the answer table and publishes the latest one to the workers.
 
     `state_age_s` returns the age of the state; the saved table is never marked as newer than that. Zones are
-    signed with the keys in `key_directory`. `local_answers` supplies the node's own health check results.
+    signed with the keys in `dnssec_key_dir`. `local_answers` supplies the node's own health check results.
     `secondaries` assigns the serials of zones that allow transfers.
     """
 
@@ -64,7 +64,7 @@ class AnswerOutput:
         state_age_s: Callable[[], float],
         alias_resolvers: Sequence[tuple[str, int]] = (),
         geography_file: GeographyFile | None = None,
-        key_directory: Path | None = None,
+        dnssec_key_dir: Path | None = None,
         local_answers: LocalAnswers | None = None,
         secondaries: Secondaries | None = None,
     ) -> None:
@@ -87,7 +87,7 @@ class AnswerOutput:
         self._edited_tables = asyncio.Queue[AnswerTable](maxsize=2)
         self._is_idle = True
         self._aliases = AliasResolver(alias_resolvers)
-        self._keys = ZoneKeyStore(key_directory, registry)
+        self._keys = ZoneKeyStore(dnssec_key_dir, registry)
         self._geography_file = geography_file or GeographyFile()
         self._geography: Geography | None = None
         self.geography_error = ""
@@ -209,7 +209,7 @@ class AnswerOutput:
             self.digest = table.digest
             self._aliases.set_targets(self._alias_targets | table.external_targets)
         served_table = await self._secondaries.assign_serials(table) if self._secondaries else table
-        await self._pool.publish(served_table, age_s=self._state_age_s())
+        await self._pool.publish(served_table, source_data_age_s=self._state_age_s())
         if self._secondaries:
             self._secondaries.on_table_published(served_table, self._zones)
         self.published_digest = table.digest
@@ -220,7 +220,10 @@ class AnswerOutput:
         return self._state_age_s() > STALE_AFTER_S
 
     def _compile(
-        self, cycle: Cycle, alias_results: Mapping[bytes, Outside], own_results: LocalCheckResults
+        self,
+        cycle: Cycle,
+        alias_results_by_wire_name: Mapping[bytes, Outside],
+        own_results: LocalCheckResults,
     ) -> AnswerTable:
         world = cycle.world
         if self._compiled_resources is not world.documents or self._creation_revisions is not world.created:
@@ -246,7 +249,7 @@ class AnswerOutput:
                     origin for origin in origins if name_from_text(origin + ".").lower() not in loaded_origins
                 ],
                 stale=self._is_stale(),
-                outside=alias_results,
+                outside=alias_results_by_wire_name,
             )
 
     def _services_of(self, world: World) -> Mapping[str, ServiceDns]:

@@ -100,9 +100,9 @@ def publication_inputs(world: World, plan: RoutingPlan, publication: DnsPublicat
     )
 
 
-def _own_zone(world: World, origin: str) -> Zone | None:
+def _own_zone(world: World, zone_origin: str) -> Zone | None:
     """Return the oldest DnsZone with this origin, or None if it is missing or invalid."""
-    zones: list[DnsZone] = [zone for zone in world.dns_zones() if zone.spec.origin == origin]
+    zones: list[DnsZone] = [zone for zone in world.dns_zones() if zone.spec.origin == zone_origin]
     zones.sort(key=lambda zone: world.created.get(zone.key, 0))
     with suppress(ZoneError):  # the DNS output reports it
         return zone_from_document(zones[0]) if zones else None
@@ -120,7 +120,7 @@ def publications_by_age(world: World) -> list[DnsPublication]:
 class PublicationOutput:
     """A planner output that runs all publications. `election` is the leader election for ROLE.
 
-    Nothing is written while `is_synced` is false, such as after a start from the saved state.
+    Nothing is written while `is_synced_with_store` is false, such as after a start from the saved state.
     `publisher_identity` identifies this writer in the lease of a hosted zone.
     """
 
@@ -128,12 +128,12 @@ class PublicationOutput:
         self,
         election: Election,
         registry: CollectorRegistry,
-        is_synced: Callable[[], bool] = lambda: True,
+        is_synced_with_store: Callable[[], bool] = lambda: True,
         publisher_identity: NodeIdentity = FLEET,
     ) -> None:
         self.election = election
         self._zone_leases = LeaseState(publisher_identity)
-        self._is_synced = is_synced
+        self._is_synced = is_synced_with_store
         self._metrics = _Metrics(registry)
         self._cycle: Cycle | None = None
         self._runners: dict[str, _PublicationRunner] = {}
@@ -277,15 +277,15 @@ class _OneShotPublication:
         self,
         publication: DnsPublication,
         cycle: Cycle,
-        older_publication: str | None,
-        is_synced: bool,
+        conflicting_publication_name: str | None,
+        is_synced_with_store: bool,
         zone_leases: LeaseState | None = None,
     ) -> None:
         self._zone_leases = zone_leases
         self._publication = publication
         self._cycle = cycle
-        self._older_publication = older_publication
-        self._is_synced = is_synced
+        self._older_publication = conflicting_publication_name
+        self._is_synced = is_synced_with_store
 
     async def __call__(self, *, dry_run: bool, force: bool) -> Proposal:
         """See gtm.api.handlers.publications.Publish."""
@@ -314,7 +314,7 @@ class _PublicationRunner:
         election: Election,
         metrics: "_Metrics",
         report_alerts: Callable[[], None],
-        is_synced: Callable[[], bool] = lambda: True,
+        is_synced_with_store: Callable[[], bool] = lambda: True,
         zone_leases: LeaseState | None = None,
     ) -> None:
         self.publication = publication
@@ -326,7 +326,7 @@ class _PublicationRunner:
         self._election = election
         self._metrics = metrics
         self._report_alerts = report_alerts
-        self._is_synced = is_synced
+        self._is_synced = is_synced_with_store
         self._target: PublicationTarget | None = None
         self._cycle: Cycle | None = None
         self._wake = asyncio.Event()
@@ -449,7 +449,12 @@ class _PublicationRunner:
             state = "held" if self.proposal.held else "published"
         age_s = None if self._published_at_s is None else round(time.monotonic() - self._published_at_s, 3)
         return publication_view(
-            self.publication, leader_name, state=state, error=self.error, age_s=age_s, proposal=self.proposal
+            self.publication,
+            leader_name,
+            state=state,
+            error=self.error,
+            since_last_success_s=age_s,
+            proposal=self.proposal,
         )
 
 

@@ -51,7 +51,7 @@ NO_FAILURES = LocalCheckResults()
 def narrow_plan(cycle: Cycle, own_results: LocalCheckResults) -> tuple[RoutingPlan, tuple[LocalAnswer, ...]]:
     """Return the plan by which a node answers, and how it differs from the shared plan. Pure."""
     plan = cycle.plan
-    if own_results == NO_FAILURES or cycle.memory is None:
+    if own_results == NO_FAILURES or cycle.plan_cache is None:
         return plan, ()
     passed_gateways = {name: frozenset(verdict.public_gateways) for name, verdict in plan.clusters.items()}
     failed_gateways = {}
@@ -70,7 +70,7 @@ def narrow_plan(cycle: Cycle, own_results: LocalCheckResults) -> tuple[RoutingPl
             passed_gateways_by_cluster=passed_gateways,
             is_store_reachable=own_results.connected,
         )
-        narrowed = plan_with_local_results(cycle.memory.fleet, ServiceKey.parse(name), local_results)
+        narrowed = plan_with_local_results(cycle.plan_cache.fleet, ServiceKey.parse(name), local_results)
         if narrowed is not None and (dropped := list(_dropped_answers(plan, name, narrowed, own_results))):
             narrowed_plans[name] = narrowed
             differences += dropped

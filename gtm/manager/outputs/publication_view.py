@@ -13,7 +13,7 @@ def publication_view(
     *,
     state: str,
     error: str,
-    age_s: float | None = None,
+    since_last_success_s: float | None = None,
     proposal: Proposal | None = None,
 ) -> PublicationView:
     spec = publication.spec
@@ -25,7 +25,7 @@ def publication_view(
         leader=leader_name,
         state=state,
         fault=error,
-        age_s=age_s,
+        age_s=since_last_success_s,
         proposal=proposal or Proposal(),
         min_ttl_s=int(spec.ttl or (CLOUDFLARE_MIN_TTL_S if spec.cloudflare else 0)),
     )

@@ -31,7 +31,7 @@ def live_managers(world: World) -> frozenset[str]:
     )
 
 
-def withheld_assignment_messages(world: World, local_clusters: Collection[str]) -> list[str]:
+def withheld_assignment_messages(world: World, clusters_built_here: Collection[str]) -> list[str]:
     """Return a message for each assignment that another manager withholds and this one does not build."""
     messages = []
     for name, heartbeat in world.heartbeats.items():
@@ -41,7 +41,7 @@ def withheld_assignment_messages(world: World, local_clusters: Collection[str]) 
             f"assignment of {cluster} is withheld; the last good one stays in effect. "
             f"Run `gtm status` against manager {name} for the reason"
             for cluster in heartbeat.withheld_assignments
-            if cluster not in local_clusters
+            if cluster not in clusters_built_here
         ]
     return sorted(messages)
 

@@ -283,7 +283,7 @@ class AssignmentOutput:
         return self._snapshots.is_watched(assignment_view(cluster))
 
     def _build_batch(
-        self, cycle: Cycle, change_count: int, clusters: Sequence[str]
+        self, cycle: Cycle, input_generation: int, clusters: Sequence[str]
     ) -> dict[str, _BuildResult]:
         """Build as many clusters as fit in `SLICE_S`, and at least one. May run on a thread.
 
@@ -291,7 +291,7 @@ class AssignmentOutput:
         """
         deadline_s = self._clock() + SLICE_S
         with log_and_suppress("assignment_not_built", cluster=clusters[0]) as outcome:
-            translation_input = self._prepare_input(cycle, change_count)
+            translation_input = self._prepare_input(cycle, input_generation)
         if outcome.error:
             return {clusters[0]: (None, (outcome.error,))}
         built: dict[str, _BuildResult] = {}
@@ -302,9 +302,9 @@ class AssignmentOutput:
         self._urgent_clusters.difference_update(built)
         return built
 
-    def _prepare_input(self, cycle: Cycle, change_count: int) -> TranslationInput:
+    def _prepare_input(self, cycle: Cycle, input_generation: int) -> TranslationInput:
         before = self._translation_input
-        if before is None or self._input_change_count != change_count:
+        if before is None or self._input_change_count != input_generation:
             client_map = cycle.world.client_map()
             client_ranges = self._client_map_cache.read(client_map.spec if client_map is not None else None)
             translation_input = prepare_translation(cycle.world, cycle.plan, before, client_ranges)
@@ -312,7 +312,7 @@ class AssignmentOutput:
                 self._urgent_clusters |= clusters_that_lost_a_target(before, translation_input)
             self._translation_input = translation_input
             self._input_cycle = cycle
-            self._input_change_count = change_count
+            self._input_change_count = input_generation
             return translation_input
         return before
 
@@ -343,7 +343,9 @@ class AssignmentOutput:
         self._assignments[cluster] = assignment
         self.digests[cluster] = assignment.snapshot.of(ASSIGNMENT)[MARKER].version
         self._built_positions[cluster] = assignment.snapshot.position
-        self._snapshots.publish(assignment_view(cluster), assignment.snapshot, wake_others=False)
+        self._snapshots.publish(
+            assignment_view(cluster), assignment.snapshot, wake_pending_of_all_views=False
+        )
 
 
 def build_assignment(

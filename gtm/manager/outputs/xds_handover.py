@@ -18,7 +18,7 @@ REASON = "this manager can't reach etcd or can't plan; try another manager"
 
 
 async def disconnect_agents_while_offline(
-    is_connected: Callable[[], bool], disconnect_agents: Callable[[str], None]
+    is_following_store: Callable[[], bool], disconnect_agents: Callable[[str], None]
 ) -> None:
     """Disconnect agents at growing intervals while etcd is unreachable, until cancelled."""
     backoff = Backoff(FIRST_DISCONNECT_DELAY_S, MAX_DISCONNECT_INTERVAL_S, jitter_fraction=0)
@@ -27,7 +27,7 @@ async def disconnect_agents_while_offline(
     while True:
         await asyncio.sleep(POLL_INTERVAL_S)
         waited_s += POLL_INTERVAL_S
-        if is_connected():
+        if is_following_store():
             backoff.reset()
             waited_s = 0.0
             delay_s = backoff.next_s()

@@ -20,8 +20,9 @@ _Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
 class PlacementService:
     """The manager's side of gtm.xds.assignment.placement.
 
-    `cluster_of` maps a peer's SPIFFE IDs to its cluster, or raises PermissionError. `is_healthy` says whether
-    this manager can keep a cluster's assignment current. `position_to_serve` is as for `XdsServer`.
+    `cluster_of_spiffe_ids` maps a peer's SPIFFE IDs to its cluster, or raises PermissionError.
+    `can_serve_cluster` says whether this manager can keep a cluster's assignment current. `position_to_serve`
+    is as for `XdsServer`.
     """
 
     def __init__(
@@ -29,16 +30,16 @@ class PlacementService:
         manager_name: str,
         snapshots: SnapshotCache,
         *,
-        cluster_of: Callable[[tuple[str, ...]], str],
+        cluster_of_spiffe_ids: Callable[[tuple[str, ...]], str],
         live_managers: Callable[[], frozenset[str]],
-        is_healthy: Callable[[str], bool],
+        can_serve_cluster: Callable[[str], bool],
         position_to_serve: Callable[[str, Position | None], Position | None],
     ) -> None:
         self._name = manager_name
         self._snapshots = snapshots
-        self._cluster_of = cluster_of
+        self._cluster_of = cluster_of_spiffe_ids
         self._live_managers = live_managers
-        self._is_healthy = is_healthy
+        self._is_healthy = can_serve_cluster
         self._position_to_serve = position_to_serve
 
     def register(self, server: grpc.aio.Server) -> None:

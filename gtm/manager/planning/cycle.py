@@ -38,14 +38,14 @@ class Cycle:
     plan: RoutingPlan = field(default_factory=lambda: RoutingPlan(position=Position(0, 0), plan_time=0.0))
     writes: tuple[LedgerWrite, ...] = ()
     plan_digest: str = ""
-    memory: PlanCache | None = None
+    plan_cache: PlanCache | None = None
     is_partial: bool = False
     """Whether some service's plan has only its removals. The next cycle for the same state completes it."""
 
     @property
     def is_rebalancing(self) -> bool:
         """Whether some services still wait to be replanned for new costs or demand."""
-        return self.memory is not None and bool(self.memory.deferred_services)
+        return self.plan_cache is not None and bool(self.plan_cache.deferred_services)
 
     @property
     def settled(self) -> bool:
@@ -53,7 +53,7 @@ class Cycle:
         return not self.writes and not self.is_partial and not self.is_rebalancing
 
 
-def next_cycle(previous: Cycle, world: World, *, max_rebalanced: int | None = None) -> Cycle:
+def next_cycle(previous: Cycle, world: World, *, max_rebalanced_services: int | None = None) -> Cycle:
     """Return the cycle for `world`, replanning only the affected services.
 
     Plan time, heartbeats and votes alone cause no replanning unless a change is due. Removals are planned
@@ -63,7 +63,12 @@ def next_cycle(previous: Cycle, world: World, *, max_rebalanced: int | None = No
     implied = add_implicit_services(world, previous.implicit_services)
     full_world = previous.world if is_same_world else _with_implied_services(world, implied, previous.world)
     continues = is_same_world and (previous.is_partial or previous.is_rebalancing)
-    result = replan(previous.memory, full_world, removals_only=not continues, max_rebalanced=max_rebalanced)
+    result = replan(
+        previous.plan_cache,
+        full_world,
+        removals_only=not continues,
+        max_rebalanced_services=max_rebalanced_services,
+    )
     is_same_plan = (
         result.plan.services is previous.plan.services and result.plan.clusters == previous.plan.clusters
     )
@@ -74,14 +79,14 @@ def next_cycle(previous: Cycle, world: World, *, max_rebalanced: int | None = No
         plan=result.plan,
         writes=result.writes,
         plan_digest=previous.plan_digest if is_same_plan else result.plan_cache.digest(),
-        memory=result.plan_cache,
-        is_partial=bool(result.incomplete_services),
+        plan_cache=result.plan_cache,
+        is_partial=bool(result.partly_planned_services),
     )
 
 
 def next_batched_cycle(previous: Cycle, world: World) -> Cycle:
     """Return `next_cycle` with one batch of rebalancing. Repeat it while the result `is_rebalancing`."""
-    return next_cycle(previous, world, max_rebalanced=REBALANCE_BATCH)
+    return next_cycle(previous, world, max_rebalanced_services=REBALANCE_BATCH)
 
 
 def affects_data_planes(before: Cycle, after: Cycle) -> bool:

@@ -283,7 +283,7 @@ class Planner:
                 self._on_world(world_after_expiry, frozenset({keys.OVERRIDES_REVISION}))
             is_preferred = is_first_writer(self._name, keys.CLOCK, live_planners(world))
             advance = self._clock_watch.observe(
-                world, now, connected, extra_delay_s=0.0 if is_preferred else BACKUP_CLOCK_DELAY_S
+                world, now, connected, yield_to_other_planners_s=0.0 if is_preferred else BACKUP_CLOCK_DELAY_S
             )
             if advance is not None:
                 self._ledger_writer.advance_plan_time(advance)
@@ -293,7 +293,9 @@ class Planner:
 def _is_small_change(before: Cycle, world: World, changed_keys: frozenset[str]) -> bool:
     """Return whether a change affects few services. An agent joining or leaving affects its whole cluster."""
     has_timers = (
-        before.memory is None or before.memory.pending_services or before.plan.next_change_at is not None
+        before.plan_cache is None
+        or before.plan_cache.services_to_recheck
+        or before.plan.next_change_at is not None
     )
     effective_keys = changed_keys if has_timers else changed_keys - {keys.CLOCK}
     return (

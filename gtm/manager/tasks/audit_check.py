@@ -122,7 +122,7 @@ class AuditWatch:
     async def _read_new_records(self) -> bytes | None:
         """Read everything after the newest known record at one revision, and return the head's value."""
         if self._newest_sequence is None:
-            self._newest_sequence = (await audit_store.read_head(self._store)).sequence
+            self._newest_sequence = (await audit_store.read_head(self._store)).last_sequence
         start = audit_log.key_of(self._newest_sequence + 1)
         entries = {
             entry.key: entry for entry in (await self._store.list(audit_store.PREFIX, start=start)).entries
@@ -134,15 +134,15 @@ class AuditWatch:
         if audit_log.key_of(self._newest_sequence) not in self._records:
             # At the start, or after the end of the log was cut off, continue from where the log ends.
             self._newest_sequence = min(
-                self._newest_sequence, (await audit_store.read_head(self._store)).sequence
+                self._newest_sequence, (await audit_store.read_head(self._store)).last_sequence
             )
             if self._cursor > self._newest_sequence + 1:
                 self._cursor = 0
         return head.value if head else None
 
-    async def _read_slice(self, first_sequence: int) -> None:
+    async def _read_slice(self, oldest_stored_sequence: int) -> None:
         cursor = self._cursor or (self._newest_sequence or 0) + 1
-        listed = await audit_store.keys_before(self._store, cursor, KEYS_PER_CHECK, first_sequence)
+        listed = await audit_store.keys_before(self._store, cursor, KEYS_PER_CHECK, oldest_stored_sequence)
         unchanged = {
             entry.key: record
             for entry in listed
@@ -151,7 +151,7 @@ class AuditWatch:
         records = dict(unchanged)
         bytes_read = 0
         start = listed[0].key if len(listed) == KEYS_PER_CHECK else ""
-        async for reached_key, chunk in read_values(self._store, listed, known_keys=unchanged):
+        async for reached_key, chunk in read_values(self._store, listed, keys_to_skip=unchanged):
             records |= {entry.key: _summarize(entry) for entry in chunk}
             bytes_read += sum(len(entry.value) for entry in chunk)
             if bytes_read >= BYTES_PER_CHECK and reached_key != listed[0].key:

@@ -68,13 +68,13 @@ class BundleRefresh:
         self,
         store: Store,
         follower: Follower,
-        control_domain: str,
+        control_plane_trust_domain: str,
         election: Election,
         registry: CollectorRegistry,
     ) -> None:
         self._store = store
         self._follower = follower
-        self._control_domain = control_domain
+        self._control_domain = control_plane_trust_domain
         self._election = election
         self._poll_states: dict[str, _PollState] = {}
         self._metrics = _Metrics(registry, self.bundle_statuses)

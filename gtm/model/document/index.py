@@ -37,24 +37,26 @@ class TrackedTables:
 class Index(TrackedTables, Generic[Subject, Item]):
     """Indexes items by the keys that they require of a subject.
 
-    `required_keys` gives each item's alternative, non-empty key sets, as a function or by rank. Whenever
-    `is_match` is true, the result of `subject_keys` must include every key of one alternative.
+    `alternative_key_sets` gives each item's alternative, non-empty key sets, as a function or by rank.
+    Whenever `is_match` is true, the result of `subject_keys` must include every key of one alternative.
     """
 
     def __init__(
         self,
         items: Ranked[Item],
         *,
-        required_keys: Callable[[Item], Iterable[IndexKeys]] | Mapping[Rank, Iterable[IndexKeys]],
+        alternative_key_sets: Callable[[Item], Iterable[IndexKeys]] | Mapping[Rank, Iterable[IndexKeys]],
         subject_keys: Callable[[Subject], Iterable[Hashable]],
         is_match: Callable[[Subject, Item], bool],
     ) -> None:
         self._items = key_by_rank(items)
         self._subject_keys = subject_keys
         self._is_match = is_match
-        if callable(required_keys):
-            required_keys = {rank: required_keys(item) for rank, item in self._items.items()}
-        requirements = [(rank, keys) for rank, alternatives in required_keys.items() for keys in alternatives]
+        if callable(alternative_key_sets):
+            alternative_key_sets = {rank: alternative_key_sets(item) for rank, item in self._items.items()}
+        requirements = [
+            (rank, keys) for rank, alternatives in alternative_key_sets.items() for keys in alternatives
+        ]
         counts = Counter(key for _, keys in requirements for key in keys)
         self._ranks_by_key: dict[Hashable, list[Rank]] = {}
         for rank, keys in requirements:

@@ -41,7 +41,7 @@ def re2_error(pattern: str) -> str | None:
     if len(pattern) > MAX_LENGTH:
         return f"has {len(pattern)} characters, at most {MAX_LENGTH} are allowed"
     try:
-        _compiled_regex_size(pattern, max_size=1)
+        _compiled_regex_size(pattern, max_instructions=1)
     except ValueError as error:
         return str(error)
     for escape in _ESCAPE.finditer(pattern):
@@ -55,22 +55,22 @@ def re2_error(pattern: str) -> str | None:
 
 def estimate_program_size(pattern: str) -> int:
     """Return the RE2 program size of a valid pattern, or 65,536 if it is too large to measure."""
-    return _compiled_regex_size(pattern, max_size=_MAX_SIZE)
+    return _compiled_regex_size(pattern, max_instructions=_MAX_SIZE)
 
 
-def _compiled_regex_size(pattern: str, *, max_size: int) -> int:
-    """Return the program size, or `max_size` if compilation stopped early. Raises ValueError."""
+def _compiled_regex_size(pattern: str, *, max_instructions: int) -> int:
+    """Return the program size, or `max_instructions` if compilation stopped early. Raises ValueError."""
     import re2  # most commands never see a regular expression
 
     # Stored resources may have ranges such as [\0-\d], which RE2 rejects. They must still load.
     pattern = _ESCAPE.sub(lambda match: r"\d" if match[0] == r"\0" else match[0], pattern)
     options = re2.Options()
     options.log_errors = False
-    options.max_mem = 12 * max_size  # two thirds go to the program, at 8 bytes for each instruction
+    options.max_mem = 12 * max_instructions  # two thirds go to the program, at 8 bytes for each instruction
     try:
         return int(re2.compile(pattern.encode("utf-8", "surrogatepass"), options).programsize)
     except re2.error as error:
         reason, _, fragment = error.args[0].decode(errors="replace").partition(": ")
     if reason.startswith("pattern too large"):
-        return max_size
+        return max_instructions
     raise ValueError(_MESSAGES.get(reason, f"is not valid RE2: {reason}: {{}}").format(fragment))

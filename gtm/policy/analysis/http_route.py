@@ -144,7 +144,7 @@ def _check_parents_and_hosts(document: RouteDocument, host_index: HostIndex) -> 
         path = f"spec.parentRefs[{index}]"
         key = ServiceKey(parent.namespace or namespace, parent.name)
         if parent.kind == "Gateway":
-            if str(key) in host_index.gateway_listeners and not host_index.attached_listeners(
+            if str(key) in host_index.listeners_by_gateway and not host_index.attached_listeners(
                 _with_only_parent(document, parent)
             ):
                 message = f"Gateway {key} has no matching listener that allows this route, so it is ignored"

@@ -127,11 +127,11 @@ def _format_limit(limit: RateLimitRule, index: int) -> str:
     ]
     if burst != limit.requests_per_window:
         parts.append(f"burst: {burst}")
-    if limit.bucket_keys:
+    if limit.bucket_key_headers:
         parts.append(
             "eachClient: {address: true}"
-            if limit.bucket_keys[0] == ADDRESS
-            else f"eachClient: {{header: {limit.bucket_keys[0]}}}"
+            if limit.bucket_key_headers[0] == ADDRESS
+            else f"eachClient: {{header: {limit.bucket_key_headers[0]}}}"
         )
     if limit.matches:
         parts.append("match: …")

@@ -64,6 +64,6 @@ def check_rollout(
 
 
 def _finding(
-    rollout: Rollout, field_path: str, message: str, hint: str, severity: Severity = Severity.ERROR
+    rollout: Rollout, field_path_below_spec: str, message: str, hint: str, severity: Severity = Severity.ERROR
 ) -> Finding:
-    return finding_on(severity, rollout, f"spec.{field_path}", message, hint)
+    return finding_on(severity, rollout, f"spec.{field_path_below_spec}", message, hint)

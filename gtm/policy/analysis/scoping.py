@@ -28,7 +28,7 @@ def scoping(resources: DocumentSet) -> Iterator[Finding]:
     egress = read_egress_hosts(resources.sidecars)
     scopes = [cluster_scope(cluster, egress) for cluster in resources.clusters.values()]
     yield from _check_ineffective_scoping(
-        resources, knows_callers=any(scope.caller_namespaces is not None for scope in scopes)
+        resources, any_cluster_lists_callers=any(scope.caller_namespaces is not None for scope in scopes)
     )
     if not (restricted := [scope for scope in scopes if scope.is_restricted]):
         return
@@ -63,7 +63,9 @@ def _hidden_services(
     return by_reason
 
 
-def _check_ineffective_scoping(resources: DocumentSet, *, knows_callers: bool) -> Iterator[Finding]:
+def _check_ineffective_scoping(
+    resources: DocumentSet, *, any_cluster_lists_callers: bool
+) -> Iterator[Finding]:
     documents: list[GlobalService | ServiceEntry | VirtualService | DestinationRule]
     documents = [
         *resources.services,
@@ -81,13 +83,13 @@ def _check_ineffective_scoping(resources: DocumentSet, *, knows_callers: bool) -
             yield _finding(
                 Severity.WARNING, document, "spec.exportTo", f"has no effect: {reason}", "remove it"
             )
-        elif exported_to and not knows_callers:
+        elif exported_to and not any_cluster_lists_callers:
             yield _finding(Severity.WARNING, document, "spec.exportTo", _SHARED, _LIST_CALLERS)
     defaults = {sidecar.metadata.namespace for sidecar in resources.sidecars if not sidecar.spec.labels}
     for sidecar in resources.sidecars:
         if not sidecar.spec.egress or ROOT_NAMESPACE in defaults:
             continue
-        if not knows_callers:
+        if not any_cluster_lists_callers:
             yield _finding(Severity.WARNING, sidecar, "spec.egress", _SHARED, _LIST_CALLERS)
         elif sidecar.metadata.namespace not in defaults:
             message = "has no effect, because the namespace's other workloads may call every host"

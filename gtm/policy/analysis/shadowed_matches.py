@@ -120,8 +120,8 @@ def _conditions(match: Match) -> Conditions:
             *(("not at", listener) for listener in excluded_listeners),
             *([("grpc", FieldMatch("grpc", TextMatch("present")))] if match.grpc_only else []),
             *(
-                [("ports", FieldMatch(str(sorted(match.caller_ports)), TextMatch("present")))]
-                if match.caller_ports
+                [("ports", FieldMatch(str(sorted(match.called_service_ports)), TextMatch("present")))]
+                if match.called_service_ports
                 else []
             ),
         ]

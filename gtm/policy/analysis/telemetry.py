@@ -103,7 +103,7 @@ def _check_providers(document: Telemetry, providers: Providers) -> Iterator[Tele
 
 
 def _provider_message(ref: ProviderRefPart, providers: Providers, mismatch_message: str) -> str:
-    if ref.name in providers.names:
+    if ref.name in providers.all_provider_names:
         return f"{ref.name} {mismatch_message}, so nothing is sent to it"
     return f"no TelemetryProviders defines provider {ref.name}, so nothing is sent to it"
 

@@ -62,7 +62,9 @@ def check_virtual_services(
     by_key = {merged.document.key: merged for merged in merge_all_delegates(documents)}
     for key, merged in by_key.items():
         yield from _check_hosts(merged.document, host_index, owners)
-        yield from _check_shadowed_matches(merged, host_index, is_sole_owner=key not in merged_keys)
+        yield from _check_shadowed_matches(
+            merged, host_index, is_only_resource_for_host=key not in merged_keys
+        )
     for keys in merge_groups:
         yield from _check_merged_matches([by_key[key] for key in keys], host_index)
 
@@ -152,30 +154,31 @@ def _unknown_host_hint(host: str, host_index: HostIndex) -> str:
 
 
 def _check_route(
-    document: VirtualService, route: HttpRoutePart, path: str, host_index: HostIndex
+    document: VirtualService, route: HttpRoutePart, route_field_path: str, host_index: HostIndex
 ) -> Iterator[VirtualServiceFinding | Finding]:
     destinations = [
-        (f"{path}.route[{index}].destination", target.destination) for index, target in enumerate(route.route)
+        (f"{route_field_path}.route[{index}].destination", target.destination)
+        for index, target in enumerate(route.route)
     ]
     mirrors = [
-        (f"{path}.mirrors[{index}].destination", mirror.destination)
+        (f"{route_field_path}.mirrors[{index}].destination", mirror.destination)
         for index, mirror in enumerate(route.mirrors)
     ]
     if route.mirror is not None:
-        mirrors.append((f"{path}.mirror", route.mirror))
+        mirrors.append((f"{route_field_path}.mirror", route.mirror))
     for field_path, destination in destinations:
         yield from _check_destination(document, destination, field_path, host_index)
     for field_path, destination in mirrors:
         yield from _check_destination(document, destination, field_path, host_index, is_mirror=True)
-    yield from _check_fault_percentages(document, route.fault or FaultPart(), f"{path}.fault")
-    yield from check_weights(document, [target.weight for target in route.route], path)
+    yield from _check_fault_percentages(document, route.fault or FaultPart(), f"{route_field_path}.fault")
+    yield from check_weights(document, [target.weight for target in route.route], route_field_path)
     retries = route.retries
     if retries is not None and retries.attempts is None:
         message = "has no attempts, so nothing is retried, as in Istio"
-        yield Severity.WARNING, document, f"{path}.retries", message, "set attempts: 2"
+        yield Severity.WARNING, document, f"{route_field_path}.retries", message, "set attempts: 2"
     if retries is not None and route.timeout and (retries.per_try_timeout or 0) > route.timeout:
         message = "is longer than timeout, so slow requests are never retried"
-        yield Severity.WARNING, document, f"{path}.retries.perTryTimeout", message, ""
+        yield Severity.WARNING, document, f"{route_field_path}.retries.perTryTimeout", message, ""
 
 
 def check_weights(
@@ -234,7 +237,7 @@ _CATCH_ALLS = (
 
 
 def _check_shadowed_matches(
-    merged: MergedVirtualService, host_index: HostIndex, *, is_sole_owner: bool
+    merged: MergedVirtualService, host_index: HostIndex, *, is_only_resource_for_host: bool
 ) -> Iterator[VirtualServiceFinding]:
     """Report shadowed matches. Also report a missing catch-all if no other resource shares the host."""
     document = merged.document
@@ -268,18 +271,24 @@ def _check_shadowed_matches(
             if (catch_all.on_egress_listener and match.on_egress_listener)
             or (catch_all.on_public_listener and match.on_public_listener)
         }
-    if is_sole_owner and matched and not all(map(seen.covers, expected_catch_alls or _CATCH_ALLS)):
+    if (
+        is_only_resource_for_host
+        and matched
+        and not all(map(seen.covers, expected_catch_alls or _CATCH_ALLS))
+    ):
         message = "requests that match no route get a 404"
         hint = "if this is unintended, add a route without match"
         yield Severity.INFO, document, "spec.http", message, hint
 
 
-def _matches(merged: MergedVirtualService, port: int) -> Iterator[tuple[Match, VirtualService, str]]:
+def _matches(
+    merged: MergedVirtualService, first_service_port: int
+) -> Iterator[tuple[Match, VirtualService, str]]:
     """Yield each usable match with the VirtualService and field path that define it."""
     document = merged.document
     for route, (origin, index) in zip(document.spec.http, merged.route_origins, strict=True):
         path = f"spec.http[{index}]"
-        for number, match in enumerate(matches_of(route, document.spec.gateways, port)):
+        for number, match in enumerate(matches_of(route, document.spec.gateways, first_service_port)):
             if match is not None:
                 yield match, origin, f"{path}.match[{number}]" if route.match and origin is document else path
 
@@ -307,10 +316,12 @@ def _check_merged_matches(
             yield Severity.WARNING, origin, path, message, hint
 
 
-def _applies_internally(document: VirtualService, port: int) -> bool:
+def _applies_internally(document: VirtualService, first_service_port: int) -> bool:
     """Return whether any route applies to internal callers."""
     matches = [
-        match for route in document.spec.http for match in matches_of(route, document.spec.gateways, port)
+        match
+        for route in document.spec.http
+        for match in matches_of(route, document.spec.gateways, first_service_port)
     ]
     return any(match is None or match.on_egress_listener for match in matches)
 

@@ -29,25 +29,30 @@ _TYPE_URL_PREFIX = "type.googleapis.com/"
 
 
 def parse_envoy_message(
-    message_class: type[Message], value: Mapping[str, JsonValue], path: Path = ()
+    message_class: type[Message], value: Mapping[str, JsonValue], message_field_path: Path = ()
 ) -> tuple[Message, list[FieldError]]:
     """Return the parsed message and all errors. After errors, the message holds the valid fields."""
     message = message_class()
     errors: list[FieldError] = []
-    _fill_message(message, value, path, errors)
+    _fill_message(message, value, message_field_path, errors)
     return message, errors
 
 
 def _fill_message(
-    message: Message, value: JsonValue | Mapping[str, JsonValue], path: Path, errors: list[FieldError]
+    message: Message,
+    value: JsonValue | Mapping[str, JsonValue],
+    message_field_path: Path,
+    errors: list[FieldError],
 ) -> None:
     descriptor = descriptor_of(message)
     if not isinstance(value, Mapping):
-        errors.append(FieldError(path=path, reason=f"must be a mapping of type {descriptor.full_name}"))
+        errors.append(
+            FieldError(path=message_field_path, reason=f"must be a mapping of type {descriptor.full_name}")
+        )
         return
     fields = {name: field for field in descriptor.fields for name in (field.json_name, field.name)}
     for key, item in value.items():
-        field, field_path = fields.get(key), (*path, key)
+        field, field_path = fields.get(key), (*message_field_path, key)
         if field is None:
             reason = f"is not a field of {descriptor.full_name}"
             errors.append(
@@ -77,35 +82,43 @@ def _unknown_field_hint(field_name: str, descriptor: Descriptor) -> str:
 
 
 def _set_field(
-    message: Message, field: FieldDescriptor, json_value: JsonValue, path: Path, errors: list[FieldError]
+    message: Message,
+    field: FieldDescriptor,
+    json_value: JsonValue,
+    field_path: Path,
+    errors: list[FieldError],
 ) -> None:
     field_type = field.message_type
     if field_type is not None and field_type.GetOptions().map_entry:
-        _set_map(message, field, json_value, path, errors)
+        _set_map(message, field, json_value, field_path, errors)
     elif field_type is None or _is_well_known_type(field_type):
-        _set_from_json(message, field, json_value, path, errors)
+        _set_from_json(message, field, json_value, field_path, errors)
     elif field.is_repeated:
         if not isinstance(json_value, Sequence) or isinstance(json_value, str):
-            errors.append(FieldError(path=path, reason="must be a list"))
+            errors.append(FieldError(path=field_path, reason="must be a list"))
             return
         for index, element in enumerate(json_value):
-            _fill_child(getattr(message, field.name).add(), element, (*path, index), errors)
+            _fill_child(getattr(message, field.name).add(), element, (*field_path, index), errors)
     else:
         child = getattr(message, field.name)
         child.SetInParent()
-        _fill_child(child, json_value, path, errors)
+        _fill_child(child, json_value, field_path, errors)
 
 
 def _set_map(
-    message: Message, field: FieldDescriptor, json_value: JsonValue, path: Path, errors: list[FieldError]
+    message: Message,
+    field: FieldDescriptor,
+    json_value: JsonValue,
+    field_path: Path,
+    errors: list[FieldError],
 ) -> None:
     field_type = field.message_type
     entry = field_type.fields_by_name["value"].message_type if field_type is not None else None
     if entry is None or _is_well_known_type(entry) or not isinstance(json_value, Mapping):
-        _set_from_json(message, field, json_value, path, errors)
+        _set_from_json(message, field, json_value, field_path, errors)
         return
     for key, element in json_value.items():
-        _fill_child(getattr(message, field.name)[key], element, (*path, key), errors)
+        _fill_child(getattr(message, field.name)[key], element, (*field_path, key), errors)
 
 
 def _is_well_known_type(descriptor: Descriptor) -> bool:
@@ -114,25 +127,32 @@ def _is_well_known_type(descriptor: Descriptor) -> bool:
 
 
 def _set_from_json(
-    message: Message, field: FieldDescriptor, json_value: JsonValue, path: Path, errors: list[FieldError]
+    message: Message,
+    field: FieldDescriptor,
+    json_value: JsonValue,
+    field_path: Path,
+    errors: list[FieldError],
 ) -> None:
     try:
         message.MergeFrom(json_format.ParseDict({field.name: json_value}, type(message)()))
     except json_format.ParseError as error:
         text = str(error).partition("\n")[0].removeprefix(f"Failed to parse {field.name} field: ")
         text = text.partition(f" at {message.DESCRIPTOR.name}")[0].rstrip(".")
-        errors.append(FieldError(path=path, reason=f"can't be read: {text}"))
+        errors.append(FieldError(path=field_path, reason=f"can't be read: {text}"))
 
 
-def _fill_child(child: Message, value: JsonValue, path: Path, errors: list[FieldError]) -> None:
+def _fill_child(child: Message, value: JsonValue, field_path: Path, errors: list[FieldError]) -> None:
     if child.DESCRIPTOR.full_name == ANY_TYPE_NAME:
-        _parse_into_any(child, value, path, errors)
+        _parse_into_any(child, value, field_path, errors)
     else:
-        _fill_message(child, value, path, errors)
+        _fill_message(child, value, field_path, errors)
 
 
 def _parse_into_any(
-    any_message: Message, value: JsonValue | Mapping[str, JsonValue], path: Path, errors: list[FieldError]
+    any_message: Message,
+    value: JsonValue | Mapping[str, JsonValue],
+    field_path: Path,
+    errors: list[FieldError],
 ) -> None:
     """Parse a value as the type that its `@type` names, and pack it into `any_message`."""
     if value == {}:
@@ -140,14 +160,14 @@ def _parse_into_any(
     url = value.get("@type") if isinstance(value, Mapping) else None
     if not isinstance(value, Mapping) or not isinstance(url, str):
         fix_hint = "add @type: type.googleapis.com/envoy.…"
-        errors.append(FieldError(path=(*path, "@type"), reason="is missing", fix_hint=fix_hint))
+        errors.append(FieldError(path=(*field_path, "@type"), reason="is missing", fix_hint=fix_hint))
         return
     body: JsonValue | Mapping[str, JsonValue] = {key: item for key, item in value.items() if key != "@type"}
-    type_path, name = (*path, "@type"), v3_type_name(type_name_from_url(url))
+    type_path, name = (*field_path, "@type"), v3_type_name(type_name_from_url(url))
     if name in _STRUCTS:
-        url, type_path = value.get("type_url", value.get("typeUrl")), (*path, "type_url")
+        url, type_path = value.get("type_url", value.get("typeUrl")), (*field_path, "type_url")
         name = v3_type_name(type_name_from_url(str(url)))
-        body, path = value.get("value") or {}, (*path, "value")
+        body, field_path = value.get("value") or {}, (*field_path, "value")
     message_class = message_type(name)
     if message_class is None:
         fix_hint = "gateways run plain Envoy, without Istio's extensions"
@@ -160,9 +180,9 @@ def _parse_into_any(
         try:
             json_format.Parse(json.dumps(plain), inner)
         except json_format.ParseError as error:
-            errors.append(FieldError(path=path, reason=f"can't be read: {error}"))
+            errors.append(FieldError(path=field_path, reason=f"can't be read: {error}"))
     else:
-        _fill_message(inner, body, path, errors)
+        _fill_message(inner, body, field_path, errors)
     repack(any_message, inner)
 
 
@@ -184,14 +204,14 @@ def unpack(any_message: Message) -> Message | None:
 
 
 def child_messages(
-    message: Message, path: Path = (), *, only_fields: Collection[str] | None = None
+    message: Message, message_field_path: Path = (), *, only_fields: Collection[str] | None = None
 ) -> Iterator[tuple[Path, Message]]:
     """Yield the unpacked child messages with their paths in proto field names.
 
     `only_fields` limits the fields.
     """
     for field, value in message.ListFields():
-        field_type, field_path = field.message_type, (*path, field.name)
+        field_type, field_path = field.message_type, (*message_field_path, field.name)
         if (
             field_type is None
             or _is_well_known_type(field_type)

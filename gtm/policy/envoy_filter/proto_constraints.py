@@ -29,7 +29,7 @@ _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
 
 def violations(
-    message: Message, path: Path = (), *, only_fields: Collection[str] | None = None
+    message: Message, message_field_path: Path = (), *, only_fields: Collection[str] | None = None
 ) -> Iterator[Violation]:
     """Yield the violations in a message and its nested messages.
 
@@ -37,11 +37,11 @@ def violations(
     """
     for names in _required_oneofs(descriptor_of(message)):
         if not any(message.HasField(name) for name in names):
-            yield path, f"needs one of {', '.join(names)}"
+            yield message_field_path, f"needs one of {', '.join(names)}"
     for field, rules in _field_rules(descriptor_of(message)):
         if only_fields is None or field.name in only_fields:
-            yield from _check_field(message, field, rules, (*path, field.name))
-    for child_path, child in child_messages(message, path, only_fields=only_fields):
+            yield from _check_field(message, field, rules, (*message_field_path, field.name))
+    for child_path, child in child_messages(message, message_field_path, only_fields=only_fields):
         yield from violations(child, child_path)
 
 
@@ -67,7 +67,7 @@ def _field_rules(descriptor: Descriptor) -> tuple[tuple[FieldDescriptor, validat
 
 
 def _check_field(
-    message: Message, field: FieldDescriptor, rules: validate_pb2.FieldRules, path: Path
+    message: Message, field: FieldDescriptor, rules: validate_pb2.FieldRules, field_path: Path
 ) -> Iterator[Violation]:
     kind, value = rules.WhichOneof("type"), getattr(message, field.name)
     if kind == "repeated" or kind == "map":
@@ -75,14 +75,14 @@ def _check_field(
         min_count = limits.min_items if kind == "repeated" else limits.min_pairs
         if len(value) < min_count and not (limits.ignore_empty and not value):
             yield (
-                path,
+                field_path,
                 "is missing" if not value else f"has {len(value)} entries, at least {min_count} needed",
             )
         if kind == "repeated" and limits.HasField("max_items") and len(value) > limits.max_items:
-            yield path, f"has {len(value)} entries, at most {limits.max_items} allowed"
+            yield field_path, f"has {len(value)} entries, at most {limits.max_items} allowed"
         if kind == "repeated" and limits.HasField("items"):
             for index, item in enumerate(value):
-                yield from ((((*path, index)), reason) for reason in _check_value(limits.items, item))
+                yield from ((((*field_path, index)), reason) for reason in _check_value(limits.items, item))
         return
     if field.message_type is not None or field.containing_oneof is not None:
         if not message.HasField(field.name):
@@ -90,11 +90,11 @@ def _check_field(
                 kind in {"any", "duration"} and getattr(rules, kind).required
             )
             if is_required and field.containing_oneof is None:
-                yield path, "is missing"
+                yield field_path, "is missing"
             return
         if field.message_type is not None and field.message_type.full_name.endswith("Value"):
             value = getattr(value, "value", value)
-    yield from ((path, reason) for reason in _check_value(rules, value))
+    yield from ((field_path, reason) for reason in _check_value(rules, value))
 
 
 def _check_value(rules: validate_pb2.FieldRules, value: object) -> Iterator[str]:

@@ -45,13 +45,13 @@ class AttachedListener(NamedTuple):
     `excluded_hosts` belong to more specific listeners on the same port that the route is not attached to.
     """
 
-    host: str
+    host_pattern: str
     excluded_hosts: tuple[str, ...] = ()
     port: int = 0
 
     def admits(self, host: str) -> bool:
         """Return whether the listener accepts a host or wildcard."""
-        return host_covers(self.host, host) and not any(
+        return host_covers(self.host_pattern, host) and not any(
             host_covers(excluded, host) for excluded in self.excluded_hosts
         )
 
@@ -60,7 +60,7 @@ class AttachedListener(NamedTuple):
 class HostIndex(TrackedTables):
     """An index of all hosts. `subsets` holds each service's subset names.
 
-    `gateway_listeners` is keyed by the Gateway's `namespace/name`. `backend_by_unowned_host` maps public
+    `listeners_by_gateway` is keyed by the Gateway's `namespace/name`. `backend_by_unowned_host` maps public
     hosts and wildcards that no service owns to the service that they route to. `hosts_without_backend` are
     the unowned hosts that route to no service; they are attached to an arbitrary service and use none of its
     settings.
@@ -75,7 +75,7 @@ class HostIndex(TrackedTables):
 
     They are aliases: naming one selects them all.
     """
-    gateway_listeners: Mapping[str, tuple[AcceptedHost, ...]] = field(default_factory=dict)
+    listeners_by_gateway: Mapping[str, tuple[AcceptedHost, ...]] = field(default_factory=dict)
     selector_by_gateway: Mapping[str, str] = field(default_factory=dict)
     """The selector of each Gateway, by `namespace/name`. As in Istio, equal selectors mean the same proxy."""
     backend_by_unowned_host: Mapping[str, ServiceKey] = field(default_factory=dict)
@@ -86,7 +86,7 @@ class HostIndex(TrackedTables):
     services_by_gateway_port: Mapping[int, Sequence[tuple[int, ServiceKey]]] = field(default_factory=dict)
     """The services that request each gateway port, as (position among all services, key)."""
 
-    def match_owned_hosts(self, host: str, namespace: str) -> dict[ServiceKey, frozenset[str]]:
+    def match_owned_hosts(self, host: str, default_namespace: str) -> dict[ServiceKey, frozenset[str]]:
         """Return the services that a host matches, each with its matching authorities."""
         if "*" in host:
             suffix = host.removeprefix("*")
@@ -95,7 +95,7 @@ class HostIndex(TrackedTables):
                 for key, names in self.authorities_by_service.items()
             }
             return {key: names for key, names in matched.items() if names}
-        key = self.find(host, namespace)
+        key = self.find(host, default_namespace)
         if key is None:
             return {}
         names = self.authorities_by_service[key]
@@ -181,10 +181,10 @@ class HostIndex(TrackedTables):
             parents.setdefault(name, []).append(selector)
         attached: dict[AttachedListener, None] = {}
         for name, selectors in parents.items():
-            if name not in self.gateway_listeners:
+            if name not in self.listeners_by_gateway:
                 attached[AttachedListener(ANY_HOST)] = None
                 continue
-            listeners = self.gateway_listeners[name]
+            listeners = self.listeners_by_gateway[name]
             selected = dict.fromkeys(
                 listener
                 for listener in listeners
@@ -219,10 +219,10 @@ class HostIndex(TrackedTables):
             return PortChoice(preserved_ports=extra_ports)
         return PortChoice(requested_port if requested_port in extra_ports else 0)
 
-    def find(self, host: str, namespace: str) -> ServiceKey | None:
+    def find(self, host: str, default_namespace: str) -> ServiceKey | None:
         """Return the service for a short name, a namespaced name, a fully qualified name or a public host."""
         if "." not in host:
-            key = ServiceKey(namespace, host)
+            key = ServiceKey(default_namespace, host)
             return key if key in self.authorities_by_service else None
         return self.service_by_host.get(host)
 
@@ -276,7 +276,7 @@ def index_service_hosts(
         services_by_gateway_port=memo.call(
             "", _services_by_gateway_port, keys, memo.map_items(_gateway_ports, services)
         ),
-        gateway_listeners={
+        listeners_by_gateway={
             name: memo.call(name, _gateway_listeners, gateway) for name, gateway in by_name.items()
         },
         selector_by_gateway={
@@ -397,10 +397,10 @@ def _unclaimed_hosts(document: RouteResource, host_index: HostIndex) -> Iterator
         if host != ANY_HOST and ("." not in host or _is_claimed(host, host_index)):
             continue
         for listener in listeners:
-            if host_covers(listener.host, host):
+            if host_covers(listener.host_pattern, host):
                 overlap = host
-            elif host_covers(host, listener.host):
-                overlap = listener.host
+            elif host_covers(host, listener.host_pattern):
+                overlap = listener.host_pattern
             else:
                 continue
             if overlap and not _is_claimed(overlap, host_index) and listener.admits(overlap):

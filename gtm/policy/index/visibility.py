@@ -117,9 +117,9 @@ class ClusterScope:
     def imports_namespace(self, namespace: str) -> bool:
         return self.imported_namespaces is None or namespace in self.imported_namespaces
 
-    def why_hidden(self, declaration: HostDeclaration, *, is_exporter: bool = False) -> str:
+    def why_hidden(self, declaration: HostDeclaration, *, cluster_exports_service: bool = False) -> str:
         """Return why no caller in the cluster can call a service, or '' if one can."""
-        if not is_exporter and not self.imports_namespace(declaration.namespace):
+        if not cluster_exports_service and not self.imports_namespace(declaration.namespace):
             return f"imports.namespaces of Cluster {self.cluster_name} does not list {declaration.namespace}"
         if not self._is_exported_here(declaration.export_namespaces):
             return f"its exportTo lists no namespace that has callers in {self.cluster_name}"

@@ -55,12 +55,12 @@ def strip_unsupported_rule_fields(manifest: dict[str, Raw]) -> tuple[dict[str, R
     return supported, warnings
 
 
-def _strip_fields(value: Raw, path: Path, warnings: list[FieldError]) -> Raw:
+def _strip_fields(value: Raw, value_field_path: Path, warnings: list[FieldError]) -> Raw:
     if isinstance(value, list):
-        return [_strip_fields(item, (*path, index), warnings) for index, item in enumerate(value)]
+        return [_strip_fields(item, (*value_field_path, index), warnings) for index, item in enumerate(value)]
     if not isinstance(value, dict):
         return value
-    unsupported = UNSUPPORTED_RULE_FIELDS.get(_without_indexes(path), ())
+    unsupported = UNSUPPORTED_RULE_FIELDS.get(_without_indexes(value_field_path), ())
     supported: dict[str, Raw] = {}
     for key, item in value.items():
         if key in unsupported and item is None:
@@ -68,10 +68,14 @@ def _strip_fields(value: Raw, path: Path, warnings: list[FieldError]) -> Raw:
         if key in unsupported:
             fix_hint = _HINTS.get(key, "the service works without it")
             warnings.append(
-                FieldError(path=(*path, key), reason="isn't supported yet and is ignored", fix_hint=fix_hint)
+                FieldError(
+                    path=(*value_field_path, key),
+                    reason="isn't supported yet and is ignored",
+                    fix_hint=fix_hint,
+                )
             )
         else:
-            child_path = (*path, key)
+            child_path = (*value_field_path, key)
             supported[key] = (
                 _strip_fields(item, child_path, warnings)
                 if _without_indexes(child_path) in _PARENT_PATHS
@@ -80,8 +84,8 @@ def _strip_fields(value: Raw, path: Path, warnings: list[FieldError]) -> Raw:
     return supported
 
 
-def _without_indexes(path: Path) -> Path:
-    return tuple(segment for segment in path if not isinstance(segment, int))
+def _without_indexes(field_path: Path) -> Path:
+    return tuple(segment for segment in field_path if not isinstance(segment, int))
 
 
 _PARENT_PATHS = {path[:depth] for path in UNSUPPORTED_RULE_FIELDS for depth in range(1, len(path) + 1)}

@@ -177,7 +177,7 @@ def _is_valid_export_to(value: Raw) -> bool:
 
 def _strip_fields(
     value: Raw,
-    path: Path,
+    value_field_path: Path,
     wildcard_path: Path,
     resource_kind: str,
     warnings: list[FieldError],
@@ -185,7 +185,9 @@ def _strip_fields(
 ) -> Raw:
     if isinstance(value, list):
         return [
-            _strip_fields(item, (*path, index), (*wildcard_path, _ANY_ITEM), resource_kind, warnings, errors)
+            _strip_fields(
+                item, (*value_field_path, index), (*wildcard_path, _ANY_ITEM), resource_kind, warnings, errors
+            )
             for index, item in enumerate(value)
         ]
     if not isinstance(value, dict):
@@ -194,7 +196,7 @@ def _strip_fields(
     ignored = IGNORED_FIELDS.get(resource_kind, {})
     rejected = REJECTED_FIELDS.get(resource_kind, {})
     for key, item in value.items():
-        field_path, field_pattern = (*path, key), (*wildcard_path, key)
+        field_path, field_pattern = (*value_field_path, key), (*wildcard_path, key)
         if item is None and (field_pattern in ignored or field_pattern in rejected):
             continue
         if (

@@ -36,7 +36,7 @@ class _ExportedService:
     """An exported service, and the reports that it was derived from."""
 
     reports: Reports = field(compare=False)
-    creation_order: int
+    creation_time_sort_key: int
     clusters: tuple[ClusterName, ...]
     headless: bool
     ports: tuple[ServicePort, ...]
@@ -88,7 +88,7 @@ def add_implicit_services(world: World, previous: ImplicitServices) -> ImplicitS
         implied = {key: service.document for key, service in implicit.items()}
         documents = world.documents.update(implied) if implicit else world.documents
         ages = {
-            key: _IMPLICIT_AGE_OFFSET + exported[ServiceKey(key.namespace, key.name)].creation_order
+            key: _IMPLICIT_AGE_OFFSET + exported[ServiceKey(key.namespace, key.name)].creation_time_sort_key
             for key in implicit
         }
         created = world.created.update(ages) if implicit else world.created
@@ -184,7 +184,7 @@ def _build_implicit_services(
         if isinstance(document, GlobalService)
         for port in document.spec.ports
     }
-    for key, service in sorted(exported.items(), key=lambda item: (item[1].creation_order, item[0])):
+    for key, service in sorted(exported.items(), key=lambda item: (item[1].creation_time_sort_key, item[0])):
         ports = tuple(
             (port, _allocate_port(f"{key}:{port.port}", used_ports) if port.protocol == "TCP" else None)
             for port in service.ports

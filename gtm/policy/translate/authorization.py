@@ -145,7 +145,7 @@ def by_target(
     """
     return Index(
         documents,
-        required_keys=index_keys or selector_index_keys,
+        alternative_key_sets=index_keys or selector_index_keys,
         subject_keys=_service_index_keys,
         is_match=selects_service,
     )
@@ -183,7 +183,7 @@ def jwt_issuers_of(document: RequestAuthentication) -> list[JwtIssuer]:
 
 def _jwt_issuer(provider_name: str, rule: TokenRulePart) -> JwtIssuer:
     return JwtIssuer(
-        name=provider_name,
+        provider_name=provider_name,
         issuer=rule.issuer,
         audiences=rule.audiences,
         jwks=rule.jwks or "",
@@ -207,14 +207,14 @@ def _access_policy(policy: AuthorizationPolicy, service: GlobalService) -> Acces
     return AccessPolicy(f"{namespace}/{policy.metadata.name}", when)
 
 
-def _rule_condition(rule: AccessRulePart, namespace: str, service_port: int) -> Condition:
-    sources = [_source_condition(entry.source, namespace) for entry in rule.source]
+def _rule_condition(rule: AccessRulePart, policy_namespace: str, service_port: int) -> Condition:
+    sources = [_source_condition(entry.source, policy_namespace) for entry in rule.source]
     operations = [_operation_condition(entry.operation, service_port) for entry in rule.to]
     return all_of_conditions(
         [
             any_of_conditions(sources) if sources else ALWAYS,
             any_of_conditions(operations) if operations else ALWAYS,
-            *(_when_condition(entry, namespace, service_port) for entry in rule.when),
+            *(_when_condition(entry, policy_namespace, service_port) for entry in rule.when),
         ]
     )
 
@@ -237,8 +237,8 @@ def _include_exclude(
         yield negate_condition(any_of_conditions(to_condition(value) for value in not_values))
 
 
-def _source_condition(source: SourcePart, namespace: str) -> Condition:
-    account = partial(match_service_account, namespace)
+def _source_condition(source: SourcePart, policy_namespace: str) -> Condition:
+    account = partial(match_service_account, policy_namespace)
     return all_of_conditions(
         [
             *_include_exclude(source.principals, source.not_principals, match_principal),
@@ -269,20 +269,22 @@ def _operation_condition(operation: OperationPart, service_port: int) -> Conditi
     )
 
 
-def _when_condition(when: WhenPart, namespace: str, service_port: int) -> Condition:
+def _when_condition(when: WhenPart, policy_namespace: str, service_port: int) -> Condition:
     return all_of_conditions(
-        _include_exclude(when.values, when.not_values, _condition_builder(when.key, namespace, service_port))
+        _include_exclude(
+            when.values, when.not_values, _condition_builder(when.key, policy_namespace, service_port)
+        )
     )
 
 
-def _condition_builder(condition_key: str, namespace: str, service_port: int) -> ConditionBuilder:
+def _condition_builder(condition_key: str, policy_namespace: str, service_port: int) -> ConditionBuilder:
     subscripts = tuple(re.findall(r"\[([^][]+)\]", condition_key))
     builder_by_key: dict[str, ConditionBuilder] = {
         "source.ip": _peer_address,
         "remote.ip": _client_address,
         "source.namespace": match_namespace,
         "source.principal": match_principal,
-        "source.serviceAccount": partial(match_service_account, namespace),
+        "source.serviceAccount": partial(match_service_account, policy_namespace),
         "source.trustDomain": match_trust_domain,
         "request.auth.principal": match_request_principal,
         "request.auth.audiences": lambda text: match_string(RequestAttribute.CLAIM, text, ("aud",)),

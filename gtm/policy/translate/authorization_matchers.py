@@ -25,16 +25,16 @@ def match_method(value_pattern: str) -> Condition:
 
 
 def match_string(
-    attribute: RequestAttribute, value_pattern: str, attribute_key: tuple[str, ...]
+    attribute: RequestAttribute, value_pattern: str, header_name_or_claim_path: tuple[str, ...]
 ) -> AttributeMatch:
     """Translate an Istio string match: exact, `abc*`, `*abc`, or `*` for any value."""
     if value_pattern == "*":
-        return AttributeMatch(attribute, "present", "", attribute_key)
+        return AttributeMatch(attribute, "present", "", header_name_or_claim_path)
     if value_pattern.endswith("*"):
-        return AttributeMatch(attribute, "prefix", value_pattern[:-1], attribute_key)
+        return AttributeMatch(attribute, "prefix", value_pattern[:-1], header_name_or_claim_path)
     if value_pattern.startswith("*"):
-        return AttributeMatch(attribute, "suffix", value_pattern[1:], attribute_key)
-    return AttributeMatch(attribute, "exact", value_pattern, attribute_key)
+        return AttributeMatch(attribute, "suffix", value_pattern[1:], header_name_or_claim_path)
+    return AttributeMatch(attribute, "exact", value_pattern, header_name_or_claim_path)
 
 
 def _glob_to_regex(value_pattern: str, wildcard_regex: str) -> str:

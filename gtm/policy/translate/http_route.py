@@ -59,20 +59,22 @@ _RETRY_BEFORE_SENT = ("connect-failure", "refused-stream", "reset-before-request
 
 
 class RouteScope(NamedTuple):
-    """A route's traffic: internal callers on `caller_ports` (empty means all), and public clients.
+    """A route's traffic: internal callers on `called_service_ports` (empty means all), and public clients.
 
     `host_breadth` is the specificity of the host name that matched.
     """
 
     for_internal_callers: bool = False
     for_public_clients: bool = False
-    caller_ports: frozenset[int] = frozenset()
+    called_service_ports: frozenset[int] = frozenset()
     host_breadth: tuple[bool, int] = (False, 0)
 
     def joined(self, other: "RouteScope") -> "RouteScope":
         """Return the union of both."""
-        has_all_ports = any(scope.for_internal_callers and not scope.caller_ports for scope in (self, other))
-        ports = frozenset[int]() if has_all_ports else self.caller_ports | other.caller_ports
+        has_all_ports = any(
+            scope.for_internal_callers and not scope.called_service_ports for scope in (self, other)
+        )
+        ports = frozenset[int]() if has_all_ports else self.called_service_ports | other.called_service_ports
         public = self.for_public_clients or other.for_public_clients
         return RouteScope(
             self.for_internal_callers or other.for_internal_callers,
@@ -150,7 +152,7 @@ def route_attachments(
             if not ports <= set(service_ports):
                 continue
             for host in sorted(host_index.authorities_by_service.get(key, ())):
-                yield key, host, RouteScope(for_internal_callers=True, caller_ports=ports)
+                yield key, host, RouteScope(for_internal_callers=True, called_service_ports=ports)
     listeners = host_index.attached_listeners(document)
     if not listeners:
         return
@@ -200,7 +202,7 @@ def _matches(rule: RulePart, scope: RouteScope) -> Iterator[tuple[str, Match]]:
                     grpc_only=True,
                     on_egress_listener=internal,
                     on_public_listener=public,
-                    caller_ports=ports,
+                    called_service_ports=ports,
                 ),
             )
         return
@@ -217,7 +219,7 @@ def _matches(rule: RulePart, scope: RouteScope) -> Iterator[tuple[str, Match]]:
                 query_params=_field_matches(match.query_params),
                 on_egress_listener=internal,
                 on_public_listener=public,
-                caller_ports=ports,
+                called_service_ports=ports,
             ),
         )
 
@@ -328,9 +330,9 @@ def _escaped_header(header: NamedValuePart) -> tuple[str, str]:
 
 
 def _redirect(
-    redirect: RequestRedirectPart, matched_prefix: str, listener_ports: tuple[int, ...]
+    redirect: RequestRedirectPart, matched_prefix: str, nonstandard_listener_ports: tuple[int, ...]
 ) -> Redirect:
-    """Translate a redirect filter. `listener_ports` are the route's listener ports other than 80 and 443.
+    """Translate a redirect filter. `nonstandard_listener_ports` are those other than 80 and 443.
 
     The redirect keeps the request's listener port unless the filter sets a port or a scheme.
     """
@@ -344,7 +346,7 @@ def _redirect(
         authority=redirect.hostname or "",
         port=port,
         use_scheme_port=port is None and redirect.scheme is not None and redirect.hostname is None,
-        preserved_ports=listener_ports
+        preserved_ports=nonstandard_listener_ports
         if redirect.hostname and port is None and redirect.scheme is None
         else (),
         path=full_path or "",
@@ -398,7 +400,7 @@ def _retry(rule: HttpRouteRulePart) -> Retry | None:
     per_try_timeout_s = rule.timeouts.backend_request
     if rule.retry is None:
         return (
-            Retry(max_retries=3, per_try_timeout_s=per_try_timeout_s, timeout_only=True)
+            Retry(max_retries=3, per_try_timeout_s=per_try_timeout_s, only_sets_per_try_timeout=True)
             if per_try_timeout_s is not None
             else None
         )

@@ -75,7 +75,7 @@ class MixerResources:
         """Bindings, indexed by service."""
         return Index(
             self.bindings,
-            required_keys=_bound_names,
+            alternative_key_sets=_bound_names,
             subject_keys=lambda service: ("*", service.metadata.name.partition(".")[0]),
             is_match=lambda service, binding: binds_service(binding, service),
         )
@@ -112,7 +112,7 @@ def _by_name(
     """Index resources by the part of the name before the first dot. Callers check the kind and namespace."""
     return Index(
         documents,
-        required_keys=lambda document: [[name.partition(".")[0]] for name in get_names(document)],
+        alternative_key_sets=lambda document: [[name.partition(".")[0]] for name in get_names(document)],
         subject_keys=lambda texts: [text.partition(".")[0] for text in texts],
         is_match=lambda *_: True,
     )
@@ -197,12 +197,12 @@ def specs_of(binding: QuotaSpecBinding, mixer: MixerResources) -> Iterator[Quota
     )
 
 
-def refers_to(reference: str, namespace: str, name_and_namespace: tuple[str, str]) -> bool:
-    """Return whether `name`, `name.kind` or `name.kind.namespace`, in namespace `namespace`, refers to
+def refers_to(reference: str, default_namespace: str, name_and_namespace: tuple[str, str]) -> bool:
+    """Return whether `name`, `name.kind` or `name.kind.namespace`, read in `default_namespace`, refers to
     `name_and_namespace`.
     """
     name, _, rest = reference.partition(".")
-    return (name, rest.partition(".")[2] or namespace) == name_and_namespace
+    return (name, rest.partition(".")[2] or default_namespace) == name_and_namespace
 
 
 def instance_handlers(
@@ -299,7 +299,7 @@ def _limits(charge: _QuotaCharge) -> Iterator[RateLimitRule]:
             bucket_group=f"{charge.bucket_group_prefix} {number}",
             matches=(*charge.matches, *matches),
             exemptions=tuple(exemptions),
-            bucket_keys=client_keys,
+            bucket_key_headers=client_keys,
         )
         if not matches:
             return

@@ -51,7 +51,7 @@ def _limit(rule: RateLimitPart, listeners: frozenset[str], gateway_count: int) -
         window_s=rule.per * divisor,
         burst=math.ceil(burst / divisor),
         matches=_field_matches(rule.match),
-        bucket_keys=_client_keys(rule.each_client),
+        bucket_key_headers=_client_keys(rule.each_client),
         listeners=frozenset(
             listener for listener in ("egress", "public", "ingress") if listener in listeners
         ),

@@ -115,8 +115,8 @@ def _ports_in_rules(policies: Iterable[AuthorizationPolicy]) -> set[int]:
     return {int(value) for value in values if value.isdecimal() and len(value) <= _MAX_PORT_DIGITS}
 
 
-def _with_only_port(service: GlobalService, number: int) -> GlobalService:
-    port = service.spec.ports[0].model_copy(update={"port": number})
+def _with_only_port(service: GlobalService, port_number: int) -> GlobalService:
+    port = service.spec.ports[0].model_copy(update={"port": port_number})
     return service.model_copy(update={"spec": service.spec.model_copy(update={"ports": (port,)})})
 
 

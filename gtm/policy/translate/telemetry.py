@@ -70,7 +70,7 @@ class Providers:
     log_by_provider: Mapping[str, Log]
     tracer_by_provider: Mapping[str, Tracer]
     metrics_provider_names: frozenset[str]
-    names: frozenset[str]
+    all_provider_names: frozenset[str]
     default_log_providers: tuple[str, ...] = ("stdout-json",)
     default_tracing_providers: tuple[str, ...] = ()
     default_metrics_providers: tuple[str, ...] = (_PROMETHEUS,)
@@ -101,7 +101,7 @@ def read_providers(documents: Iterable[TelemetryProviders]) -> Providers:
         metrics_provider_names=frozenset(
             {_PROMETHEUS, *(name for name, provider in providers.items() if provider.prometheus)}
         ),
-        names=frozenset({*BUILT_IN, _PROMETHEUS, _ISTIO, *providers}),
+        all_provider_names=frozenset({*BUILT_IN, _PROMETHEUS, _ISTIO, *providers}),
         default_log_providers=first_default("access_logging", ("stdout-json",)),
         default_tracing_providers=first_default("tracing", ()),
         default_metrics_providers=first_default("metrics", (_PROMETHEUS,)),
@@ -314,9 +314,9 @@ def _metrics(
     documents: Sequence[Telemetry],
     providers: Providers,
     listener_mode: WorkloadMode,
-    provider_names: frozenset[str],
+    provider_name_filter: frozenset[str],
 ) -> tuple[Metric, ...] | None:
-    """Return the enabled metrics, or None if no resource configures one of `provider_names`."""
+    """Return the enabled metrics, or None if no resource configures one of `provider_name_filter`."""
     selected_providers = providers.default_metrics_providers
     overrides: list[MetricOverridePart] = []
     is_configured = False
@@ -326,7 +326,7 @@ def _metrics(
         overrides += [
             override for override in entry.overrides if _applies_to(override.match.mode, listener_mode)
         ]
-    if not is_configured or not provider_names.intersection(selected_providers):
+    if not is_configured or not provider_name_filter.intersection(selected_providers):
         return None
     return tuple(metric for name in METRICS if (metric := _metric(name, overrides)) is not None)
 

@@ -199,11 +199,13 @@ def translate_virtual_service(
 
 
 def matches_of(
-    route: HttpRoutePart, gateways: tuple[str, ...], first_service_port: int
+    route: HttpRoutePart, default_gateway_names: tuple[str, ...], first_service_port: int
 ) -> tuple[Match | None, ...]:
     """Translate a route's matches. One on the caller's labels or namespace can't match and gives None."""
     matches = [
-        None if match.source_labels or match.source_namespace else _match(match, gateways, first_service_port)
+        None
+        if match.source_labels or match.source_namespace
+        else _match(match, default_gateway_names, first_service_port)
         for match in route.match or (HttpMatchPart(),)
     ]
     if route.redirect is None:
@@ -213,7 +215,7 @@ def matches_of(
 
 
 def _rule(
-    name: str, route: HttpRoutePart, matches: tuple[Match, ...], namespace: str, host_index: HostIndex
+    name: str, route: HttpRoutePart, matches: tuple[Match, ...], default_namespace: str, host_index: HostIndex
 ) -> Rule:
     mirrors = [(mirror.destination, mirror.percentage) for mirror in route.mirrors]
     if route.mirror is not None:
@@ -225,7 +227,7 @@ def _rule(
     return Rule(
         name=name,
         matches=matches,
-        destinations=_destinations(route.route, namespace, host_index),
+        destinations=_destinations(route.route, default_namespace, host_index),
         redirect=_redirect(route.redirect) if route.redirect is not None else None,
         direct_response=FixedResponse(
             status=response.status, body=response.body.bytes or response.body.string
@@ -246,13 +248,13 @@ def _rule(
                 per_million=parts_per_million(percentage),
             )
             for destination, percentage in mirrors
-            if (key := resolve_destination(destination, namespace, host_index)) is not None
+            if (key := resolve_destination(destination, default_namespace, host_index)) is not None
         ),
         cors=_cors(route.cors_policy) if route.cors_policy is not None else None,
     )
 
 
-def _match(match: HttpMatchPart, gateways: tuple[str, ...], first_service_port: int) -> Match:
+def _match(match: HttpMatchPart, default_gateway_names: tuple[str, ...], first_service_port: int) -> Match:
     pseudo_headers = {":method": match.method, ":scheme": match.scheme, ":authority": match.authority}
     fields = [
         FieldMatch(name, translate_string_match(value)) for name, value in pseudo_headers.items() if value
@@ -264,7 +266,7 @@ def _match(match: HttpMatchPart, gateways: tuple[str, ...], first_service_port: 
     headers = [(name, translate_string_match(value), False) for name, value in match.headers.items()]
     headers += [(name, translate_string_match(value), True) for name, value in match.without_headers.items()]
     fields += [FieldMatch(name, text, invert) for name, text, invert in headers if not claim_path(name)]
-    effective_gateways = match.gateways or gateways
+    effective_gateways = match.gateways or default_gateway_names
     return Match(
         path=translate_string_match(match.uri) if match.uri is not None else None,
         ignore_case=match.ignore_uri_case,
@@ -289,11 +291,11 @@ def translate_string_match(match: StringMatchPart) -> TextMatch:
 
 
 def _destinations(
-    targets: Sequence[HttpDestinationPart], namespace: str, host_index: HostIndex
+    targets: Sequence[HttpDestinationPart], default_namespace: str, host_index: HostIndex
 ) -> tuple[Destination, ...]:
     return tuple(
         Destination(
-            service=(key := resolve_destination(target.destination, namespace, host_index)),
+            service=(key := resolve_destination(target.destination, default_namespace, host_index)),
             subset=target.destination.subset or "",
             port=host_index.port_of(key, destination_port(target.destination)),
             # A single destination gets all traffic, whatever its weight. Among several, weight 0 gets none.
@@ -307,10 +309,10 @@ def _destinations(
 
 
 def resolve_destination(
-    destination: DestinationPart, namespace: str, host_index: HostIndex
+    destination: DestinationPart, default_namespace: str, host_index: HostIndex
 ) -> ServiceKey | None:
     """Return a destination's service, or None if the service or the subset is undefined."""
-    key = host_index.find(destination.host, namespace)
+    key = host_index.find(destination.host, default_namespace)
     if key is None or (destination.subset and destination.subset not in host_index.subsets.get(key, ())):
         return None
     return key

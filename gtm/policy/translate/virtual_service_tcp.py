@@ -188,13 +188,17 @@ def check_connection_routes(
 
 
 def _check_route(
-    document: VirtualService, route: TcpRoutePart, path: str, host_index: HostIndex, services: Services
+    document: VirtualService,
+    route: TcpRoutePart,
+    route_field_path: str,
+    host_index: HostIndex,
+    services: Services,
 ) -> Iterator[VirtualServiceFinding | Finding]:
     matched = matched_services(document, host_index)
     ports = [port for key in matched for port in services[key].spec.ports if route in _routes(document, port)]
     for index, target in enumerate(route.route):
         destination = target.destination
-        field_path = f"{path}.route[{index}].destination"
+        field_path = f"{route_field_path}.route[{index}].destination"
         if not ports and host_index.find(destination.host, document.metadata.namespace or ""):
             continue  # The unused route is already reported, and its destination is valid.
         if not any(_destination_port(destination, document, port, host_index, services) for port in ports):
@@ -207,19 +211,19 @@ def _check_route(
             message = f"no DestinationRule defines subset {destination.subset}: its connections are closed"
             yield undefined_destination(document, f"{field_path}.subset", message)
     for index, match in enumerate(route.match):
-        field_path = f"{path}.match[{index}]"
+        field_path = f"{route_field_path}.match[{index}]"
         if isinstance(match, TlsMatchPart) and match.destination_subnets:
             message = "never matches, because gateways have one address for all SNI names"
             yield Severity.WARNING, document, f"{field_path}.destinationSubnets", message, "remove it"
         elif match.port is not None and all(
             match.port not in {port.port, port.dedicated_gateway_port} for port in ports
         ):
-            protocol = path.removeprefix("spec.")[:3].upper()
+            protocol = route_field_path.removeprefix("spec.")[:3].upper()
             message = f"never matches, because no service in spec.hosts has {protocol} port {match.port}"
             hint = f"set gatewayPort: {match.port} on the GlobalService's port" if protocol == "TCP" else ""
             yield Severity.WARNING, document, f"{field_path}.port", message, hint
         public_tcp_services = [
-            key for key in matched if services[key].spec.hosts and path.startswith("spec.tcp")
+            key for key in matched if services[key].spec.hosts and route_field_path.startswith("spec.tcp")
         ]
         if public_tcp_services and (match.gateways or document.spec.gateways):
             message = (

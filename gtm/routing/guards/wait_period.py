@@ -75,10 +75,12 @@ def override_end_records(world: World, ended_override_ids: Sequence[str]) -> dic
     return {cluster: ClearedOverrides(at=times_by_service) for cluster, times_by_service in end_times.items()}
 
 
-def override_restore_records(world: World, overrides: Sequence[Override]) -> dict[str, ClearedOverrides]:
+def override_restore_records(
+    world: World, restored_overrides: Sequence[Override]
+) -> dict[str, ClearedOverrides]:
     """Return, by cluster, records that these restored overrides took effect now, whatever their age."""
     records: dict[str, ClearedOverrides] = {}
-    for override in overrides:
+    for override in restored_overrides:
         record = records.get(override.cluster, world.cleared.get(override.cluster, ClearedOverrides()))
         records[override.cluster] = ClearedOverrides(at={**record.at, override.service: world.clock})
     return records

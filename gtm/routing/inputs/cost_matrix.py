@@ -31,10 +31,10 @@ class CostMatrix:
     """The costs, indexed by `row_by_source[str(source)]` and `column_by_cluster[cluster]`."""
 
     row_by_source: Mapping[str, int]
-    client_rows: tuple[int, ...]
+    client_source_row_indexes: tuple[int, ...]
     column_by_cluster: Mapping[str, int]
     cost_rows: Sequence[Sequence[int]]
-    crossing_rows: Sequence[Sequence[int]]
+    region_crossing_rows: Sequence[Sequence[int]]
     """1 where the source and the cluster are in different regions, otherwise 0."""
 
     @cached_property
@@ -44,14 +44,20 @@ class CostMatrix:
 
     @cached_property
     def crosses_region(self) -> Matrix:
-        """`crossing_rows` as an array."""
-        return self._as_array(self.crossing_rows)
+        """`region_crossing_rows` as an array."""
+        return self._as_array(self.region_crossing_rows)
 
     def _as_array(self, rows: Sequence[Sequence[int]]) -> Matrix:
         return np.array(rows, dtype=np.int64).reshape(len(rows), len(self.column_by_cluster))
 
 
-_NO_COSTS = CostMatrix(row_by_source={}, client_rows=(), column_by_cluster={}, cost_rows=(), crossing_rows=())
+_NO_COSTS = CostMatrix(
+    row_by_source={},
+    client_source_row_indexes=(),
+    column_by_cluster={},
+    cost_rows=(),
+    region_crossing_rows=(),
+)
 
 
 def build_cost_matrix(
@@ -59,18 +65,18 @@ def build_cost_matrix(
     cluster_views: Mapping[str, ClusterView],
     regions: Regions = NO_REGIONS,
     previous: tuple[Sequence[TrafficSource], CostMatrix] | None = None,
-    moved_clusters: Collection[str] = (),
+    relocated_clusters: Collection[str] = (),
 ) -> CostMatrix:
     """Build the matrix, reusing entries from `previous`, which must have the same regions.
 
-    `moved_clusters` names the clusters whose location has changed since `previous`.
+    `relocated_clusters` names the clusters whose location has changed since `previous`.
     """
     columns = {name: index for index, name in enumerate(cluster_views)}
     rows = {str(origin.source): index for index, origin in enumerate(traffic_sources)}
     old_sources, old = previous or ((), _NO_COSTS)
     old_row_by_source = {origin.source: row for row, origin in enumerate(old_sources)}
     reusable_columns = {
-        name: column for name, column in old.column_by_cluster.items() if name not in moved_clusters
+        name: column for name, column in old.column_by_cluster.items() if name not in relocated_clusters
     }
     has_same_columns = columns == reusable_columns == old.column_by_cluster
     new_clusters = columns.keys() - reusable_columns.keys()
@@ -87,12 +93,12 @@ def build_cost_matrix(
             clusters_to_compute = set(columns)
         elif has_same_columns:
             cost_rows.append(old.cost_rows[old_row])
-            crossing_rows.append(old.crossing_rows[old_row])
+            crossing_rows.append(old.region_crossing_rows[old_row])
             continue
         else:
             old_costs = map(old.cost_rows[old_row].__getitem__, old_columns)
             costs = array("q", map(add, old_costs, tie_break_changes))
-            crossings = array("b", map(old.crossing_rows[old_row].__getitem__, old_columns))
+            crossings = array("b", map(old.region_crossing_rows[old_row].__getitem__, old_columns))
             clusters_to_compute = new_clusters
         for name in clusters_to_compute:
             column, view = columns[name], cluster_views[name]
@@ -107,10 +113,10 @@ def build_cost_matrix(
     )
     return CostMatrix(
         row_by_source=rows,
-        client_rows=client_rows,
+        client_source_row_indexes=client_rows,
         column_by_cluster=columns,
         cost_rows=cost_rows,
-        crossing_rows=crossing_rows,
+        region_crossing_rows=crossing_rows,
     )
 
 

@@ -109,7 +109,7 @@ def traffic_sources(world: World, cluster_views: Mapping[str, ClusterView]) -> t
     sources = [
         _cluster_traffic_source(world, view)
         for view in cluster_views.values()
-        if view.active and not view.is_agentless
+        if view.is_lifecycle_active and not view.is_agentless
     ]
     client_map = world.client_map()
     if client_map is None:

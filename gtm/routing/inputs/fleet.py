@@ -157,7 +157,7 @@ def _traffic_sources(
 def _locations(cluster_views: Mapping[str, ClusterView]) -> set[tuple[str, object]]:
     """Return the cluster fields that costs and sources depend on."""
     return {
-        (view.name, (view.active, view.is_agentless, view.locality, view.coordinates))
+        (view.name, (view.is_lifecycle_active, view.is_agentless, view.locality, view.coordinates))
         for view in cluster_views.values()
     }
 

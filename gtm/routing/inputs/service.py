@@ -40,7 +40,7 @@ class EndpointCounts(NamedTuple):
     healthy: int
     degraded: int
     overprovisioning_percent: int = DEFAULT_FACTOR
-    are_targets: bool = False
+    counts_dns_targets: bool = False
 
 
 NOT_EXPORTED = EndpointCounts(is_service_exported=False, total=0, healthy=0, degraded=0)
@@ -65,7 +65,7 @@ class ServiceInputs:
     """The overrides that are in force, by cluster."""
     overrides_by_id: Mapping[str, Override]
     """The overrides of those clusters and their targets by id, including expired ones."""
-    has_ledger_history: bool
+    has_rotation_history: bool
     """Whether the ledger records an absence, a return, a paused ramp, a drain or a shift."""
     destinations_by_cluster: Mapping[str, ClusterDestinations] = field(default_factory=dict)
     """The clusters that have targets, or external gateways to which the service's health check applies."""
@@ -196,7 +196,7 @@ def service_inputs_of(
             for override_id, override in overrides.get(name, ())
             if override.service in ("", service_name)
         },
-        has_ledger_history=bool(ledger.out or ledger.returned or ledger.held or ledger.drains)
+        has_rotation_history=bool(ledger.out or ledger.returned or ledger.held or ledger.drains)
         or any(impairment.percent < 100 for impairment in (ledger.impaired or {}).values()),
     )
 
@@ -248,7 +248,7 @@ def _external_gateways(
 
 def _target_counts(spec: GlobalServiceSpec, targets: ClusterDestinations) -> EndpointCounts:
     factor = overprovisioning_factor(spec, ANY_ONE_FACTOR)
-    return EndpointCounts(True, len(targets.all), targets.healthy, 0, factor, are_targets=True)
+    return EndpointCounts(True, len(targets.all), targets.healthy, 0, factor, counts_dns_targets=True)
 
 
 def _counts(report: ServiceReport | None, overprovisioning_percent: int) -> EndpointCounts:

@@ -40,7 +40,7 @@ class UniformSources:
     costs: Matrix
     cluster_indexes_by_cost: Matrix
     """One row per source with indexes into `clusters_in_rotation`, nearest first."""
-    usable_cluster_counts: Sequence[int]
+    usable_count_per_source: Sequence[int]
     """How many entries of its `cluster_indexes_by_cost` row can serve a source.
 
     The rest serve only their own callers.
@@ -88,11 +88,11 @@ class UniformSources:
             self.cluster_indexes_by_cost != chosen_columns[:, None]
         ].reshape(len(chosen_columns), count)
         chains = self.fallback_table.take(others + np.arange(count) * (count + 1)).tolist()
-        if min(self.usable_cluster_counts) > count:
+        if min(self.usable_count_per_source) > count:
             return list(map(tuple, chains))
         return [
             tuple(chain[: usable_count - 1])
-            for chain, usable_count in zip(chains, self.usable_cluster_counts, strict=True)
+            for chain, usable_count in zip(chains, self.usable_count_per_source, strict=True)
         ]
 
     def _split_route(
@@ -101,7 +101,7 @@ class UniformSources:
         """Return the targets and fallbacks of a source that several clusters serve."""
         traffic_source = self.traffic_sources[source_index]
         usable_columns = self.cluster_indexes_by_cost[
-            source_index, : self.usable_cluster_counts[source_index]
+            source_index, : self.usable_count_per_source[source_index]
         ]
         order = [self.clusters_in_rotation[column] for column in usable_columns.tolist()]
         first = order[0]
@@ -189,7 +189,7 @@ def group_uniform_sources(
         cluster_indexes_by_cost=columns_by_cost(
             np.where(forbidden, UNLIMITED, group_costs) if local_only else group_costs
         ),
-        usable_cluster_counts=(len(in_rotation) - forbidden.sum(axis=1)).tolist(),
+        usable_count_per_source=(len(in_rotation) - forbidden.sum(axis=1)).tolist(),
         fallback_table=fallbacks_of(list(in_rotation), fleet),
         excluded_by_access={
             access: {

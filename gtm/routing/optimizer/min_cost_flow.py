@@ -151,42 +151,42 @@ class _ResidualGraph:
             while self.excess[origin]:
                 self._augment(origin)
 
-    def _place(self, from_cluster: int, to_cluster: int, flow_units: int) -> None:
-        """Move excess units of one cluster to the current step of `to_cluster`, which advances when full."""
-        self.excess[from_cluster] -= flow_units
-        self.room[to_cluster] -= flow_units
-        while not self.room[to_cluster]:
-            self._step_by_cluster[to_cluster] += 1
-            if self._step_by_cluster[to_cluster] == len(self._step_costs):
-                self.price[to_cluster], self.room[to_cluster] = INFINITE, INFINITE
+    def _place(self, from_column: int, to_column: int, flow_units: int) -> None:
+        """Move excess units of one cluster to the current step of `to_column`, which advances when full."""
+        self.excess[from_column] -= flow_units
+        self.room[to_column] -= flow_units
+        while not self.room[to_column]:
+            self._step_by_cluster[to_column] += 1
+            if self._step_by_cluster[to_column] == len(self._step_costs):
+                self.price[to_column], self.room[to_column] = INFINITE, INFINITE
             else:
-                self.price[to_cluster] = self._step_costs[self._step_by_cluster[to_cluster]]
-                self.room[to_cluster] = self._step_capacities[to_cluster][self._step_by_cluster[to_cluster]]
+                self.price[to_column] = self._step_costs[self._step_by_cluster[to_column]]
+                self.room[to_column] = self._step_capacities[to_column][self._step_by_cluster[to_column]]
 
-    def _refresh(self, from_cluster: int) -> None:
-        """Recompute the cheapest moves from `from_cluster`, over all its sources. The first wins a tie."""
-        sources = np.flatnonzero(self._arcs.flow[:, from_cluster])
+    def _refresh(self, from_column: int) -> None:
+        """Recompute the cheapest moves from `from_column`, over all its sources. The first wins a tie."""
+        sources = np.flatnonzero(self._arcs.flow[:, from_column])
         if len(sources):
             costs = (
-                self._arcs.next_unit_cost[sources] - self._arcs.last_unit_cost[sources, from_cluster][:, None]
+                self._arcs.next_unit_cost[sources] - self._arcs.last_unit_cost[sources, from_column][:, None]
             )
             first = costs.argmin(axis=0)
-            self.move_cost[from_cluster], self.move_source[from_cluster] = (
+            self.move_cost[from_column], self.move_source[from_column] = (
                 costs[first, np.arange(len(self.excess))],
                 sources[first],
             )
         else:
-            self.move_cost[from_cluster] = INFINITE
+            self.move_cost[from_column] = INFINITE
 
-    def _augment(self, from_cluster: int) -> None:
-        """Move as much excess of `from_cluster` as one shortest path can carry to a step with room."""
-        costs, predecessor = self._shortest_paths(from_cluster)
+    def _augment(self, from_column: int) -> None:
+        """Move as much excess of `from_column` as one shortest path can carry to a step with room."""
+        costs, predecessor = self._shortest_paths(from_column)
         last = cluster = int((costs + self.price).argmin())
         hops = []
-        while cluster != from_cluster:
+        while cluster != from_column:
             hops.append((int(predecessor[cluster]), cluster))
             cluster = int(predecessor[cluster])
-        units = min(self.excess[from_cluster], self.room[last])
+        units = min(self.excess[from_column], self.room[last])
         if hops:
             from_clusters, to_clusters = np.array(hops).T
             source_rows = self.move_source[from_clusters, to_clusters]
@@ -202,17 +202,17 @@ class _ResidualGraph:
                 touched |= set(np.nonzero(self._arcs.flow[source_rows])[1].tolist())
             for cluster in touched:
                 self._refresh(cluster)
-        self._place(from_cluster, last, units)
+        self._place(from_column, last, units)
 
-    def _shortest_paths(self, from_cluster: int) -> tuple[Matrix, Matrix]:
+    def _shortest_paths(self, from_column: int) -> tuple[Matrix, Matrix]:
         """Return the cost and predecessor of the cheapest path to each cluster. Fewer hops win a tie.
 
         This is Bellman-Ford, where each round uses only the costs of the previous round.
         """
         costs = np.full(len(self.excess), INFINITE)
-        predecessor = np.full(len(self.excess), from_cluster)
-        costs[from_cluster] = 0
-        improved = np.array([from_cluster])
+        predecessor = np.full(len(self.excess), from_column)
+        costs[from_column] = 0
+        improved = np.array([from_column])
         while len(improved):
             path_costs = self.move_cost[improved] + costs[improved][:, None]
             first = path_costs.argmin(axis=0)

@@ -84,11 +84,11 @@ class FlowProblem:
 class ConstrainedFlows:
     """Flows that respect shared ceilings.
 
-    `binding_ceiling_by_cluster` describes the binding ceiling of each cluster.
+    `ceiling_text_by_cluster` describes the binding ceiling of each cluster.
     """
 
     flows: Matrix
-    binding_ceiling_by_cluster: Mapping[str, str]
+    ceiling_text_by_cluster: Mapping[str, str]
 
 
 def build_flow_problem(
@@ -195,7 +195,7 @@ def optimize_routes(
     """
     flows = constrained_flows.flows if constrained_flows is not None else solve_flow(problem.solver_input)
     binding_limits = _find_binding_limits(
-        problem, flows, constrained_flows.binding_ceiling_by_cluster if constrained_flows is not None else {}
+        problem, flows, constrained_flows.ceiling_text_by_cluster if constrained_flows is not None else {}
     )
     if isinstance(problem.sources, UniformSources):
         return problem.sources.routes(flows, binding_limits)
@@ -233,7 +233,7 @@ def _pool_equal_sources(sources: Sequence[OptimizerSource], costs: Matrix, flows
 
 
 def _find_binding_limits(
-    problem: FlowProblem, flows: Matrix, binding_ceiling_by_cluster: Mapping[str, str]
+    problem: FlowProblem, flows: Matrix, ceiling_text_by_cluster: Mapping[str, str]
 ) -> dict[str, Because]:
     """Return the binding limit of each cluster that has one."""
     binding_limits: dict[str, Because] = {}
@@ -244,9 +244,9 @@ def _find_binding_limits(
         is_over = load > limits.soft_limit_rps * 1.001
         if is_over or load * (1 + 1e-4) >= limits.soft_limit_rps * max(1.0, problem.limit_factor):
             binding_limits[name] = _limit_reason(limits, name, load, is_over)
-        elif name in binding_ceiling_by_cluster:
+        elif name in ceiling_text_by_cluster:
             binding_limits[name] = Because(
-                Reason.AT_CEILING, {"cluster": name, "limit": binding_ceiling_by_cluster[name]}
+                Reason.AT_CEILING, {"cluster": name, "limit": ceiling_text_by_cluster[name]}
             )
     return binding_limits
 

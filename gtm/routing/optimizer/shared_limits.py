@@ -116,7 +116,7 @@ def _price_and_cut(
             ceiling for ceiling in flows_by_ceiling if loads[ceiling] > ceilings[ceiling] * (1 + 1e-6)
         ]
         for ceiling in exceeded:
-            searches[ceiling].is_binding = True
+            searches[ceiling].was_ceiling_exceeded = True
             for service_flows in flows_by_ceiling[ceiling]:
                 service_flows.cut(ceiling, ceilings[ceiling] / loads[ceiling])
         _solve([state for ceiling in exceeded for state in flows_by_ceiling[ceiling]])
@@ -124,10 +124,10 @@ def _price_and_cut(
             break
     descriptions: dict[str, str] = {}
     for (name, meter), search in searches.items():
-        if search.is_binding:
+        if search.was_ceiling_exceeded:
             descriptions.setdefault(name, render_limit(meter, ceilings[name, meter]))
     return {
-        key: ConstrainedFlows(flows=state.flows, binding_ceiling_by_cluster=descriptions)
+        key: ConstrainedFlows(flows=state.flows, ceiling_text_by_cluster=descriptions)
         for key, state in flows_by_service.items()
     }
 
@@ -143,14 +143,14 @@ class _PriceSearch:
     next_price: int = 0
     too_low_price: int = 0
     sufficient_price: int | None = None
-    is_binding: bool = False
+    was_ceiling_exceeded: bool = False
 
-    def update(self, load: float, ceiling: float) -> bool:
+    def update(self, load: float, load_limit: float) -> bool:
         """Choose the next price after a round, and return whether it differs from the current one."""
-        if load > ceiling * (1 + 1e-6):
-            self.is_binding = True
+        if load > load_limit * (1 + 1e-6):
+            self.was_ceiling_exceeded = True
             self.too_low_price = max(self.too_low_price, self.current_price)
-            rise = int(STEP_MS * COST_PER_MS * min(4.0, load / ceiling)) + self.current_price
+            rise = int(STEP_MS * COST_PER_MS * min(4.0, load / load_limit)) + self.current_price
             self.next_price = (
                 self.current_price + rise
                 if self.sufficient_price is None

@@ -54,7 +54,7 @@ class _RouteShares:
 
     current: BasisPointsByCluster
     desired: BasisPointsByCluster
-    amount_to_move: int
+    basis_points_to_move: int
 
 
 def within_budget(
@@ -126,7 +126,7 @@ def _desired_shares(route: Route) -> BasisPointsByCluster:
 
 
 def _route_shares(
-    service: ServiceInputs, route: Route, settled_by_cluster: Mapping[str, int] | None
+    service: ServiceInputs, route: Route, settled_basis_points: Mapping[str, int] | None
 ) -> _RouteShares | None:
     """Return a route's current and desired shares, or None if it has no healthy target."""
     if not _has_healthy_target(route):
@@ -134,17 +134,17 @@ def _route_shares(
     desired = _desired_shares(route)
     # A gray failure shift, its return and its undoing have their own pace.
     impaired = service.ledger.impaired or {}
-    if settled_by_cluster is None or any(
+    if settled_basis_points is None or any(
         impairment.penalty and name in desired for name, impairment in impaired.items()
     ):
-        return _RouteShares(current=desired, desired=desired, amount_to_move=0)
+        return _RouteShares(current=desired, desired=desired, basis_points_to_move=0)
     exempt = {target.cluster for target in route.targets if target.because.reason in BUDGET_EXEMPT_REASONS}
     usable = desired.keys() | {
         fallback.cluster for fallback in route.fallbacks if fallback.because.reason is Reason.FALLBACK
     }
     current: BasisPointsByCluster = {}
-    for name in sorted(usable & (settled_by_cluster.keys() | exempt)):
-        share = max(0, min(FULL_SHARE, settled_by_cluster.get(name, 0)))
+    for name in sorted(usable & (settled_basis_points.keys() | exempt)):
+        share = max(0, min(FULL_SHARE, settled_basis_points.get(name, 0)))
         goal = desired.get(name, 0)
         counts = service.counts_by_cluster.get(name)
         has_unhealthy = counts is not None and counts.healthy < counts.total
@@ -156,7 +156,7 @@ def _route_shares(
             current[name] = share
     current = _normalize_shares({name: share for name, share in current.items() if share > 0}, desired)
     amount_to_move = sum(max(0, share - current.get(name, 0)) for name, share in desired.items())
-    return _RouteShares(current=current, desired=desired, amount_to_move=amount_to_move)
+    return _RouteShares(current=current, desired=desired, basis_points_to_move=amount_to_move)
 
 
 def _normalize_shares(current: BasisPointsByCluster, desired: BasisPointsByCluster) -> BasisPointsByCluster:
@@ -203,7 +203,7 @@ def _moved_fraction(
     if not any(weights):
         weights = [1.0] * len(shares_per_route)
     total_moved = sum(
-        weight * row.amount_to_move
+        weight * row.basis_points_to_move
         for weight, row in zip(weights, shares_per_route, strict=True)
         if row is not None
     )
@@ -212,7 +212,7 @@ def _moved_fraction(
 
 def _route_at_current_shares(route: Route, route_shares: _RouteShares | None) -> Route:
     """Return the route at its current shares. Shares that are still moving get the reason `stepped`."""
-    if route_shares is None or not route_shares.amount_to_move:
+    if route_shares is None or not route_shares.basis_points_to_move:
         return route
     shares = apportion(route_shares.current)
     reasons = {target.cluster: target.because for target in route.targets}

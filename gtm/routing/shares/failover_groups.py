@@ -47,11 +47,11 @@ def with_group_members(
 
 def apply_failover_groups(
     services: Sequence[tuple[ServiceInputs, CandidateClusters]],
-    endpoints_needed: Callable[[ServiceInputs], float | None],
+    endpoints_needed_of: Callable[[ServiceInputs], float | None],
 ) -> list[tuple[ServiceInputs, CandidateClusters]]:
     """Apply the group rules to the candidates, keeping the order. `services` must hold whole groups.
 
-    `endpoints_needed` returns how many endpoints a service's demand needs, or None if unknown.
+    `endpoints_needed_of` returns how many endpoints a service's demand needs, or None if unknown.
     """
     groups: dict[Group, list[int]] = {}
     for index, (service, _) in enumerate(services):
@@ -61,7 +61,7 @@ def apply_failover_groups(
     for indices in groups.values():
         if len(indices) > 1:
             for index, candidates in zip(
-                indices, _apply_group([services[i] for i in indices], endpoints_needed), strict=True
+                indices, _apply_group([services[i] for i in indices], endpoints_needed_of), strict=True
             ):
                 result[index] = (services[index][0], candidates)
     return result
@@ -69,7 +69,7 @@ def apply_failover_groups(
 
 def _apply_group(
     group_services: Sequence[tuple[ServiceInputs, CandidateClusters]],
-    endpoints_needed: Callable[[ServiceInputs], float | None],
+    endpoints_needed_of: Callable[[ServiceInputs], float | None],
 ) -> list[CandidateClusters]:
     out_of_rotation: dict[ClusterAccess, dict[ServiceKey, RoutingCandidate]] = {}
     least_ramped_by_place: dict[ClusterAccess, RoutingCandidate] = {}
@@ -77,7 +77,7 @@ def _apply_group(
         served_accesses = {
             access for (_, access), candidate in candidates.items() if candidate.rank is FallbackRank.ABLE
         }
-        in_panic = _places_in_panic(service, candidates, endpoints_needed)
+        in_panic = _places_in_panic(service, candidates, endpoints_needed_of)
         for place, candidate in candidates.items():
             if place in in_panic:
                 continue
@@ -100,7 +100,7 @@ def _apply_group(
 def _places_in_panic(
     service: ServiceInputs,
     candidates: CandidateClusters,
-    endpoints_needed: Callable[[ServiceInputs], float | None],
+    endpoints_needed_of: Callable[[ServiceInputs], float | None],
 ) -> set[ClusterAccess]:
     """Return the places that a service uses in panic, now or once its failures are recorded.
 
@@ -116,7 +116,7 @@ def _places_in_panic(
     places: set[ClusterAccess] = set()
     for remote_access in (Access.PUBLIC, Access.INGRESS):
         members = [candidate for (_, access), candidate in candidates.items() if access is remote_access]
-        if is_in_panic(members, below_half_since, endpoints_needed(service)):
+        if is_in_panic(members, below_half_since, endpoints_needed_of(service)):
             accesses = (remote_access, Access.LOCAL) if remote_access is Access.INGRESS else (remote_access,)
             places |= {
                 (candidate.cluster, access) for candidate in panic_candidates(members) for access in accesses
@@ -128,12 +128,12 @@ def _exclude_unless_last(
     service: ServiceInputs,
     candidates: CandidateClusters,
     out_of_rotation: Mapping[ClusterAccess, Mapping[ServiceKey, RoutingCandidate]],
-    least_ramped_by_place: Mapping[ClusterAccess, RoutingCandidate],
+    least_ramped_by_cluster_access: Mapping[ClusterAccess, RoutingCandidate],
 ) -> CandidateClusters:
     """Apply the group's exclusions to a service, unless they would leave it without any cluster."""
     adjusted = {
         place: _follow_group(
-            service, candidate, out_of_rotation.get(place, {}), least_ramped_by_place.get(place)
+            service, candidate, out_of_rotation.get(place, {}), least_ramped_by_cluster_access.get(place)
         )
         for place, candidate in candidates.items()
     }

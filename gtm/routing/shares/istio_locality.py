@@ -57,16 +57,18 @@ def locality_level(source: Locality, destination: Locality, failover_region: str
 
 
 def label_level(
-    label_keys: Sequence[str], source_labels: Mapping[str, str], destination_labels: Mapping[str, str]
+    failover_priority_labels: Sequence[str],
+    source_labels: Mapping[str, str],
+    destination_labels: Mapping[str, str],
 ) -> int:
-    """Return 0 if all labels match. The earlier the first mismatch is in `label_keys`, the higher the level.
+    """Return 0 if all labels match. The earlier the first mismatching label is, the higher the level.
 
     A missing label counts as empty. `key=value` compares with that value instead of the source's.
     """
-    for index, entry in enumerate(label_keys):
+    for index, entry in enumerate(failover_priority_labels):
         key, has_value, value = entry.partition("=")
         if (value if has_value else source_labels.get(key, "")) != destination_labels.get(key, ""):
-            return len(label_keys) - index
+            return len(failover_priority_labels) - index
     return 0
 
 

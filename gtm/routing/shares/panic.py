@@ -67,6 +67,6 @@ def is_below_half_healthy(counts: EndpointCounts) -> bool:
     is_low = counts.total > 0 and 2 * counts.healthy < counts.total
     return (
         is_low
-        and not counts.are_targets
+        and not counts.counts_dns_targets
         and counts.overprovisioning_percent * counts.healthy < 100 * counts.total
     )

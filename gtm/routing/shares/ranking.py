@@ -113,7 +113,7 @@ def _rank_with_lists(
     columns = {name: fleet.costs.column_by_cluster[name] for name in service.cluster_names}
     candidates_per_source, fallback_chains = [], []
     for row in source_rows:
-        costs, crossings = fleet.costs.cost_rows[row], fleet.costs.crossing_rows[row]
+        costs, crossings = fleet.costs.cost_rows[row], fleet.costs.region_crossing_rows[row]
         cost_by_name = {name: costs[column] + penalty * crossings[column] for name, column in columns.items()}
         names = sorted(cost_by_name, key=cost_by_name.__getitem__)
         access = Access.PUBLIC if fleet.traffic_sources[row].caller_cluster is None else Access.INGRESS
@@ -212,6 +212,6 @@ def demand_rows(
 ) -> dict[int, float]:
     """Return the known demand in requests/s by row. `has_client_demand` says that client demand is known."""
     rows = fleet.costs.row_by_source
-    demand = dict.fromkeys(fleet.costs.client_rows, 0.0) if has_client_demand else {}
+    demand = dict.fromkeys(fleet.costs.client_source_row_indexes, 0.0) if has_client_demand else {}
     demand.update({rows[source]: rate for source, rate in rps_by_source.items() if source in rows})
     return demand

@@ -96,34 +96,34 @@ def move_between_clusters(
 
 
 def _desired_shares(
-    rollout: RolloutRecord, route_inputs: RouteInputs, share_by_cluster: Mapping[str, float]
+    rollout: RolloutRecord, route_inputs: RouteInputs, percent_by_cluster: Mapping[str, float]
 ) -> Mapping[str, float]:
     """Return one route's shares, in percent, without regard to capacity."""
     involved = {*rollout.old_clusters, *rollout.new_clusters}
-    combined_share = sum(share for name, share in share_by_cluster.items() if name in involved)
+    combined_share = sum(share for name, share in percent_by_cluster.items() if name in involved)
     old, new = (
         _candidates_in_rotation(route_inputs, names) for names in (rollout.old_clusters, rollout.new_clusters)
     )
     old_health, new_health = _availability(route_inputs, old), _availability(route_inputs, new)
     weight = rollout.weight / 100
     if rollout.keeps_shares:
-        new_clusters_share = sum(share_by_cluster.get(name, 0.0) for name in rollout.new_clusters)
+        new_clusters_share = sum(percent_by_cluster.get(name, 0.0) for name in rollout.new_clusters)
         if not weight or new_clusters_share == combined_share:
-            return share_by_cluster
+            return percent_by_cluster
         weight += (1 - weight) * new_clusters_share / combined_share
     # Each version takes its share as far as it is available, and then the share that the other one left.
     to_old = old_health * (1 - weight + weight * (1 - new_health))
     to_new = new_health * (weight + (1 - weight) * (1 - old_health))
     if not combined_share or not to_old + to_new:
-        return share_by_cluster
-    result = {name: share for name, share in share_by_cluster.items() if name not in involved}
+        return percent_by_cluster
+    result = {name: share for name, share in percent_by_cluster.items() if name not in involved}
     for members, amount in ((old, to_old), (new, to_new)):
         if not amount:
             continue
         member_shares = {
-            candidate.cluster: share_by_cluster[candidate.cluster]
+            candidate.cluster: percent_by_cluster[candidate.cluster]
             for candidate in members
-            if candidate.cluster in share_by_cluster
+            if candidate.cluster in percent_by_cluster
         }
         if sum(member_shares.values()) < combined_share:
             own_route = route_source(
@@ -188,15 +188,15 @@ def _fraction_within_limits(
 
 
 def _interpolate(
-    old_shares: Mapping[str, float], new_shares: Mapping[str, float], fraction: float
+    old_percent_by_cluster: Mapping[str, float], new_percent_by_cluster: Mapping[str, float], fraction: float
 ) -> dict[str, int]:
     amounts = Counter[str]()
-    for shares, factor in ((old_shares, 1 - fraction), (new_shares, fraction)):
+    for shares, factor in ((old_percent_by_cluster, 1 - fraction), (new_percent_by_cluster, fraction)):
         amounts.update({name: round(share * factor * _PRECISION) for name, share in shares.items()})
     return apportion(amounts)
 
 
-def _with_shares(rollout: RolloutRecord, route: Route, share_by_cluster: Mapping[str, int]) -> Route:
+def _with_shares(rollout: RolloutRecord, route: Route, percent_by_cluster: Mapping[str, int]) -> Route:
     """Return the route with these shares. The version that should be idle is the last resort."""
     reasons = {target.cluster: target.because for target in route.targets}
     values = {"rollout": rollout.name, "percent": str(rollout.weight), "to": rollout.new_version}
@@ -208,22 +208,22 @@ def _with_shares(rollout: RolloutRecord, route: Route, share_by_cluster: Mapping
         return reasons[cluster_name]
 
     idle = rollout.old_clusters if rollout.weight == 100 else rollout.new_clusters
-    others = [fallback for fallback in route.fallbacks if fallback.cluster not in share_by_cluster]
-    usable = [name for name in reasons if name not in share_by_cluster]
+    others = [fallback for fallback in route.fallbacks if fallback.cluster not in percent_by_cluster]
+    usable = [name for name in reasons if name not in percent_by_cluster]
     usable += [fallback.cluster for fallback in others if fallback.because.reason is Reason.FALLBACK]
     usable.sort(key=lambda name: name in idle)
     fallbacks: list[Fallback] = [
         plain_fallback(name, position) for position, name in enumerate(usable, start=1)
     ]
     fallbacks += [fallback for fallback in others if fallback.because.reason is not Reason.FALLBACK]
-    ordered = sorted(share_by_cluster, key=lambda name: (-share_by_cluster[name], name))
+    ordered = sorted(percent_by_cluster, key=lambda name: (-percent_by_cluster[name], name))
     return Route(
         source=route.source,
         targets=tuple(
-            Target(cluster=name, weight=share_by_cluster[name], because=because(name)) for name in ordered
+            Target(cluster=name, weight=percent_by_cluster[name], because=because(name)) for name in ordered
         ),
         fallbacks=tuple(fallbacks),
         excluded=tuple(
-            exclusion for exclusion in route.excluded if exclusion.cluster not in share_by_cluster
+            exclusion for exclusion in route.excluded if exclusion.cluster not in percent_by_cluster
         ),
     )

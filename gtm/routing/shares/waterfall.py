@@ -71,7 +71,7 @@ def all_fully_eligible(members: Iterable[RoutingCandidate]) -> bool:
 
 def nearest_route(
     source: Source,
-    caller: str | None,
+    caller_cluster: str | None,
     candidates: Sequence[RoutingCandidate],
     fallback_chain: tuple[Fallback, ...],
     *,
@@ -84,7 +84,7 @@ def nearest_route(
     """
     if all_eligible:
         first = candidates[0].cluster
-        reason = Reason.LOCAL if first == caller else Reason.NEAREST
+        reason = Reason.LOCAL if first == caller_cluster else Reason.NEAREST
         return Route(source=source, targets=single_target(first, reason), fallbacks=fallback_chain)
     names = [candidate.cluster for candidate in candidates if candidate.rank is _ABLE]
     if not names:
@@ -99,7 +99,7 @@ def nearest_route(
         excluded.sort(key=_by_name)
     return Route(
         source=source,
-        targets=single_target(first, Reason.LOCAL if first == caller else Reason.NEAREST),
+        targets=single_target(first, Reason.LOCAL if first == caller_cluster else Reason.NEAREST),
         fallbacks=tuple(map(plain_fallback, names[1:], range(1, len(names)))),
         excluded=tuple([exclusion_of(candidate) for candidate in excluded]),
     )
@@ -151,7 +151,7 @@ def _scale_by_ramp(available_percent: int, ramp_percent: int) -> int:
     )
 
 
-def shares_by_weight(weighted: Sequence[RoutingCandidate]) -> dict[str, int]:
+def shares_by_weight(weighted_candidates: Sequence[RoutingCandidate]) -> dict[str, int]:
     """Return shares in proportion to configured weight times availability.
 
     A ramping or draining cluster gets exactly its percentage of its share, and the others divide the rest.
@@ -160,9 +160,9 @@ def shares_by_weight(weighted: Sequence[RoutingCandidate]) -> dict[str, int]:
     amounts = {
         candidate.cluster: candidate.weight
         * min(100, candidate.healthy_capacity_percent + candidate.degraded_capacity_percent)
-        for candidate in weighted
+        for candidate in weighted_candidates
     }
-    percents = {candidate.cluster: candidate.allowed_share_percent for candidate in weighted}
+    percents = {candidate.cluster: candidate.allowed_share_percent for candidate in weighted_candidates}
     total = sum(amounts.values())
     full = sum(amount for name, amount in amounts.items() if percents[name] >= 100)
     partial = {name: amount * percents[name] for name, amount in amounts.items() if percents[name] < 100}
@@ -182,11 +182,11 @@ def tier_of(route_inputs: RouteInputs, candidate: RoutingCandidate) -> int:
 def shares_by_tier(
     route_inputs: RouteInputs,
     candidates_in_rotation: Sequence[RoutingCandidate],
-    counted: Sequence[RoutingCandidate],
+    counted_in_tier_size: Sequence[RoutingCandidate],
 ) -> dict[str, int]:
     """Fill locality tiers in order, like Envoy priorities, and split each tier by endpoint count.
 
-    A tier's health is measured against the endpoints of its candidates in `counted`, or in
+    A tier's health is measured against the endpoints of its candidates in `counted_in_tier_size`, or in
     `candidates_in_rotation` if empty.
     """
     caps = _override_caps(route_inputs, candidates_in_rotation)
@@ -195,7 +195,8 @@ def shares_by_tier(
         tiers.setdefault(tier_of(route_inputs, candidate), []).append(candidate)
     tier_members = [tiers[tier] for tier in sorted(tiers)]
     counted_members = [
-        [candidate for candidate in counted if tier_of(route_inputs, candidate) == tier] or tiers[tier]
+        [candidate for candidate in counted_in_tier_size if tier_of(route_inputs, candidate) == tier]
+        or tiers[tier]
         for tier in sorted(tiers)
     ]
     endpoint_counts = [
@@ -256,7 +257,7 @@ def _tier_degraded_percent(candidates: Sequence[RoutingCandidate], endpoint_coun
 
 def route_all_down(
     route_inputs: RouteInputs,
-    ordered: Sequence[RoutingCandidate],
+    ordered_candidates: Sequence[RoutingCandidate],
     split_traffic: Callable[[Sequence[RoutingCandidate]], Mapping[str, int]] | None = None,
 ) -> Route:
     """Apply `allDown`.
@@ -265,9 +266,13 @@ def route_all_down(
     """
     policy = route_inputs.routing.all_down
     if policy == "noData":
-        return route_of(route_inputs, ordered, {}, _all_down_reason, Because(Reason.ALL_DOWN_NO_DATA))
+        return route_of(
+            route_inputs, ordered_candidates, {}, _all_down_reason, Because(Reason.ALL_DOWN_NO_DATA)
+        )
     if policy != "failOpen":
-        return route_of(route_inputs, ordered, {}, _all_down_reason, Because(Reason.ALL_DOWN_FALLBACK))
+        return route_of(
+            route_inputs, ordered_candidates, {}, _all_down_reason, Because(Reason.ALL_DOWN_FALLBACK)
+        )
     usable_candidates = [
         candidate
         for candidate in route_inputs.candidates
@@ -285,7 +290,11 @@ def route_all_down(
         shares = apportion({candidate.cluster: candidate.endpoint_count for candidate in chosen})
     outcome = Because(Reason.FAIL_OPEN if shares else Reason.ALL_DOWN_NO_DATA, {"cluster": ", ".join(shares)})
     return route_of(
-        route_inputs, ordered, shares, lambda candidate: reason_for(Reason.FAIL_OPEN, candidate), outcome
+        route_inputs,
+        ordered_candidates,
+        shares,
+        lambda candidate: reason_for(Reason.FAIL_OPEN, candidate),
+        outcome,
     )
 
 
@@ -294,34 +303,35 @@ def _dns_last_resort(candidates: Sequence[RoutingCandidate]) -> list[RoutingCand
     unreachable = [
         candidate
         for candidate in candidates
-        if candidate.rotation_status.is_only_unreachable and candidate.undrained_percent > 0
+        if candidate.rotation_status.is_dns_last_resort and candidate.undrained_percent > 0
     ]
     return [candidate for candidate in unreachable if candidate.was_last_in_rotation] or unreachable
 
 
 def route_of(
     route_inputs: RouteInputs,
-    ordered: Sequence[RoutingCandidate],
-    shares: Mapping[str, int],
+    ordered_candidates: Sequence[RoutingCandidate],
+    percent_by_cluster: Mapping[str, int],
     explain_share: Callable[[RoutingCandidate], Because],
     outcome: Because | None = None,
 ) -> Route:
     """Build a route. Fallbacks are clusters in rotation, then those awaiting failback, then drained ones."""
-    if route_inputs.all_eligible and len(shares) == 1 and outcome is None:
-        (name,) = shares
+    if route_inputs.all_eligible and len(percent_by_cluster) == 1 and outcome is None:
+        (name,) = percent_by_cluster
         return _plain_route(
             route_inputs,
-            ordered,
-            next(candidate for candidate in ordered if candidate.cluster == name),
+            ordered_candidates,
+            next(candidate for candidate in ordered_candidates if candidate.cluster == name),
             explain_share,
         )
-    targets = [candidate for candidate in ordered if candidate.cluster in shares]
+    targets = [candidate for candidate in ordered_candidates if candidate.cluster in percent_by_cluster]
     if len(targets) > 1:
-        targets.sort(key=lambda candidate: (-shares[candidate.cluster], candidate.cluster))
+        targets.sort(key=lambda candidate: (-percent_by_cluster[candidate.cluster], candidate.cluster))
     others = sorted(
-        [candidate for candidate in ordered if candidate.cluster not in shares], key=_fallback_sort_key
+        [candidate for candidate in ordered_candidates if candidate.cluster not in percent_by_cluster],
+        key=_fallback_sort_key,
     )
-    fallback_count = len(others) if shares else 0
+    fallback_count = len(others) if percent_by_cluster else 0
     while fallback_count and others[fallback_count - 1].rank is FallbackRank.NONE:
         fallback_count -= 1
     return Route(
@@ -330,7 +340,7 @@ def route_of(
             [
                 Target(
                     cluster=candidate.cluster,
-                    weight=shares[candidate.cluster],
+                    weight=percent_by_cluster[candidate.cluster],
                     because=explain_share(candidate),
                 )
                 for candidate in targets
@@ -391,21 +401,21 @@ def exclusion_of(candidate: RoutingCandidate) -> Exclusion:
     )
 
 
-def _fallback(candidate: RoutingCandidate, position: int) -> Fallback:
+def _fallback(candidate: RoutingCandidate, fallback_rank: int) -> Fallback:
     if candidate.because is not None and candidate.because.reason not in (
         Reason.RAMPING,
         Reason.DRAINING,
         Reason.STALE,
     ):
         return Fallback(cluster=candidate.cluster, because=candidate.because)
-    return plain_fallback(candidate.cluster, position)
+    return plain_fallback(candidate.cluster, fallback_rank)
 
 
 @lru_cache(maxsize=1 << 16)
-def plain_fallback(cluster: str, position: int) -> Fallback:
+def plain_fallback(cluster: str, fallback_rank: int) -> Fallback:
     """Return a cached fallback. A large fleet has millions of fallbacks, but few distinct ones."""
     return Fallback(
-        cluster=cluster, because=Because(Reason.FALLBACK, {"cluster": cluster, "rank": str(position)})
+        cluster=cluster, because=Because(Reason.FALLBACK, {"cluster": cluster, "rank": str(fallback_rank)})
     )
 
 

@@ -74,7 +74,7 @@ class Loss(msgspec.Struct, frozen=True, kw_only=True):
 class _TrafficTotals(NamedTuple):
     """One service's totals: round-trip time, timed requests, cross-cluster calls, all calls, hourly cost."""
 
-    total_round_trip_ms: float = 0.0
+    rps_weighted_round_trip_ms: float = 0.0
     rps_with_known_round_trip: float = 0.0
     cross_cluster_rps: float = 0.0
     east_west_rps: float = 0.0
@@ -85,7 +85,7 @@ class _TrafficTotals(NamedTuple):
 class _ForecastDemand:
     """Requests per second by source. If no demand is reported, all sources count equally."""
 
-    request_rates: Rates
+    rps_by_service_and_source: Rates
     is_known: bool
     gigabytes_per_request: Mapping[str, float]
     """By service, for the services that declare a size. Empty if demand is unknown."""
@@ -144,7 +144,7 @@ def forecast(before: World, after: World) -> Outlook:
 def load_by_cluster(baseline: ForecastBaseline) -> dict[str, float]:
     loads: dict[str, float] = {}
     for service, route in _routes(baseline.comparison.current.plan):
-        rate = baseline.demand.request_rates.get((service, _source_name(route)), 0.0)
+        rate = baseline.demand.rps_by_service_and_source.get((service, _source_name(route)), 0.0)
         for target in route.targets:
             loads[target.cluster] = loads.get(target.cluster, 0.0) + rate * target.weight / 100
     return loads
@@ -206,7 +206,7 @@ def _forecast_demand(world: World, plan: RoutingPlan) -> _ForecastDemand:
     if not is_known:
         rates = {(service, _source_name(route)): 1.0 for service, route in _routes(plan)}
     return _ForecastDemand(
-        request_rates=rates,
+        rps_by_service_and_source=rates,
         is_known=is_known,
         gigabytes_per_request=_request_sizes(world) if is_known else {},
     )
@@ -240,7 +240,7 @@ def _totals_by_service(
         else _service_totals(
             service,
             service_plan.routes,
-            demand.request_rates,
+            demand.rps_by_service_and_source,
             rtt_and_price_cache,
             demand.gigabytes_per_request.get(service, 0.0),
         )
@@ -272,7 +272,7 @@ class _RttAndPriceCache:
 def _service_totals(
     service: str,
     routes: Sequence[Route],
-    rates: Rates,
+    rps_by_service_and_source: Rates,
     rtt_and_price_cache: _RttAndPriceCache,
     gigabytes_per_request: float,
 ) -> _TrafficTotals:
@@ -281,7 +281,7 @@ def _service_totals(
     )
     for route in routes:
         source = _source_name(route)
-        rate = rates.get((service, source), 0.0)
+        rate = rps_by_service_and_source.get((service, source), 0.0)
         traffic_source = rtt_and_price_cache.sources_by_name.get(source)
         if not rate:
             continue
@@ -313,12 +313,12 @@ def _added_ms(old_totals: _TrafficTotals, new_totals: _TrafficTotals) -> float |
     if (
         not old_totals.rps_with_known_round_trip
         or not new_totals.rps_with_known_round_trip
-        or not math.isfinite(old_totals.total_round_trip_ms + new_totals.total_round_trip_ms)
+        or not math.isfinite(old_totals.rps_weighted_round_trip_ms + new_totals.rps_weighted_round_trip_ms)
     ):
         return None
     return round(
-        new_totals.total_round_trip_ms / new_totals.rps_with_known_round_trip
-        - old_totals.total_round_trip_ms / old_totals.rps_with_known_round_trip,
+        new_totals.rps_weighted_round_trip_ms / new_totals.rps_with_known_round_trip
+        - old_totals.rps_weighted_round_trip_ms / old_totals.rps_with_known_round_trip,
         1,
     )
 
@@ -345,11 +345,13 @@ def _has_location(traffic_source: TrafficSource) -> bool:
 
 def _moved_traffic(changes: Comparison, demand: _ForecastDemand) -> Moved:
     moved_rate = sum(
-        demand.request_rates.get((change.service, change.source), 0.0) * (change.before - change.after) / 100
+        demand.rps_by_service_and_source.get((change.service, change.source), 0.0)
+        * (change.before - change.after)
+        / 100
         for change in changes.shares
         if change.before > change.after
     )
-    total = sum(demand.request_rates.values())
+    total = sum(demand.rps_by_service_and_source.values())
     return Moved(
         percent=round(100 * moved_rate / total, 1) if total else 0.0,
         per_second=round(moved_rate, 1) if demand.is_known else None,

@@ -125,18 +125,18 @@ def _has_quorum(world: World, fleet: FleetInputs, cluster_name: str, lost_sites:
     counted = counted_witnesses(survivors, cluster_name, view.site, view.region)
     return (
         view.ledger.lost is not None
-        or tally(survivors, counted, lambda _: False, is_cluster_stale=False, heartbeat_loss=None).has_quorum
+        or tally(survivors, counted, lambda _: False, is_agent_silent=False, heartbeat_loss=None).has_quorum
     )
 
 
-def _fail_targets(world: World, fleet: FleetInputs, key: ServiceKey, clusters: Collection[str]) -> World:
+def _fail_targets(world: World, fleet: FleetInputs, key: ServiceKey, lost_clusters: Collection[str]) -> World:
     """Record these clusters' targets as failed, with votes that agree."""
-    if not any(target.cluster in clusters for target in fleet.services[key].spec.targets or ()):
+    if not any(target.cluster in lost_clusters for target in fleet.services[key].spec.targets or ()):
         return world
     service = fleet.service_inputs(key)
     failed = [
         address
-        for name in clusters
+        for name in lost_clusters
         if (targets := service.targets_of(name)) is not None
         for address in targets.all
     ]

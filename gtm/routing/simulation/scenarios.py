@@ -68,13 +68,13 @@ def without_links(world: World, cluster_pairs: Iterable[tuple[str, str]]) -> Wor
 
 
 def mark_links_down(
-    world: World, cluster_pairs: Iterable[tuple[str, str]], *, includes_public: bool = True
+    world: World, cluster_pairs: Iterable[tuple[str, str]], *, also_fail_public_listeners: bool = True
 ) -> World:
     """Return the state with these links failed, before any resulting ledger writes.
 
-    If `includes_public` is false, the public listeners stay reachable. The failures are recorded as the
-    clusters' agents would report them. In a large fleet not every agent probes every cluster, but a gateway
-    then detects the failure itself, with the same effect.
+    If `also_fail_public_listeners` is false, the public listeners stay reachable. The failures are recorded
+    as the clusters' agents would report them. In a large fleet not every agent probes every cluster, but a
+    gateway then detects the failure itself, with the same effect.
     """
     down = Withdrawal(at=world.clock)
     ledgers, vantages = world.cluster_ledgers, world.vantages
@@ -86,7 +86,9 @@ def mark_links_down(
         observed = vantages.get(source, Map())
         if cluster in observed:
             observations = {
-                name: replace(observation, ingress=False, public=observation.public and not includes_public)
+                name: replace(
+                    observation, ingress=False, public=observation.public and not also_fail_public_listeners
+                )
                 for name, observation in observed[cluster].gateways.items()
             }
             vantages = vantages.set(
@@ -210,14 +212,16 @@ def failure_combinations(
 
 
 def _without_loads(
-    report_by_shard: Map[str, LoadReport], service_source_pairs: Container[tuple[str, str]]
+    report_by_shard: Map[str, LoadReport], service_sources_to_remove: Container[tuple[str, str]]
 ) -> Map[str, LoadReport]:
     return Map(
         {
             shard: replace(
                 report,
                 loads=tuple(
-                    load for load in report.loads if (load.service, load.source) not in service_source_pairs
+                    load
+                    for load in report.loads
+                    if (load.service, load.source) not in service_sources_to_remove
                 ),
             )
             for shard, report in report_by_shard.items()

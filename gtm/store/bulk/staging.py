@@ -175,9 +175,9 @@ async def _copy_pending_steps(store: Store, pending_marker: Entry, on_progress: 
     return revision
 
 
-async def _abandon(store: Store, revision: int, reason: str) -> int:
+async def _abandon(store: Store, pending_marker_revision: int, reason: str) -> int:
     """Give up a change whose staged data was damaged from outside; it would block all later changes."""
-    removed = await store.commit([Compare(PENDING, revision)], [Delete(PENDING)])
+    removed = await store.commit([Compare(PENDING, pending_marker_revision)], [Delete(PENDING)])
     _log.error("bulk_change_abandoned", reason=reason, remedy="it is partly applied; apply it again")
     return removed.revision
 
@@ -247,7 +247,7 @@ async def recover(store: Store, max_undoable_changes: int = UNDO_CHANGES) -> Non
 
 
 async def _collect_garbage(
-    store: Store, change_id: str, manifest: BulkChangeManifest, revision: int, *, keep_undo: bool
+    store: Store, change_id: str, manifest: BulkChangeManifest, manifest_revision: int, *, keep_undo: bool
 ) -> None:
     """Delete what one change no longer needs. A pointer that was overwritten never comes back."""
     chunked = manifest.chunked.items() if manifest.committed else ()
@@ -269,7 +269,7 @@ async def _collect_garbage(
         operations.append(_put_manifest(change_id, remaining))
     else:
         return
-    await store.commit([Compare(MANIFESTS + change_id, revision), Compare(PENDING, 0)], operations)
+    await store.commit([Compare(MANIFESTS + change_id, manifest_revision), Compare(PENDING, 0)], operations)
 
 
 async def _points_to(store: Store, resource_key: str, chunk_prefix: str) -> bool:

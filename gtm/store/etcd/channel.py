@@ -301,7 +301,7 @@ class EtcdChannelPool:
             monitor.cancel()
 
     async def _monitor_member(
-        self, endpoint_index: int, raft_term: int, member_healthy: asyncio.Event
+        self, endpoint_index: int, raft_term_at_send: int, member_healthy: asyncio.Event
     ) -> None:
         """Check a member until it fails, lags behind another, or has a new leader, which drops proposals."""
         other_indexes = [
@@ -325,7 +325,7 @@ class EtcdChannelPool:
                 for check in checks:
                     check.cancel()
             current_term = own_check.result()
-            if current_term is None or 0 < raft_term < current_term:
+            if current_term is None or 0 < raft_term_at_send < current_term:
                 member_healthy.clear()
                 return
             member_healthy.set()

@@ -171,22 +171,22 @@ class Maintenance:
             )
             self._compactions.labels("done").inc()
 
-    async def _check_other_compaction(self, now_s: float, revision: int) -> None:
+    async def _check_other_compaction(self, now_s: float, current_revision: int) -> None:
         """Find out whether etcd's own auto-compaction does the work that gtm may not do."""
         self._compactions.labels("denied").inc()
         if self._compaction == "on":
             self._compaction = "denied"
             _log.warning("etcd_compaction_denied", fix="run etcd with --auto-compaction-retention=1h")
         if self._uncompacted_sample is None:
-            self._uncompacted_sample = (now_s, revision)
+            self._uncompacted_sample = (now_s, current_revision)
         since_s, retained_revision = self._uncompacted_sample
         try:
             await self._read_at_revision(retained_revision)
         except Compacted:
             self._compaction = "denied"
-            self._uncompacted_sample = (now_s, revision)
+            self._uncompacted_sample = (now_s, current_revision)
         else:
-            if now_s - since_s > SHORT_HISTORY_S and revision > retained_revision:
+            if now_s - since_s > SHORT_HISTORY_S and current_revision > retained_revision:
                 self._compaction = "missing"
 
     async def _read_at_revision(self, revision: int) -> int:

@@ -197,9 +197,9 @@ class _AuthClient:
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self._stub = rpc_pb2_grpc.AuthStub(channel)
 
-    async def call(self, method: str, *, tolerated_error: str = "", **fields: object) -> Any:
+    async def call(self, method: str, *, tolerated_error: str = "", **request_fields: object) -> Any:
         """`tolerated_error` means that an earlier attempt or a concurrent bootstrap did the work."""
-        request = getattr(rpc_pb2, f"Auth{method}Request")(**fields)
+        request = getattr(rpc_pb2, f"Auth{method}Request")(**request_fields)
         if method == "UserAdd":
             request.MergeFromString(_NO_PASSWORD)
         try:

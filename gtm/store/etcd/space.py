@@ -98,10 +98,10 @@ class Retention:
         # The lowest use since the last early compaction: about the size of the live keys.
         self._floor_bytes = 0
 
-    def next_revision(self, now_s: float, revision: int, usage: DatabaseUsage | None) -> int | None:
+    def next_revision(self, now_s: float, current_revision: int, usage: DatabaseUsage | None) -> int | None:
         """Record the current revision, and return the revision to compact to if a compaction is due."""
         previous = self._seen_revisions[-1][1] if self._seen_revisions else None
-        self._seen_revisions.append((now_s, revision))
+        self._seen_revisions.append((now_s, current_revision))
         if usage and usage.quota_bytes and previous is not None:
             self._floor_bytes = min(self._floor_bytes, usage.in_use_bytes)
             # Above half of the quota, a relist is better than NOSPACE. Live keys cannot be compacted, so
@@ -109,7 +109,7 @@ class Retention:
             threshold = self._floor_bytes + (usage.quota_bytes - self._floor_bytes) / 8
             if usage.in_use_bytes > max(usage.quota_bytes / 2, threshold):
                 self._floor_bytes = usage.in_use_bytes
-                self._seen_revisions = deque([(now_s, revision)])
+                self._seen_revisions = deque([(now_s, current_revision)])
                 return previous
         if now_s < self._due_at_s:
             return None

@@ -46,11 +46,11 @@ async def watch(
     range_start: bytes,
     range_end: bytes,
     start_revision: int,
-    prefix_length: int,
+    strip_prefix_length: int,
     response_timeout_s: float = ATTEMPT_TIMEOUT_S,
 ) -> AsyncGenerator[Batch, None]:
-    """Yield a batch per revision from `start_revision` on, with `prefix_length` characters removed from the
-    front of keys.
+    """Yield a batch per revision from `start_revision` on, with `strip_prefix_length` characters removed
+    from the front of keys.
 
     A healthy member gets `response_timeout_s` to send a response that is due. Raises Compacted if
     `start_revision` was compacted, WatchBroken if the stream ends or goes silent, and StoreUnavailable if it
@@ -77,7 +77,7 @@ async def watch(
             pool.set_reachable(is_reachable=True)
             if response.canceled:
                 _raise_for_cancellation(pool, response)
-            for batch in _batches(response.events, prefix_length):
+            for batch in _batches(response.events, strip_prefix_length):
                 if batch.revision >= start_revision:
                     yield batch
             if not response.events and not response.created and response.watch_id >= 0:
@@ -86,13 +86,13 @@ async def watch(
         await stream.close()
 
 
-def _batches(events: Iterable[Event], prefix_length: int) -> list[Batch]:
+def _batches(events: Iterable[Event], strip_prefix_length: int) -> list[Batch]:
     """Group events by revision. Within a response they are already in revision order."""
     return [
         Batch(
             tuple(
                 Change(
-                    event.kv.key.decode("utf-8", "replace")[prefix_length:],
+                    event.kv.key.decode("utf-8", "replace")[strip_prefix_length:],
                     None if event.type == _DELETED else event.kv.value,
                     revision,
                 )

@@ -80,8 +80,8 @@ class AssignmentClient:
     """Subscribes to a cluster's assignment. Each client tries the `manager_addresses` in a different order.
 
     `credentials` may be a function, which is called for each connection to pick up a renewed identity. None
-    means plaintext, for trusted sockets only. `server_name` is the expected DNS SAN. `initial_assignment` is
-    read from disk, so that the manager sends only differences. A lagging manager keeps the stream waiting,
+    means plaintext, for trusted sockets only. `tls_server_name` is the expected DNS SAN. `initial_assignment`
+    is read from disk, so that the manager sends only differences. A lagging manager keeps the stream waiting,
     and the client then tries the next one. That timeout grows each round, up to `accept_timeout_s`. While it
     is served, the client checks at least every `rebalance_interval_s` whether it belongs to another manager.
     """
@@ -90,7 +90,7 @@ class AssignmentClient:
         self,
         manager_addresses: Sequence[str],
         credentials: Credentials,
-        server_name: str,
+        tls_server_name: str,
         node_id: str,
         registry: CollectorRegistry,
         *,
@@ -102,7 +102,7 @@ class AssignmentClient:
             raise ValueError("an assignment client needs at least one manager to connect to")
         rng = random.Random(node_id)  # noqa: S311 - spreads load, guards nothing
         self._manager_addresses = rng.sample(list(manager_addresses), len(manager_addresses))
-        self._open_channel = partial(_channel, credentials=credentials, server_name=server_name)
+        self._open_channel = partial(_channel, credentials=credentials, tls_server_name=tls_server_name)
         self._rebalancer = Rebalancer(self._manager_addresses, self._open_channel, rebalance_interval_s)
         self._node_id = node_id
         self._assignment = initial_assignment
@@ -260,11 +260,11 @@ class AssignmentClient:
                 await asyncio.gather(ack_write, return_exceptions=True)
 
     async def _subscribe(
-        self, grpc_call: Any, partial_assignment: PartialAssignment, position: Position | None
+        self, grpc_call: Any, partial_assignment: PartialAssignment, min_position: Position | None
     ) -> None:
         node = base_pb2.Node(id=self._node_id, client_features=[JOINED_FEATURE, PUSH_FEATURE])
-        if position is not None:
-            node.metadata.fields[POSITION_KEY].string_value = str(position)
+        if min_position is not None:
+            node.metadata.fields[POSITION_KEY].string_value = str(min_position)
         for type_url in PUSH_ORDER:
             await grpc_call.write(
                 discovery_pb2.DeltaDiscoveryRequest(
@@ -319,11 +319,11 @@ class AssignmentClient:
                 _log.info("manager serves", target=manager_address)
 
 
-def _channel(manager_address: str, credentials: Credentials, server_name: str) -> Any:
+def _channel(manager_address: str, credentials: Credentials, tls_server_name: str) -> Any:
     channel_credentials = credentials() if callable(credentials) else credentials
     if channel_credentials is None:
         return grpc.aio.insecure_channel(manager_address, options=_OPTIONS)
-    options = (*_OPTIONS, ("grpc.ssl_target_name_override", server_name))
+    options = (*_OPTIONS, ("grpc.ssl_target_name_override", tls_server_name))
     return grpc.aio.secure_channel(manager_address, channel_credentials, options=options)
 
 

@@ -114,7 +114,7 @@ def render_bootstrap(
     identity_source: PurePath | SpireAgent,
     is_kubernetes_secret: bool = False,
     admin_address: str,
-    secrets_directory: PurePath | None = None,
+    sds_files_directory: PurePath | None = None,
     send_load_reports: bool = True,
     metrics_address: str = "",
     public_sds_socket: PurePath | None = None,
@@ -126,7 +126,7 @@ def render_bootstrap(
       `unix:/path`. Only the agent's host may be a DNS name, which Envoy resolves periodically.
     - `identity_source` is a SPIRE agent, or a directory with `svid.pem`, `key.pem` and `bundle.pem` (a
       Kubernetes Secret's files if `is_kubernetes_secret`). Envoy reads the files once, at startup. To reload
-      them on renewal, set `secrets_directory` to the directory with the files from `render_file_secrets`.
+      them on renewal, set `sds_files_directory` to the directory with the files from `render_file_secrets`.
     - `send_load_reports` must be false for Envoy 1.36, which lacks SinkConfig.DropAction and would not start.
       The agent then gets no load or signals from this gateway.
     - `metrics_address` exposes the metrics, and no other part of the admin interface; '' = disabled.
@@ -137,14 +137,14 @@ def render_bootstrap(
     if isinstance(identity_source, SpireAgent):
         tls_context_fields = _spire_identity(cluster, trust_domain)
         spire_clusters = [_http2_cluster(_SPIRE, f"unix:{identity_source.socket}")]
-    elif secrets_directory is None:
+    elif sds_files_directory is None:
         tls_context_fields = _static_identity(
             cluster, trust_domain, _identity_files(identity_source, is_kubernetes_secret)
         )
     else:
-        tls_context_fields = _file_sds_identity(secrets_directory)
+        tls_context_fields = _file_sds_identity(sds_files_directory)
     timer_cluster, poll_listener = render_log_control(
-        node_id=node_id, admin_address=admin_address, agent_cluster=_AGENT, admin_cluster=_ADMIN
+        node_id=node_id, admin_address=admin_address, agent_envoy_cluster=_AGENT, admin_envoy_cluster=_ADMIN
     )
     document: Json = {
         "node": _node(node_id, cluster, locality, send_load_reports=send_load_reports),
@@ -152,7 +152,7 @@ def render_bootstrap(
         **admin_and_limits(admin_address, memory_limit_bytes),
         "dynamic_resources": DYNAMIC_RESOURCES,
         # Load reports go to the agent over the same connection, with the same identity.
-        **(render_stats_sink(node_id=node_id, upstream_cluster=_AGENT) if send_load_reports else {}),
+        **(render_stats_sink(node_id=node_id, sink_envoy_cluster=_AGENT) if send_load_reports else {}),
         "static_resources": {
             "clusters": [
                 agent_cluster(agent_address, tls_context_fields),
@@ -312,10 +312,10 @@ def agent_trust_secret(cluster: ClusterName, trust_domain: str, bundle_path: Pur
     }
 
 
-def file_secret_reference(secrets_directory: PurePath, secret_name: str) -> Json:
-    """Return the reference to a secret that `render_secret_files` wrote to `secrets_directory`."""
+def file_secret_reference(sds_files_directory: PurePath, secret_name: str) -> Json:
+    """Return the reference to a secret that `render_secret_files` wrote to `sds_files_directory`."""
     source = {
-        "path_config_source": {"path": str(secrets_directory / f"{secret_name}.json")},
+        "path_config_source": {"path": str(sds_files_directory / f"{secret_name}.json")},
         "resource_api_version": "V3",
     }
     return {"name": secret_name, "sds_config": source}
@@ -338,10 +338,10 @@ def _static_identity(cluster: ClusterName, trust_domain: str, chain_key_bundle_p
     }
 
 
-def _file_sds_identity(secrets_directory: PurePath) -> Json:
+def _file_sds_identity(sds_files_directory: PurePath) -> Json:
     return {
-        "tls_certificate_sds_secret_configs": [file_secret_reference(secrets_directory, _CERTIFICATE)],
-        "validation_context_sds_secret_config": file_secret_reference(secrets_directory, _TRUST),
+        "tls_certificate_sds_secret_configs": [file_secret_reference(sds_files_directory, _CERTIFICATE)],
+        "validation_context_sds_secret_config": file_secret_reference(sds_files_directory, _TRUST),
     }
 
 

@@ -30,13 +30,14 @@ GatewaySockets = Collection[tuple[str, int]]
 def build_grpc_client_snapshot(
     assignment: XdsSnapshot,
     egress_addresses: GatewaySockets,
-    gateway_hosts: Collection[str],
+    domains_known_to_gateways: Collection[str],
     previous: XdsSnapshot | None,
 ) -> XdsSnapshot:
     """Build a snapshot that routes the assignment's egress hosts to `egress_addresses` (address, port).
 
-    A new host is added only once it is in `gateway_hosts`, because gateways reject calls to unknown hosts.
-    `previous` is the previous snapshot. After a start it is None, and clients may already know every host.
+    A new host is added only once it is in `domains_known_to_gateways`, because gateways reject calls to
+    unknown hosts. `previous` is the previous snapshot. After a start it is None, and clients may already know
+    every host.
     """
     route_config = assignment.of(ROUTE).get(ListenerName.EGRESS)
     previous_listeners = previous.of(LISTENER) if previous is not None else {}
@@ -44,7 +45,7 @@ def build_grpc_client_snapshot(
     hosts = [
         host
         for host in egress_hosts
-        if previous is None or host in previous_listeners or host in gateway_hosts
+        if previous is None or host in previous_listeners or host in domains_known_to_gateways
     ]
     stat_prefix = str(assignment.position)
     return XdsSnapshot(
@@ -65,7 +66,7 @@ def _hosts(route_config: Resource) -> tuple[str, ...]:
     return tuple(name for host in message.virtual_hosts for name in host.domains if "*" not in name)
 
 
-def _listener(host: str, stat_prefix: str) -> Resource:
+def _listener(service_hostname: str, stat_prefix: str) -> Resource:
     manager = http_connection_manager_pb2.HttpConnectionManager(
         # gRPC for Node.js ignores a listener that is removed and added again, unless its content differs.
         stat_prefix=stat_prefix,
@@ -73,7 +74,9 @@ def _listener(host: str, stat_prefix: str) -> Resource:
     )
     manager.http_filters.add(name="router", typed_config=pack(router_pb2.Router()))
     api_listener = api_listener_pb2.ApiListener(api_listener=pack(manager))
-    return make_resource(LISTENER, host, listener_pb2.Listener(name=host, api_listener=api_listener))
+    return make_resource(
+        LISTENER, service_hostname, listener_pb2.Listener(name=service_hostname, api_listener=api_listener)
+    )
 
 
 @lru_cache(maxsize=1)

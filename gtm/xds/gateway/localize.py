@@ -128,13 +128,14 @@ EndpointsByService = Mapping[ServiceKey, tuple[LocalEndpoint, ...]]
 class LocalizedAssignment:
     """An assignment with its local endpoints filled in, shared by all gateways of the cluster.
 
-    `selectors_by_cluster` covers the Envoy clusters that select a subset of the endpoints or a specific port.
+    `selectors_by_envoy_cluster` covers the Envoy clusters that select a subset of the endpoints or a specific
+    port.
     """
 
     manager_assignment: XdsSnapshot
     load_assignments: Mapping[str, Resource]
-    selectors_by_cluster: Mapping[str, EndpointSelector]
-    names_by_service: Mapping[ServiceKey, list[str]] = field(default_factory=dict)
+    selectors_by_envoy_cluster: Mapping[str, EndpointSelector]
+    eds_names_by_service: Mapping[ServiceKey, list[str]] = field(default_factory=dict)
     """The names of each service's load assignments."""
 
 
@@ -158,7 +159,7 @@ def add_local_endpoints(
     old = previous_result.manager_assignment.of(ENDPOINT) if previous_result else {}
     new = assignment.of(ENDPOINT)
     previous_endpoints = previous_result.load_assignments if previous_result else {}
-    previous_selectors = previous_result.selectors_by_cluster if previous_result else {}
+    previous_selectors = previous_result.selectors_by_envoy_cluster if previous_result else {}
     same_clusters = previous_result is not None and previous_result.manager_assignment.of(
         CLUSTER
     ) is assignment.of(CLUSTER)
@@ -176,7 +177,7 @@ def add_local_endpoints(
     if previous_result is not None and same_clusters and len(old) == len(new) and not removed_names(old, new):
         outdated = list(changed_resources(old, new))
         for key in changed_services:
-            outdated += previous_result.names_by_service.get(key, ())
+            outdated += previous_result.eds_names_by_service.get(key, ())
         updated = (
             UpdatedResources(previous_endpoints, {name: build(name) for name in outdated})
             if outdated
@@ -201,8 +202,8 @@ def add_local_endpoints(
     return LocalizedAssignment(
         manager_assignment=assignment,
         load_assignments=endpoints,
-        selectors_by_cluster=selectors,
-        names_by_service=names_by_service,
+        selectors_by_envoy_cluster=selectors,
+        eds_names_by_service=names_by_service,
     )
 
 
@@ -248,11 +249,11 @@ def _endpoint_selectors(assignment: XdsSnapshot) -> dict[str, EndpointSelector]:
 def _matching_endpoints(
     envoy_cluster_name: str,
     endpoints_by_service: EndpointsByService,
-    selectors_by_cluster: Mapping[str, EndpointSelector],
+    selectors_by_envoy_cluster: Mapping[str, EndpointSelector],
 ) -> tuple[LocalEndpoint, ...]:
     """Return the local endpoints of an Envoy cluster, with the target port for that cluster."""
     endpoints = endpoints_by_service.get(names.service_of(envoy_cluster_name), ())
-    selector = selectors_by_cluster.get(envoy_cluster_name)
+    selector = selectors_by_envoy_cluster.get(envoy_cluster_name)
     if selector is None:
         return endpoints
     matching = (endpoint for endpoint in endpoints if has_labels(endpoint.labels, selector.labels))

@@ -89,7 +89,7 @@ def poll_reply(request_id: int, levels_by_logger: Mapping[str, str]) -> bytes:
 
 
 def render_log_control(
-    *, node_id: str, admin_address: str, agent_cluster: str, admin_cluster: str
+    *, node_id: str, admin_address: str, agent_envoy_cluster: str, admin_envoy_cluster: str
 ) -> tuple[Json, Json]:
     """Return the static cluster and the static listener. `admin_address` is the admin interface's address."""
     # Envoys that share a network namespace need different sockets.
@@ -115,8 +115,8 @@ def render_log_control(
     }
     settings = {
         "node": node_id,
-        "agent": agent_cluster,
-        "admin": admin_cluster,
+        "agent": agent_envoy_cluster,
+        "admin": admin_envoy_cluster,
         "method": f"/{SERVICE}/{METHOD}",
     }
     route = {

@@ -78,8 +78,8 @@ class MetadataPins:
                 del self._pinned[value]
 
 
-def _metadata_values(resource: Resource) -> frozenset[bytes]:
-    assignment = endpoint_pb2.ClusterLoadAssignment.FromString(resource.body)
+def _metadata_values(load_assignment: Resource) -> frozenset[bytes]:
+    assignment = endpoint_pb2.ClusterLoadAssignment.FromString(load_assignment.body)
     return frozenset(
         endpoint.metadata.SerializeToString(deterministic=True)
         for locality in assignment.endpoints

@@ -45,7 +45,7 @@ class NackCause:
     rejected_content: bytes
     nack_message: str
     changed_documents: tuple[str, ...]
-    is_confirmed: bool = True
+    is_confirmed_cause: bool = True
     """False if other parts changed too. This part is then retried with the rest of its bisection group."""
     bisection_group: frozenset[PartKey] = frozenset()
 
@@ -64,7 +64,7 @@ def bisect_suspects(suspect_parts: Blames) -> dict[PartKey, NackCause]:
     units = sorted(suspect_parts)
     halves = map(frozenset, (units[: len(units) // 2], units[len(units) // 2 :]))
     return {
-        unit: replace(suspect_parts[unit], is_confirmed=len(units) == 1, bisection_group=half)
+        unit: replace(suspect_parts[unit], is_confirmed_cause=len(units) == 1, bisection_group=half)
         for half in halves
         for unit in sorted(half)
     }
@@ -191,18 +191,18 @@ def blame_whole_resource(
     return {unit: blame} if documents else {}
 
 
-def revert_trials(suspect_parts: Blames, spared_documents: set[str]) -> list[Blames]:
+def revert_trials(suspect_parts: Blames, documents_not_to_revert: set[str]) -> list[Blames]:
     """Return the sets of parts to try reverting: those of one document, then of two, and finally of all."""
     units_by_document: dict[str, set[PartKey]] = {}
     for unit, blame in suspect_parts.items():
-        for document in sorted(set(blame.changed_documents) - spared_documents):
+        for document in sorted(set(blame.changed_documents) - documents_not_to_revert):
             units_by_document.setdefault(document, set()).add(unit)
     groups = sorted(units_by_document.values(), key=len)
     partial_choices = (chosen for size in range(1, len(groups)) for chosen in combinations(groups, size))
     choices = (*islice(partial_choices, len(groups) + _MAX_COMBINED_TRIALS), groups)
     trials = dict.fromkeys(frozenset().union(*choice) for choice in choices)
     return [
-        {unit: replace(suspect_parts[unit], is_confirmed=False) for unit in sorted(trial)}
+        {unit: replace(suspect_parts[unit], is_confirmed_cause=False) for unit in sorted(trial)}
         for trial in trials
         if trial
     ]
@@ -222,9 +222,9 @@ def widely_applied_filters(published: XdsSnapshot) -> set[str]:
     return {document for document in documents if document.startswith(f"EnvoyFilter/{ROOT_NAMESPACE}/")}
 
 
-def content_of(resource: Resource, unit: PartKey) -> bytes | None:
-    """Return the content of `unit` in this version of the resource. None or empty means that it is absent."""
-    type_url, _, part = unit
+def content_of(resource: Resource, part_key: PartKey) -> bytes | None:
+    """Return a part's content in this version of the resource. None or empty means that it is absent."""
+    type_url, _, part = part_key
     if type_url != ROUTE and part.startswith(revert_jwt.PART_PREFIX):
         return revert_jwt.issuer_config(resource, part)
     if type_url == LISTENER and part.startswith(revert_access_logs.PART_PREFIX):

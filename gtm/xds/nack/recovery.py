@@ -136,11 +136,11 @@ def _next_suspects(blamed_parts: Blames) -> list[PartKey]:
         unit: blame for unit, blame in blamed_parts.items() if unit[0] == LISTENER and not unit[2]
     }
     confirmed_counts = Counter(
-        blame.changed_documents for blame in blamed_parts.values() if blame.is_confirmed
+        blame.changed_documents for blame in blamed_parts.values() if blame.is_confirmed_cause
     )
     halves: dict[frozenset[PartKey], list[PartKey]] = {}
     for unit, blame in (whole_listeners or blamed_parts).items():
-        if not blame.is_confirmed and confirmed_counts[blame.changed_documents] < _MAX_CONFIRMED_HOSTS:
+        if not blame.is_confirmed_cause and confirmed_counts[blame.changed_documents] < _MAX_CONFIRMED_HOSTS:
             halves.setdefault(blame.bisection_group, []).append(unit)
     return min(halves.values(), key=len, default=[])
 
@@ -149,7 +149,9 @@ def mark_blame_unconfirmed(state: NackRecoveryState) -> NackRecoveryState:
     """Retry all rejected parts for a newly connected Envoy. It may be newer, or have the missing file."""
     return replace(
         state,
-        blamed_parts={unit: replace(blame, is_confirmed=False) for unit, blame in state.blamed_parts.items()},
+        blamed_parts={
+            unit: replace(blame, is_confirmed_cause=False) for unit, blame in state.blamed_parts.items()
+        },
     )
 
 
@@ -184,7 +186,7 @@ def _record_nack(
     if not new_blames:
         # The resource was rejected with all suspects reverted, so they may be valid after all.
         new_blames = {
-            unit: replace(blame, is_confirmed=False)
+            unit: replace(blame, is_confirmed_cause=False)
             for unit, blame in _blamed_in(state, resource).items()
             if unit[2]
         }
@@ -374,5 +376,5 @@ def documents_by_nack(state: NackRecoveryState) -> dict[tuple[str, str], tuple[s
 def blamed_documents(state: NackRecoveryState, type_url: str) -> dict[str, str]:
     """Return the documents blamed for NACKs of one type, sorted, each with its NACK message."""
     blames = [blame for unit, blame in state.blamed_parts.items() if unit[0] == type_url]
-    likeliest = [blame for blame in blames if blame.is_confirmed] or blames
+    likeliest = [blame for blame in blames if blame.is_confirmed_cause] or blames
     return dict(sorted((name, blame.nack_message) for blame in likeliest for name in blame.changed_documents))

@@ -29,14 +29,14 @@ def log_files_in_nack(nack_message: str) -> set[str]:
 
 
 @lru_cache(maxsize=64)
-def remove_log_file(listener: Resource, log_file: str) -> Resource:
+def remove_log_file(listener: Resource, file_prefixed_path: str) -> Resource:
     """Return the listener without the access logs for the file, or the same object if it has none."""
     message = Listener.FromString(listener.body)
     config = FileAccessLog()
     was_removed = False
     for logs in _access_log_lists(message):
         for index in reversed(range(len(logs))):
-            if logs[index].typed_config.Unpack(config) and PART_PREFIX + config.path == log_file:
+            if logs[index].typed_config.Unpack(config) and PART_PREFIX + config.path == file_prefixed_path:
                 del logs[index]
                 was_removed = True
     return make_resource(LISTENER, listener.name, message) if was_removed else listener

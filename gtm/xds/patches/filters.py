@@ -32,16 +32,17 @@ _GATEWAY_FILTER_NAMES = {"envoy.filters.http.rbac": ACCESS_FILTER, "envoy.filter
 
 
 def apply_to_filter_list(
-    filters: list[Filter], patch: Patch, matched_name: str, *, max_index: int
+    filters: list[Filter], patch: Patch, filter_name_to_match: str, *, max_insertion_index: int
 ) -> tuple[list[Filter], bool]:
-    """Return the patched filters and whether the patch matched. Nothing is inserted after `max_index`."""
+    """Return the patched filters and whether the patch matched."""
     matches = [
         index
         for index, candidate in enumerate(filters)
-        if matched_name and canonical_filter_name(candidate.name) == canonical_filter_name(matched_name)
+        if filter_name_to_match
+        and canonical_filter_name(candidate.name) == canonical_filter_name(filter_name_to_match)
     ]
     if not matches and (
-        patch.operation in {"REMOVE", "REPLACE"} or (matched_name and patch.operation != "ADD")
+        patch.operation in {"REMOVE", "REPLACE"} or (filter_name_to_match and patch.operation != "ADD")
     ):
         return filters, False
     if patch.operation == "REMOVE":
@@ -52,9 +53,9 @@ def apply_to_filter_list(
     index_by_operation = {
         "INSERT_FIRST": 0,
         "INSERT_BEFORE": matches[0] if matches else 0,
-        "INSERT_AFTER": matches[0] + 1 if matches else max_index,
+        "INSERT_AFTER": matches[0] + 1 if matches else max_insertion_index,
     }
-    index = min(index_by_operation.get(patch.operation, max_index), max_index)
+    index = min(index_by_operation.get(patch.operation, max_insertion_index), max_insertion_index)
     return [*filters[:index], value, *filters[index:]], True
 
 
@@ -119,10 +120,12 @@ def patch_http_filters(
     return ""
 
 
-def _find_filter_indexes(filters: list[hcm_pb2.HttpFilter], patch: Patch, matched_name: str) -> list[int]:
+def _find_filter_indexes(
+    filters: list[hcm_pb2.HttpFilter], patch: Patch, filter_name_to_match: str
+) -> list[int]:
     """Return the indexes of the filters with an Istio or Envoy name, preferring the patch's own scope.
     Scoped filters of other namespaces never match."""
-    name = canonical_filter_name(matched_name)
+    name = canonical_filter_name(filter_name_to_match)
     gateway_name, namespace_prefix = (
         _GATEWAY_FILTER_NAMES.get(name, name),
         f"{name} {patch.envoy_filter_key.namespace}/",
@@ -131,7 +134,7 @@ def _find_filter_indexes(filters: list[hcm_pb2.HttpFilter], patch: Patch, matche
     added_by_patches = [
         index
         for index, filter_name in enumerate(names)
-        if matched_name and filter_name.startswith(f"{name} ")
+        if filter_name_to_match and filter_name.startswith(f"{name} ")
     ]
     scoped = [
         index

@@ -43,10 +43,10 @@ def diff_footprint(before: Listener, after: Listener) -> set[str]:
     return footprint
 
 
-def write_footprint(listener: Listener, envoy_filter_key: str, footprint_keys: Iterable[str]) -> None:
+def write_footprint(listener: Listener, envoy_filter_key: str, changed_field_paths: Iterable[str]) -> None:
     """Store an EnvoyFilter's footprint in the listener, replacing any previous one."""
     metadata = listener.metadata.filter_metadata
-    if text := "\n".join(sorted(footprint_keys)):
+    if text := "\n".join(sorted(changed_field_paths)):
         metadata[_METADATA_KEY].fields[envoy_filter_key].string_value = text
     elif _read_footprint(listener, envoy_filter_key):
         del metadata[_METADATA_KEY].fields[envoy_filter_key]
@@ -54,10 +54,12 @@ def write_footprint(listener: Listener, envoy_filter_key: str, footprint_keys: I
             del metadata[_METADATA_KEY]
 
 
-def envoy_filters_with_footprint(listener: Resource, field_name: str = "") -> set[str]:
+def envoy_filters_with_footprint(listener: Resource, changed_field_filter: str = "") -> set[str]:
     """Return the EnvoyFilters that have a footprint in the listener, or only those that changed one field."""
     footprints = Listener.FromString(listener.body).metadata.filter_metadata[_METADATA_KEY].fields
-    return {document for document, text in footprints.items() if f".{field_name}" in text.string_value}
+    return {
+        document for document, text in footprints.items() if f".{changed_field_filter}" in text.string_value
+    }
 
 
 def revert_footprint(listener: Listener, envoy_filter_key: str, last_acked: Listener) -> None:
@@ -83,30 +85,34 @@ def revert_footprint(listener: Listener, envoy_filter_key: str, last_acked: List
 
 
 def _revert_list_items(
-    current_message: Message, acked_message: Message, field_name: str, footprint_keys: AbstractSet[str]
+    current_message: Message, acked_message: Message, field_name: str, changed_field_paths: AbstractSet[str]
 ) -> None:
     items: MutableSequence[Message] = getattr(current_message, field_name)
     old_items = [
         (_footprint_key(acked_message, field_name, item), item) for item in getattr(acked_message, field_name)
     ]
     for index in reversed(range(len(items))):
-        if _is_within(_footprint_key(current_message, field_name, items[index]), footprint_keys):
+        if _is_within(_footprint_key(current_message, field_name, items[index]), changed_field_paths):
             del items[index]
     for index, (key, item) in reversed(list(enumerate(old_items))):
-        if _is_within(key, footprint_keys):
+        if _is_within(key, changed_field_paths):
             current_keys = [_footprint_key(current_message, field_name, current) for current in items]
             items.insert(
                 _index_before([follower for follower, _ in old_items[index + 1 :]], current_keys), item
             )
 
 
-def _index_before(following_keys: list[str], current_keys: list[str]) -> int:
-    """Return the index of the first of `following_keys` that is still present, even if it was modified."""
-    current_names = list(map(_without_hash, current_keys))
-    for key in following_keys:
+def _index_before(following_item_paths: list[str], current_item_paths: list[str]) -> int:
+    """Return the index of the first following item that is still present, even if it was modified."""
+    current_names = list(map(_without_hash, current_item_paths))
+    for key in following_item_paths:
         if _without_hash(key) in current_names:
-            return current_keys.index(key) if key in current_keys else current_names.index(_without_hash(key))
-    return 0 if following_keys else len(current_keys)
+            return (
+                current_item_paths.index(key)
+                if key in current_item_paths
+                else current_names.index(_without_hash(key))
+            )
+    return 0 if following_item_paths else len(current_item_paths)
 
 
 def _read_footprint(listener: Listener, envoy_filter_key: str) -> list[str]:
@@ -188,9 +194,9 @@ def _hash(message: Message) -> str:
     return sha256(message.SerializeToString(deterministic=True)).hexdigest()[:12]
 
 
-def _without_hash(footprint_key: str) -> str:
-    return footprint_key.partition("#")[0]
+def _without_hash(field_path: str) -> str:
+    return field_path.partition("#")[0]
 
 
-def _is_within(footprint_key: str, footprint_keys: AbstractSet[str]) -> bool:
-    return footprint_key in footprint_keys or _without_hash(footprint_key) in footprint_keys
+def _is_within(field_path: str, changed_field_paths: AbstractSet[str]) -> bool:
+    return field_path in changed_field_paths or _without_hash(field_path) in changed_field_paths

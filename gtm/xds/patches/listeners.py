@@ -162,7 +162,7 @@ def _patch_listener_filters(message: listener_pb2.Listener, patch: Patch) -> str
     name = match.listener_filter if match is not None else ""
     assert isinstance(patch.value, listener_components_pb2.ListenerFilter | None)
     filters, has_matched = apply_to_filter_list(
-        list(message.listener_filters), patch, name, max_index=len(message.listener_filters)
+        list(message.listener_filters), patch, name, max_insertion_index=len(message.listener_filters)
     )
     return write_filters(message, "listener_filters", filters) if has_matched else None
 
@@ -220,7 +220,7 @@ def _patch_network_filters(message: listener_pb2.Listener, patch: Patch) -> str 
                     has_matched = True
             continue
         filters, changed = apply_to_filter_list(
-            list(chain.filters), patch, name, max_index=_last_insertion_index(chain)
+            list(chain.filters), patch, name, max_insertion_index=_last_insertion_index(chain)
         )
         if changed:
             write_filters(chain, "filters", filters)

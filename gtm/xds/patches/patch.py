@@ -211,7 +211,7 @@ class Patch:
 def index_patches(patches: Iterable[Patch]) -> Index[PatchTarget, Patch]:
     return Index(
         patches,
-        required_keys=_required_index_keys,
+        alternative_key_sets=_required_index_keys,
         subject_keys=_target_index_keys,
         is_match=lambda target, patch: patch.covers(target),
     )

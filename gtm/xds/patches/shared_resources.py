@@ -108,7 +108,7 @@ def _validate_on_listeners(
         listeners.build_egress_listener("cluster", jwt_policies, telemetry),
         listeners.build_public_listener("cluster", CountedLocalities(), public_jwt_policies, telemetry),
         listeners.build_ingress_listener(
-            "cluster", ["spiffe://domain/gateway"], jwt_policies, telemetry, plaintext=True
+            "cluster", ["spiffe://domain/gateway"], jwt_policies, telemetry, accepts_plaintext=True
         ),
     ):
         patch_listener(resource, patches, results)

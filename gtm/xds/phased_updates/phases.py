@@ -89,7 +89,7 @@ class RouteState:
     published: ParsedRouteConfig
     in_flight: tuple[InFlightRoutes, ...] = ()
     acked: ParsedRouteConfig | None = None
-    version_serial: int = 0
+    version_suffix_counter: int = 0
 
     @property
     def referenced_clusters(self) -> frozenset[str]:
@@ -271,7 +271,7 @@ def _route_step(
     route_config_name: str,
     resource: Resource,
     acked_by_type: AckedVersions,
-    retained_host_names: list[str],
+    removed_hosts_to_keep: list[str],
     now_s: float,
 ) -> tuple[RouteState, list[SwitchKey]]:
     previous_state = state.route_states.get(route_config_name)
@@ -301,7 +301,7 @@ def _route_step(
             return is_late and host.name in old and with_current_policies(old[host.name], host) is None
 
         composed = compose_virtual_hosts(
-            old, desired_config.hosts, is_ready=ready, retained_host_names=retained_host_names
+            old, desired_config.hosts, is_ready=ready, removed_hosts_to_keep=removed_hosts_to_keep
         )
         hosts, waiting_host_names = composed.hosts, composed.waiting_host_names
         if with_new_policies := {
@@ -378,7 +378,7 @@ def _publish_route_config(
         return replace(previous_state, desired=desired_config)
     used = {flight.route_config.resource.version for flight in previous_state.in_flight}
     used |= {previous_state.acked.resource.version} if previous_state.acked else set()
-    serial = previous_state.version_serial
+    serial = previous_state.version_suffix_counter
     if previous_state.in_flight and config_to_publish.resource.version in used:
         # The content returned to an earlier version. A new version string keeps the two ACKs distinct.
         serial += 1
@@ -399,7 +399,7 @@ def _publish_route_config(
         published=config_to_publish,
         in_flight=flights,
         acked=previous_state.acked,
-        version_serial=serial,
+        version_suffix_counter=serial,
     )
 
 

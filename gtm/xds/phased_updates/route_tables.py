@@ -128,11 +128,11 @@ def compose_virtual_hosts(
     new_hosts: Mapping[str, ParsedVirtualHost],
     *,
     is_ready: Callable[[ParsedVirtualHost], bool],
-    retained_host_names: Iterable[str] = (),
+    removed_hosts_to_keep: Iterable[str] = (),
 ) -> ComposedVirtualHosts:
     """Switch each virtual host that is ready. The others keep their old version, or are omitted if new.
 
-    `retained_host_names` names removed virtual hosts that stay for now, unless another host claims one of
+    `removed_hosts_to_keep` names removed virtual hosts that stay for now, unless another host claims one of
     their domains. A virtual host also waits while a host that has not switched still has one of its domains.
     """
     if old_hosts is new_hosts:
@@ -156,7 +156,7 @@ def compose_virtual_hosts(
     claimed = set().union(*(host.domains for host in hosts.values()))
     hosts |= {
         name: old_hosts[name]
-        for name in retained_host_names
+        for name in removed_hosts_to_keep
         if name in old_hosts and not old_hosts[name].domains & claimed
     }
     return ComposedVirtualHosts(hosts=hosts, waiting_host_names=frozenset(changed - switching))

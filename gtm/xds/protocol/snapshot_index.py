@@ -31,10 +31,10 @@ class TypeIndex:
     change_serial: int = 0
     changed_names_history: tuple[frozenset[str], ...] = ()
 
-    def changed_since(self, serial: int) -> frozenset[str] | None:
-        """Return the names that may have changed since `serial`, or None if the history is too short."""
-        behind = self.change_serial - serial
-        if serial == NEVER or behind > len(self.changed_names_history):
+    def changed_since(self, last_compared_serial: int) -> frozenset[str] | None:
+        """Return the names that may have changed since that serial, or None if the history is too short."""
+        behind = self.change_serial - last_compared_serial
+        if last_compared_serial == NEVER or behind > len(self.changed_names_history):
             return None
         return frozenset().union(*self.changed_names_history[len(self.changed_names_history) - behind :])
 

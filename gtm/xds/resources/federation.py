@@ -135,11 +135,11 @@ def _host(
 
 
 def _partner_route(
-    partner: Partner, remote_service: RemoteServicePart, port: int
+    partner: Partner, remote_service: RemoteServicePart, additional_port: int
 ) -> route_components_pb2.Route:
-    """Build the route for requests that name an additional `port`, or the default route if `port` is 0."""
+    """Build the route for requests that name `additional_port`, or the default route if it is 0."""
     route = route_components_pb2.Route(
-        name=f"partner {port}" if port else "partner",
+        name=f"partner {additional_port}" if additional_port else "partner",
         match=route_components_pb2.RouteMatch(prefix="/"),
         route=route_components_pb2.RouteAction(
             cluster=names.partner_cluster(partner.name),
@@ -150,10 +150,10 @@ def _partner_route(
         # gtm's internal routing headers have no meaning at a partner, so they are removed.
         request_headers_to_remove=[names.SERVICE_HEADER, names.SUBSET_HEADER, names.CLIENTS_HEADER],
     )
-    if port:
-        route.match.headers.append(route_actions.authority_matcher(f"[^:]+:{port}"))
+    if additional_port:
+        route.match.headers.append(route_actions.authority_matcher(f"[^:]+:{additional_port}"))
         subset_header = route_actions.header_value_option(
-            names.SUBSET_HEADER, names.subset_header_value("", port)
+            names.SUBSET_HEADER, names.subset_header_value("", additional_port)
         )
         route.request_headers_to_add.append(subset_header)
     return route
@@ -170,7 +170,7 @@ def _retry() -> route_components_pb2.RetryPolicy:
     return policy
 
 
-def _partner_cluster(partner: Partner, outbound_settings: OutboundPart, server_name: str) -> Resource:
+def _partner_cluster(partner: Partner, outbound_settings: OutboundPart, sni: str) -> Resource:
     name = names.partner_cluster(partner.name)
     options = http_protocol_options_pb2.HttpProtocolOptions()
     # ALPN selects HTTP/2 if the partner offers it, and HTTP/1.1 otherwise.
@@ -191,7 +191,7 @@ def _partner_cluster(partner: Partner, outbound_settings: OutboundPart, server_n
         respect_dns_ttl=True,
         per_connection_buffer_limit_bytes=uint32(http_limits.CONNECTION_BUFFER_BYTES),
         transport_socket=transport_socket.partner_upstream_socket(
-            names.partner_gateway_trust_secret(partner.name), server_name
+            names.partner_gateway_trust_secret(partner.name), sni
         ),
         circuit_breakers=default_circuit_breakers(),
         outlier_detection=outlier_detection(),

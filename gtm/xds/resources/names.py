@@ -157,15 +157,15 @@ class ListenerName(StrEnum):
     EGRESS = "egress"
 
 
-def _name_stem(service: ServiceKey, subset: str, port: int) -> str:
-    """Return the name stem for a service, subset and port. `port` is 0 for the first port."""
-    service_port = f"{service}{_AT}{port}" if port else str(service)
+def _name_stem(service: ServiceKey, subset: str, additional_port: int) -> str:
+    """Return the name stem for a service, subset and port. `additional_port` is 0 for the first port."""
+    service_port = f"{service}{_AT}{additional_port}" if additional_port else str(service)
     return f"{service_port}|{subset}" if subset else service_port
 
 
-def egress_cluster(service: ServiceKey, subset: str = "", port: int = 0) -> str:
+def egress_cluster(service: ServiceKey, subset: str = "", additional_port: int = 0) -> str:
     """Return the name of the Envoy cluster that balances a service or subset across all clusters."""
-    return f"{_name_stem(service, subset, port)}{_EGRESS}"
+    return f"{_name_stem(service, subset, additional_port)}{_EGRESS}"
 
 
 def pinned_cluster(envoy_cluster_name: str, cluster: ClusterName) -> str:
@@ -198,8 +198,8 @@ def is_service_entry_host(service: ServiceKey) -> bool:
     return "." in service.name
 
 
-def local_cluster(service: ServiceKey, subset: str = "", port: int = 0) -> str:
-    return f"{_name_stem(service, subset, port)}{_LOCAL}"
+def local_cluster(service: ServiceKey, subset: str = "", additional_port: int = 0) -> str:
+    return f"{_name_stem(service, subset, additional_port)}{_LOCAL}"
 
 
 def local_cluster_for(envoy_cluster_name: str) -> str:
@@ -212,9 +212,9 @@ def limiter_listener(envoy_cluster_name: str) -> str:
     return local_cluster_for(envoy_cluster_name).removesuffix(_LOCAL) + "|limiter"
 
 
-def subset_header_value(subset: str, port: int = 0) -> str:
+def subset_header_value(subset: str, additional_port: int = 0) -> str:
     """Return the subset header's value: the subset, prefixed with the number of an additional port."""
-    return f"{port}/{subset}" if port else subset
+    return f"{additional_port}/{subset}" if additional_port else subset
 
 
 def tcp_host(service: ServiceKey, port: int, subset: str = "") -> str:
@@ -227,9 +227,9 @@ def local_tcp_cluster(service: ServiceKey, port: int, subset: str = "") -> str:
     return local_tcp_name(tcp_host(service, port, subset))
 
 
-def local_tcp_name(server_name: str) -> str:
+def local_tcp_name(sni: str) -> str:
     """Return the name of the local cluster that an SNI routes to."""
-    return f"{server_name}{_LOCAL}"
+    return f"{sni}{_LOCAL}"
 
 
 def port_listener(port: int) -> str:
@@ -242,8 +242,8 @@ def port_of(listener_name: str) -> int:
     return int(port) if port != listener_name and port.isdecimal() else 0
 
 
-def is_local_cluster(name: str) -> bool:
-    return name.endswith(_LOCAL)
+def is_local_cluster(envoy_cluster_name: str) -> bool:
+    return envoy_cluster_name.endswith(_LOCAL)
 
 
 def is_service_virtual_host(virtual_host_name: str) -> bool:
@@ -279,9 +279,9 @@ def internal_host(service: ServiceKey) -> str:
     return f"{service.name}.{service.namespace}.global"
 
 
-def service_of(cluster_or_host_name: str) -> ServiceKey:
+def service_of(envoy_cluster_or_vhost_name: str) -> ServiceKey:
     """Return the service of an Envoy cluster or virtual host. Raise ValueError for any other name."""
-    head = cluster_or_host_name.partition("|")[0]
+    head = envoy_cluster_or_vhost_name.partition("|")[0]
     if head.endswith(TCP_DOMAIN):
         _, _, service, namespace, _ = head.split(".", 4)
         return ServiceKey(namespace, service)

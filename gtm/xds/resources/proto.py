@@ -42,9 +42,9 @@ def seconds(value: float) -> duration_pb2.Duration:
     return duration
 
 
-def set_seconds(duration: duration_pb2.Duration, value: float) -> None:
+def set_seconds(duration: duration_pb2.Duration, duration_s: float) -> None:
     """Set an existing Duration, rounded to the millisecond."""
-    whole_seconds, milliseconds = divmod(round(value * 1000), 1000)
+    whole_seconds, milliseconds = divmod(round(duration_s * 1000), 1000)
     duration.seconds, duration.nanos = whole_seconds, milliseconds * 1_000_000
 
 

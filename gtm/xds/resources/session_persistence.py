@@ -117,7 +117,7 @@ def session_assignments(
     load_assignment: Resource,
     service: Service,
     local_cluster: ClusterName,
-    clusters_with_sessions: Collection[ClusterName],
+    healthy_session_clusters: Collection[ClusterName],
 ) -> Iterator[Resource]:
     """Yield the load assignment for new sessions, and then its pinned copies."""
     for pinned in ("", *service.session_persistence.clusters):
@@ -128,7 +128,7 @@ def session_assignments(
             )
             if cluster != pinned:
                 _add_session_values(group, service.session_persistence.sessions, cluster)
-            if cluster == pinned and cluster in clusters_with_sessions:
+            if cluster == pinned and cluster in healthy_session_clusters:
                 group.priority, group.load_balancing_weight.value = 0, FULL_WEIGHT
             else:
                 group.priority += 1

@@ -133,13 +133,13 @@ def configure_virtual_host(host: route_components_pb2.VirtualHost, context: Host
                 target.typed_per_filter_config[_SET_FILTER].CopyFrom(pack(_set_target()))
 
 
-def _read_target(host_regex: str, port: int) -> header_to_metadata_pb2.Config:
-    """Copy the authority's name to metadata, with `port`. Any other authority yields an invalid name."""
+def _read_target(host_regex: str, upstream_port: int) -> header_to_metadata_pb2.Config:
+    """Copy the authority's name to metadata, with the port. Any other authority yields an invalid name."""
     config = header_to_metadata_pb2.Config()
     value = config.request_rules.add(header=":authority").on_header_present
     value.metadata_namespace, value.key = _READ_FILTER, "target"
     value.regex_value_rewrite.pattern.regex = f"^(?:((?i:{host_regex}))(?::[0-9]+)?|.*)$"
-    value.regex_value_rewrite.substitution = rf"\1:{port}"
+    value.regex_value_rewrite.substitution = rf"\1:{upstream_port}"
     return config
 
 

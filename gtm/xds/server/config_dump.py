@@ -70,11 +70,11 @@ def resource_statuses(
 
 
 def mark_rejected_statuses(
-    statuses: Iterable[ResourceStatus], nack_messages: Mapping[tuple[str, str], str]
+    statuses: Iterable[ResourceStatus], nack_by_type_and_name: Mapping[tuple[str, str], str]
 ) -> Iterator[ResourceStatus]:
     """Mark the rows with a NACK message as errors, even though the client has ACKed a reverted version."""
     for status in statuses:
-        nack_message = nack_messages.get((status.type_url, status.name))
+        nack_message = nack_by_type_and_name.get((status.type_url, status.name))
         yield (
             status
             if nack_message is None

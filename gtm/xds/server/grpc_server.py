@@ -123,7 +123,7 @@ class XdsServer:
     - `authenticate_headers` returns a peer's identity from its request headers, instead of its certificate.
       It raises
       PermissionError to reject the peer, or ConnectionAbortedError if it cannot decide now.
-    - `push_assignments` serves agents with an `AssignmentStream`, which is cheaper and reports no status.
+    - `use_assignment_streams` gives agents an `AssignmentStream`, which is cheaper and reports no status.
     """
 
     def __init__(
@@ -142,9 +142,9 @@ class XdsServer:
         extra_services: Sequence[Callable[[grpc.aio.Server], None]] = (),
         control_plane_id: str = "",
         authenticate_headers: Callable[[Mapping[str, str]], Awaitable[PeerIdentity]] | None = None,
-        push_assignments: bool = False,
+        use_assignment_streams: bool = False,
     ) -> None:
-        self._push_assignments = push_assignments
+        self._push_assignments = use_assignment_streams
         self._agent_streams: set[AssignmentStream] = set()
         self._authenticate = authenticate_headers
         self._snapshots = snapshots
@@ -407,13 +407,13 @@ class _Metrics:
 
         self._metrics_by_type: dict[str, tuple[Counter, Histogram, Histogram]] = {}
 
-    def record_sent(self, response: XdsResponse, age_s: float) -> None:
+    def record_sent(self, response: XdsResponse, push_latency_s: float) -> None:
         responses, latency, _ = self._for_type(response.type_url)
         responses.inc()
-        latency.observe(age_s)
+        latency.observe(push_latency_s)
 
-    def record_ack_or_nack(self, type_url: str, lag_s: float) -> None:
-        self._for_type(type_url)[2].observe(lag_s)
+    def record_ack_or_nack(self, type_url: str, ack_latency_s: float) -> None:
+        self._for_type(type_url)[2].observe(ack_latency_s)
 
     def _for_type(self, type_url: str) -> tuple[Counter, Histogram, Histogram]:
         """Return a type's labelled metrics. They are cached because a lookup costs as much as an update."""

@@ -118,7 +118,7 @@ class AttemptCounts(NamedTuple):
     latency_bucket_counts: Sequence[int]
     failed_or_4xx_count: int = 0
     waiting_bucket_counts: Sequence[int] = ()
-    counts_by_status: Mapping[int, int] = {}
+    error_counts_by_http_status: Mapping[int, int] = {}
     late_success_count: int = 0
     late_error_count: int = 0
 
@@ -142,11 +142,11 @@ class GatewayLoad:
     attempts_interval_s: float = 0.0
 
 
-def render_stats_sink(*, node_id: str, upstream_cluster: str, interval_s: float = INTERVAL_S) -> Json:
+def render_stats_sink(*, node_id: str, sink_envoy_cluster: str, interval_s: float = INTERVAL_S) -> Json:
     """Return the bootstrap fields that make a gateway report its load to an Envoy cluster."""
     sink = {
         "@type": _SINK,
-        "grpc_service": {"envoy_grpc": {"cluster_name": upstream_cluster}},
+        "grpc_service": {"envoy_grpc": {"cluster_name": sink_envoy_cluster}},
         "resource_detectors": [
             {
                 "name": "node",
@@ -241,16 +241,16 @@ class _AttemptStats:
     """The statistics of one series in a report."""
 
     error_count: int = 0
-    ended_bucket_counts: Sequence[int] = ()
-    failed_bucket_counts: Sequence[int] = ()
+    ended_latency_buckets: Sequence[int] = ()
+    failed_latency_buckets: Sequence[int] = ()
     waiting_count_by_age_ms: dict[str, int] = field(default_factory=dict)
-    counts_by_status: dict[int, int] = field(default_factory=dict)
+    error_counts_by_http_status: dict[int, int] = field(default_factory=dict)
 
     def add_histogram(self, stat_tags: Mapping[str, str], bucket_counts: Sequence[int]) -> None:
         if SERIES_TAG in stat_tags:
-            self.ended_bucket_counts = list(bucket_counts)
+            self.ended_latency_buckets = list(bucket_counts)
         else:
-            self.failed_bucket_counts = list(bucket_counts)
+            self.failed_latency_buckets = list(bucket_counts)
 
     def add_counter(self, stat_tags: Mapping[str, str], counter_delta: int) -> None:
         if SERIES_TAG in stat_tags:
@@ -258,12 +258,16 @@ class _AttemptStats:
         elif names.WAITED_TAG in stat_tags:
             self.waiting_count_by_age_ms[stat_tags[names.WAITED_TAG]] = counter_delta
         elif status := _failure_status(stat_tags):
-            self.counts_by_status[status] = self.counts_by_status.get(status, 0) + counter_delta
+            self.error_counts_by_http_status[status] = (
+                self.error_counts_by_http_status.get(status, 0) + counter_delta
+            )
 
     def counts(self, service: ServiceKey, subset: str, caller_class: str) -> AttemptCounts:
         succeeded = [
             max(0, ended - failed)
-            for ended, failed in zip_longest(self.ended_bucket_counts, self.failed_bucket_counts, fillvalue=0)
+            for ended, failed in zip_longest(
+                self.ended_latency_buckets, self.failed_latency_buckets, fillvalue=0
+            )
         ]
         latency = succeeded[:UNANSWERED_BUCKET]
         return AttemptCounts(
@@ -272,13 +276,13 @@ class _AttemptStats:
             caller_class,
             self.error_count,
             latency,
-            failed_or_4xx_count=sum(self.ended_bucket_counts[:UNANSWERED_BUCKET]) - sum(latency),
+            failed_or_4xx_count=sum(self.ended_latency_buckets[:UNANSWERED_BUCKET]) - sum(latency),
             waiting_bucket_counts=[
                 self.waiting_count_by_age_ms.get(str(age_ms), 0) for age_ms in names.WAITED_MS
             ],
-            counts_by_status=self.counts_by_status,
+            error_counts_by_http_status=self.error_counts_by_http_status,
             late_success_count=sum(succeeded[UNANSWERED_BUCKET:]),
-            late_error_count=min(self.error_count, sum(self.failed_bucket_counts[UNANSWERED_BUCKET:-1])),
+            late_error_count=min(self.error_count, sum(self.failed_latency_buckets[UNANSWERED_BUCKET:-1])),
         )
 
 
@@ -324,10 +328,12 @@ def _read_ejected(export_request: _Untyped) -> dict[str, int]:
     return ejected
 
 
-def _read_listener_traffic(export_request: _Untyped, client_rps: float | None) -> dict[str, SideTraffic]:
+def _read_listener_traffic(
+    export_request: _Untyped, routed_public_rps: float | None
+) -> dict[str, SideTraffic]:
     """Return the traffic of each listener.
 
-    If `client_rps` is known, it replaces the public request rate, which includes stray internet
+    If `routed_public_rps` is known, it replaces the public request rate, which includes stray internet
     traffic.
     """
     values_by_listener: dict[str, dict[str, float]] = {}
@@ -346,8 +352,8 @@ def _read_listener_traffic(export_request: _Untyped, client_rps: float | None) -
         if listener in set(ListenerName)
     }
     public = traffic.get(ListenerName.PUBLIC)
-    if public is not None and client_rps is not None:
-        rate = round(client_rps, 2)
+    if public is not None and routed_public_rps is not None:
+        rate = round(routed_public_rps, 2)
         traffic[ListenerName.PUBLIC] = msgspec.structs.replace(public, requests_per_second=rate)
     return traffic
 

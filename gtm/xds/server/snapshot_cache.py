@@ -54,10 +54,13 @@ class SnapshotCache:
         self.on_watch: Callable[[str], None] = lambda _view: None
         """Called with the view of each new watch, so that a publisher can build views on demand."""
 
-    def publish(self, view_name: str, snapshot: XdsSnapshot, *, wake_others: bool = True) -> None:
+    def publish(
+        self, view_name: str, snapshot: XdsSnapshot, *, wake_pending_of_all_views: bool = True
+    ) -> None:
         """Replace a view's snapshot, and wake its streams if any resource changed.
 
-        `wake_others` also wakes the unserved streams of other views, in case they depend on this one.
+        `wake_pending_of_all_views` also wakes the unserved streams of other views, in case they depend on
+        this one.
         """
         entry = self._entries.get(view_name)
         changed = entry is None or _differs(entry.snapshot, snapshot)
@@ -68,7 +71,7 @@ class SnapshotCache:
             entry.changed_at_s = time.monotonic()
             for watch in self._watches.get(view_name, ()):
                 watch.wake.set()
-        self.wake_pending(None if wake_others else view_name)
+        self.wake_pending(None if wake_pending_of_all_views else view_name)
 
     def withdraw(self, view_name: str) -> None:
         """Remove a view. Its streams end, and new streams wait until the view is published again."""

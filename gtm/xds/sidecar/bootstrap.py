@@ -31,18 +31,18 @@ def render_sidecar_bootstrap(
     cluster: ClusterName,
     agent_address: str,
     admin_address: str,
-    secrets_directory: PurePath,
+    sds_files_directory: PurePath,
     options: SidecarOptions,
     memory_limit_bytes: int = 0,
 ) -> str:
     """Return the bootstrap as JSON. Raises ValueError for a malformed address.
 
-    `secrets_directory` has the files from `render_sidecar_secrets`. `memory_limit_bytes` turns on the
+    `sds_files_directory` has the files from `render_sidecar_secrets`. `memory_limit_bytes` turns on the
     overload manager; 0 = no limit.
     """
     generic = {
         "@type": f"{_TYPES}.http.injected_credentials.generic.v3.Generic",
-        "credential": file_secret_reference(secrets_directory, _CREDENTIAL),
+        "credential": file_secret_reference(sds_files_directory, _CREDENTIAL),
         "header": CREDENTIAL_HEADER,
     }
     injector = {
@@ -54,7 +54,7 @@ def render_sidecar_bootstrap(
         {"name": "envoy.filters.http.credential_injector", "typed_config": injector},
         {"name": "envoy.filters.http.upstream_codec", "typed_config": codec},
     ]
-    trust: Json = {"validation_context_sds_secret_config": file_secret_reference(secrets_directory, _TRUST)}
+    trust: Json = {"validation_context_sds_secret_config": file_secret_reference(sds_files_directory, _TRUST)}
     document = {
         "node": {"id": node_id, "cluster": cluster, "metadata": options.to_metadata()},
         **admin_and_limits(admin_address, memory_limit_bytes),

@@ -85,14 +85,14 @@ def intercepted_services(
 
 
 def build_interception(
-    intercepted: InterceptedServices, namespace: str, options: SidecarOptions
+    intercepted: InterceptedServices, pod_namespace: str, options: SidecarOptions
 ) -> list[Resource]:
-    """Build an injected sidecar's additional resources. `namespace` must be the authenticated workload's."""
+    """Build an injected sidecar's additional resources. `pod_namespace` must be authenticated."""
     resources = [
         _original_destination_cluster(),
         _fallback_cluster(),
         *_outbound_resources(intercepted, options.ip_families),
-        *_inbound_resources(intercepted, namespace, options),
+        *_inbound_resources(intercepted, pod_namespace, options),
     ]
     if intercepted.trust_secret is not None:
         resources.append(intercepted.trust_secret)
@@ -158,7 +158,7 @@ def _outbound_resources(
     routes = []
     for service, packed in intercepted.services_with_resources:
         for port in _service_ports(service, packed):
-            if service.cluster_ips and port.outbound_routes is not None:
+            if service.intercepted_cluster_ips and port.outbound_routes is not None:
                 routes.append(port.outbound_routes)
                 listener.filter_chains.append(_http_chain(service, port.number, port.outbound_routes.name))
     return (make_resource(LISTENER, listener.name, listener), *routes)
@@ -171,14 +171,14 @@ def _http_chain(
     manager.stat_prefix = "intercepted"  # Separate statistics would cost memory for each service.
     chain = listener_components_pb2.FilterChain(filters=[http.manager_filter(manager)])
     chain.filter_chain_match.destination_port.value = port
-    for address in service.cluster_ips:
+    for address in service.intercepted_cluster_ips:
         prefix = chain.filter_chain_match.prefix_ranges.add(address_prefix=address)
         prefix.prefix_len.value = ip_address(address).max_prefixlen
     return chain
 
 
 def _inbound_resources(
-    intercepted: InterceptedServices, namespace: str, options: SidecarOptions
+    intercepted: InterceptedServices, pod_namespace: str, options: SidecarOptions
 ) -> Iterator[Resource]:
     """Yield the inbound listener, and the listeners of container ports to which it hands connections."""
     capture = _capture_listener("inbound-capture")
@@ -186,7 +186,7 @@ def _inbound_resources(
     capture.use_original_dst.value = True
     capture.traffic_direction = base_pb2.INBOUND
     yield make_resource(LISTENER, capture.name, capture)
-    for container_port, port in _served_ports(intercepted, namespace, options).items():
+    for container_port, port in _served_ports(intercepted, pod_namespace, options).items():
         listener = port.inbound_listener
         listener.ClearField("metadata")  # A change to it would drain the listener.
         listener.name = f"inbound|{container_port}"
@@ -196,7 +196,7 @@ def _inbound_resources(
 
 
 def _served_ports(
-    intercepted: InterceptedServices, namespace: str, options: SidecarOptions
+    intercepted: InterceptedServices, pod_namespace: str, options: SidecarOptions
 ) -> dict[int, _ServicePort]:
     """Map container ports to Service ports.
 
@@ -205,7 +205,7 @@ def _served_ports(
     labels, named_ports = options.pod_labels, options.container_ports
     ports: list[_ServicePort] = []
     for service, packed in intercepted.services_with_resources:
-        if service.key.namespace == namespace and service.selector and service.selector <= labels:
+        if service.key.namespace == pod_namespace and service.selector and service.selector <= labels:
             ports.extend(_service_ports(service, packed))
     ports = [port for port in ports if port.is_listed or port.has_policies]
     ports.sort(key=lambda port: (not port.is_listed, not port.has_policies))

@@ -7,26 +7,34 @@ from gtm.model.ids import ClusterName
 from gtm.model.report import ServiceReport
 
 
-def missing_subset_or_port(subset: str, port: int, reports: Mapping[ClusterName, ServiceReport]) -> str:
+def missing_subset_or_port(
+    subset: str, additional_port: int, reports: Mapping[ClusterName, ServiceReport]
+) -> str:
     """Return a message if no exporter has this subset or port, or '' if one has it or may have it."""
-    return unserved_message(subset, port, clusters_without(subset, port, reports), frozenset(reports))
+    return unserved_message(
+        subset, additional_port, clusters_without(subset, additional_port, reports), frozenset(reports)
+    )
 
 
 def unserved_message(
     subset: str,
-    port: int,
+    additional_port: int,
     clusters_without_endpoints: frozenset[ClusterName],
     exporting_clusters: frozenset[ClusterName],
 ) -> str:
-    if not exporting_clusters or clusters_without_endpoints != exporting_clusters or (subset and port):
+    if (
+        not exporting_clusters
+        or clusters_without_endpoints != exporting_clusters
+        or (subset and additional_port)
+    ):
         return ""
     if subset:
         return f"subset {subset} has no healthy endpoint in any cluster"
-    return f"no cluster's endpoints have port {port}"
+    return f"no cluster's endpoints have port {additional_port}"
 
 
 def clusters_without(
-    subset: str, port: int, reports: Mapping[ClusterName, ServiceReport]
+    subset: str, additional_port: int, reports: Mapping[ClusterName, ServiceReport]
 ) -> frozenset[ClusterName]:
     """Return the clusters that report the subset with no healthy endpoint, or report only other ports.
 
@@ -35,7 +43,8 @@ def clusters_without(
     return frozenset(
         name
         for name, report in reports.items()
-        if (subset and _has_no_healthy_endpoint(subset, report)) or (port and _lacks_port(port, report))
+        if (subset and _has_no_healthy_endpoint(subset, report))
+        or (additional_port and _lacks_port(additional_port, report))
     )
 
 

@@ -11,16 +11,16 @@ from gtm.model.world import World
 from gtm.routing.eligibility import drain_percent
 
 
-def fully_drained_clusters(world: World, now: float) -> frozenset[ClusterName]:
-    """Return the clusters whose drain is complete at plan time `now`. Per-service drains do not count."""
+def fully_drained_clusters(world: World, plan_time: float) -> frozenset[ClusterName]:
+    """Return the clusters whose drain is complete at `plan_time`. Per-service drains do not count."""
     drains = {override.cluster for override in world.overrides.values() if override.action is Action.DRAIN}
     return frozenset(
         name
         for name in drains
         if not drain_percent(
             resolve_overrides(
-                [entry for entry in world.overrides.items() if entry[1].cluster == name], "", now
+                [entry for entry in world.overrides.items() if entry[1].cluster == name], "", plan_time
             ),
-            now,
+            plan_time,
         )
     )

@@ -184,12 +184,12 @@ def _limit_fallbacks(
     return replace(route, fallbacks=tuple([peer for peer in route.fallbacks if peer.cluster in selected]))
 
 
-def _replace_ineligible_targets(route: Route, eligible_clusters: Collection[ClusterName]) -> Route:
+def _replace_ineligible_targets(route: Route, clusters_with_endpoints: Collection[ClusterName]) -> Route:
     """Give the first fallback the share of the targets that lack a subset, if only impaired targets have it.
 
     Otherwise a cluster that keeps a trickle would get all of the subset's traffic.
     """
-    remaining = [target for target in route.targets if target.cluster in eligible_clusters]
+    remaining = [target for target in route.targets if target.cluster in clusters_with_endpoints]
     if not remaining or any(target.because.reason is not Reason.IMPAIRED for target in remaining):
         return route
     spare_weight = 100 - sum(target.weight for target in remaining)
@@ -197,7 +197,7 @@ def _replace_ineligible_targets(route: Route, eligible_clusters: Collection[Clus
         (
             fallback
             for fallback in route.fallbacks
-            if fallback.cluster in eligible_clusters and fallback.because.reason is _FALLBACK
+            if fallback.cluster in clusters_with_endpoints and fallback.because.reason is _FALLBACK
         ),
         None,
     )

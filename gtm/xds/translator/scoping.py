@@ -147,7 +147,9 @@ def scope_catalog(
     visible = frozenset(
         key
         for key, declared in scopes.declarations.items()
-        if not all(scope.why_hidden(declaration, is_exporter=key in exported) for declaration in declared)
+        if not all(
+            scope.why_hidden(declaration, cluster_exports_service=key in exported) for declaration in declared
+        )
     )
     for_callers = _catalog_for_callers(scopes, scope, visible, previous_scoped)
     public = _public_services(scopes, scope)

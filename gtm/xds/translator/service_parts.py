@@ -30,12 +30,13 @@ from gtm.xds.translator.availability import clusters_without
 class SubsetOrPortParts:
     """The Envoy clusters for a subset of a service, an additional port, or both.
 
-    `subset` '' means all endpoints, and `port` 0 means the first port. `clusters_without_endpoints` lists the
-    exporters that are known to have no healthy endpoint in the subset, or to lack the port.
+    `subset` '' means all endpoints, and `additional_port` 0 means the first port.
+    `clusters_without_endpoints` lists the exporters that are known to have no healthy endpoint in the subset,
+    or to lack the port.
     """
 
     subset: str
-    port: int
+    additional_port: int
     clusters_without_endpoints: frozenset[ClusterName]
     egress_cluster: Resource
     local_cluster: Resource
@@ -101,7 +102,7 @@ def build_service_parts(
         previous_parts = None
     if previous_parts is not None and previous_parts.applied_patches == own_patches:
         previously_unavailable = {
-            (variant.subset, variant.port): variant.clusters_without_endpoints
+            (variant.subset, variant.additional_port): variant.clusters_without_endpoints
             for variant in previous_parts.subset_and_port_parts
         }
         if (
@@ -155,16 +156,16 @@ def _with_pinned_clusters(parts: ServiceParts) -> ServiceParts:
 def _subset_and_port_parts(
     service: Service,
     trusted_exporters: tuple[ClusterName, ...],
-    unavailable_by_subset_port: Mapping[tuple[str, int], frozenset[ClusterName]],
+    clusters_lacking_subset_port: Mapping[tuple[str, int], frozenset[ClusterName]],
 ) -> Iterator[SubsetOrPortParts]:
     ports = {port.id: port for port in service.ports}
-    for (subset, port_id), clusters_without_endpoints in unavailable_by_subset_port.items():
+    for (subset, port_id), clusters_without_endpoints in clusters_lacking_subset_port.items():
         egress, local = clusters.build_egress_and_local_clusters(
             service, ports[port_id], trusted_exporters, subset
         )
         yield SubsetOrPortParts(
             subset=subset,
-            port=port_id,
+            additional_port=port_id,
             clusters_without_endpoints=clusters_without_endpoints,
             egress_cluster=egress,
             local_cluster=local,
@@ -183,8 +184,10 @@ def _subsets_and_ports(service: Service) -> Iterator[tuple[str, int]]:
 def _apply_patches(parts: ServiceParts, patches: tuple[Patch, ...], target: PatchTarget) -> ServiceParts:
     results = PatchResults()
 
-    def patched_cluster(resource: Resource, port: int = 0) -> Resource:
-        return patch_cluster(resource, target.for_port(port or target.first_port), patches, results)
+    def patched_cluster(resource: Resource, additional_port: int = 0) -> Resource:
+        return patch_cluster(
+            resource, target.for_port(additional_port or target.first_port), patches, results
+        )
 
     # All ports share the virtual hosts, so a patch for only an additional port cannot apply to them.
     first_port = target.for_port(target.first_port)
@@ -198,8 +201,8 @@ def _apply_patches(parts: ServiceParts, patches: tuple[Patch, ...], target: Patc
         subset_and_port_parts=tuple(
             replace(
                 variant,
-                egress_cluster=patched_cluster(variant.egress_cluster, variant.port),
-                local_cluster=patched_cluster(variant.local_cluster, variant.port),
+                egress_cluster=patched_cluster(variant.egress_cluster, variant.additional_port),
+                local_cluster=patched_cluster(variant.local_cluster, variant.additional_port),
             )
             for variant in parts.subset_and_port_parts
         ),

@@ -293,7 +293,10 @@ def _unserved_messages(parts: ServiceParts) -> Iterator[str]:
     """Yield a message for each subset or port of the service that no cluster has."""
     for variant in parts.subset_and_port_parts:
         if message := unserved_message(
-            variant.subset, variant.port, variant.clusters_without_endpoints, parts.exporting_clusters
+            variant.subset,
+            variant.additional_port,
+            variant.clusters_without_endpoints,
+            parts.exporting_clusters,
         ):
             yield message
 
@@ -311,7 +314,7 @@ def _services_with_changed_exports(
             parts.exporting_clusters != frozenset(reports or ())
             or any(
                 variant.clusters_without_endpoints
-                != clusters_without(variant.subset, variant.port, reports or {})
+                != clusters_without(variant.subset, variant.additional_port, reports or {})
                 for variant in parts.subset_and_port_parts
             )
             or parts.service.has_multi_port_endpoints != has_several_ports(parts.service, reports or {})

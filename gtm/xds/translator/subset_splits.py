@@ -98,10 +98,10 @@ def _destinations(service: Service) -> set[ServiceKey]:
     return {service.key, *(destination.service for destination in destinations if destination.service)}
 
 
-def _build_split_hosts(catalog: Catalog, parts: ServiceParts, weights: Weights) -> VirtualHosts:
+def _build_split_hosts(catalog: Catalog, parts: ServiceParts, subset_splits: Weights) -> VirtualHosts:
     service = parts.service
     hosts = build_virtual_hosts(
-        service.with_ports(_split_port(service, port, weights) for port in service.ports)
+        service.with_ports(_split_port(service, port, subset_splits) for port in service.ports)
     )
     if not parts.applied_patches:
         return hosts
@@ -111,21 +111,21 @@ def _build_split_hosts(catalog: Catalog, parts: ServiceParts, weights: Weights) 
     return patch_virtual_hosts(hosts, first_port, patches, PatchResults())
 
 
-def _split_port(service: Service, port: Port, weights: Weights) -> Port:
+def _split_port(service: Service, port: Port, subset_splits: Weights) -> Port:
     """Return the port with split rules. The last group stands for the default route."""
     groups = (*port.http_routes, HostRules(hosts=frozenset(service.hosts.domains), rules=(Rule(name=""),)))
     http_routes = tuple(
-        replace(group, rules=tuple(_split_rule(rule, service, port, weights) for rule in group.rules))
+        replace(group, rules=tuple(_split_rule(rule, service, port, subset_splits) for rule in group.rules))
         for group in groups
     )
     return replace(port, http_routes=http_routes)
 
 
-def _split_rule(rule: Rule, service: Service, port: Port, weights: Weights) -> Rule:
+def _split_rule(rule: Rule, service: Service, port: Port, subset_splits: Weights) -> Rule:
     if rule.redirect is not None or rule.direct_response is not None:
         return rule
     original = rule.destinations or (Destination(service=service.key, port=PortChoice(port.id)),)
-    split = [share for destination in original for share in _split_destination(destination, weights)]
+    split = [share for destination in original for share in _split_destination(destination, subset_splits)]
     if [share.subset for share in split] == [share.subset for share in original]:
         return rule
     divisor = 1 + sum(share.weight for share in split) // (_MAX_TOTAL_WEIGHT - len(split))
@@ -134,10 +134,10 @@ def _split_rule(rule: Rule, service: Service, port: Port, weights: Weights) -> R
     )
 
 
-def _split_destination(destination: Destination, weights: Weights) -> Iterator[Destination]:
+def _split_destination(destination: Destination, subset_splits: Weights) -> Iterator[Destination]:
     """Yield the destination's parts, whose weights sum to 100 times its own."""
     percents = {destination.subset: 100}
-    for service, old, new, percent in weights:
+    for service, old, new, percent in subset_splits:
         if destination.service == service and destination.subset in {"", old}:
             percents = {old: 100 - percent, new: percent}
     for subset, percent in percents.items():

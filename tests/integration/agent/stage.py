@@ -227,7 +227,7 @@ class Stage:
             agent_address=self.xds,
             identity_source=spire or identity,
             admin_address=admin,
-            secrets_directory=secrets,
+            sds_files_directory=secrets,
             send_load_reports=REPORTS_LOAD,
             public_sds_socket=self.public_sds,
         )

@@ -137,7 +137,7 @@ async def test_a_query_decides_for_all_endpoints_and_is_held_while_nobody_answer
             await until(lambda: verdict() == EndpointProbeStatus(True))
             errors.labels("b").set(0.5)
             await until(lambda: verdict().up is False)
-            assert "0.5 of {" in verdict().reason
+            assert "0.5 of {" in verdict().failure_reason
             assert healthy() == 0
             await server.kill()
             await until(lambda: bool(verdict().inconclusive_reason))

@@ -39,7 +39,7 @@ _AGENT = f"[{NODE}]:18003"
 _ADDITIONAL_PORTS = {WEBSOCKET_PORT: "HTTP", GRPC_PORT: "GRPC", SMTP_PORT: "TCP"}
 WEB = ClusterService(
     key=ServiceKey("shop", "web"),
-    cluster_ips=(CLUSTER_IPV4, CLUSTER_IPV6),
+    intercepted_cluster_ips=(CLUSTER_IPV4, CLUSTER_IPV6),
     selector=frozenset({("app", "web")}),
     target_ports=((80, "http"), *((port, port) for port in _ADDITIONAL_PORTS)),
 )

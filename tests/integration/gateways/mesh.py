@@ -158,7 +158,7 @@ class Site:
             agent_address=f"{self.address}:{self.xds_port}",
             identity_source=self.pki.gateway(self.name).directory,
             admin_address=self.admin,
-            secrets_directory=self.folder / "secrets",
+            sds_files_directory=self.folder / "secrets",
             metrics_address=self.metrics,
             send_load_reports=REPORTS_LOAD,
             memory_limit_bytes=self.memory_limit_bytes,

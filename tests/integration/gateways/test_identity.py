@@ -235,7 +235,7 @@ async def test_no_request_nor_probe_fails_while_leaves_intermediates_and_roots_a
         for change in (
             lambda _: None,
             Authority.renew_intermediate,
-            lambda authority: authority.change_root(wait_s=3600),  # both roots are published
+            lambda authority: authority.change_root(signing_delay_s=3600),  # both roots are published
             lambda authority: pass_time(authority.directory),
         ):
             for authority in authorities:

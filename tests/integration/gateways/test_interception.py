@@ -211,7 +211,7 @@ async def test_a_server_first_protocol_passes_through_with_a_half_close(cluster,
 
 
 async def test_a_service_that_opts_out_stays_local_and_other_connections_are_not_drained(cluster):
-    cluster.services = [replace(WEB, cluster_ips=())]
+    cluster.services = [replace(WEB, intercepted_cluster_ips=())]
 
     for caller in CLUSTER_IP_OF:
         await cluster.wait_for((200, ""), caller)

@@ -77,7 +77,7 @@ def successes(site, name):
 
 
 def statuses(site, name):
-    return sum((Counter(counts.counts_by_status) for counts in reported(site, name)), Counter())
+    return sum((Counter(counts.error_counts_by_http_status) for counts in reported(site, name)), Counter())
 
 
 def waiting(site, name):

@@ -159,7 +159,7 @@ class Owner:
             agent_address=self.at("agent"),
             identity_source=identity,
             admin_address=self.at("admin"),
-            secrets_directory=secrets,
+            sds_files_directory=secrets,
         )
 
     def _etcd(self, identity: Path) -> dict[str, Any]:

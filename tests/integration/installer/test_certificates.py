@@ -41,7 +41,7 @@ async def create_namespaces(path):
 async def test_a_rotation_stays_at_stage_one_without_managers_and_apply_keeps_it(test_fleet):
     path = test_fleet.write(["eu", "ap"], agent_only=["ap"])
     fleet, clusters = await create_namespaces(path)
-    await ensure_identities(fleet, clusters, {}, import_dir=None)
+    await ensure_identities(fleet, clusters, {}, ca_import_dir=None)
 
     gtm = Command(test_fleet.directory)
     for stage in ("1", "2"):
@@ -53,7 +53,7 @@ async def test_a_rotation_stays_at_stage_one_without_managers_and_apply_keeps_it
     bundle = (await test_fleet.objects("ap", "secrets"))["edge-control-ca"]["data"]
     assert bundle == {"ca.crt": secrets["gtm-ca"]["data"]["ca.crt"]}
 
-    await ensure_identities(fleet, clusters, {}, import_dir=None)
+    await ensure_identities(fleet, clusters, {}, ca_import_dir=None)
     assert await test_fleet.objects("eu", "secrets") == secrets
     assert (await gtm("fleet", "rotate-ca", "-f", str(path), "--status")).out.count("stage 1 of 3") == 3
 
@@ -93,7 +93,7 @@ async def test_cert_manager_needs_the_operators_secrets_first(test_fleet):
     values = {"identity": {"provider": "cert-manager"}}
     fleet = load_fleet_file(test_fleet.write(["eu"], values={"manager": values, "agent": values}))
     with pytest.raises(ConfigError, match="cluster eu: Secret gtm-root is missing"):
-        await check_identities(fleet, cluster_clients(fleet), import_dir=None)
+        await check_identities(fleet, cluster_clients(fleet), ca_import_dir=None)
 
 
 async def test_a_pod_with_outdated_files_is_annotated_for_its_kubelet(test_fleet):

@@ -87,7 +87,7 @@ class Site:
             agent_address=self._xds,
             identity_source=identity,
             admin_address=self._admin,
-            secrets_directory=secrets,
+            sds_files_directory=secrets,
         )
         self._envoy = await Envoy.start(self._folder, bootstrap, self._admin)
 

@@ -195,7 +195,7 @@ def _bootstrap(
     document = {
         "node": {"id": "gw-1", "cluster": "eu"},
         "admin": {"address": _socket(admin)},
-        **render_stats_sink(node_id="gw-1", upstream_cluster="agent", interval_s=INTERVAL_S),
+        **render_stats_sink(node_id="gw-1", sink_envoy_cluster="agent", interval_s=INTERVAL_S),
         "static_resources": {"clusters": [*clusters, upstream], "listeners": listeners},
     }
     return json.dumps(document)

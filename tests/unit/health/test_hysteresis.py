@@ -33,7 +33,9 @@ def test_five_successes_in_a_row_make_it_rise() -> None:
 
 
 def test_agreement_clears_the_streak() -> None:
-    assert next_probe_state(ProbeState(up=True, contrary_streak=2), True, Thresholds()) == ProbeState(up=True)
+    assert next_probe_state(ProbeState(up=True, results_against_state=2), True, Thresholds()) == ProbeState(
+        up=True
+    )
 
 
 def test_a_threshold_below_one_is_refused_with_every_fault() -> None:

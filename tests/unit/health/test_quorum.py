@@ -226,4 +226,4 @@ def test_a_tie_of_valid_votes_ends_a_withdrawal() -> None:
 
 def test_votes_of_nobody_make_no_quorum() -> None:
     empty = electorate(World())
-    assert not tally(empty, (), lambda _: False, is_cluster_stale=False, heartbeat_loss=None).has_quorum
+    assert not tally(empty, (), lambda _: False, is_agent_silent=False, heartbeat_loss=None).has_quorum

@@ -283,7 +283,7 @@ def test_a_failure_before_a_new_stores_first_clock_does_not_start_in_1970():
     world = worlds.world(Routing())
     reports = world.services[WEB].set("eu", report("eu", 4, 0))
     world, result = settle_and_plan(None, world.evolve(clock=0.0, services=world.services.set(WEB, reports)))
-    (incident,) = compute_incidents(world.evolve(clock=1e9), result.plan, ProcessFacts(now_s=1e9))
+    (incident,) = compute_incidents(world.evolve(clock=1e9), result.plan, ProcessFacts(unix_time_s=1e9))
     assert incident.started_s == 1e9
 
 

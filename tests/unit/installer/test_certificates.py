@@ -38,7 +38,9 @@ def make_fleet(names=("eu", "us", "ap"), **fields):
 def install(stored=None, *, etcd_host="192.0.2.1", import_dir=None, **fields):
     fleet = make_fleet(**fields)
     addresses = {cluster.name: ClusterAddresses(etcd=etcd_host) for cluster in fleet.clusters}
-    return plan_secrets(fleet, managed_trust_domains(fleet, addresses), stored or {}, import_dir=import_dir)
+    return plan_secrets(
+        fleet, managed_trust_domains(fleet, addresses), stored or {}, ca_import_dir=import_dir
+    )
 
 
 @pytest.fixture

@@ -100,7 +100,7 @@ async def test_a_crash_is_reported_with_its_core_file(tmp_path, group_id):
     exits = asyncio.Queue()
     table = ProcessTable("test", on_exit=exits.put_nowait)
     spec = shell(tmp_path, "victim", "echo started; exec sleep 600")
-    await table.start(dataclasses.replace(spec, group_id=group_id))
+    await table.start(dataclasses.replace(spec, unix_group_id=group_id))
     await until(spec.log.read_text)
     os.kill(table.pid("victim"), signal.SIGSEGV)
     summary = (await exits.get()).summary

@@ -65,7 +65,7 @@ def test_clusters_are_found_by_name(topology: Topology) -> None:
 
 @pytest.mark.parametrize("capacity", [False, True])
 def test_the_documents_are_free_of_errors(topology: Topology, capacity: bool) -> None:
-    documents, findings = load_documents(render_documents(topology, with_capacity=capacity))
+    documents, findings = load_documents(render_documents(topology, declare_service_capacity=capacity))
     assert findings == []
     worst = [finding for finding in analyze(documents) if finding.severity is not Severity.INFO]
     assert worst == []

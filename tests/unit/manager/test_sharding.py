@@ -94,7 +94,7 @@ def test_dns_nodes_and_agents_get_no_shard():
 
 def test_every_manager_reports_an_assignment_that_one_withholds():
     world = World(heartbeats=Map({"m2": replace(BEAT, withheld_assignments=("eu", "us"))}))
-    (message,) = withheld_assignment_messages(world, local_clusters={"us"})
+    (message,) = withheld_assignment_messages(world, clusters_built_here={"us"})
     assert "assignment of eu is withheld" in message
     assert "m2" in message
 

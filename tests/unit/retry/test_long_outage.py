@@ -363,7 +363,7 @@ async def dns_worker_supervision(outage):
 @scenario(cap_s=0.03)
 async def dns_table_delivery(outage):
     await WorkerPool._sync_worker(
-        None, SimpleNamespace(send_command=outage.raising(WorkerUnresponsive)), None, should_load=True
+        None, SimpleNamespace(send_command=outage.raising(WorkerUnresponsive)), None, has_table_changed=True
     )
 
 

@@ -256,7 +256,7 @@ def test_the_health_check_applies_to_external_gateways():
     world = fleet(service(targets=None, ports=PORTS))
     world = with_agent(with_agent(world, "fra", FRA1, FRA2, connect_only=True), "nyc", NYC)
     checks = wanted_checks(world, "w-a")[WEB]
-    assert [(each.host, each.port, each.check.host) for each in checks] == [
+    assert [(each.address_or_host_name, each.port, each.check.host) for each in checks] == [
         (FRA1, 443, "web.shop.test"),
         (FRA2, 443, "web.shop.test"),
     ]

@@ -50,7 +50,7 @@ async def after_crash(path) -> Listing:
 
 
 async def test_lazy_keys_are_rarely_written_and_a_crash_never_lowers_the_revision(path):
-    store = SqliteStore(path, deferred_prefixes=["clock"], lazy_keys=["clock"])
+    store = SqliteStore(path, write_behind_prefixes=["clock"], rarely_saved_keys=["clock"])
 
     async def saved_after(*times):
         for time in times:
@@ -76,7 +76,7 @@ async def test_lazy_keys_are_rarely_written_and_a_crash_never_lowers_the_revisio
 
 
 async def test_a_reopened_store_has_the_same_entries_revisions_and_leases(path):
-    store = SqliteStore(path, deferred_prefixes=["beat"])
+    store = SqliteStore(path, write_behind_prefixes=["beat"])
     await store.commit([], [Put("a", b"1"), Put("b/1", b""), Put("c", b"\0\xff"), Put("ü", b"2")])
     await store.commit([], [Put("a", b"3"), DeletePrefix("b/"), Delete("ü")])
     lease = await store.grant(600)
@@ -144,7 +144,7 @@ async def test_an_unusable_file_is_reported_and_left_alone(path, damage, message
 
 
 async def test_a_full_disk_is_reported_stops_no_vote_and_loses_nothing_once_there_is_space(path):
-    store = SqliteStore(path, deferred_prefixes=["votes/"])
+    store = SqliteStore(path, write_behind_prefixes=["votes/"])
     store._file._db.execute("PRAGMA max_page_count = 10").fetchall()
     with pytest.raises(NotSaved, match=r"the disk is full.*is in effect"):
         await store.commit([], [Put("override", bytes(100_000))])
@@ -161,7 +161,7 @@ async def test_a_full_disk_is_reported_stops_no_vote_and_loses_nothing_once_ther
 
 
 async def test_a_change_is_not_reported_as_saved_to_a_deleted_file(path):
-    store = SqliteStore(path, deferred_prefixes=["votes/"])
+    store = SqliteStore(path, write_behind_prefixes=["votes/"])
     path.unlink()
     with pytest.raises(NotSaved, match=r"was deleted or moved.*is in effect"):
         await store.commit([], [Put("override", b"")])
@@ -171,7 +171,7 @@ async def test_a_change_is_not_reported_as_saved_to_a_deleted_file(path):
 
 
 async def test_a_hung_disk_delays_only_the_commits_that_wait_for_it(path):
-    store, disk = SqliteStore(path, deferred_prefixes=["votes/"]), threading.Event()
+    store, disk = SqliteStore(path, write_behind_prefixes=["votes/"]), threading.Event()
     store._thread.submit(disk.wait, 60)
     async with aclosing(store.follow()) as items:
         await anext(items)
@@ -186,7 +186,7 @@ async def test_a_hung_disk_delays_only_the_commits_that_wait_for_it(path):
 
 
 async def test_history_and_file_stay_bounded(path):
-    store = SqliteStore(path, deferred_prefixes=[""])
+    store = SqliteStore(path, write_behind_prefixes=[""])
     await store.commit([], [Put("large", bytes(3_000_000))])
     for number in range(3 * MAX_HISTORY_REVISIONS):
         last = await store.commit([], [Put("clock", b"%d" % number)])

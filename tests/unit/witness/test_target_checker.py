@@ -165,7 +165,7 @@ async def test_a_witness_withdraws_its_vote_on_an_address_that_it_may_not_check(
         entry = await stored(store)
         return entry is None or not decode(VOTE, entry.value).targets
 
-    timing = dataclasses.replace(QUICK, startup_grace_s=0.2)
+    timing = dataclasses.replace(QUICK, keep_inherited_votes_s=0.2)
     async with witness(store, timing, CheckSettings(allowed_networks=("127.9.0.0/16",))):
         await until_answered(withdrawn)
 

@@ -13,5 +13,5 @@ def test_a_publication_can_wake_only_the_waiting_streams_of_its_view():
     for revision in (1, 2):
         for watch in watches.values():
             watch.wake.clear()
-        cache.publish("eu", make_snapshot(Position(1, revision), []), wake_others=False)
+        cache.publish("eu", make_snapshot(Position(1, revision), []), wake_pending_of_all_views=False)
         assert [name for name, watch in watches.items() if watch.wake.is_set()] == ["eu"]

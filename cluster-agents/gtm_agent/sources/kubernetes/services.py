@@ -58,11 +58,11 @@ T = TypeVar("T")
 class Inventory:
     """Caches Kubernetes objects. The `update_…` methods apply changes; `services` returns the result.
 
-    With `publish_service_addresses`, clients are sent to the load balancers of exported Services.
+    With `publish_load_balancers`, clients are sent to the load balancers of exported Services.
     """
 
-    def __init__(self, *, publish_service_addresses: bool = False) -> None:
-        self._publishes_addresses = publish_service_addresses
+    def __init__(self, *, publish_load_balancers: bool = False) -> None:
+        self._publishes_addresses = publish_load_balancers
         self.errors: dict[ServiceKey, tuple[str, ...]] = {}
         """The errors that prevent each service from being exported as requested."""
         self._services: dict[ServiceKey, Service] = {}
@@ -351,7 +351,7 @@ def _cluster_service(service: Service, options: ExportOptions) -> ClusterService
     others = [port for port in spec.ports if port.protocol == "TCP" and port.port != options.port.port]
     return ClusterService(
         key=service.metadata.key,
-        cluster_ips=() if opts_out or spec.cluster_ip == _HEADLESS else spec.cluster_ips,
+        intercepted_cluster_ips=() if opts_out or spec.cluster_ip == _HEADLESS else spec.cluster_ips,
         selector=frozenset((spec.selector or _NO_LABELS).items()),
         target_ports=tuple((port.port, port.target_port or port.port) for port in (options.port, *others)),
         http_ports=frozenset(

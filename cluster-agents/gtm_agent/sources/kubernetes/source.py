@@ -85,7 +85,7 @@ class KubernetesSource:
         self, api: KubernetesApi, registry: CollectorRegistry, host_resource_kinds: Collection[str] = ()
     ) -> None:
         self._api = api
-        self._inventory = inventory = Inventory(publish_service_addresses="service" in host_resource_kinds)
+        self._inventory = inventory = Inventory(publish_load_balancers="service" in host_resource_kinds)
         self.metrics = InformerMetrics(registry)
         self._exports = self._informer(EXPORTS, inventory.update_exports)
         self._informers = (

@@ -41,13 +41,15 @@ Write = tuple[str, str, object, str]
 
 class ExportStatusWriter:
     """`collect_errors` collects validation errors, and `run` writes them and the export conditions.
-    `exports_path` returns the API path of ServiceExports.
+    `get_exports_api_path` returns the API path of ServiceExports.
     """
 
-    def __init__(self, api: KubernetesApi, inventory: Inventory, exports_path: Callable[[], str]) -> None:
+    def __init__(
+        self, api: KubernetesApi, inventory: Inventory, get_exports_api_path: Callable[[], str]
+    ) -> None:
         self._api = api
         self._inventory = inventory
-        self._exports_path = exports_path
+        self._exports_path = get_exports_api_path
         self._changed = asyncio.Event()
         self._errors: dict[ServiceKey, ErrorMessages] = {}
         self._by_object: dict[EventSubject, ErrorMessages] = {}

@@ -65,7 +65,7 @@ def kinds_with_errors(inventory):
 
 @pytest.fixture
 def inventory():
-    return Inventory(publish_service_addresses=True)
+    return Inventory(publish_load_balancers=True)
 
 
 KINDS = {"Service": put_service, "Ingress": put_ingress, "Gateway": put_gateway}

@@ -268,23 +268,23 @@ async def query_parent_ds(
     )
 
 
-def _read_key_pairs(directory: Path, zone: str, *, must_exist: bool = True) -> list[KeyPair]:
+def _read_key_pairs(key_dir: Path, zone: str, *, must_exist: bool = True) -> list[KeyPair]:
     """Return the zone's keys. Raises ConfigError if a file is unreadable or `must_exist` keys are missing."""
-    if not must_exist and not directory.exists():
+    if not must_exist and not key_dir.exists():
         return []
-    contents = KeyDirectory(directory).read()
+    contents = KeyDirectory(key_dir).read()
     if contents.errors:
         raise ConfigError(contents.errors)
     pairs = [pair for pair in contents.key_pairs if pair.key.zone == parse_origin(zone)]
     if must_exist and not pairs:
-        hint = _command_hint("keys generate", zone, directory)
-        raise ConfigError([f"{zone}: has no key in {directory}; create one with: {hint}"])
+        hint = _command_hint("keys generate", zone, key_dir)
+        raise ConfigError([f"{zone}: has no key in {key_dir}; create one with: {hint}"])
     return pairs
 
 
-def _command_hint(subcommand: str, zone: str, directory: Path) -> str:
+def _command_hint(subcommand: str, zone: str, key_dir: Path) -> str:
     """Return a command that the user can paste."""
-    return f"gtm dns {subcommand} {zone} --keys {shlex.quote(str(directory))}"
+    return f"gtm dns {subcommand} {zone} --keys {shlex.quote(str(key_dir))}"
 
 
 def _parse_algorithm(text: str) -> Algorithm:
@@ -317,7 +317,7 @@ def _describe_rollover(state: RolloverState) -> str:
     """Describe what a rollover is waiting for, or return '' if none is in progress."""
     if state.transition is None:
         return ""
-    until = f" until {_format_time(state.ends_at)}" if state.ends_at is not None else ""
+    until = f" until {_format_time(state.stage_ends_at)}" if state.stage_ends_at is not None else ""
     return f"waits{until} for {state.transition.exit_condition}; then {state.transition.effect}"
 
 

@@ -232,8 +232,8 @@ async def export(
         show(exported, output, lambda console: None)
 
 
-def _read_key_pairs(directory: Path) -> Sequence[KeyPair]:
-    loaded = KeyDirectory(directory).read()
+def _read_key_pairs(key_dir: Path) -> Sequence[KeyPair]:
+    loaded = KeyDirectory(key_dir).read()
     for error in loaded.errors:
         print_stderr(f"warning: --dnssec-keys: {error}")
     return loaded.key_pairs

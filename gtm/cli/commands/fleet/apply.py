@@ -109,7 +109,7 @@ async def apply(
     """
     options = ApplyOptions(
         timeout_s=duration_s("--timeout", timeout),
-        import_dir=import_keys,
+        ca_import_dir=import_keys,
         stop_after=stop_after,
         wait_for_ready=not no_wait,
         force=force,
@@ -159,7 +159,7 @@ async def _check_and_show_plan(fleet: FleetFile, options: ApplyOptions) -> Insta
     api = FleetApi(
         fleet=fleet,
         connect=partial(connect_fleet, fleet),
-        track_drain=partial(DrainProgress, service="", quiet=False),
+        track_drain=partial(DrainProgress, service_filter="", quiet=False),
         progress=print_progress,
         timeout_s=options.timeout_s,
     )
@@ -175,10 +175,14 @@ async def _check_and_show_plan(fleet: FleetFile, options: ApplyOptions) -> Insta
     return installation
 
 
-async def _with_set_flags(fleet: FleetFile, manager_set: str, agent_set: str) -> FleetFile:
+async def _with_set_flags(
+    fleet: FleetFile, manager_helm_set_flag: str, agent_helm_set_flag: str
+) -> FleetFile:
     values = ChartValues(
-        manager=merge_values(fleet.values.manager, await parse_set_flag("--manager-set", manager_set)),
-        agent=merge_values(fleet.values.agent, await parse_set_flag("--agent-set", agent_set)),
+        manager=merge_values(
+            fleet.values.manager, await parse_set_flag("--manager-set", manager_helm_set_flag)
+        ),
+        agent=merge_values(fleet.values.agent, await parse_set_flag("--agent-set", agent_helm_set_flag)),
     )
     return fleet.model_copy(update={"values": values})
 

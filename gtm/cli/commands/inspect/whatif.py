@@ -298,9 +298,11 @@ def _print_losses(forecast_by_loss: dict[str, Row], console: Console) -> None:
 _BUSIEST_COLUMNS = ("busiest after", "load", "limit", "unserved")
 
 
-def _busiest_cluster_cells(lost_clusters: str, forecast: Row) -> tuple[str, ...]:
+def _busiest_cluster_cells(lost_clusters_label: str, forecast: Row) -> tuple[str, ...]:
     """Return the cells for the busiest remaining cluster and for the unserved requests."""
-    remaining = [total for total in forecast["totals"] if total["cluster"] not in lost_clusters.split("+")]
+    remaining = [
+        total for total in forecast["totals"] if total["cluster"] not in lost_clusters_label.split("+")
+    ]
     busiest = max(remaining, key=_utilization, default=None)
     unserved = sum(forecast["unserved"].values())
     cells = ("-", "-", "-")

@@ -108,14 +108,14 @@ def _print_introduction(console: Console) -> None:
 
 
 async def _play_all(
-    lab: Lab, chapters: tuple[DemoStep, ...], on_progress: Callable[[str], None], slack_factor: float
+    lab: Lab, chapters: tuple[DemoStep, ...], on_progress: Callable[[str], None], time_limit_factor: float
 ) -> tuple[list[StepResult], report.Timeline]:
     # The first manager dies with eu.
     dashboard_url = lab.dashboard_url(lab.topology.managers[-1])
     _print(lambda console: console.print(f"\nDashboard: {dashboard_url}", soft_wrap=True))
     observer = Observer(lab.paths, lab.topology)
     observer_task = asyncio.create_task(observer.run())
-    runner = DemoRunner(lab, observer.observations, on_progress, slack_factor=slack_factor)
+    runner = DemoRunner(lab, observer.observations, on_progress, time_limit_factor=time_limit_factor)
     steps = []
     step_start_times = []
     try:

@@ -90,11 +90,11 @@ async def seed_demand(
         raise ConfigError(["pass one of --csv FILE, --prometheus URL with --query PROMQL, or --clear"])
     body: dict[str, object] = {"start": 0, "rates": []}
     if csv:
-        body = _seed_request(_read_csv_samples(csv, column, timezone), end_now=end_now)
+        body = _seed_request(_read_csv_samples(csv, column, timezone), shift_samples_to_now=end_now)
     elif prometheus:
         token = _read_token(prometheus_token) if prometheus_token else ""
         body = _seed_request(
-            await _query_prometheus(prometheus, query, token, prometheus_ca), end_now=end_now
+            await _query_prometheus(prometheus, query, token, prometheus_ca), shift_samples_to_now=end_now
         )
     async with access.connect() as client:
         key = await resolve_service(client, service, namespace)
@@ -165,13 +165,13 @@ async def _query_prometheus(url: str, query: str, token: str, ca_file: Path | No
     return samples
 
 
-def _seed_request(samples: _Samples, *, end_now: bool) -> dict[str, object]:
+def _seed_request(samples: _Samples, *, shift_samples_to_now: bool) -> dict[str, object]:
     """Return the request body for these samples. Raises ConfigError if they are too old or in the future."""
     from gtm.forecast.series import resample
 
     now_s = time.time()
     last_s = max(unix_s for unix_s, _ in samples)
-    if end_now:
+    if shift_samples_to_now:
         shift_s = (step_at(now_s) - step_at(last_s)) * STEP_S
         samples = [(unix_s + shift_s, rate) for unix_s, rate in samples]
     elif last_s > now_s + STEP_S:

@@ -135,14 +135,14 @@ async def diff(
 async def _send_manifests(
     access: ApiAccess,
     paths: list[Path],
-    namespace: str,
+    default_namespace: str,
     output: Output,
     *,
     dry_run: bool,
     reason: str = "",
     force: bool = False,
 ) -> Row:
-    files, texts = read_manifests(paths, namespace)
+    files, texts = read_manifests(paths, default_namespace)
     text = SEPARATOR.join(texts)
     if len(text.encode(errors="replace")) > MAX_BYTES:
         raise ConfigError([f"the files together are larger than {MAX_BYTES} bytes; apply them separately"])
@@ -172,7 +172,7 @@ async def _send_manifests(
 def show_changes(
     response: Row,
     known_findings: set[str],
-    resource_keys: set[str],
+    changed_resource_keys: set[str],
     past_tense_verb: str,
     console: Console,
     *,
@@ -184,7 +184,7 @@ def show_changes(
     else:
         for change in response["changes"]:
             console.print(shorten_change(change))
-    show_related_findings(response["findings"], known_findings, resource_keys, console)
+    show_related_findings(response["findings"], known_findings, changed_resource_keys, console)
     if dry_run:
         show_failed_checks(response["refused"], console)
         console.print(describe_dry_run(response, past_tense_verb))
@@ -260,9 +260,12 @@ async def existing_findings(client: ApiClient, output: Output, timeout_s: float)
 
 
 def show_related_findings(
-    findings: Sequence[str], known_findings: Collection[str], resource_keys: Collection[str], console: Console
+    findings: Sequence[str],
+    known_findings: Collection[str],
+    changed_resource_keys: Collection[str],
+    console: Console,
 ) -> None:
-    """Print errors, new findings and findings about the resources in `resource_keys`.
+    """Print errors, new findings and findings about the resources in `changed_resource_keys`.
 
     Only count the others.
     """
@@ -271,7 +274,7 @@ def show_related_findings(
         for finding in findings
         if finding not in known_findings
         or finding.startswith(Severity.ERROR)
-        or finding.split(": ")[1] in resource_keys
+        or finding.split(": ")[1] in changed_resource_keys
     ]
     show_findings(shown, console)
     if hidden := len(findings) - len(shown):

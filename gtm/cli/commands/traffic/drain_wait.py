@@ -68,10 +68,12 @@ def unsynced_gateways(gateways: list[_Row], *, nacked_only: bool) -> list[str]:
 class DrainProgress:
     """Tracks the drain of a cluster, for one service or all, and prints its progress."""
 
-    def __init__(self, client: ApiClient, cluster: str, service: str, *, quiet: bool) -> None:
+    def __init__(
+        self, client: ApiClient, cluster_or_address: str, service_filter: str, *, quiet: bool
+    ) -> None:
         self._client = client
-        self._cluster = cluster
-        self._service = service
+        self._cluster = cluster_or_address
+        self._service = service_filter
         self._quiet = quiet
         self._started_at = time.monotonic()
         self._cached_until = self._longest_ttl_s = 0.0

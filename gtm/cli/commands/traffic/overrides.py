@@ -164,15 +164,18 @@ async def drain(
 
 
 async def _demand_advice(
-    client: ApiClient, cluster: str, service: str, drain_duration_s: float | None
+    client: ApiClient, cluster_or_address: str, service_filter: str, drain_duration_s: float | None
 ) -> dict[str, object]:
     """Return the demand forecast for a drain that expires. Without a forecast, the drain still succeeds."""
-    if drain_duration_s is None or is_address_or_host_name(cluster):
+    if drain_duration_s is None or is_address_or_host_name(cluster_or_address):
         return {}
     try:
         return {
             "demand": await client.get(
-                "forecast/drain", cluster=cluster, service=service, for_s=str(drain_duration_s)
+                "forecast/drain",
+                cluster=cluster_or_address,
+                service=service_filter,
+                for_s=str(drain_duration_s),
             )
         }
     except GtmError as error:
@@ -209,10 +212,12 @@ async def undrain(
 
 
 async def _remove_overrides(
-    access: ApiAccess, cluster: str, action: Action | None, output: Output, **options: object
+    access: ApiAccess, cluster_or_address: str, action: Action | None, output: Output, **options: object
 ) -> None:
     async with access.connect() as client:
-        response = await client.delete("overrides", {"cluster": cluster, "action": action, **options})
+        response = await client.delete(
+            "overrides", {"cluster": cluster_or_address, "action": action, **options}
+        )
     if options["dry_run"]:
         show_dry_run(response, output)
     else:

@@ -283,7 +283,7 @@ def bootstrap(
         )
         return
     _reject_sidecar_options(bundle, workload_token, sidecar_options)
-    source = _identity_source(identity, spire, uses_files=mounted or secrets is not None)
+    source = _identity_source(identity, spire, has_identity_file_flags=mounted or secrets is not None)
     trust_domain = trust_domain or _trust_domain(source, cluster)
     with invalid_value("--agent, --admin, --metrics"):
         text = render_bootstrap(
@@ -295,7 +295,7 @@ def bootstrap(
             identity_source=source,
             is_kubernetes_secret=mounted,
             admin_address=admin,
-            secrets_directory=secrets,
+            sds_files_directory=secrets,
             send_load_reports=load_reports,
             metrics_address=metrics,
             public_sds_socket=public_sds,
@@ -326,14 +326,14 @@ def _memory_limit_bytes(text: str) -> int:
 
 
 def _write_secrets(
-    directory: Path | None,
+    sds_output_dir: Path | None,
     identity_source: Path | SpireAgent,
     cluster: str,
     trust_domain: str,
     *,
     is_kubernetes_secret: bool,
 ) -> None:
-    if directory is None or isinstance(identity_source, SpireAgent):
+    if sds_output_dir is None or isinstance(identity_source, SpireAgent):
         return
     files = render_file_secrets(
         cluster=cluster,
@@ -341,9 +341,9 @@ def _write_secrets(
         identity_directory=identity_source,
         is_kubernetes_secret=is_kubernetes_secret,
     )
-    directory.mkdir(parents=True, exist_ok=True)
+    sds_output_dir.mkdir(parents=True, exist_ok=True)
     for name, content in files.items():
-        (directory / name).write_text(content)
+        (sds_output_dir / name).write_text(content)
 
 
 def _announce_default(flag: str, value: str, note: str = "") -> str:
@@ -368,12 +368,12 @@ def _trust_domain(identity_source: Path | SpireAgent, cluster: str) -> str:
 
 
 def _identity_source(
-    identity_dir: Path | None, spire_socket: Path | None, *, uses_files: bool
+    identity_dir: Path | None, spire_socket: Path | None, *, has_identity_file_flags: bool
 ) -> Path | SpireAgent:
-    """Return the source of the identity. `uses_files` is true if other options refer to identity files."""
+    """Return the source of the identity, given whether other options refer to identity files."""
     if spire_socket is None:
         note = "Envoy reloads a renewed identity only with --secrets"
         return identity_dir or Path(_announce_default("--identity", _DEFAULT_IDENTITY, note))
-    if identity_dir is not None or uses_files:
+    if identity_dir is not None or has_identity_file_flags:
         raise ConfigError(["--spire: cannot be combined with --identity, --secrets or --mounted-secret"])
     return SpireAgent(spire_socket)

@@ -93,7 +93,7 @@ def emit_sidecar_bootstrap(
             cluster=cluster,
             agent_address=agent_address,
             admin_address=admin_address,
-            secrets_directory=secrets_dir,
+            sds_files_directory=secrets_dir,
             options=options,
             memory_limit_bytes=memory_limit_bytes,
         )

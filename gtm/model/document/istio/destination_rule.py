@@ -219,24 +219,24 @@ def host_match_rank(service: GlobalService, rule: DestinationRule) -> int | None
 
 def index_rules_by_host(
     rules: Ranked[DestinationRule],
-    keys_by_rank: Mapping[Rank, list[IndexKeys]] | None = None,
+    index_keys_by_rank: Mapping[Rank, list[IndexKeys]] | None = None,
     *,
     include_caller_scoped: bool = False,
 ) -> Index[GlobalService, DestinationRule]:
-    """Index rules by the services that they name. `keys_by_rank` holds precomputed `rule_index_keys` results.
+    """Index rules by the services that they name. `index_keys_by_rank` holds `rule_index_keys` results.
 
     `include_caller_scoped` adds the rules that apply only to some callers.
     """
     if include_caller_scoped:
         return Index(
             rules,
-            required_keys=lambda rule: [[rule.spec.host]],
+            alternative_key_sets=lambda rule: [[rule.spec.host]],
             subject_keys=_service_index_keys,
             is_match=_host_matches,
         )
     return Index(
         rules,
-        required_keys=keys_by_rank or rule_index_keys,
+        alternative_key_sets=index_keys_by_rank or rule_index_keys,
         subject_keys=_service_index_keys,
         is_match=_rule_applies,
     )

@@ -44,8 +44,8 @@ def pool_suffix_for_timeout(connect_timeout_s: float) -> str:
     return f"|{connect_timeout_s * 1000:.0f}ms" if connect_timeout_s > CONNECT_TIMEOUT_S else ""
 
 
-def is_pool_cluster(name: str) -> bool:
-    return name.endswith(("|peer", "|peer-http1"))
+def is_pool_cluster(envoy_cluster_name: str) -> bool:
+    return envoy_cluster_name.endswith(("|peer", "|peer-http1"))
 
 
 @lru_cache(maxsize=1 << 12)

@@ -102,9 +102,9 @@ def _jwt_filters(policies: Iterable[ServiceSecurity], *, is_last_hop: bool) -> l
                 if is_last_hop or configured_issuer.public_listener_only
                 else replace(configured_issuer, forward_token=True)
             )
-            config.providers[configured_issuer.name].CopyFrom(_provider(issuer))
+            config.providers[configured_issuer.provider_name].CopyFrom(_provider(issuer))
             # Routes can match on claims, so Envoy must select the route again after this filter.
-            config.providers[configured_issuer.name].clear_route_cache = not is_last_hop
+            config.providers[configured_issuer.provider_name].clear_route_cache = not is_last_hop
         config.requirement_map[_REQUIREMENT].CopyFrom(_jwt_requirement(issuers))
         name, disabled = _jwt_filter_name(issuers), _writes_headers(issuers)
         filters.append(hcm_pb2.HttpFilter(name=name, typed_config=pack(config), disabled=disabled))
@@ -223,13 +223,13 @@ def build_jwks_clusters(policies: Iterable[ServiceSecurity]) -> list[Resource]:
 
 
 def _jwt_filter_name(issuers: Sequence[JwtIssuer]) -> str:
-    documents = dict.fromkeys(issuer.name.rpartition("/")[0] for issuer in issuers)
+    documents = dict.fromkeys(issuer.provider_name.rpartition("/")[0] for issuer in issuers)
     return " ".join([JWT_FILTER, *documents])
 
 
 def _jwt_requirement(issuers: Sequence[JwtIssuer]) -> jwt_pb2.JwtRequirement:
     """Build a requirement for all required tokens. Others may be missing, but invalid ones are rejected."""
-    by_provider = [jwt_pb2.JwtRequirement(provider_name=issuer.name) for issuer in issuers]
+    by_provider = [jwt_pb2.JwtRequirement(provider_name=issuer.provider_name) for issuer in issuers]
     required = [
         requirement for requirement, issuer in zip(by_provider, issuers, strict=True) if issuer.is_required
     ]

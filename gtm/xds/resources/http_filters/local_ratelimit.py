@@ -86,7 +86,7 @@ def _actions(limit: RateLimitRule) -> Iterator[parts.RateLimit.Action]:
         yield _Action(generic_key=_Action.GenericKey(descriptor_key="limit", descriptor_value=bucket_name))
     for number, fields in enumerate(limit.exemptions):
         yield _header_match_action(f"condition-{number}", "met", fields, expect_match=False)
-    for name in limit.bucket_keys:
+    for name in limit.bucket_key_headers:
         if name == ADDRESS:
             # An IPv6 client controls a whole /64.
             prefixes = _Action.MaskedRemoteAddress(
@@ -118,9 +118,9 @@ def _descriptors(limit: RateLimitRule) -> Iterator[ratelimit_pb2.LocalRateLimitD
     """Yield a descriptor for each combination of headers. An entry with no value gets a bucket per value."""
     fixed = [_Entry(key="limit", value=limit.bucket_group or limit.name)]
     fixed += [_Entry(key=f"condition-{number}", value="met") for number in range(len(limit.exemptions))]
-    optional = [name for name in limit.bucket_keys if name != ADDRESS]
+    optional = [name for name in limit.bucket_key_headers if name != ADDRESS]
     for absent in (set(names) for size in range(len(optional) + 1) for names in combinations(optional, size)):
-        keys = [name or "masked_remote_address" for name in limit.bucket_keys if name not in absent]
+        keys = [name or "masked_remote_address" for name in limit.bucket_key_headers if name not in absent]
         yield ratelimit_pb2.LocalRateLimitDescriptor(
             entries=[*fixed, *(_Entry(key=key) for key in keys)],
             token_bucket=_bucket(limit.burst, limit.requests_per_window, limit.window_s),

@@ -65,18 +65,18 @@ class RequestRewrite:
     """The changes that a route makes to a request.
 
     `constant_path` is a constant new path, and `path_regex_rewrite` is a (pattern, substitution) pair.
-    `constant_headers` holds constant values, with None for a removal. `computed_headers` holds the ordered
-    mutations of the others.
+    `constant_headers` holds constant values, with None for a removal. `mutations_by_dynamic_header` holds the
+    ordered mutations of the others.
     """
 
     constant_path: str | None = None
     path_regex_rewrite: tuple[str, str] | None = None
     constant_headers: Mapping[str, str | None] = field(default_factory=dict)
-    computed_headers: Mapping[str, tuple[HeaderMutationStep, ...]] = field(default_factory=dict)
+    mutations_by_dynamic_header: Mapping[str, tuple[HeaderMutationStep, ...]] = field(default_factory=dict)
 
     def __bool__(self) -> bool:
         return self.constant_path is not None or bool(
-            self.path_regex_rewrite or self.constant_headers or self.computed_headers
+            self.path_regex_rewrite or self.constant_headers or self.mutations_by_dynamic_header
         )
 
     def for_original_request(self, security: ServiceSecurity) -> ServiceSecurity:
@@ -85,7 +85,9 @@ class RequestRewrite:
         A remote ingress listener checks the forwarded request again. Local endpoints get the same check.
         """
         changed = self._translated(security) if self else security
-        without_tokens = changed.without_token_headers({*self.constant_headers, *self.computed_headers})
+        without_tokens = changed.without_token_headers(
+            {*self.constant_headers, *self.mutations_by_dynamic_header}
+        )
         return (
             changed
             if without_tokens is changed or without_tokens == changed
@@ -124,7 +126,7 @@ class RequestRewrite:
             return _evaluate_check(check, self.constant_headers[check.header_or_claim_path[0]])
         if (
             check.attribute is RequestAttribute.HEADER
-            and check.header_or_claim_path[0] in self.computed_headers
+            and check.header_or_claim_path[0] in self.mutations_by_dynamic_header
         ):
             return replace(
                 check, header_or_claim_path=(rewritten_header_name(check.header_or_claim_path[0]),)
@@ -235,7 +237,7 @@ def precompute_rewrite(route_or_cluster: RouteTarget, rewrite: RequestRewrite) -
     """Configure the two filters to compute the rewritten request for a route or weighted cluster."""
     per_route = header_mutation_pb2.HeaderMutationPerRoute()
     steps = per_route.mutations.request_mutations
-    for name, mutations in sorted(rewrite.computed_headers.items()):
+    for name, mutations in sorted(rewrite.mutations_by_dynamic_header.items()):
         copy = rewritten_header_name(name)
         # Envoy sets nothing if the source header is missing, so a copy sent by the caller must be removed.
         steps.add(remove=copy)

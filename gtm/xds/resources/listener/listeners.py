@@ -54,13 +54,13 @@ def build_ingress_listener(
     telemetry: FleetTelemetry,
     partners: Iterable[Partner] = (),
     *,
-    plaintext: bool = False,
+    accepts_plaintext: bool = False,
 ) -> Resource:
     """Build the ingress listener, which requires mutual TLS and the gateway's own SNI.
 
     Only the SPIFFE IDs in `gateway_spiffe_ids` can call services, subject to each service's policy. Each
-    partner has its own SNI and filter chain, so a change to one drains no other. With `plaintext`, another
-    filter chain serves callers without a certificate, on the routes that allow them.
+    partner has its own SNI and filter chain, so a change to one drains no other. With `accepts_plaintext`,
+    another filter chain serves callers without a certificate, on the routes that allow them.
 
     An unknown SNI or a missing client certificate closes the connection. Trusted identities that are not
     gateways can reach only the readiness check.
@@ -85,7 +85,7 @@ def build_ingress_listener(
             chain = _listener(ListenerName.INGRESS, manager, socket).filter_chains[0]
             chain.filter_chain_match.server_names.append(federated_server_name(partner.trust_domain))
             listener.filter_chains.append(chain)
-    if plaintext:
+    if accepts_plaintext:
         manager = _plaintext_manager(context._replace(ingress_chain=IngressChain.PLAINTEXT))
         chain = _listener(ListenerName.INGRESS, manager, None).filter_chains[0]
         chain.filter_chain_match.transport_protocol = "raw_buffer"
@@ -114,7 +114,7 @@ def _plaintext_manager(context: ChainContext) -> hcm_pb2.HttpConnectionManager:
 
 
 def _peer_manager(
-    context: ChainContext, max_duration_s: float = PEER_CONNECTION_S
+    context: ChainContext, max_connection_duration_s: float = PEER_CONNECTION_S
 ) -> hcm_pb2.HttpConnectionManager:
     manager = _connection_manager(context)
     # Path policies must see the path as the endpoint will interpret it.
@@ -123,7 +123,7 @@ def _peer_manager(
     manager.forward_client_cert_details = hcm_pb2.HttpConnectionManager.SANITIZE_SET
     manager.set_current_client_cert_details.uri = True
     # Certificates are verified only in handshakes, so every connection must eventually be replaced.
-    manager.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(max_duration_s))
+    manager.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(max_connection_duration_s))
     manager.http1_safe_max_connection_duration = True
     manager.local_reply_config.CopyFrom(build_local_reply_config())
     http_limits.accept_forwarded_requests(manager)

@@ -40,10 +40,10 @@ def choose_pool(cluster: Cluster, pool_name_suffix: str) -> None:
     socket.typed_config.CopyFrom(pack(config))
 
 
-def pool_listener(name: str, cluster_name_prefix: str, routes: Sequence[Route]) -> Resource:
+def pool_listener(name: str, envoy_cluster_prefix: str, routes: Sequence[Route]) -> Resource:
     """Build a peer's internal listener.
 
-    `routes` name the default clusters, which start with `cluster_name_prefix`.
+    `routes` name the default clusters, which start with `envoy_cluster_prefix`.
     """
     listener = Listener.FromString(internal.listener(name, routes).body)
     filters = listener.filter_chains[0].filters
@@ -54,7 +54,9 @@ def pool_listener(name: str, cluster_name_prefix: str, routes: Sequence[Route]) 
     for cluster, header in headers.items():
         option = mutation.mutations.add().append
         option.header.key = header
-        option.header.value = f"%FILTER_STATE({_NAMESPACE}:PLAIN)%{cluster.removeprefix(cluster_name_prefix)}"
+        option.header.value = (
+            f"%FILTER_STATE({_NAMESPACE}:PLAIN)%{cluster.removeprefix(envoy_cluster_prefix)}"
+        )
         option.append_action = HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
         host.request_headers_to_remove.append(header)
     for route in host.routes:
@@ -66,7 +68,7 @@ def pool_listener(name: str, cluster_name_prefix: str, routes: Sequence[Route]) 
     # Requests inherit their connection's filter state, but not its metadata.
     state = set_filter_state_pb2.Config()
     text = state.on_new_connection.add(object_key=_NAMESPACE, factory_key="envoy.string").format_string
-    text.text_format_source.inline_string = f"{cluster_name_prefix}%DYNAMIC_METADATA({_NAMESPACE}:{_KEY})%"
+    text.text_format_source.inline_string = f"{envoy_cluster_prefix}%DYNAMIC_METADATA({_NAMESPACE}:{_KEY})%"
     text.omit_empty_values = True
     filters.insert(0, Filter(name="envoy.filters.network.set_filter_state", typed_config=pack(state)))
     return make_resource(LISTENER, name, listener)

@@ -225,7 +225,7 @@ def _authorized_ingress_chain(
 ) -> FilterChain:
     """Build a dedicated version of the wildcard ingress chain for a service with authorization policies."""
     host = names.tcp_host(service.key, port.number, subset)
-    rbac_filters = _rbac_filters(port, has_certificate=True)
+    rbac_filters = _rbac_filters(port, caller_has_certificate=True)
     return _peer_gateway_chain(
         host, gateway_spiffe_ids, [*rbac_filters, _proxy_to_local(service, port, subset)]
     )
@@ -266,11 +266,13 @@ def _peer_gateway_chain(
     )
 
 
-def _rbac_filters(port: Port, *, has_certificate: bool = False) -> list[Filter]:
+def _rbac_filters(port: Port, *, caller_has_certificate: bool = False) -> list[Filter]:
     """Build the RBAC filter for callers outside the cluster."""
     if not port.security.connections.has_access_policies:
         return []
-    security = port.security.connections if has_certificate else port.security.connections.for_clients()
+    security = (
+        port.security.connections if caller_has_certificate else port.security.connections.for_clients()
+    )
     return [_network_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
 
 
@@ -294,7 +296,7 @@ def _egress_rbac_filters(service: Service, port: Port, destinations: Sequence[De
         for target in destinations
     ):
         return []
-    security = port.security.connections.for_unknown_caller(for_connections=True)
+    security = port.security.connections.for_unknown_caller(is_tcp_proxy=True)
     # Changing a filter chain closes its connections, so omit a filter that would deny nothing.
     if security.admits_all_of(ServiceSecurity()):
         return []

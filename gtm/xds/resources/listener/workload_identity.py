@@ -90,7 +90,7 @@ def forward_caller(route_config: Resource, cluster: ClusterName) -> Resource:
 
 
 def _mutual_tls_chain(
-    filter_name: str, connection_manager: hcm_pb2.HttpConnectionManager
+    hcm_filter_name: str, connection_manager: hcm_pb2.HttpConnectionManager
 ) -> listener_components_pb2.FilterChain:
     """Build the chain for TLS connections whose SNI names no TLS service."""
     connection_manager.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(_CONNECTION_S))
@@ -104,7 +104,7 @@ def _mutual_tls_chain(
     )
     chain.filter_chain_match.transport_protocol = "tls"
     chain.filters.add(name="gtm.rbac", typed_config=pack(access))
-    chain.filters.add(name=filter_name, typed_config=pack(connection_manager))
+    chain.filters.add(name=hcm_filter_name, typed_config=pack(connection_manager))
     return chain
 
 
@@ -169,13 +169,13 @@ def record_sidecar_caller(
 
 def _record_caller(
     connection_manager: hcm_pb2.HttpConnectionManager,
-    workload_header_value: str,
+    caller_header_format: str,
     metadata_rules: Sequence[_Rule],
     *headers: base_pb2.HeaderValueOption,
 ) -> None:
     """Overwrite the workload header, apply the rules to it and remove it, before any filter."""
     mutation = early_pb2.HeaderMutation()
-    for header in (header_value_option(WORKLOAD_HEADER, workload_header_value, _OVERWRITE), *headers):
+    for header in (header_value_option(WORKLOAD_HEADER, caller_header_format, _OVERWRITE), *headers):
         mutation.mutations.add().append.CopyFrom(header)
     connection_manager.early_header_mutation_extensions.add(
         name="envoy.http.early_header_mutation.header_mutation", typed_config=pack(mutation)

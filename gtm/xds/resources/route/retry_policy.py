@@ -58,13 +58,13 @@ def outbound_retry_routes(
 
 
 @cache
-def ingress_retry_policy(*, behind_internal_listener: bool = False) -> bytes:
+def ingress_retry_policy(*, has_concurrency_limiter: bool = False) -> bytes:
     """Return the serialised policy of the ingress listener, which retries only requests that were not sent.
 
     An internal listener in front of the endpoints reports such failures in a header.
     """
     policy = _retry_policy(_NOT_SENT, 2, _MIN_BACKOFF_S)
-    if behind_internal_listener:
+    if has_concurrency_limiter:
         _retry_on_headers(policy, [UNSERVED_HEADER])
     return bytes(policy.SerializeToString())
 
@@ -74,9 +74,9 @@ def _cached_retry_routes(
     retry: Retry | None,
     hedge_delay_s: float | None,
     hedged_methods: frozenset[str],
-    rule_methods: frozenset[str],
+    rule_method_filter: frozenset[str],
 ) -> tuple[tuple[str, bytes], ...]:
-    routes = _routes_by_method(retry, hedge_delay_s, hedged_methods, rule_methods)
+    routes = _routes_by_method(retry, hedge_delay_s, hedged_methods, rule_method_filter)
     return tuple((name, route.SerializeToString()) for name, route in routes)
 
 
@@ -84,9 +84,9 @@ def _routes_by_method(
     retry: Retry | None,
     hedge_delay_s: float | None,
     hedged_methods: frozenset[str],
-    rule_methods: frozenset[str],
+    rule_method_filter: frozenset[str],
 ) -> Iterator[tuple[str, Route]]:
-    """`rule_methods` holds the methods that the rule is limited to, if any."""
+    """`rule_method_filter` holds the methods that the rule is limited to, if any."""
     if retry is not None and not retry.max_retries:
         yield "", Route(match=RouteMatch())
         return
@@ -96,17 +96,17 @@ def _routes_by_method(
     if hedge_delay_s is None or (retry is not None and retry.per_try_timeout_s is not None):
         hedge_delay_s, hedged_methods = None, frozenset()
     safe = SAFE_METHODS - hedged_methods
-    if hedge_delay_s is not None and _rule_matches_any_method(hedged_methods, rule_methods):
+    if hedge_delay_s is not None and _rule_matches_any_method(hedged_methods, rule_method_filter):
         yield "idempotent", _for_methods(_hedged_route(retry, hedge_delay_s), hedged_methods)
-    if _rule_matches_any_method(safe, rule_methods):
+    if _rule_matches_any_method(safe, rule_method_filter):
         yield "idempotent", _for_methods(_default_retry_route(retry, is_safe_to_resend=True), safe)
-    if not rule_methods & (safe | hedged_methods):
+    if not rule_method_filter & (safe | hedged_methods):
         yield "other", _default_retry_route(retry, is_safe_to_resend=False)
 
 
-def _rule_matches_any_method(methods: frozenset[str], rule_methods: frozenset[str]) -> bool:
+def _rule_matches_any_method(methods: frozenset[str], rule_method_filter: frozenset[str]) -> bool:
     """Return whether a rule matches any of `methods`. A rule that names no method matches all."""
-    return bool(methods & rule_methods) if rule_methods else bool(methods)
+    return bool(methods & rule_method_filter) if rule_method_filter else bool(methods)
 
 
 def _default_retry_route(retry: Retry | None, *, is_safe_to_resend: bool) -> Route:
@@ -114,7 +114,7 @@ def _default_retry_route(retry: Retry | None, *, is_safe_to_resend: bool) -> Rou
 
     `is_safe_to_resend` requests may be sent twice.
     """
-    if retry is not None and not retry.timeout_only:
+    if retry is not None and not retry.only_sets_per_try_timeout:
         # gRPC calls are POSTs, so the further conditions concern only the other methods.
         route = _explicit_retry_route(
             retry, (*_NOT_SENT, *(["reset"] if is_safe_to_resend else retry.extra_conditions)), ()

@@ -93,7 +93,7 @@ def build_virtual_hosts(service: Service) -> VirtualHosts:
         for listener, port_host in _hosts_for_port(service, port).items():
             matcher = by_header if listener is ListenerName.INGRESS else by_authority
             multi_port.prepend_port_routes(
-                hosts[listener], port_host, matcher, is_non_http_host=first_port.protocol != "http"
+                hosts[listener], port_host, matcher, is_first_port_non_http=first_port.protocol != "http"
             )
     for host in hosts.values():
         session_persistence.add_pinned_routes(host, service.session_persistence.clusters)
@@ -341,10 +341,12 @@ def _outbound_routes(context: HostContext, rule_groups: _RuleGroups) -> bytes:
     return bytes(host.SerializeToString())
 
 
-def _applies_on_listener(match: Match, listener: ListenerName, port: int) -> bool:
+def _applies_on_listener(match: Match, listener: ListenerName, service_port: int) -> bool:
     if listener is ListenerName.PUBLIC:
         return match.on_public_listener
-    return match.on_egress_listener and (not match.caller_ports or port in match.caller_ports)
+    return match.on_egress_listener and (
+        not match.called_service_ports or service_port in match.called_service_ports
+    )
 
 
 def _select_domains(selected: list[str], domains: tuple[str, ...]) -> list[_AuthorityMatchers]:
@@ -452,7 +454,7 @@ def _ingress_host(service: Service, port: Port) -> route_components_pb2.VirtualH
         action = route.route
         action.cluster = local_cluster_name(service, port, subset)
         action.retry_policy.MergeFromString(
-            retry_policy.ingress_retry_policy(behind_internal_listener=has_limiter)
+            retry_policy.ingress_retry_policy(has_concurrency_limiter=has_limiter)
         )
         retry_policy.set_route_timeouts(action, longest_s, port.timeouts.idle_s)
     return host

@@ -147,11 +147,11 @@ _CONNECTION_FIELDS = (
 )
 
 
-def connection_fields(service: str, listener: ListenerName) -> dict[str, str]:
+def connection_fields(service_port_label: str, listener: ListenerName) -> dict[str, str]:
     """Return the default fields for a TCP connection, which is logged when it closes."""
     common = default_log_fields(listener)
     return {
-        "service": service,
+        "service": service_port_label,
         **{name: common[name] for name in _CONNECTION_FIELDS},
         "upstream_host": "%UPSTREAM_HOST%",
         "details": "%CONNECTION_TERMINATION_DETAILS%",
@@ -184,7 +184,7 @@ def default_metric_labels(listener: ListenerName) -> dict[str, str]:
 def add_listener_telemetry(
     connection_manager: hcm_pb2.HttpConnectionManager,
     listener: ListenerName,
-    cluster: str,
+    gateway_cluster_name: str,
     fleet_telemetry: FleetTelemetry,
 ) -> None:
     direction = LISTENER_DIRECTIONS[listener]
@@ -202,11 +202,11 @@ def add_listener_telemetry(
     if any(isinstance(record, IstioMetrics) for record in records):
         connection_manager.access_log.append(istio_metrics.namespace_logger())
     if fleet_telemetry.tracer is not None:
-        tracing.add_tracer(connection_manager, fleet_telemetry.tracer, cluster)
+        tracing.add_tracer(connection_manager, fleet_telemetry.tracer, gateway_cluster_name)
 
 
 def connection_logs(
-    service: str, telemetry: ListenerTelemetry, listener: ListenerName
+    service_port_label: str, telemetry: ListenerTelemetry, listener: ListenerName
 ) -> Iterator[accesslog_pb2.AccessLog]:
     """Yield the access logs of a TCP or TLS service. Envoy does not trace connections."""
     for record in sorted(
@@ -215,7 +215,7 @@ def connection_logs(
         entry = accesslog_pb2.AccessLog()
         if record.when:
             entry.filter.CopyFrom(cel_filter(record.when))
-        _set_log_sink(entry, record, connection_fields(service, listener))
+        _set_log_sink(entry, record, connection_fields(service_port_label, listener))
         yield entry
 
 
@@ -344,8 +344,11 @@ def _stats_logger_config(metrics_config: Metrics | IstioMetrics, listener: Liste
     return config
 
 
-def _tags(metric: Metric, labels: Mapping[str, str]) -> list[stats_pb2.Config.Tag]:
-    formats = {**labels, **{name: f"%CEL({value})%" if value else "" for name, value in metric.tags}}
+def _tags(metric: Metric, default_formats_by_label: Mapping[str, str]) -> list[stats_pb2.Config.Tag]:
+    formats = {
+        **default_formats_by_label,
+        **{name: f"%CEL({value})%" if value else "" for name, value in metric.tags},
+    }
     return [stats_pb2.Config.Tag(name=name, value_format=value) for name, value in formats.items() if value]
 
 

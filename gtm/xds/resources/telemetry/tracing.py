@@ -23,12 +23,14 @@ _MILLION = 1_000_000
 _Tag = custom_tag_pb2.CustomTag
 
 
-def add_tracer(connection_manager: hcm_pb2.HttpConnectionManager, tracer: Tracer, cluster: str) -> None:
+def add_tracer(
+    connection_manager: hcm_pb2.HttpConnectionManager, tracer: Tracer, gateway_cluster_name: str
+) -> None:
     """Add a tracer to a connection manager. It samples nothing unless a route sets a rate."""
     zipkin = tracer.protocol == "zipkin"
     provider = http_tracer_pb2.Tracing.Http(
         name="envoy.tracers.zipkin" if zipkin else "envoy.tracers.opentelemetry",
-        typed_config=pack(_zipkin(tracer) if zipkin else _opentelemetry(tracer, cluster)),
+        typed_config=pack(_zipkin(tracer) if zipkin else _opentelemetry(tracer, gateway_cluster_name)),
     )
     connection_manager.tracing.CopyFrom(
         hcm_pb2.HttpConnectionManager.Tracing(
@@ -72,8 +74,8 @@ def collector_grpc_service(collector: Collector) -> grpc_service_pb2.GrpcService
     return grpc_service_pb2.GrpcService(envoy_grpc=target, timeout=seconds(1.0))
 
 
-def _opentelemetry(tracer: Tracer, cluster: str) -> opentelemetry_pb2.OpenTelemetryConfig:
-    config = opentelemetry_pb2.OpenTelemetryConfig(service_name=f"gateway.{cluster}")
+def _opentelemetry(tracer: Tracer, gateway_cluster_name: str) -> opentelemetry_pb2.OpenTelemetryConfig:
+    config = opentelemetry_pb2.OpenTelemetryConfig(service_name=f"gateway.{gateway_cluster_name}")
     if tracer.protocol == "otlp-grpc":
         config.grpc_service.CopyFrom(collector_grpc_service(tracer.collector))
         return config

@@ -40,9 +40,9 @@ def peer_upstream_socket(
     return _mutual_upstream(peer_trust_secret(cluster), sni_override or gateway_host(cluster), alpn_protocols)
 
 
-def partner_upstream_socket(trust_secret_name: str, server_name: str) -> base_pb2.TransportSocket:
+def partner_upstream_socket(trust_secret_name: str, sni: str) -> base_pb2.TransportSocket:
     """Build the upstream mutual TLS socket for a partner's gateways. It prefers HTTP/2."""
-    return _mutual_upstream(trust_secret_name, server_name, ("h2", "http/1.1"))
+    return _mutual_upstream(trust_secret_name, sni, ("h2", "http/1.1"))
 
 
 SYSTEM_CA_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"

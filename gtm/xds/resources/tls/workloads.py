@@ -41,12 +41,12 @@ def workload_validator(
     return secrets.validator(names.WORKLOAD_TRUST, bundles or {"none.invalid": _NO_CA})
 
 
-def endpoint_id_patterns(tls: ClientTlsPart, namespace: str) -> tuple[str, ...]:
-    """Return expressions for an endpoint's SPIFFE ID: `subjectAltNames`, or any account in `namespace`."""
+def endpoint_id_patterns(tls: ClientTlsPart, service_namespace: str) -> tuple[str, ...]:
+    """Return expressions for an endpoint's SPIFFE ID: `subjectAltNames`, or any account in its namespace."""
     local_prefix = f"spiffe://{CLUSTER_LOCAL}/"
     return tuple(
         _ANY_DOMAIN + re.escape(name.removeprefix(local_prefix))
         if name.startswith(local_prefix)
         else re.escape(name)
         for name in tls.subject_alt_names
-    ) or (f"{_ANY_DOMAIN}ns/{re.escape(namespace)}/sa/[^/]+",)
+    ) or (f"{_ANY_DOMAIN}ns/{re.escape(service_namespace)}/sa/[^/]+",)

@@ -82,7 +82,7 @@ def test_a_log_that_goes_on_after_a_break_shows_it() -> None:
     assert _check(stored) == [
         "audit/000000000003: doesn't follow the record before it; one of them was altered"
     ]
-    assert head_after_break("", 1).sequence == 0
+    assert head_after_break("", 1).last_sequence == 0
 
 
 @pytest.mark.parametrize("value", [b"", b"{", b"[1]", b'["x", "y"]'])
@@ -91,6 +91,6 @@ def test_an_unreadable_end_shows(value: bytes) -> None:
 
 
 def test_an_end_that_was_put_back_is_seen() -> None:
-    assert is_behind(AuditLogHead(sequence=7), "audit/000000000009")
-    assert not is_behind(AuditLogHead(sequence=9), "audit/000000000009")
+    assert is_behind(AuditLogHead(last_sequence=7), "audit/000000000009")
+    assert not is_behind(AuditLogHead(last_sequence=9), "audit/000000000009")
     assert not is_behind(AuditLogHead(), "")

@@ -71,8 +71,8 @@ def test_one_cycle_covers_rotations_evenly() -> None:
     shares = steered.shares_of(0)
     assert shares is not None
     cycle = steered_cycle(steered, answers.variants(shares), {})
-    assert len(cycle.order) == 10
-    assert Counter(cycle.metric_labels[index] for index in cycle.order) == {"eu": 6, "us": 4}
+    assert len(cycle.variant_by_draw) == 10
+    assert Counter(cycle.metric_labels[index] for index in cycle.variant_by_draw) == {"eu": 6, "us": 4}
 
 
 def test_only_gateways_usable_on_both_lists_are_answered() -> None:

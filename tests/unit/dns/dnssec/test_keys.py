@@ -192,7 +192,7 @@ def test_an_entry_key_waits_for_the_parent_however_long_it_takes(
     times, changes = start_rollover(keys, NOW, WAITS, is_ksk=True)
     new = successor(times, entry=True, algorithm=algorithm)
     keys = [*apply(keys, changes), new]
-    offered = rollover_state(keys, NOW, is_ksk=True).ends_at
+    offered = rollover_state(keys, NOW, is_ksk=True).stage_ends_at
     assert offered is not None
     assert not confirm_parent_ds(keys, NOW, WAITS, [frozenset([new.ds])]), "too early"
     assert rollover_state(keys, offered, is_ksk=True).stage is RolloverStage.OFFERED

@@ -105,7 +105,7 @@ def test_what_has_no_owner_is_left_alone_unless_it_may_be_adopted() -> None:
     found = differ({NAMES[0]: wanted(2)}, contents)
     assert "has A records without an owner" in str(found.foreign_names[0])
     (change,) = differ({NAMES[0]: wanted(2)}, contents, adopt_existing=True).changes
-    assert (change.kind, change.old_rrsets, change.absent_types) == (
+    assert (change.kind, change.old_rrsets, change.required_absent_types) == (
         NameChangeKind.CLAIM,
         {Type.A: ADDRESS},
         (),

@@ -27,7 +27,7 @@ def actions(before, after, kind=NameChangeKind.CHANGE):
         kind=kind,
         name=WEB,
         registry_name=OWNER_RECORD,
-        registry_rdatas=(),
+        expected_registry_rdatas=(),
         new_claim=OwnerClaim(owner_id="prod", owned_types=(Type.A,), write_counter=2),
         old_rrsets={Type.A: before},
         new_rrsets={Type.A: after},

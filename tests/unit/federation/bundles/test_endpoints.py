@@ -253,7 +253,7 @@ def test_a_stale_first_bundle_never_comes_back_by_itself(theirs: Bundle) -> None
     assert kept == fetched
     assert not must_seed(kept, first)
     assert must_seed(kept, first + " "), "what a person changes counts"
-    assert by_hand.seed_digest == seed_digest(first)
+    assert by_hand.spec_bundle_digest == seed_digest(first)
 
 
 def test_failures_wait_longer_each_time_and_never_longer_than_an_interval() -> None:

@@ -53,7 +53,7 @@ async def test_identities_are_renewed_and_the_watch_notices(authority: Path, tmp
     registry = CollectorRegistry()
     wanted = request(tmp_path, "m1", ttl_s=2)
     renew_due(authority, [wanted])
-    files = IdentityFiles(wanted.directory)
+    files = IdentityFiles(wanted.output_directory)
     seen: asyncio.Queue[Identity] = asyncio.Queue()
     renewed: asyncio.Queue[IdentityRequest] = asyncio.Queue()
     renewal = renew_identities(authority, [wanted], on_renewed=renewed.put_nowait)

@@ -105,10 +105,10 @@ async def test_a_bad_zone_leaves_the_last_good_one_and_is_told() -> None:
 async def test_a_zone_is_signed_where_its_document_and_a_key_say_so(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="no such directory"):
         AnswerOutput(
-            Workers(), CollectorRegistry(), state_age_s=Clock().read, key_directory=tmp_path / "none"
+            Workers(), CollectorRegistry(), state_age_s=Clock().read, dnssec_key_dir=tmp_path / "none"
         )
     workers, registry = Workers(), CollectorRegistry()
-    output = AnswerOutput(workers, registry, state_age_s=Clock().read, key_directory=tmp_path)
+    output = AnswerOutput(workers, registry, state_age_s=Clock().read, dnssec_key_dir=tmp_path)
     task = asyncio.create_task(output.run())
     try:
         world = _world(GOOD, dnssec={})

@@ -84,12 +84,12 @@ def test_the_most_specific_match_comes_first_over_all_documents() -> None:
         (
             f"timeouts: {{backendRequest: 200ms}}, {BACK}",
             "retry",
-            Retry(max_retries=3, per_try_timeout_s=0.2, timeout_only=True),
+            Retry(max_retries=3, per_try_timeout_s=0.2, only_sets_per_try_timeout=True),
         ),
         (
             f"timeouts: {{backendRequest: 0s}}, {BACK}",
             "retry",
-            Retry(max_retries=3, per_try_timeout_s=0.0, timeout_only=True),
+            Retry(max_retries=3, per_try_timeout_s=0.0, only_sets_per_try_timeout=True),
         ),
         (
             f"retry: {{codes: [503], attempts: 5, backoff: 10ms}}, {BACK}",

@@ -170,7 +170,7 @@ def test_followed_identities_come_from_files_of_their_own() -> None:
         agent_address="127.0.0.1:1",
         identity_source=identity,
         admin_address="127.0.0.1:2",
-        secrets_directory=PurePosixPath("/run/secrets"),
+        sds_files_directory=PurePosixPath("/run/secrets"),
     )
     for name, secret in files.items():
         assert f"/run/secrets/{name}" in text

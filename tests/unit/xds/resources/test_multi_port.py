@@ -197,6 +197,6 @@ def test_a_route_of_an_open_port_keeps_the_access_policy_of_its_destination() ->
     port_host.routes.add(name="protected", typed_per_filter_config={ACCESS_FILTER: deny_all})
     port_host.routes.add(name="open")
     matcher = port_header_matcher(9090, accepts_plaintext=False)
-    prepend_port_routes(host, port_host, matcher, is_non_http_host=False)
+    prepend_port_routes(host, port_host, matcher, is_first_port_non_http=False)
     configs = {route.name: route.typed_per_filter_config[ACCESS_FILTER] for route in host.routes}
     assert configs == {"protected": deny_all, "open": pack(rbac_pb2.RBACPerRoute())}

@@ -25,7 +25,7 @@ from tests.support.pki import cluster_trust_domain, make_pki
 CLUSTERS = ("eu", "us", "ap")
 WEB = ClusterService(
     key=ServiceKey("shop", "web"),
-    cluster_ips=("10.96.0.1",),
+    intercepted_cluster_ips=("10.96.0.1",),
     selector=frozenset({("app", "web")}),
     target_ports=((80, "http"),),
 )
