@@ -86,6 +86,13 @@ def test_every_option_and_argument_is_explained(path: tuple[str, ...]) -> None:
         assert parameter.help, f"{' '.join(path)}: {parameter.name} has no help"
 
 
+def test_every_command_that_calls_a_manager_accepts_a_token():
+    options = {path: {parameter.name for parameter in leaf.params} for path, leaf in LEAVES.items()}
+    callers = [path for path, names in options.items() if {"api", "identity"} <= names]
+    assert ("status",) in callers
+    assert [path for path in callers if "token_file" not in options[path]] == []
+
+
 @pytest.mark.parametrize("path", LEAVES, ids=" ".join)
 def test_help_is_whole_on_a_narrow_terminal(path: tuple[str, ...]) -> None:
     shown = CliRunner(env={"COLUMNS": "40"}).invoke(app, [*path, "-h"]).output

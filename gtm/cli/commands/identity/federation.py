@@ -18,6 +18,7 @@ from gtm.cli.output import (
     IdentityOption,
     Output,
     OutputOption,
+    TokenOption,
     api_client,
     command,
     emit,
@@ -39,13 +40,16 @@ Row = dict[str, object]
 @app.command("show")
 @command
 async def show_all(
-    output: OutputOption = Output.TABLE, api: ApiOption = None, identity: IdentityOption = None
+    output: OutputOption = Output.TABLE,
+    api: ApiOption = None,
+    identity: IdentityOption = None,
+    token_file: TokenOption = None,
 ) -> None:
     """Show each trust bundle's age, CA count and expiry. Exits with 1 if a bundle has an alert.
 
     Example: gtm federation show
     """
-    async with api_client(api, identity) as client:
+    async with api_client(api, identity, token_file) as client:
         rows = await client.get("federations")
     _report_bundles(rows, output)
 
@@ -59,12 +63,13 @@ async def refresh(
     output: OutputOption = Output.TABLE,
     api: ApiOption = None,
     identity: IdentityOption = None,
+    token_file: TokenOption = None,
 ) -> None:
     """Fetch trust bundles now. If a fetch fails, the last good bundle stays and the command exits with 1.
 
     Example: gtm federation refresh partner
     """
-    async with api_client(api, identity) as client:
+    async with api_client(api, identity, token_file) as client:
         known = [row["federation"] for row in await client.get("federations") if row["federation"]]
         unknown = [name for name in names or () if name not in known]
         if unknown:
@@ -99,12 +104,13 @@ async def bundle(
     pem: Annotated[bool, typer.Option("--pem", help="Print only the certificates, as PEM.")] = False,
     api: ApiOption = None,
     identity: IdentityOption = None,
+    token_file: TokenOption = None,
 ) -> None:
     """Print a trust domain's current bundle in SPIFFE format.
 
     Example: gtm federation bundle eu.acme.example > eu.json
     """
-    async with api_client(api, identity) as client:
+    async with api_client(api, identity, token_file) as client:
         text = (await client.get(f"bundles/{trust_domain}"))["bundle"]
     emit(parse_bundle(text, trust_domain).pem().decode() if pem else text)
 
