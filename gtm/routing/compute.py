@@ -117,7 +117,7 @@ def replan(
     """Do the same as `compute_plan`, reusing the `plan_cache` of an earlier call if there is one.
 
     With `removals_only`, an already planned service with capacity only loses its failed clusters and is not
-    optimized again. Another `replan` of the same state completes the `incomplete_services`, with the same
+    optimized again. Another `replan` of the same state completes the `partly_planned_services`, with the same
     result as a full plan. `max_rebalanced_services` limits the services that are replanned only for new costs
     or demand. The others become `deferred_services`, and later calls take them up.
     """

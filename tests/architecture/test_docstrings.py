@@ -12,6 +12,7 @@ from tests.architecture.tree import ROOT
 SOURCES = [*ROOT.glob("gtm/**/*.py"), *ROOT.glob("cluster-agents/gtm_agent/**/*.py")]
 EXCEPTION = re.compile(r"\b[A-Z]\w+(?:Error|Exception)\b|\b[Rr]aises? (?:an? )?`?([A-Z][a-z]\w+)")
 SYMBOL = re.compile(r"`([A-Za-z_][\w.]*)(?:\(\))?`")
+UNQUOTED_PATH = re.compile(r"(?<![`\w./-])gtm(?:_agent)?(?:\.\w+){2,}")
 LOOKS_LIKE_CODE = re.compile(r"_|^[A-Z][a-z]+[A-Z]|^[A-Z][a-z]\w*\.\w|^gtm\.")
 OUTSIDE_NAMES = frozenset(
     {
@@ -51,7 +52,7 @@ def missing_names(docstring, words, words_by_module):
         name = match[1] or match[0]
         if name not in words and not hasattr(builtins, name):
             yield name
-    for name in SYMBOL.findall(docstring):
+    for name in [*SYMBOL.findall(docstring), *UNQUOTED_PATH.findall(docstring)]:
         if not LOOKS_LIKE_CODE.search(name) or name in OUTSIDE_NAMES or name in words_by_module:
             continue
         if name.endswith("_"):  # a prefix
@@ -88,6 +89,7 @@ def test_docstrings_name_only_what_exists():
         ("A timeout becomes a GoneError, not a ValueError.", ["GoneError"]),
         ("See `old_name` and `Store.old`.", ["old_name", "Store.old"]),
         ("See `gtm.store.gone` and `gtm.store.keys.GONE`.", ["gtm.store.gone", "gtm.store.keys.GONE"]),
+        ("Implements gtm.store.keys.Gone.", ["gtm.store.keys.Gone"]),
         ("See `gtm.store.keys.CLOCK`, `Store.put` and `true`.", []),
     ],
 )

@@ -276,7 +276,7 @@ def render_file_secrets(
     identity_directory: PurePath,
     is_kubernetes_secret: bool = False,
 ) -> Mapping[str, str]:
-    """Return the SDS files, by name, for the `secrets_directory` of `render_bootstrap`.
+    """Return the SDS files, by name, for the `sds_files_directory` of `render_bootstrap`.
 
     Envoy reloads the key, certificate and trust bundle whenever a file in `identity_directory` is renamed.
     """

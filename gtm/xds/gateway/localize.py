@@ -234,7 +234,7 @@ def _mark_sidecar(endpoint: LocalEndpoint) -> LocalEndpoint:
 
 
 def _endpoint_selectors(assignment: XdsSnapshot) -> dict[str, EndpointSelector]:
-    """Return `LocalizedAssignment.selectors_by_cluster`.
+    """Return `LocalizedAssignment.selectors_by_envoy_cluster`.
 
     Envoy clusters without a subset or port are not parsed.
     """

@@ -8,7 +8,7 @@ shop/web:
             - web
             issuer: https://issuer.example
             jwks_url: https://issuer.example/keys
-            name: shop/web/0
+            provider_name: shop/web/0
             space_delimited_claims:
             - permission
             - scope

@@ -5,7 +5,7 @@ shop/web:
       name: all
       requests_per_window: 2000
       window_s: 3.0
-    - bucket_keys:
+    - bucket_key_headers:
       - x-user
       burst: 30
       name: each-user
