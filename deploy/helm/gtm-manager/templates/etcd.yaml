@@ -19,7 +19,7 @@ metadata:
     {{- include "gtm.labels" $role | nindent 4 }}
     gtm.internal/trial: {{ lt (len $members) 3 | quote }}
   annotations:
-    gtm.internal/about: {{ lt (len $members) 3 | ternary "A trial: whoever loses this member loses the store. Have three members in three places." "One of several members." | quote }}
+    gtm.internal/about: {{ lt (len $members) 3 | ternary "For trials only: the store is unavailable without this member. Use three members at three sites." "One of several members." | quote }}
 spec:
   serviceName: {{ .Release.Name }}-etcd
   replicas: 1
