@@ -3,7 +3,7 @@
 
 import json
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -50,7 +50,8 @@ class _Loader(Composer, SafeConstructor, Resolver):
         return super().construct_object(node, deep)
 
     def resolve(self, kind: type[yaml.Node], value: str | None, implicit: Any) -> str:
-        tag: str = super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
+        resolve_as_yaml: Callable[..., str] = super().resolve
+        tag = resolve_as_yaml(kind, value, implicit)
         is_plain_string = kind is yaml.ScalarNode and implicit[0] and tag == f"{_TAG}str"
         return _PLAIN_STRING_TAG if is_plain_string else tag
 
@@ -71,8 +72,9 @@ def load_resources(text: str) -> list[Any]:
     with suppress(json.JSONDecodeError):
         return list(_json_documents(text))
     loader = _Loader(text)
+    has_document: Callable[[], bool] = loader.check_data
     documents = []
-    while loader.check_data():  # type: ignore[no-untyped-call]
+    while has_document():
         documents.append(loader.get_data())
     return documents
 

@@ -14,7 +14,7 @@ from gtm.xds.gateway.unreachable_peers import PeerGateways, first_priority_peers
 from gtm.xds.resource import ENDPOINT, Resource, XdsSnapshot
 from gtm.xds.resources.cluster.endpoints import GatewayAddress
 from gtm.xds.resources.names import egress_service
-from gtm_agent.probes.link_probe import LinkProbe
+from gtm_agent.probes.link_probe import LinkProbe, TcpHandshakes
 
 _log = structlog.get_logger()
 
@@ -87,7 +87,7 @@ class LinkMonitor:
         if probe is None or probe.gateways.isdisjoint(gateways):
             if probe:
                 probe.close()
-            self.probes[peer] = LinkProbe(gateways)
+            self.probes[peer] = LinkProbe(gateways, TcpHandshakes())
         elif probe.gateways != gateways:
             probe.set_gateways(gateways)
 

@@ -25,11 +25,44 @@ _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 """The SO_LINGER value that leaves no socket in TIME_WAIT."""
 
 
+class TcpHandshakes:
+    """Starts TCP handshakes and reads their results, without blocking."""
+
+    def start(self, gateway: GatewayAddress) -> socket.socket | None:
+        """Return the connecting socket, or None if there is no route. Raises OSError for a local error."""
+        connection = socket.socket(socket.AF_INET6 if ":" in gateway.address else socket.AF_INET)
+        try:
+            connection.setblocking(False)
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+            connection.connect(gateway)
+        except BlockingIOError:
+            pass
+        except OSError as error:
+            connection.close()
+            if error.errno in _NO_ROUTE:
+                return None
+            raise
+        return connection
+
+    def finished(self, connections: Collection[socket.socket]) -> dict[socket.socket, bool]:
+        """Return the connections whose handshake has ended, each with whether the peer responded."""
+        poller = select.poll()
+        for connection in connections:
+            poller.register(connection, select.POLLOUT)
+        events_by_descriptor = dict(poller.poll(0))
+        return {
+            connection: connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) in _RESPONSES
+            for connection in connections
+            if connection.fileno() in events_by_descriptor
+        }
+
+
 class LinkProbe:
     """Tries a peer's gateways in turn. A response from any of them shows that the link works."""
 
-    def __init__(self, gateways: Collection[GatewayAddress]) -> None:
+    def __init__(self, gateways: Collection[GatewayAddress], handshakes: TcpHandshakes) -> None:
         self.state = LinkState()
+        self._handshakes = handshakes
         self._pending: dict[socket.socket, GatewayAddress] = {}
         self._responsive: set[GatewayAddress] = set()
         """The gateways that responded to the last of their handshakes that has ended."""
@@ -67,17 +100,10 @@ class LinkProbe:
         return gateways
 
     def _collect_responses(self) -> bool:
-        poller = select.poll()
-        for connection in self._pending:
-            poller.register(connection, select.POLLOUT)
-        finished = dict(poller.poll(0))
-        has_response = False
-        for connection in list(self._pending):
-            if connection.fileno() in finished:
-                is_response = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) in _RESPONSES
-                has_response |= is_response
-                self._end_handshake(connection, has_response=is_response)
-        return has_response
+        responded_by_connection = self._handshakes.finished(self._pending)
+        for connection, has_response in responded_by_connection.items():
+            self._end_handshake(connection, has_response=has_response)
+        return any(responded_by_connection.values())
 
     def _end_handshake(self, connection: socket.socket, *, has_response: bool) -> None:
         gateway = self._pending.pop(connection)
@@ -90,17 +116,8 @@ class LinkProbe:
     def _connect(self, gateway: GatewayAddress) -> None:
         if len(self._pending) == _MAX_PENDING:
             self._end_handshake(next(iter(self._pending)), has_response=False)
-        connection = socket.socket(socket.AF_INET6 if ":" in gateway.address else socket.AF_INET)
-        try:
-            connection.setblocking(False)
-            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
-            connection.connect(gateway)
-        except BlockingIOError:
-            pass
-        except OSError as error:
-            connection.close()
-            if error.errno in _NO_ROUTE:
-                self._responsive.discard(gateway)
-                return
-            raise
-        self._pending[connection] = gateway
+        connection = self._handshakes.start(gateway)
+        if connection is None:
+            self._responsive.discard(gateway)
+        else:
+            self._pending[connection] = gateway

@@ -66,7 +66,7 @@ class ResponseCache:
     ) -> None:
         self._front_cache = front_cache
         self._secrets = secrets
-        self._random_start = pick_cycle_start
+        self._pick_cycle_start = pick_cycle_start
         self._counters: dict[QueryLabels, QueryCounter] = {}
         self._negative_counters: dict[tuple[int, int, AnswerDecision], QueryCounter] = {}
         self._rotations: dict[RotationKey, tuple[VariantCycle, Callable[[], int]]] = {}
@@ -294,9 +294,7 @@ class ResponseCache:
         )
         ede_size = 0
         if entry.ede_option_encodings:  # the extended error follows all other options
-            ede_option = next(
-                ede_option for ede_option in entry.ede_option_encodings if body.endswith(ede_option)
-            )
+            ede_option = next(option for option in entry.ede_option_encodings if body.endswith(option))
             ede_size = len(ede_option)
             options = (
                 (int.from_bytes(options[:2], "big") + ede_size).to_bytes(2, "big") + options[2:] + ede_option
@@ -409,7 +407,7 @@ class ResponseCache:
         return rotation
 
     def _start_rotation(self, variant_order: tuple[int, ...]) -> Callable[[], int]:
-        start = self._random_start(len(variant_order))
+        start = self._pick_cycle_start(len(variant_order))
         variant_order = variant_order[start:] + variant_order[:start]
         shared = self._front_cache.create_rotation(variant_order) if self._front_cache is not None else None
         return cycle(variant_order).__next__ if shared is None else shared

@@ -10,7 +10,7 @@ import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, chdir
 from functools import partial
 from pathlib import Path
 
@@ -289,14 +289,12 @@ async def test_a_worker_is_replaced_after_the_state_directory_was_deleted(port: 
         assert addresses(await ask(port)) == ["203.0.113.11"]
 
 
-async def test_a_worker_imports_nothing_from_the_current_directory(
-    port: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_worker_imports_nothing_from_the_current_directory(port: int, tmp_path: Path) -> None:
     (tmp_path / "argparse.py").write_text("raise SystemExit(1)")
-    monkeypatch.chdir(tmp_path)
-    async with pool_at(port, tmp_path / "state", workers=1) as pool:
-        await pool.publish(table())
-        assert addresses(await ask(port)) == ["203.0.113.11"]
+    with chdir(tmp_path):
+        async with pool_at(port, tmp_path / "state", workers=1) as pool:
+            await pool.publish(table())
+            assert addresses(await ask(port)) == ["203.0.113.11"]
 
 
 async def test_one_supervisor_for_an_address(pool: WorkerPool, port: int, tmp_path: Path) -> None:

@@ -2,21 +2,17 @@
 """The installer's Secrets and `gtm fleet rotate-ca`, against real API servers."""
 
 import subprocess
-from contextlib import nullcontext
 from datetime import UTC, datetime
-from types import SimpleNamespace
-from unittest.mock import AsyncMock
 
 import pytest
 
-from gtm.cli.commands.fleet import rotate_ca
 from gtm.installer.certificates.consumers import KubernetesConsumers
 from gtm.installer.certificates.inventory import SecretRef
 from gtm.installer.certificates.secret_store import SecretStore
 from gtm.installer.cluster import ClusterClient, InstallError, cluster_clients
 from gtm.installer.fleet_file import load_fleet_file
 from gtm.installer.identities import check_identities, ensure_identities
-from gtm.model.errors import ConfigError, GuardRefused
+from gtm.model.errors import ConfigError
 from gtm.renewal.ca_secret import CaSecret
 from gtm.renewal.identity_secret import IdentitySecret
 from tests.support.command import Command
@@ -58,17 +54,16 @@ async def test_a_rotation_stays_at_stage_one_without_managers_and_apply_keeps_it
     assert (await gtm("fleet", "rotate-ca", "-f", str(path), "--status")).out.count("stage 1 of 3") == 3
 
 
-async def test_stop_after_cannot_skip_the_operators_steps_between_stages(test_fleet, monkeypatch):
-    agent = {"agent": {"sidecarsPort": 18003, "sidecarsCaSecret": "sidecars-ca"}}
-    path = test_fleet.write(["eu"], values={"agent": agent})
+async def test_two_stages_do_not_begin_without_the_managers_safety_check(test_fleet):
+    path = test_fleet.write(["eu"])
     fleet, clusters = await create_namespaces(path)
-    await ensure_identities(fleet, clusters, {}, import_dir=None)
+    await ensure_identities(fleet, clusters, {}, ca_import_dir=None)
     secrets = await test_fleet.objects("eu", "secrets")
 
-    api = SimpleNamespace(get=AsyncMock(return_value=[]))
-    monkeypatch.setattr(rotate_ca, "connect_fleet", lambda _fleet: nullcontext(api))
-    with pytest.raises(GuardRefused, match=r"the sidecars in cluster eu.*--stop-after 1"):
-        await rotate_ca.rotate_ca.__wrapped__(path, stop_after=2, timeout="1s", yes=True)
+    gtm = Command(test_fleet.directory)
+    result = await gtm("fleet", "rotate-ca", "-f", str(path), "--yes", "--stop-after=2", "--timeout=1s")
+    assert result.code != 0
+    assert "manager" in result.err
     assert await test_fleet.objects("eu", "secrets") == secrets
 
 

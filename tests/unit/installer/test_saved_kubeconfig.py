@@ -2,6 +2,7 @@
 """The saved fleet must work in a shell without KUBECONFIG."""
 
 import os
+from contextlib import chdir, contextmanager
 
 import pytest
 import yaml
@@ -12,6 +13,17 @@ from gtm.installer.saved_fleet import load_saved_fleet, save_fleet
 FLEET = FleetFile(
     domain="gtm.test", clusters=[{"name": name, "region": name, "context": name} for name in ("eu", "us")]
 )
+
+
+@contextmanager
+def variables(**values):
+    original = dict(os.environ)
+    os.environ.update(values)
+    try:
+        yield
+    finally:
+        os.environ.clear()
+        os.environ.update(original)
 
 
 def kubeconfig(name, user=None):
@@ -31,12 +43,11 @@ def kubeconfig(name, user=None):
         ({"a": kubeconfig("eu", "admin"), "b": kubeconfig("us", "admin")}, ["a", None]),
     ],
 )
-def test_each_cluster_gets_its_file_from_a_list(tmp_path, monkeypatch, files, expected):
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    monkeypatch.setenv("KUBECONFIG", os.pathsep.join(["", "missing", *files]))
+def test_each_cluster_gets_its_file_from_a_list(tmp_path, files, expected):
     for name, content in files.items():
         (tmp_path / name).write_text(yaml.safe_dump(content))
-    save_fleet(FLEET)
-    saved = [cluster.kubeconfig for cluster in load_saved_fleet().clusters]
+    kubeconfig_list = os.pathsep.join(["", "missing", *files])
+    with chdir(tmp_path), variables(XDG_STATE_HOME=str(tmp_path), KUBECONFIG=kubeconfig_list):
+        save_fleet(FLEET)
+        saved = [cluster.kubeconfig for cluster in load_saved_fleet().clusters]
     assert saved == [name and tmp_path / name for name in expected]

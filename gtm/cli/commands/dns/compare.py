@@ -2,7 +2,8 @@
 """`gtm dns compare`: compares gtm's planned answers with those of live DNS."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Annotated
@@ -70,14 +71,8 @@ async def compare(
     semaphore = asyncio.Semaphore(_MAX_CONCURRENT_QUERIES)
 
     async def compare_with_live(service_name: str, host: str) -> HostComparison:
-        planned = planned_addresses(plan, service_name)
         async with semaphore:
-            live_addresses, live_cnames = await _resolve(servers, host)
-            if live_addresses and not live_cnames:  # a flattened CNAME, as at a zone apex
-                for cname in [target for target in planned if not is_address(target)]:
-                    cname_addresses, _ = await _resolve(servers, cname)
-                    planned |= dict.fromkeys(sorted(cname_addresses), planned[cname])
-        return compare_host(service_name, host, planned, live_addresses, live_cnames)
+            return await resolve_and_compare(plan, service_name, host, partial(_resolve, servers))
 
     names = names or [name for name in sorted(plan.services) if namespace in ("", name.partition("/")[0])]
     comparisons = await asyncio.gather(
@@ -94,6 +89,19 @@ async def compare(
     show(comparisons, output, print_table)
     if any(row.agreement in (Agreement.DIFFERENT, Agreement.ABSENT) for row in comparisons):
         raise typer.Exit(EXIT_FAILED)
+
+
+async def resolve_and_compare(
+    plan: RoutingPlan, service: str, host: str, resolve: Callable[[str], Awaitable[tuple[set[str], set[str]]]]
+) -> HostComparison:
+    """Compare one host with the plan. `resolve` returns a name's addresses and its CNAME chain."""
+    planned = planned_addresses(plan, service)
+    live_addresses, live_cnames = await resolve(host)
+    if live_addresses and not live_cnames:  # a flattened CNAME, as at a zone apex
+        for cname in [target for target in planned if not is_address(target)]:
+            cname_addresses, _ = await resolve(cname)
+            planned |= dict.fromkeys(sorted(cname_addresses), planned[cname])
+    return compare_host(service, host, planned, live_addresses, live_cnames)
 
 
 async def _resolve(resolvers: Sequence[tuple[str, int]], host: str) -> tuple[set[str], set[str]]:

@@ -1,18 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """`gtm dns compare` for services whose targets are addresses or CNAMEs."""
 
-import json
-from contextlib import nullcontext, suppress
-from inspect import unwrap
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
-import typer
 
-from gtm.cli.commands.dns import compare as command
-from gtm.cli.output import Output
+from gtm.cli.commands.dns.compare import resolve_and_compare
 from gtm.dns.tools.compare import planned_addresses
 from gtm.model.ids import Position
 from gtm.model.plan import (
@@ -75,28 +69,18 @@ def test_the_fallback_cname_is_planned_when_all_clusters_are_down():
 
 
 @pytest.mark.parametrize(
-    ("live_records", "agreement"),
+    ("addresses", "cnames", "agreement"),
     [
-        ([("CNAME", "LB.test."), ("A", "192.0.2.8")], "same"),
-        ([("CNAME", "lb.test.")], "same"),
-        ([("A", "192.0.2.7")], "same"),
-        ([("CNAME", "other.test."), ("A", "192.0.2.8")], "different"),
-        ([], "absent"),
+        ({"192.0.2.8"}, {"LB.test."}, "same"),
+        (set(), {"lb.test."}, "same"),
+        ({"192.0.2.7"}, set(), "same"),
+        ({"192.0.2.8"}, {"other.test."}, "different"),
+        (set(), set(), "absent"),
     ],
 )
-async def test_a_cname_target_matches_by_name_or_by_its_addresses(
-    monkeypatch, capsys, live_records, agreement
-):
-    records = {"web.test": live_records, "lb.test": [("A", "192.0.2.7")]}
+async def test_a_cname_target_matches_by_name_or_by_its_addresses(addresses, cnames, agreement):
+    async def resolve(host):
+        return {"web.test": (addresses, cnames), "lb.test": ({"192.0.2.7"}, set())}[host]
 
-    async def query(_server, host, _rtype, **_options):
-        return SimpleNamespace(
-            answer=[SimpleNamespace(type=rtype, data=data) for rtype, data in records[host]]
-        )
-
-    monkeypatch.setattr(command, "query", query)
-    client = SimpleNamespace(get=AsyncMock(return_value=msgspec.to_builtins(plan_with(cnames=("lb.test",)))))
-    access = SimpleNamespace(connect=lambda: nullcontext(client))
-    with suppress(typer.Exit):
-        await unwrap(command.compare)(access, resolver=["127.0.0.1:1"], output=Output.JSON)
-    assert [row["agreement"] for row in json.loads(capsys.readouterr().out)] == [agreement]
+    comparison = await resolve_and_compare(plan_with(cnames=("lb.test",)), "shop/web", "web.test", resolve)
+    assert comparison.agreement == agreement

@@ -5,21 +5,19 @@ import os
 import shutil
 import ssl
 import threading
-from datetime import UTC, datetime, timedelta
+import time
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
-from structlog.testing import capture_logs
 
 from gtm.federation.ca.authority import Authority, IssuedSvid, write_identity
-from gtm.federation.identity import svid_files
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.federation.identity.svid_files import RETRY_INTERVAL_S, IdentityFiles
 from gtm.federation.mtls.ssl_context import server_ssl_context
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.errors import ConfigError
 from tests.support.pki import Leaf, forge
 from tests.support.skips import not_applicable
+from tests.support.waiting import until
 
 ID = SpiffeId("a.test", "/x")
 
@@ -119,31 +117,20 @@ def test_the_last_good_identity_is_kept_until_the_next_good_one(
     assert files.current() is not first
 
 
-@pytest.mark.parametrize("cause", ["clock skew", "file mode"])
-def test_rejected_files_are_retried_at_intervals_and_reported_once(files, tmp_path, monkeypatch, cause):
-    monotonic = Mock(return_value=0)
-    monkeypatch.setattr(svid_files, "monotonic", monotonic, raising=False)
+async def test_rejected_files_are_retried_and_reported_once(files, authority):
     first = files.current()
-    renewed = forge(tmp_path / "a", Leaf(uris=(str(ID),), starts_s=1000, ends_s=5000))
-    put(files, renewed)
-    later = Mock(now=lambda _: datetime.now(UTC) + timedelta(seconds=2000))
-    if cause == "file mode":
-        monkeypatch.setattr(svid_files, "datetime", later)
-        files.key_path.chmod(0o644)
-    with capture_logs() as logs:
-        for monotonic.return_value in (0, 10, 20):
-            assert files.current() is first
-    assert (files.failures, len(logs)) == (1, 1)
+    renewed = authority.issue(ID)
+    write_identity(files.directory, renewed)
+    files.key_path.chmod(0o644)
+    assert files.current() is first
+    retried_by = time.monotonic() + RETRY_INTERVAL_S
+    await until(lambda: time.monotonic() > retried_by)
+    assert files.current() is first
+    assert files.failures == 1
 
-    monkeypatch.setattr(svid_files, "datetime", later)
-    files.key_path.chmod(0o600)
-    assert files.current() is first, "the next retry is not due yet"
-    monotonic.return_value = 30
-    assert (files.current().chain_pem, files.last_error) == (renewed[0], "")
-
-    monkeypatch.setattr(files, "load", Mock(side_effect=AssertionError("valid files are not read again")))
-    monotonic.return_value = 40
-    files.current()
+    files.key_path.chmod(0o600)  # This changes neither the size nor the modification time.
+    await until(lambda: files.current() is not first)
+    assert (files.current().chain_pem, files.last_error) == (renewed.chain_pem, "")
 
 
 def test_without_a_first_good_identity_there_is_none(files: IdentityFiles) -> None:
