@@ -74,7 +74,7 @@ class Agent:
         if self._settings.managers:
             yield Task("assignments", self._receive_assignments, is_essential=True)
 
-    async def _become_leader(self, store: Store, etcd_view: WitnessView) -> None:
+    async def _become_leader(self, store: Store, fleet_state_cache: WitnessView) -> None:
         """Start the tasks that report and vote, once this agent is the leader."""
         if self._election:
             await self._election.wait()
@@ -83,7 +83,7 @@ class Agent:
             self._identities,
             self._local,
             store,
-            etcd_view,
+            fleet_state_cache,
             self.supervisor,
             self._registry,
             no_manager_since_s=self._managers.unserved_since_s,

@@ -32,13 +32,13 @@ class GatewayServer:
     def __init__(
         self,
         settings: AgentSettings,
-        cluster_identity: IdentityFiles,
+        xds_server_identity: IdentityFiles,
         observed_services: Callable[[], Mapping[ServiceKey, ObservedService]],
         on_change: Callable[[], None],
         registry: CollectorRegistry,
     ) -> None:
         self._settings = settings
-        self._identity = cluster_identity
+        self._identity = xds_server_identity
         self._port: int | None = None
         snapshots = SnapshotCache()
         names = [gateway.name for gateway in settings.gateways if not gateway.external]
@@ -50,7 +50,7 @@ class GatewayServer:
         )
         self.log_levels = LogLevelService(settings.cluster, self.replicas, self._identify)
         load_reports = LoadReportService(
-            identify_gateway=self._identify, on_load=self._on_load, registry=registry
+            authorize_node_id=self._identify, on_node_load=self._on_load, registry=registry
         )
         client_status = ClientStatusService(list_clients=self._clients, is_authorized=self._may_inspect)
         self._server = XdsServer(

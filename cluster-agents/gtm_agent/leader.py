@@ -38,7 +38,7 @@ class Leader:
         identities: Identities,
         local_cluster: LocalCluster,
         store: Store,
-        etcd_view: WitnessView,
+        fleet_state_cache: WitnessView,
         supervisor: TaskSupervisor,
         registry: CollectorRegistry,
         *,
@@ -48,20 +48,20 @@ class Leader:
         self._identities = identities
         self._local = local_cluster
         self._store = store
-        self._etcd_view = etcd_view
+        self._etcd_view = fleet_state_cache
         self._supervisor = supervisor
         self._witness = WitnessLoop(
             settings.cluster,
             settings.cluster,
             store,
             identities.control,
-            lambda: etcd_view.world,
+            lambda: fleet_state_cache.world,
             witness_timing(settings.witness),
             registry,
             other_identities=(identities.cluster, identities.gateway),
             check_settings=settings.checks,
         )
-        etcd_view.change_callbacks.append(self._witness.checker.on_state_change)
+        fleet_state_cache.change_callbacks.append(self._witness.checker.on_state_change)
         heartbeat = self._witness.heartbeat_lease
         heartbeat.unserved_since_s = no_manager_since_s
         heartbeat.task_alerts = lambda: [*local_cluster.alerts(), *supervisor.heartbeat_alerts()]

@@ -96,7 +96,7 @@ class LocalCluster:
             self.kubernetes,
             egress,
             registry,
-            cluster_services=source.cluster_services if isinstance(source, KubernetesSource) else tuple,
+            get_exported_services=source.cluster_services if isinstance(source, KubernetesSource) else tuple,
         )
         self._webhook: InjectionWebhook | None = None
         self._missed_pods: MissedPodScanner | None = None

@@ -34,10 +34,10 @@ class ApiDrillControl:
         return agent_actions
 
     async def beat(
-        self, drill_id: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
+        self, drill_id: str, phase: str, all_events: Sequence[Event], progress: Mapping[str, object]
     ) -> str:
         """Send a heartbeat. Return why the drill must end, or "" if it can continue."""
-        body = {"phase": phase, "events": list(events), "progress": dict(progress)}
+        body = {"phase": phase, "events": list(all_events), "progress": dict(progress)}
         return str((await self._client.post(f"drills/{drill_id}/beat", body))["end"])
 
     async def restore(self, drill_id: str) -> None:

@@ -40,7 +40,7 @@ def readiness_middleware(manager: Manager) -> Middleware:
         if not (manager.ready or await _becomes_ready(manager)):
             return _not_processed(f"{manager.name} has not loaded any state yet")
         if await _is_change(request, route):
-            if problem := await _catch_up(manager, route.catch_up_timeout_s):
+            if problem := await _catch_up(manager, route.wait_for_earlier_changes_s):
                 return _not_processed(f"{problem}. Nothing was changed")
         elif manager.connected:
             await _catch_up(manager, _READ_WAIT_S)

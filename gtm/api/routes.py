@@ -146,7 +146,7 @@ ROUTES: tuple[ApiRoute, ...] = (
              backup.Restore, (_REASON_IF_FORCED,), max_body_bytes=MAX_BACKUP_BYTES,
              action_description="restoring a backup"),
     ApiRoute("POST", "rollback", rollback.Rollbacks.rollback, OPERATOR, out.Written,
-             rollback.Rollback, (_REASON_IF_FORCED,), catch_up_timeout_s=rollback.BULK_CATCH_UP_S),
+             rollback.Rollback, (_REASON_IF_FORCED,), wait_for_earlier_changes_s=rollback.BULK_CATCH_UP_S),
     ApiRoute("POST", "analyze", analyze.AnalyzeHandler.analyze, VIEWER, analyze.Analysis, analyze.Analyze,
              max_body_bytes=MAX_MANIFEST_BYTES),
     ApiRoute("GET", "doctor", Doctor.examine, VIEWER, rows.Examination),

@@ -89,9 +89,9 @@ class _Timeout:
         self._meter.stop_measuring(self._loop)
         await self._limit.__aexit__(error_type, error, traceback)
 
-    def _expire(self, deadline: float) -> None:
-        if (remaining_s := deadline - self._meter.responsive_time(self._loop)) > 0.002:
-            self._timer = self._loop.call_later(remaining_s, self._expire, deadline)
+    def _expire(self, responsive_time_deadline: float) -> None:
+        if (remaining_s := responsive_time_deadline - self._meter.responsive_time(self._loop)) > 0.002:
+            self._timer = self._loop.call_later(remaining_s, self._expire, responsive_time_deadline)
         else:
             self._limit.reschedule(self._loop.time())
 

@@ -38,11 +38,13 @@ class HandshakeOffer(IntEnum):
 class TlsClient:
     """The TLS state of one address."""
 
-    def __init__(self, check: HealthCheck, server_name: str, secrets: SecretFiles | None = None) -> None:
+    def __init__(
+        self, check: HealthCheck, default_server_name: str, secrets: SecretFiles | None = None
+    ) -> None:
         self._secrets = secrets or SecretFiles(None)
         self._settings = check.tls or HealthCheckTls()
         self._alpn = {"GRPC": "h2", "HTTPS": "http/1.1"}.get(check.protocol)
-        self._server_name = self._settings.server_name or server_name
+        self._server_name = self._settings.server_name or default_server_name
         # A resumed TLS 1.2 session has no forward secrecy, so it carries no secrets.
         self._cheapest_offer = (
             HandshakeOffer.P256

@@ -141,8 +141,8 @@ class _Commands(MutableMapping[str, _TyperObject]):
         return len(self._command_table)
 
 
-def _load_command(name: str, module: str, attribute: str, summary: str) -> _TyperObject:
-    target = getattr(import_module(f"gtm.cli.{module}"), attribute)
+def _load_command(name: str, cli_submodule: str, attribute: str, summary: str) -> _TyperObject:
+    target = getattr(import_module(f"gtm.cli.{cli_submodule}"), attribute)
     if isinstance(target, typer.Typer):
         group = get_group(target)
         group.name = name

@@ -415,12 +415,12 @@ def _to_wire_with_header(
     writer: MessageWriter,
     rcode: int,
     flags: int,
-    section_counts: tuple[int, int, int],
+    section_counts_without_opt: tuple[int, int, int],
     opt_record: bytes,
 ) -> bytes:
     """Write the header: set QR, copy the opcode, RD and CD from the query, and clear RA, AD and Z."""
     flags |= QR | (query.flags & _OPCODE_MASK) | (query.flags & (RD | CD)) | (rcode & 0xF)
-    answers, authorities, additionals = section_counts
+    answers, authorities, additionals = section_counts_without_opt
     HEADER.pack_into(
         writer.buffer, 0, query.message_id, flags, 1 if query.question else 0,
         answers, authorities, additionals + (1 if opt_record else 0),

@@ -109,7 +109,7 @@ def _with_transfers(
     tables_by_origin: Mapping[bytes, ZoneTable],
     zones: Sequence[Zone],
     locality_names: Sequence[str],
-    default_locality: str,
+    fallback_locality: str,
 ) -> dict[bytes, ZoneTable]:
     """Add each zone's transfer rules. A locality that is not in the client map becomes the default one."""
     updated_tables = dict(tables_by_origin)
@@ -118,7 +118,7 @@ def _with_transfers(
         rules = None
         if transfer is not None:
             locality = (
-                transfer.client_locality if transfer.client_locality in locality_names else default_locality
+                transfer.client_locality if transfer.client_locality in locality_names else fallback_locality
             )
             rules = TransferRules(
                 tuple([(client.address, _key_name(client.key)) for client in transfer.allow]),
@@ -171,7 +171,7 @@ def _build_zone_tables(
             names_by_service=names_by_service,
             external_addresses=external_addresses,
             findings=findings,
-            cname_services=frozenset(cnames.involved_services),
+            cname_services=frozenset(cnames.services_depended_on),
             external_names=frozenset(cnames.external_names),
             unresolved_targets=cnames.unresolved_targets,
         )

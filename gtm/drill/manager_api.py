@@ -110,7 +110,7 @@ class DrillControl(Protocol):
         ...
 
     async def beat(
-        self, drill_id: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
+        self, drill_id: str, phase: str, all_events: Sequence[Event], progress: Mapping[str, object]
     ) -> str:
         """Send a heartbeat. Return the reason to abort, or an empty string."""
         ...

@@ -217,7 +217,8 @@ class Runner:
             action_names = ", ".join(action.name for action in spec.method)
             self._record_event(
                 f"phase {number} of {len(spec.phases)}: {share}{action_names}",
-                occurred_at=entered_at,  # Traffic can move before the managers have confirmed the phase.
+                # Traffic can move before the managers have confirmed the phase.
+                occurred_at_monotonic_s=entered_at,
             )
             for description in descriptions:
                 self._record_event(description)
@@ -422,9 +423,9 @@ class Runner:
     def _samples(self, drill: "_Drill") -> list[measurements.RequestSample]:
         return [*(self._traffic.samples if self._traffic else ()), *drill.probes.samples]
 
-    def _record_event(self, description: str, occurred_at: float | None = None) -> None:
+    def _record_event(self, description: str, occurred_at_monotonic_s: float | None = None) -> None:
         self._events.append(
-            Event(round((occurred_at or time.monotonic()) - self._started_at, 3), description)
+            Event(round((occurred_at_monotonic_s or time.monotonic()) - self._started_at, 3), description)
         )
         with suppress(OSError):  # a closed terminal must not prevent the rollback
             self._on_event(description)

@@ -23,10 +23,10 @@ class Series:
         """The number of the last step."""
         return self.first_step + len(self.values) - 1
 
-    def window(self, start_step: int, end_step: int) -> Values:
+    def window(self, start_step: int, inclusive_end_step: int) -> Values:
         """Return the values of these steps, both included, with NaN outside the series."""
-        values = np.full(end_step - start_step + 1, np.nan)
-        start, end = max(start_step, self.first_step), min(end_step, self.last_step) + 1
+        values = np.full(inclusive_end_step - start_step + 1, np.nan)
+        start, end = max(start_step, self.first_step), min(inclusive_end_step, self.last_step) + 1
         if start < end:
             values[start - start_step : end - start_step] = self.values[
                 start - self.first_step : end - self.first_step

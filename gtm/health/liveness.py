@@ -37,14 +37,14 @@ class _LastHeartbeat:
 
 
 class HeartbeatLossWatch:
-    """Proposes `silent` after `heartbeat_timeout_s` without a new heartbeat, and clears it at the next one.
+    """Proposes `silent` after the timeout without a new heartbeat, and clears it at the next one.
 
     It covers every registered witness. A heartbeat ends a silence only if it was written after the ledger.
     The write that recorded the silence compared the heartbeat's revision, so an old heartbeat cannot end it.
     """
 
-    def __init__(self, heartbeat_timeout_s: float = SILENCE_AFTER_S) -> None:
-        self._heartbeat_timeout_s = heartbeat_timeout_s
+    def __init__(self, witness_heartbeat_timeout_s: float = SILENCE_AFTER_S) -> None:
+        self._heartbeat_timeout_s = witness_heartbeat_timeout_s
         self._last_heartbeats: dict[str, _LastHeartbeat] = {}
         self._stopwatch = _Stopwatch()
 

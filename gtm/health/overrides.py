@@ -20,13 +20,15 @@ class ActiveOverrides:
     drains: tuple[Override, ...] = ()
     force_up: Override | None = None
     force_down: Override | None = None
-    ingress_down: Override | None = None
+    east_west_down: Override | None = None
     public_down: Override | None = None
     weight: Override | None = None
 
     def down(self, side: Side | None) -> Override | None:
         """Return the override that forces this listener down, if any. Pass None for local callers."""
-        listener_override = {Side.INGRESS: self.ingress_down, Side.PUBLIC: self.public_down, None: None}[side]
+        listener_override = {Side.INGRESS: self.east_west_down, Side.PUBLIC: self.public_down, None: None}[
+            side
+        ]
         return self.force_down or listener_override
 
 
@@ -69,7 +71,7 @@ def resolve_overrides(
         drains=tuple(override for override in active if override.action is Action.DRAIN),
         force_up=latest.get(Action.FORCE_UP),
         force_down=latest.get(Action.FORCE_DOWN),
-        ingress_down=down_by_listener.get(Side.INGRESS),
+        east_west_down=down_by_listener.get(Side.INGRESS),
         public_down=down_by_listener.get(Side.PUBLIC),
         weight=weight if weight is not None and weight.weight is not None else None,
     )

@@ -27,12 +27,12 @@ ROUNDS_AFTER_SILENCE = 2
 class Electorate:
     """The witnesses of the fleet.
 
-    `witness_by_name` omits those at LOST sites, and `witnesses_by_region` groups their names by region.
-    `completed_round_by_voter` holds the last completed probe round of each witness that may vote: it has a
-    heartbeat, is not silent, and reached another site in that round.
+    `surviving_witness_by_name` omits those at LOST sites, and `witnesses_by_region` groups their names by
+    region. `completed_round_by_voter` holds the last completed probe round of each witness that may vote: it
+    has a heartbeat, is not silent, and reached another site in that round.
     """
 
-    witness_by_name: Mapping[str, RegisteredWitness]
+    surviving_witness_by_name: Mapping[str, RegisteredWitness]
     witnesses_by_region: Mapping[str, frozenset[str]]
     silent_witnesses: frozenset[str]
     completed_round_by_voter: Mapping[str, int]
@@ -78,7 +78,7 @@ def electorate(world: World) -> Electorate:
     for witness in registered:
         regions.setdefault(witness.region, []).append(witness.name)
     return Electorate(
-        witness_by_name={witness.name: witness for witness in registered},
+        surviving_witness_by_name={witness.name: witness for witness in registered},
         witnesses_by_region={region: frozenset(names) for region, names in regions.items()},
         silent_witnesses=silent,
         completed_round_by_voter=rounds,
@@ -99,7 +99,7 @@ def lost_sites(world: World, clusters: Mapping[str, Cluster]) -> frozenset[str]:
     return frozenset(lost - alive)
 
 
-def witnesses_isolated_by(world: World, lost_site_names: Collection[str]) -> frozenset[str]:
+def witnesses_isolated_by(world: World, assumed_lost_sites: Collection[str]) -> frozenset[str]:
     """Return the witnesses that would reach no other site, and so could not vote, if these sites were lost.
 
     A site can be reached at an active cluster's gateways, or at a Witness's `ready` address.
@@ -111,7 +111,7 @@ def witnesses_isolated_by(world: World, lost_site_names: Collection[str]) -> fro
         for name, cluster in world.clusters().items()
         if cluster.spec.state == "active" and name not in agentless
     }
-    reachable.difference_update(lost_site_names)
+    reachable.difference_update(assumed_lost_sites)
     return frozenset(witness.name for witness in witnesses if reachable <= {witness.site})
 
 
@@ -119,7 +119,7 @@ def probers(
     electorate: Electorate, cluster_or_service: str, excluded_site: str
 ) -> tuple[RegisteredWitness, ...]:
     """Return up to 15 witnesses at other sites to probe a cluster, by rendezvous hash across regions."""
-    registered = electorate.witness_by_name
+    registered = electorate.surviving_witness_by_name
     queues = [
         (
             name

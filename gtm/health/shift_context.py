@@ -26,7 +26,7 @@ class ShiftContext:
     """Whether a cluster lacks a signal only because the plan sends it no requests."""
     receivers_of: Callable[[str], Collection[str]]
     """The clusters that take the traffic that a cluster loses, or would take it."""
-    utilisation_without: Callable[[str, Collection[str]], float]
+    receiver_utilisation_without: Callable[[str, Collection[str]], float]
     """How full a cluster's alternatives would be with its traffic, not counting the given clusters."""
     may_fail_back: Callable[[Impairment], bool]
     """Whether flap damping and the failback policy let a recovered cluster ramp up."""

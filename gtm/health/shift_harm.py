@@ -33,12 +33,12 @@ CLEARLY_FASTER = 1.5
 def client_error_outliers(
     detector: GrayFailureDetector,
     signal_by_cluster: Mapping[str, Signal],
-    known_outliers: Collection[str] = (),
+    ongoing_4xx_outliers: Collection[str] = (),
 ) -> Iterator[tuple[str, Signal]]:
     """Yield each cluster that answers far more 4xx than the others, with the others' pooled sample.
 
-    A cluster in `known_outliers` needs no new proof, because any change of the traffic briefly shortens the
-    samples.
+    A cluster in `ongoing_4xx_outliers` needs no new proof, because any change of the traffic briefly shortens
+    the samples.
     """
     for name, cluster_signal in signal_by_cluster.items():
         if cluster_signal.client_error_ratio <= FAR_MORE:
@@ -46,7 +46,7 @@ def client_error_outliers(
         peer_signal = pool_signals(
             signal for cluster, signal in signal_by_cluster.items() if cluster != name and signal.by_outcome
         )
-        if name in known_outliers:
+        if name in ongoing_4xx_outliers:
             is_outlier = cluster_signal.client_error_ratio > peer_signal.client_error_ratio + FAR_MORE / 2
         else:
             has_sample = cluster_signal.attempts >= detector.settings.min_requests

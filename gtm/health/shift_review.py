@@ -74,7 +74,9 @@ class ShiftReview:
         if self._cluster in self._context.forced_up_clusters:
             return ShiftBlocker.FORCED_UP
         shifted = [name for name, record in self._competing_impairments.items() if record.percent < 100]
-        is_full = self._context.utilisation_without(self._cluster, shifted) > max_receiver_utilisation
+        is_full = (
+            self._context.receiver_utilisation_without(self._cluster, shifted) > max_receiver_utilisation
+        )
         return ShiftBlocker.NO_CAPACITY if is_full else None
 
     def reason_not_to_start(self) -> ShiftBlocker | None:

@@ -130,7 +130,7 @@ def undetected_live_loss_reason(
     voters: TargetVoters,
     global_service: GlobalService,
     cluster: str,
-    lost_sites: Collection[str],
+    assumed_lost_sites: Collection[str],
 ) -> str | None:
     """Like `undetected_loss_reason`, for a running fleet.
 
@@ -149,7 +149,7 @@ def undetected_live_loss_reason(
         )
 
     surviving_voters = {
-        name for name in voters.voting_witnesses if voters.site_by_witness[name] not in lost_sites
+        name for name in voters.voting_witnesses if voters.site_by_witness[name] not in assumed_lost_sites
     }
     unable_witnesses = sorted(filter(cannot_check, surviving_voters)) if spec.health_check is not None else []
     surviving_sites = {voters.site_by_witness[name] for name in surviving_voters.difference(unable_witnesses)}

@@ -132,15 +132,15 @@ def _cluster_ledger_write(
     world: World,
     view_by_cluster: Mapping[str, ClusterView],
     cluster_view: ClusterView,
-    witnesses: Electorate,
+    fleet_electorate: Electorate,
     witnesses_reporting_failure: Collection[str],
 ) -> LedgerWrite | None:
     vote_counter = _ClusterVoteCounter(
         world=world,
         cluster_view=cluster_view,
-        electorate=witnesses,
+        electorate=fleet_electorate,
         counted_witnesses=counted_witnesses(
-            witnesses, cluster_view.name, cluster_view.site, cluster_view.region
+            fleet_electorate, cluster_view.name, cluster_view.site, cluster_view.region
         ),
         profile=world.profiles.get(cluster_view.name, ClusterProfile()),
     )

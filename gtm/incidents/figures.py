@@ -144,11 +144,11 @@ def arrival_percentages(
 
 
 def arrival_percentage(
-    percent_by_cluster: Mapping[str, float], cluster: str, silent_clusters: SilentClusters
+    measured_percent_by_cluster: Mapping[str, float], cluster: str, silent_clusters: SilentClusters
 ) -> float | None:
     """Return one cluster's value. A reporting cluster at which no client arrives has 0, which is not None."""
     return (
-        percent_by_cluster.get(cluster, 0.0)
-        if percent_by_cluster and not silent_clusters.includes(cluster)
+        measured_percent_by_cluster.get(cluster, 0.0)
+        if measured_percent_by_cluster and not silent_clusters.includes(cluster)
         else None
     )

@@ -70,7 +70,7 @@ def rotation_incidents(
             ledger_entry_keys = [
                 path
                 for path in ledger_entry_keys
-                if not (active_overrides.ingress_down and path.endswith(Side.INGRESS))
+                if not (active_overrides.east_west_down and path.endswith(Side.INGRESS))
             ]
             ledger_entry_keys = [
                 path

@@ -69,14 +69,18 @@ async def _run_pods(
 
 
 async def _wait_for_pulls(
-    cluster: ClusterClient, pod_names: Sequence[str], selector_flag: str, progress: Progress, timeout_s: float
+    cluster: ClusterClient,
+    prefixed_pod_names: Sequence[str],
+    selector_flag: str,
+    progress: Progress,
+    timeout_s: float,
 ) -> None:
     async def find_obstacle() -> str:
         pods = await cluster.list_objects("pods", selector_flag)
         pending = [
             pod
             for pod in pods
-            if f"pod/{pod['metadata']['name']}" in pod_names and not _is_pulled(cluster, pod)
+            if f"pod/{pod['metadata']['name']}" in prefixed_pod_names and not _is_pulled(cluster, pod)
         ]
         if not pending:
             return ""

@@ -74,8 +74,14 @@ async def _is_cluster_admin(cluster: ClusterClient) -> bool:
     return not await _denied_permissions(cluster, [Permission("*", "*.*")])
 
 
-async def _permission_errors(cluster: ClusterClient, resource_verbs: Iterable[tuple[str, str]]) -> list[str]:
-    required = {Permission(verb, resource) for resource, verbs in resource_verbs for verb in verbs.split()}
+async def _permission_errors(
+    cluster: ClusterClient, resource_and_verb_list_pairs: Iterable[tuple[str, str]]
+) -> list[str]:
+    required = {
+        Permission(verb, resource)
+        for resource, verbs in resource_and_verb_list_pairs
+        for verb in verbs.split()
+    }
     denied_verbs = defaultdict[str, list[str]](list)
     for verb, resource in await _denied_permissions(cluster, sorted(required)):
         denied_verbs[resource].append(verb)

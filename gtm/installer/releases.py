@@ -115,16 +115,18 @@ async def _discard_abandoned_revision(cluster: ClusterClient, release: Release) 
     await cluster.kubectl("delete", "secrets", f"--selector={selector}")
 
 
-async def parse_set_flag(flag_name: str, key_value_pairs: str) -> HelmValues:
+async def parse_set_flag(flag_name_for_errors: str, key_value_pairs: str) -> HelmValues:
     """Return the values that Helm's `--set` makes of `key_value_pairs`. Raises ConfigError."""
     if not key_value_pairs:
         return {}
     with tempfile.TemporaryDirectory() as directory:
         _write_echo_chart(Path(directory))
         try:
-            output = await run_program(["helm", "template", directory, f"--set={key_value_pairs}"], flag_name)
+            output = await run_program(
+                ["helm", "template", directory, f"--set={key_value_pairs}"], flag_name_for_errors
+            )
         except CommandFailed as error:
-            raise ConfigError([f"{flag_name}: {error.stderr}"]) from None
+            raise ConfigError([f"{flag_name_for_errors}: {error.stderr}"]) from None
     return dict(yaml.safe_load(output)["values"])
 
 

@@ -197,13 +197,13 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             cluster_of_spiffe_ids=self._cluster_of,
             live_managers=lambda: live_managers(self.world),
             can_serve_cluster=self._can_take_over,
-            position_to_serve=self._serving_position,
+            position_if_ready=self._serving_position,
         )
         return XdsServer(
             self._snapshots,
             view_for_peer=self._identify_agent,
             registry=self._registry,
-            position_to_serve=self._serving_position,
+            position_if_ready=self._serving_position,
             control_plane_id=f"manager/{self.name}",
             max_connection_age_s=settings.max_connection_age,
             admission_rate=AdmissionRate(

@@ -139,7 +139,7 @@ class BreakGlassBackend:
             self._wake.clear()
             assert self._latest_world is not None
             cycle = await asyncio.to_thread(next_cycle, self._cycle, self._latest_world)
-            while cycle.is_partial:
+            while cycle.has_removal_only_plans:
                 cycle = await asyncio.to_thread(next_cycle, cycle, self._latest_world)
             self._cycle = cycle
             self._planned.set()

@@ -260,7 +260,7 @@ class PlanningNode(ABC, Generic[Settings]):
             self._follower,
             outputs,
             node_name=self.name,
-            heartbeat_timeout_s=self._settings.witness.lease,
+            witness_heartbeat_timeout_s=self._settings.witness.lease,
             registry=self._registry,
         )
 

@@ -121,19 +121,21 @@ def _tests_attribute(condition: Condition, attribute: RequestAttribute) -> bool:
 
 
 def resolve_unknown_checks(
-    condition: Condition, is_unknown: Callable[[AttributeMatch], bool], *, assume_match: bool
+    condition: Condition, is_unknown: Callable[[AttributeMatch], bool], *, favor_overall_match: bool
 ) -> Condition:
     """Simplify a condition by resolving each unknown check in favour of a match, or against one."""
     if isinstance(condition, AttributeMatch):
         if not is_unknown(condition):
             return condition
-        return ALWAYS if assume_match else NEVER
+        return ALWAYS if favor_overall_match else NEVER
     if isinstance(condition, Not):
         return negate_condition(
-            resolve_unknown_checks(condition.condition, is_unknown, assume_match=not assume_match)
+            resolve_unknown_checks(
+                condition.condition, is_unknown, favor_overall_match=not favor_overall_match
+            )
         )
     operands = [
-        resolve_unknown_checks(operand, is_unknown, assume_match=assume_match)
+        resolve_unknown_checks(operand, is_unknown, favor_overall_match=favor_overall_match)
         for operand in condition.conditions
     ]
     return all_of_conditions(operands) if isinstance(condition, All) else any_of_conditions(operands)
@@ -219,8 +221,8 @@ class ServiceSecurity:
         """Whether the service has any authorization policy, or requires tokens or certificates."""
         return self.has_access_policies or bool(self.jwt_issuers) or self.strict_mtls
 
-    def admits_all_of(self, other: "ServiceSecurity") -> bool:
-        """Return whether passing `other` clearly implies passing these: they are empty or the same."""
+    def admits_all_of(self, already_passed_policies: "ServiceSecurity") -> bool:
+        """Return whether the policies already passed clearly imply these: they are empty or the same."""
 
         def requirements(security: "ServiceSecurity") -> object:
             allow = (
@@ -230,7 +232,7 @@ class ServiceSecurity:
             deny = {policy.condition for policy in security.deny} - {NEVER}
             return deny, {ALWAYS} if ALWAYS in allow else {*allow}, required_issuers
 
-        return requirements(self) in (requirements(ServiceSecurity()), requirements(other))
+        return requirements(self) in (requirements(ServiceSecurity()), requirements(already_passed_policies))
 
     def combined_with(self, other: "ServiceSecurity") -> "ServiceSecurity":
         """Combine two sets of policies: either can deny, and both must allow."""
@@ -293,17 +295,19 @@ class ServiceSecurity:
             )
 
         def resolve_all(
-            policies: tuple[AccessPolicy, ...], *, assume_match: bool = False
+            policies: tuple[AccessPolicy, ...], *, favor_overall_match: bool = False
         ) -> tuple[AccessPolicy, ...]:
             return tuple(
                 AccessPolicy(
                     policy.name,
-                    resolve_unknown_checks(policy.condition, is_unknown, assume_match=assume_match),
+                    resolve_unknown_checks(
+                        policy.condition, is_unknown, favor_overall_match=favor_overall_match
+                    ),
                 )
                 for policy in policies
             )
 
-        allow = resolve_all(self.allow, assume_match=True) if self.allow is not None else None
+        allow = resolve_all(self.allow, favor_overall_match=True) if self.allow is not None else None
         return ServiceSecurity(
             deny=resolve_all(self.deny),
             allow=allow,

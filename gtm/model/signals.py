@@ -142,12 +142,12 @@ def add_signals(signals: Iterable[Signal]) -> Signal:
     )
 
 
-def drop_fastest(latency_histogram: Sequence[int], attempt_count: int) -> tuple[int, ...]:
-    """Remove `attempt_count` attempts from the start of a histogram. Returns () if none is left."""
+def drop_fastest(latency_histogram: Sequence[int], attempts_to_drop: int) -> tuple[int, ...]:
+    """Remove `attempts_to_drop` attempts from the start of a histogram. Returns () if none is left."""
     remaining = []
     for size in latency_histogram:
-        remaining.append(max(0, size - attempt_count))
-        attempt_count = max(0, attempt_count - size)
+        remaining.append(max(0, size - attempts_to_drop))
+        attempts_to_drop = max(0, attempts_to_drop - size)
     return tuple(remaining) if any(remaining) else ()
 
 

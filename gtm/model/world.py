@@ -126,11 +126,11 @@ class World:
         self.share_caches(evolved)
         return evolved
 
-    def share_caches(self, other: "World") -> None:
-        """Let `other` use this state's resource caches, if it has the same resources."""
-        if other.documents is self.documents:
-            object.__setattr__(other, "_by_kind", self._by_kind)
-            object.__setattr__(other, "_unsorted_by_kind", self._unsorted_by_kind)
+    def share_caches(self, receiving_world: "World") -> None:
+        """Let `receiving_world` use this state's resource caches, if it has the same resources."""
+        if receiving_world.documents is self.documents:
+            object.__setattr__(receiving_world, "_by_kind", self._by_kind)
+            object.__setattr__(receiving_world, "_unsorted_by_kind", self._unsorted_by_kind)
 
     def documents_of(self, *kinds: type) -> dict[DocumentKey, Document]:
         """Return all resources of the given kinds, unordered."""

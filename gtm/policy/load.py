@@ -229,17 +229,17 @@ def _skip_warning(api_group: str, kind: str) -> FieldError | None:
     if api_group in _KUBERNETES_GROUPS and kind not in KINDS:
         fix_hint = _REPLACEMENTS.get(kind, "apply it with kubectl")
         return FieldError(
-            path=("kind",),
+            field_path=("kind",),
             reason=f"{kind} is a built-in Kubernetes kind, so it is skipped",
             fix_hint=fix_hint,
         )
     if _is_unrelated_kind(api_group, kind):
         reason = f"{kind} of {api_group} doesn't configure gateways, so it is skipped"
-        unrelated = FieldError(path=("kind",), reason=reason, fix_hint="apply it with kubectl")
+        unrelated = FieldError(field_path=("kind",), reason=reason, fix_hint="apply it with kubectl")
         return other_product_notice(api_group, kind) or unrelated
     hint = SKIPPED_KINDS.get((api_group, kind))
     reason = "isn't needed by gtm, so it is skipped"
-    return FieldError(path=("kind",), reason=reason, fix_hint=hint) if hint is not None else None
+    return FieldError(field_path=("kind",), reason=reason, fix_hint=hint) if hint is not None else None
 
 
 def _with_default_namespace(manifest: dict[str, Raw]) -> dict[str, Raw]:
@@ -270,34 +270,36 @@ def _kind_error(manifest: dict[str, Raw]) -> FieldError | None:
     kind = manifest.get("kind")
     version = manifest.get("apiVersion")
     if kind is None:
-        return FieldError(path=("kind",), reason="is missing", fix_hint=f"known: {', '.join(KINDS)}")
+        return FieldError(field_path=("kind",), reason="is missing", fix_hint=f"known: {', '.join(KINDS)}")
     if version is None:
-        return FieldError(path=("apiVersion",), reason="is missing", fix_hint=f"use {API_VERSION}")
+        return FieldError(field_path=("apiVersion",), reason="is missing", fix_hint=f"use {API_VERSION}")
     group = str(version).partition("/")[0]
     if notice := other_product_notice(group, str(kind)):
         return notice
     if str(kind) in UNSUPPORTED_KINDS.get(group, ()):
         return FieldError(
-            path=("kind",), reason=f"{kind} of {group} isn't supported yet", fix_hint="remove it"
+            field_path=("kind",), reason=f"{kind} of {group} isn't supported yet", fix_hint="remove it"
         )
     versions = VERSIONS.get(str(kind), ())
     if any(accepted.partition("/")[0] == group for accepted in versions):
         suggestion = suggest_name(str(version), list(versions))
         error = FieldError(
-            path=("apiVersion",), reason=f"{version!r} is not a known version", fix_hint=suggestion
+            field_path=("apiVersion",), reason=f"{version!r} is not a known version", fix_hint=suggestion
         )
         return None if version in versions else error
     if version != API_VERSION:
         if group != "gtm.internal" and (group in UNSUPPORTED_KINDS or str(kind) not in KINDS):
             fix_hint = _REPLACEMENTS.get(str(kind)) or _suggest_kind(str(kind), group) or "remove it"
-            return FieldError(path=("kind",), reason=f"{kind} of {group} isn't supported", fix_hint=fix_hint)
+            return FieldError(
+                field_path=("kind",), reason=f"{kind} of {group} isn't supported", fix_hint=fix_hint
+            )
         suggestion = suggest_name(str(version), [API_VERSION])
         return FieldError(
-            path=("apiVersion",), reason=f"{version!r} is not a known version", fix_hint=suggestion
+            field_path=("apiVersion",), reason=f"{version!r} is not a known version", fix_hint=suggestion
         )
     if str(kind) not in KINDS or str(kind) in VERSIONS:
         suggestion = suggest_name(str(kind), list(KINDS))
-        return FieldError(path=("kind",), reason=f"{kind!r} is not a known kind", fix_hint=suggestion)
+        return FieldError(field_path=("kind",), reason=f"{kind!r} is not a known kind", fix_hint=suggestion)
     return None
 
 
@@ -314,14 +316,14 @@ def _to_finding(
     error: FieldError, document_name: str, yaml_document: TextDocument, severity: Severity = Severity.ERROR
 ) -> Finding:
     lines = (
-        yaml_document.line_by_path[error.path[:depth]]
-        for depth in range(len(error.path), -1, -1)
-        if error.path[:depth] in yaml_document.line_by_path
+        yaml_document.line_by_path[error.field_path[:depth]]
+        for depth in range(len(error.field_path), -1, -1)
+        if error.field_path[:depth] in yaml_document.line_by_path
     )
     return Finding(
         severity=severity,
         document=document_name,
-        path=render_path(error.path),
+        path=render_path(error.field_path),
         message=error.reason,
         hint=error.fix_hint,
         line=next(lines, yaml_document.first_line),

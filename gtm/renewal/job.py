@@ -133,21 +133,23 @@ class _RenewalRun:
             except StaleWrite:
                 continue  # Another site signed first, or the cluster replaced its request.
 
-    async def renew_agent(self, control_ca: CaSecret) -> None:
+    async def renew_agent(self, control_plane_trust_bundle: CaSecret) -> None:
         name = self._settings.agent_secret_name
         stored = await self._read(name)
         cluster = agent_request.agent_cluster(stored)
-        identity = await self._save(name, stored, stored.with_bundle(control_ca))
-        if not identity.is_due(control_ca, self._now):
+        identity = await self._save(name, stored, stored.with_bundle(control_plane_trust_bundle))
+        if not identity.is_due(control_plane_trust_bundle, self._now):
             return
         if self._now >= identity.not_after:
             raise WireError("the certificate has expired, so etcd rejects its renewal; issue it again")
         async with self._open_store(identity) as store:
             entry = await _read_exchange(store, cluster)
             if entry is not None:
-                renewed = agent_request.accept_response(identity, entry.value, control_ca, self._now)
+                renewed = agent_request.accept_response(
+                    identity, entry.value, control_plane_trust_bundle, self._now
+                )
                 identity = await self._save(name, identity, renewed)
-            if not identity.is_due(control_ca, self._now):
+            if not identity.is_due(control_plane_trust_bundle, self._now):
                 return
             identity = await self._save(name, identity, agent_request.with_pending_key(identity))
             assert identity.pending_key

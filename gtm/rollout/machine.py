@@ -82,7 +82,7 @@ def _add_observation(
     record: RolloutRecord, observation: RolloutObservation, now: float, *, overrides_locked: bool
 ) -> RolloutRecord:
     """Add the time and the requests since the last observation to the step."""
-    has_data = not observation.missing_data_reason and not observation.unavailable_reason
+    has_data = not observation.missing_data_reason and not observation.new_version_unavailable_reason
     should_count = record.phase is RolloutPhase.PROGRESSING and has_data and not overrides_locked
     # Without a sample in the record, data began to arrive only now.
     elapsed_s = (
@@ -110,8 +110,8 @@ def _decide(
     wave = record.waves[record.wave]
     if overrides_locked:
         return _pause(record, now, PauseCause.LOCKED, "overrides are locked")
-    if observation.unavailable_reason:
-        return _pause(record, now, PauseCause.UNAVAILABLE, observation.unavailable_reason)
+    if observation.new_version_unavailable_reason:
+        return _pause(record, now, PauseCause.UNAVAILABLE, observation.new_version_unavailable_reason)
     if observation.missing_data_reason:
         has_waited_enough = (
             record.phase is RolloutPhase.PAUSED or now - record.data_at >= MISSING_DATA_AFTER_S
@@ -143,7 +143,7 @@ def _pause(record: RolloutRecord, now: float, cause: PauseCause, message: str) -
 
 def _describe_regression(record: RolloutRecord, comparison: VersionComparison) -> str:
     assert comparison.regression is not None
-    subject = _describe_new_version(record, comparison.cluster)
+    subject = _describe_new_version(record, comparison.cluster_name_or_empty)
     return f"{subject} has {comparison.regression.message} for {record.old_version}"
 
 

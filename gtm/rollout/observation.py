@@ -21,9 +21,9 @@ SIGNAL_DELAY_S = 15.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VersionComparison:
-    """The two versions' requests in one cluster, or in the whole wave if `cluster` is empty."""
+    """The two versions' requests in one cluster, or in the whole wave if `cluster_name_or_empty` is empty."""
 
-    cluster: str
+    cluster_name_or_empty: str
     new_version_sample: RequestSample
     old_version_sample: RequestSample
     regression: Regression | None
@@ -37,7 +37,7 @@ class RolloutObservation:
     cluster_comparisons: tuple[VersionComparison, ...]
     old_samples_by_cluster: dict[str, RequestSample]
     new_version_rps: float
-    unavailable_reason: str
+    new_version_unavailable_reason: str
     """Why the new version cannot take the step's traffic, or empty."""
     missing_data_reason: str
     """Why there is no data to compare, or empty."""
@@ -80,7 +80,7 @@ def observe(
         ):
             regression = None  # the old version has become just as bad since the baseline was taken
         return VersionComparison(
-            cluster=cluster_name_or_empty,
+            cluster_name_or_empty=cluster_name_or_empty,
             new_version_sample=new_sample,
             old_version_sample=old_sample,
             regression=regression,
@@ -95,7 +95,7 @@ def observe(
         new_version_clusters=serving,
         old_samples_by_cluster=dict(sorted(baselines.items())),
         new_version_rps=sum(new_signals[name].requests_per_second for name in measured_clusters),
-        unavailable_reason=next(_unavailable_reasons(world, record, plan), ""),
+        new_version_unavailable_reason=next(_unavailable_reasons(world, record, plan), ""),
         missing_data_reason=_missing_data_reason(world, record, serving, wave_comparison),
     )
 

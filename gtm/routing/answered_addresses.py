@@ -20,16 +20,18 @@ def answered_targets(service: ServicePlan) -> set[str]:
     return answered
 
 
-def _replacements(service: ServicePlan, route: Route, failed_cluster: ServiceCluster) -> Iterable[str]:
+def _replacements(
+    service: ServicePlan, route: Route, cluster_with_failed_family: ServiceCluster
+) -> Iterable[str]:
     """Return the addresses that replace a failed or drained family. Gateways are assumed to have it."""
-    family = _families(failed_cluster.failed_addresses or ())
+    family = _families(cluster_with_failed_family.failed_addresses or ())
     for name in (*route.weights, *(fallback.cluster for fallback in route.fallbacks)):
         cluster = service.clusters[name]
         addresses = [address for address in cluster.addresses or () if _families([address]) == family]
         if addresses or not cluster.addresses:
             return addresses or cluster.cnames or ()
-    is_last_resort = failed_cluster.failed_family_is_drained and family == {"IPv4"}
-    return (failed_cluster.failed_addresses or ()) if is_last_resort else ()
+    is_last_resort = cluster_with_failed_family.failed_family_is_drained and family == {"IPv4"}
+    return (cluster_with_failed_family.failed_addresses or ()) if is_last_resort else ()
 
 
 def answered_families(plan: RoutingPlan, service: ServicePlan, route: Route) -> set[str]:

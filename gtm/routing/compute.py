@@ -48,7 +48,7 @@ class PlannedService:
     """False if only removals have been applied so far."""
     unconstrained_load_by_ceiling: Mapping[Ceiling, float] = field(default_factory=dict)
     """The service's unconstrained load against each ceiling."""
-    is_limited_by_ceiling: bool = False
+    was_solved_under_ceilings: bool = False
     """Whether shared ceilings bind."""
     _digest: str = ""
 
@@ -67,7 +67,7 @@ class PlanCache:
     planned_services: Mapping[ServiceKey, PlannedService]
     unreachable_reports: UnreachableReports
     plan: RoutingPlan
-    ceilings_applied: bool = True
+    were_ceilings_checked: bool = True
     """Whether shared ceilings have been applied."""
     services_to_recheck: Collection[ServiceKey] = ()
     """The services that may need replanning although none of their records change, sorted."""
@@ -85,7 +85,7 @@ class PlanCache:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplanResult:
-    """The result of `replan`. `changed_services` holds the services that were replanned or deleted.
+    """The result of `replan`.
 
     `partly_planned_services` holds the services for which only removals were applied. The next `replan`
     completes them.
@@ -94,7 +94,7 @@ class ReplanResult:
     plan: RoutingPlan
     writes: tuple[LedgerWrite, ...]
     plan_cache: PlanCache
-    changed_services: frozenset[ServiceKey] = field(default_factory=frozenset)
+    replanned_or_deleted_services: frozenset[ServiceKey] = field(default_factory=frozenset)
     partly_planned_services: frozenset[ServiceKey] = field(default_factory=frozenset)
 
 
@@ -136,7 +136,9 @@ def replan(
     planned |= _plan_services(fleet, keys_to_replan, removal_candidates)
     deleted = frozenset(() if same_services else previous_planned.keys() - fleet.services.keys())
     same_ceilings = (
-        plan_cache is not None and plan_cache.ceilings_applied and plan_cache.fleet.ceilings == fleet.ceilings
+        plan_cache is not None
+        and plan_cache.were_ceilings_checked
+        and plan_cache.fleet.ceilings == fleet.ceilings
     )
     constrained = (
         ()
@@ -167,11 +169,11 @@ def replan(
             planned_services=planned,
             unreachable_reports=reports,
             plan=plan,
-            ceilings_applied=not removals_only,
+            were_ceilings_checked=not removals_only,
             services_to_recheck=pending,
             deferred_services=deferred,
         ),
-        changed_services=changed,
+        replanned_or_deleted_services=changed,
         partly_planned_services=frozenset(key for key in keys_to_replan if not planned[key].is_complete),
     )
 
@@ -249,7 +251,7 @@ def _replan_under_ceilings(
             [
                 key
                 for key, planned_service in planned_services.items()
-                if planned_service.is_limited_by_ceiling
+                if planned_service.was_solved_under_ceilings
             ],
             fleet.services,
             fleet.services,
@@ -260,7 +262,7 @@ def _replan_under_ceilings(
         [
             key
             for key, planned_service in planned_services.items()
-            if planned_service.unconstrained_load_by_ceiling or planned_service.is_limited_by_ceiling
+            if planned_service.unconstrained_load_by_ceiling or planned_service.was_solved_under_ceilings
         ],
         fleet.services,
         fleet.services,
@@ -284,7 +286,7 @@ def _replan_under_ceilings(
             plan=result.plan,
             ledger_write=service_write(fleet.world, service, candidates, result.settled_shares, impaired),
             unconstrained_load_by_ceiling=planned_services[key].unconstrained_load_by_ceiling,
-            is_limited_by_ceiling=True,
+            was_solved_under_ceilings=True,
         )
     return constrained
 

@@ -199,12 +199,12 @@ def _was_last_in_rotation(service: ServiceInputs, cluster_access: str, overrides
 
 
 def _apply_gray_failure_shift(
-    cluster_name: str, impairment: Impairment, allowed_share_percent: int, because: Because | None
+    cluster_name: str, impairment: Impairment, share_percent_before_shift: int, because: Because | None
 ) -> tuple[int, Because | None]:
     """Cap a cluster's level at the step of its gray failure shift. A lower ramp or drain stays in effect."""
     cap = max(1, impairment.percent)
-    if cap >= 100 or cap > allowed_share_percent:
-        return allowed_share_percent, because
+    if cap >= 100 or cap > share_percent_before_shift:
+        return share_percent_before_shift, because
     values = {"cluster": cluster_name, "percent": str(cap)}
     if impairment.state is ImpairmentState.COMPARING:
         return cap, Because(Reason.COMPARING, values)
@@ -245,9 +245,11 @@ def _apply_policy(service: ServiceInputs, view: ClusterView, status: RotationSta
     return RotationStatus(is_in_rotation=False, is_usable_when_all_down=False, because=because)
 
 
-def _fallback_rank(phase: RotationPhase, available_percent: int, because: Because | None) -> FallbackRank:
+def _fallback_rank(
+    phase: RotationPhase, available_capacity_percent: int, because: Because | None
+) -> FallbackRank:
     if phase is RotationPhase.IN:
-        return FallbackRank.ABLE if available_percent > 0 else FallbackRank.NONE
+        return FallbackRank.ABLE if available_capacity_percent > 0 else FallbackRank.NONE
     if phase is RotationPhase.DRAINED:
         return FallbackRank.DRAINED
     awaits_failback = (

@@ -79,7 +79,7 @@ def review_impairments(
         ],
         is_idle=view.is_idle,
         receivers_of=view.receivers,
-        utilisation_without=view.utilisation_without,
+        receiver_utilisation_without=view.utilisation_without,
         may_fail_back=view.may_fail_back,
         min_percent_for_share=view.min_percent_for_share,
         all_clusters=service.cluster_names,
@@ -194,7 +194,7 @@ class _ServiceView:
     service: ServiceInputs
     fleet: FleetInputs
     routes: Sequence[Route]
-    allowed_percent_by_cluster: Mapping[str, int]
+    ramp_percent_by_cluster: Mapping[str, int]
     """The ramp or drain level of each cluster in rotation."""
     signal_by_cluster: Mapping[str, Signal]
 
@@ -263,7 +263,7 @@ class _ServiceView:
         sources = [route.source for route in self._routes_to(cluster_name)]
         # DNS sends no clients to the gateway of a cluster that is out of rotation.
         source_cluster_count = sum(
-            source.kind is SourceKind.CLUSTER and source.name in self.allowed_percent_by_cluster
+            source.kind is SourceKind.CLUSTER and source.name in self.ramp_percent_by_cluster
             for source in sources
         )
         if signal is not None and source_cluster_count == 1:
@@ -289,7 +289,7 @@ class _ServiceView:
             allowed.update(*(clusters for clusters in choices if cluster_name in clusters))
         sharing_clusters = [
             cluster
-            for cluster in self.allowed_percent_by_cluster
+            for cluster in self.ramp_percent_by_cluster
             if cluster == cluster_name or cluster in allowed or not routes
         ]
         receiving_clusters = [
@@ -298,7 +298,7 @@ class _ServiceView:
             if cluster != cluster_name and cluster not in excluded_receivers
         ]
         # A shift that is not in `excluded_receivers` gives way to this one, so its cluster counts in full.
-        percent_by_cluster = {**self.allowed_percent_by_cluster, **dict.fromkeys(self._shifted_clusters, 100)}
+        percent_by_cluster = {**self.ramp_percent_by_cluster, **dict.fromkeys(self._shifted_clusters, 100)}
         endpoints = {
             cluster: service.counts_by_cluster[cluster].healthy * percent_by_cluster[cluster] / 100
             for cluster in receiving_clusters

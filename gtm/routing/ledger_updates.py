@@ -64,12 +64,12 @@ MAX_VOTES_PER_WRITE = 30
 @dataclass(slots=True)
 class _LedgerBuilder:
     service: ServiceInputs
-    out_of_rotation: dict[str, OutOfRotation]
-    recovered_at: dict[str, float]
-    flap_penalties: dict[str, Penalty]
-    paused_ramp_percents: dict[str, int]
+    absence_by_cluster_access: dict[str, OutOfRotation]
+    recovered_at_by_cluster_access: dict[str, float]
+    flap_penalty_by_cluster_access: dict[str, Penalty]
+    paused_percent_by_cluster_access: dict[str, int]
     below_half_healthy_since: dict[str, float]
-    drain_schedules: dict[str, tuple[float, float, float]]
+    drain_ramp_by_cluster_access: dict[str, tuple[float, float, float]]
     settled_shares: BudgetedShares | msgspec.UnsetType
     change_reasons: list[str] = field(default_factory=list)
     changed_clusters: set[str] = field(default_factory=set)
@@ -116,7 +116,7 @@ def service_write(
             or candidate.allowed_share_percent < 100
         ):
             _transition(ledger_builder, candidate, candidates)
-    if ledger_builder.out_of_rotation:
+    if ledger_builder.absence_by_cluster_access:
         for access in Access:
             _record_shared_outage(
                 ledger_builder, [candidate for candidate in candidates.values() if candidate.access is access]
@@ -176,7 +176,7 @@ def _transition(
             _record_removal(ledger_builder, candidate, key, candidate.because.reason)
         elif candidate.because is not None and candidate.because.reason is Reason.FORBIDDEN:
             _forget_shared_outage(ledger_builder, candidate)
-    elif key in ledger_builder.out_of_rotation:
+    elif key in ledger_builder.absence_by_cluster_access:
         _record_recovery(
             ledger_builder,
             candidate,
@@ -191,25 +191,27 @@ def _record_removal(
     ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, cluster_access: str, reason: Reason
 ) -> None:
     now = ledger_builder.service.now
-    absence = ledger_builder.out_of_rotation.get(cluster_access)
+    absence = ledger_builder.absence_by_cluster_access.get(cluster_access)
     if absence is None:
-        ledger_builder.out_of_rotation[cluster_access] = OutOfRotation(at=now, reason=reason.value)
+        ledger_builder.absence_by_cluster_access[cluster_access] = OutOfRotation(at=now, reason=reason.value)
         if reason.value not in DELIBERATE_ABSENCES:
-            ledger_builder.flap_penalties[cluster_access] = penalty_after_failure(
-                ledger_builder.flap_penalties.get(cluster_access), now
+            ledger_builder.flap_penalty_by_cluster_access[cluster_access] = penalty_after_failure(
+                ledger_builder.flap_penalty_by_cluster_access.get(cluster_access), now
             )
         ledger_builder.record_change(candidate.cluster, f"{cluster_access} is out: {reason.value}")
     elif (absence.reason in DELIBERATE_ABSENCES) != (reason.value in DELIBERATE_ABSENCES):
         since = absence.at if reason.value in DELIBERATE_ABSENCES else now
-        ledger_builder.out_of_rotation[cluster_access] = OutOfRotation(at=since, reason=reason.value)
+        ledger_builder.absence_by_cluster_access[cluster_access] = OutOfRotation(
+            at=since, reason=reason.value
+        )
         ledger_builder.record_change(candidate.cluster, f"{cluster_access} stays out: {reason.value}")
-    ledger_builder.drain_schedules.pop(cluster_access, None)
-    had_recovered = ledger_builder.recovered_at.pop(cluster_access, None) is not None
+    ledger_builder.drain_ramp_by_cluster_access.pop(cluster_access, None)
+    had_recovered = ledger_builder.recovered_at_by_cluster_access.pop(cluster_access, None) is not None
     if absence is not None and had_recovered and reason.value not in DELIBERATE_ABSENCES:
-        ledger_builder.flap_penalties[cluster_access] = penalty_after_failure(
-            ledger_builder.flap_penalties.get(cluster_access), now
+        ledger_builder.flap_penalty_by_cluster_access[cluster_access] = penalty_after_failure(
+            ledger_builder.flap_penalty_by_cluster_access.get(cluster_access), now
         )  # it flapped before failback
-    if ledger_builder.paused_ramp_percents.pop(cluster_access, None) is not None or had_recovered:
+    if ledger_builder.paused_percent_by_cluster_access.pop(cluster_access, None) is not None or had_recovered:
         ledger_builder.record_change(candidate.cluster, f"{cluster_access} stopped recovering")
 
 
@@ -223,10 +225,10 @@ def _record_recovery(
     service = ledger_builder.service
     view = service.view(candidate.cluster, candidate.access)
     if no_other_in_rotation or is_in_shared_outage(
-        ledger_builder.out_of_rotation[cluster_access], service.spec, service.now
+        ledger_builder.absence_by_cluster_access[cluster_access], service.spec, service.now
     ):
-        del ledger_builder.out_of_rotation[cluster_access]
-        ledger_builder.recovered_at.pop(cluster_access, None)
+        del ledger_builder.absence_by_cluster_access[cluster_access]
+        ledger_builder.recovered_at_by_cluster_access.pop(cluster_access, None)
         reason = (
             "no other cluster is in rotation" if no_other_in_rotation else "all clusters had failed together"
         )
@@ -234,27 +236,31 @@ def _record_recovery(
             candidate.cluster, f"{cluster_access} recovered and takes traffic at once: {reason}"
         )
     elif failback_blocker(service, view, cluster_access, service.active_overrides[candidate.cluster]) is None:
-        del ledger_builder.out_of_rotation[cluster_access]
-        ledger_builder.recovered_at[cluster_access] = service.now
+        del ledger_builder.absence_by_cluster_access[cluster_access]
+        ledger_builder.recovered_at_by_cluster_access[cluster_access] = service.now
         ledger_builder.record_change(candidate.cluster, f"{cluster_access} recovered and is ramping up")
-    elif cluster_access not in ledger_builder.recovered_at:
-        ledger_builder.recovered_at[cluster_access] = service.now
+    elif cluster_access not in ledger_builder.recovered_at_by_cluster_access:
+        ledger_builder.recovered_at_by_cluster_access[cluster_access] = service.now
         ledger_builder.record_change(
             candidate.cluster, f"{cluster_access} recovered and is waiting for failback"
         )
 
 
-def _record_shared_outage(ledger_builder: _LedgerBuilder, candidates: Sequence[RoutingCandidate]) -> None:
+def _record_shared_outage(
+    ledger_builder: _LedgerBuilder, same_access_candidates: Sequence[RoutingCandidate]
+) -> None:
     """Mark the recent failures on one access path as shared if no cluster is left, and record its end."""
     service = ledger_builder.service
-    has_healthy = any(candidate.phase in (RotationPhase.IN, RotationPhase.HELD) for candidate in candidates)
-    for candidate in candidates:
-        absence = ledger_builder.out_of_rotation.get(candidate.cluster_access)
+    has_healthy = any(
+        candidate.phase in (RotationPhase.IN, RotationPhase.HELD) for candidate in same_access_candidates
+    )
+    for candidate in same_access_candidates:
+        absence = ledger_builder.absence_by_cluster_access.get(candidate.cluster_access)
         if absence is None or absence.reason in DELIBERATE_ABSENCES:
             continue
         if has_healthy:
             if absence.shared and absence.replaced_at is msgspec.UNSET:
-                ledger_builder.out_of_rotation[candidate.cluster_access] = msgspec.structs.replace(
+                ledger_builder.absence_by_cluster_access[candidate.cluster_access] = msgspec.structs.replace(
                     absence, replaced_at=service.now
                 )
                 ledger_builder.change_reasons.append(
@@ -263,22 +269,24 @@ def _record_shared_outage(ledger_builder: _LedgerBuilder, candidates: Sequence[R
         elif absence.replaced_at is not msgspec.UNSET and is_in_shared_outage(
             absence, service.spec, service.now
         ):
-            ledger_builder.out_of_rotation[candidate.cluster_access] = msgspec.structs.replace(
+            ledger_builder.absence_by_cluster_access[candidate.cluster_access] = msgspec.structs.replace(
                 absence, replaced_at=msgspec.UNSET
             )
             ledger_builder.change_reasons.append(
                 f"{candidate.cluster_access} shares the outage of all clusters again"
             )
         elif not absence.shared and service.now - absence.at <= failure_window_s(service.spec):
-            ledger_builder.out_of_rotation[candidate.cluster_access] = msgspec.structs.replace(
+            ledger_builder.absence_by_cluster_access[candidate.cluster_access] = msgspec.structs.replace(
                 absence, shared=True
             )
             ledger_builder.change_reasons.append(
                 f"{candidate.cluster_access} failed together with all other clusters"
             )
-            penalized_at, points = ledger_builder.flap_penalties.get(candidate.cluster_access, (None, 0.0))
+            penalized_at, points = ledger_builder.flap_penalty_by_cluster_access.get(
+                candidate.cluster_access, (None, 0.0)
+            )
             if penalized_at == absence.at:
-                ledger_builder.flap_penalties[candidate.cluster_access] = (
+                ledger_builder.flap_penalty_by_cluster_access[candidate.cluster_access] = (
                     absence.at,
                     max(0.0, points - PENALTY_PER_FAILURE),
                 )
@@ -286,11 +294,11 @@ def _record_shared_outage(ledger_builder: _LedgerBuilder, candidates: Sequence[R
 
 def _forget_shared_outage(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate) -> None:
     """A forbidden cluster cannot return with the others, so its absence would turn into a failover."""
-    absence = ledger_builder.out_of_rotation.get(candidate.cluster_access)
+    absence = ledger_builder.absence_by_cluster_access.get(candidate.cluster_access)
     if absence is not None and is_in_shared_outage(
         absence, ledger_builder.service.spec, ledger_builder.service.now
     ):
-        del ledger_builder.out_of_rotation[candidate.cluster_access]
+        del ledger_builder.absence_by_cluster_access[candidate.cluster_access]
         ledger_builder.record_change(
             candidate.cluster, f"{candidate.cluster_access} is now out only because the policy forbids it"
         )
@@ -310,24 +318,26 @@ def _record_ramp_progress(
         and ramp is not None
         and ramp_percent(service, view, cluster_access) < 100
     ):
-        del ledger_builder.recovered_at[cluster_access]
-        ledger_builder.paused_ramp_percents[cluster_access] = ramp_percent(service, view, cluster_access)
+        del ledger_builder.recovered_at_by_cluster_access[cluster_access]
+        ledger_builder.paused_percent_by_cluster_access[cluster_access] = ramp_percent(
+            service, view, cluster_access
+        )
         ledger_builder.record_change(
             candidate.cluster,
-            f"{cluster_access} paused at {ledger_builder.paused_ramp_percents[cluster_access]} % "
+            f"{cluster_access} paused at {ledger_builder.paused_percent_by_cluster_access[cluster_access]} % "
             f"while {candidate.cluster} is silent",
         )
-    elif view.ramps_paused_at is None and cluster_access in ledger_builder.paused_ramp_percents:
+    elif view.ramps_paused_at is None and cluster_access in ledger_builder.paused_percent_by_cluster_access:
         ramp_settings = service.spec.routing.ramp
-        ledger_builder.recovered_at[cluster_access] = resume_ramp(
-            ledger_builder.paused_ramp_percents.pop(cluster_access),
+        ledger_builder.recovered_at_by_cluster_access[cluster_access] = resume_ramp(
+            ledger_builder.paused_percent_by_cluster_access.pop(cluster_access),
             service.now,
             ramp_settings.step,
             ramp_settings.every,
         ).started_at
         ledger_builder.record_change(candidate.cluster, f"{cluster_access} resumed ramping up")
     elif ramp is not None and service.now >= ramp.ends_at + service.spec.dns.ttl.max:
-        del ledger_builder.recovered_at[cluster_access]
+        del ledger_builder.recovered_at_by_cluster_access[cluster_access]
         ledger_builder.record_change(candidate.cluster, f"{cluster_access} has ramped up")
 
 
@@ -338,25 +348,25 @@ def _record_drain(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, c
     if overrides.drains:
         furthest = max(overrides.drains, key=lambda drain: _drain_progress(service, drain))
         drain_schedule = (furthest.created_at, furthest.step, furthest.every_s)
-        if ledger_builder.drain_schedules.get(cluster_access) != drain_schedule and all(
+        if ledger_builder.drain_ramp_by_cluster_access.get(cluster_access) != drain_schedule and all(
             map(math.isfinite, drain_schedule)
         ):
-            ledger_builder.drain_schedules[cluster_access] = drain_schedule
+            ledger_builder.drain_ramp_by_cluster_access[cluster_access] = drain_schedule
             ledger_builder.record_change(candidate.cluster, f"{cluster_access} is being drained")
         return False
     cancelled_percent = cancelled_drain_percent(service, overrides, cluster_access)
     if cancelled_percent is None:
         return False
-    del ledger_builder.drain_schedules[cluster_access]
-    ledger_builder.recovered_at.pop(cluster_access, None)
+    del ledger_builder.drain_ramp_by_cluster_access[cluster_access]
+    ledger_builder.recovered_at_by_cluster_access.pop(cluster_access, None)
     if service.view(candidate.cluster, candidate.access).ramps_paused_at is not None:
-        ledger_builder.paused_ramp_percents[cluster_access] = cancelled_percent
+        ledger_builder.paused_percent_by_cluster_access[cluster_access] = cancelled_percent
     elif cancelled_percent < 100:
         ramp_settings = service.spec.routing.ramp
-        ledger_builder.recovered_at[cluster_access] = resume_ramp(
+        ledger_builder.recovered_at_by_cluster_access[cluster_access] = resume_ramp(
             cancelled_percent, service.now, ramp_settings.step, ramp_settings.every
         ).started_at
-        ledger_builder.paused_ramp_percents.pop(cluster_access, None)
+        ledger_builder.paused_percent_by_cluster_access.pop(cluster_access, None)
     ledger_builder.record_change(
         candidate.cluster, f"{cluster_access} is no longer drained and ramps up from {cancelled_percent} %"
     )
@@ -382,12 +392,12 @@ def _record_below_half(ledger_builder: _LedgerBuilder, cluster_name: str, is_fla
 
 def _forget_undeclared(ledger_builder: _LedgerBuilder) -> None:
     for ledger_entries in (
-        ledger_builder.out_of_rotation,
-        ledger_builder.recovered_at,
-        ledger_builder.flap_penalties,
-        ledger_builder.paused_ramp_percents,
+        ledger_builder.absence_by_cluster_access,
+        ledger_builder.recovered_at_by_cluster_access,
+        ledger_builder.flap_penalty_by_cluster_access,
+        ledger_builder.paused_percent_by_cluster_access,
         ledger_builder.below_half_healthy_since,
-        ledger_builder.drain_schedules,
+        ledger_builder.drain_ramp_by_cluster_access,
     ):
         for key in [
             key for key in ledger_entries if key.partition("/")[0] not in ledger_builder.service.cluster_views
@@ -400,16 +410,16 @@ def _ledger(ledger_builder: _LedgerBuilder) -> ServiceLedger:
     """Return the ledger record without penalties that have decayed."""
     penalties = {
         key: penalty
-        for key, penalty in ledger_builder.flap_penalties.items()
+        for key, penalty in ledger_builder.flap_penalty_by_cluster_access.items()
         if decayed_penalty(penalty, ledger_builder.service.now) >= FORGET_BELOW
     }
     return ServiceLedger(
-        out=ledger_builder.out_of_rotation,
-        returned=ledger_builder.recovered_at,
+        out=ledger_builder.absence_by_cluster_access,
+        returned=ledger_builder.recovered_at_by_cluster_access,
         penalty=penalties,
-        held=ledger_builder.paused_ramp_percents,
+        held=ledger_builder.paused_percent_by_cluster_access,
         declined=ledger_builder.below_half_healthy_since,
-        drains=ledger_builder.drain_schedules,
+        drains=ledger_builder.drain_ramp_by_cluster_access,
         settled=ledger_builder.settled_shares,
         failed=_failed_addresses(ledger_builder.service) or msgspec.UNSET,
         impaired=ledger_builder.service.ledger.impaired,

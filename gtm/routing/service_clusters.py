@@ -76,13 +76,13 @@ def _health_counts(targets: ClusterDestinations) -> EndpointCounts:
 
 @lru_cache(maxsize=1 << 14)
 def _cached_service_cluster(
-    counts: EndpointCounts, ingress_gateways: tuple[str, ...], public_gateways: tuple[str, ...]
+    counts: EndpointCounts, ingress_gateway_names: tuple[str, ...], public_gateway_names: tuple[str, ...]
 ) -> ServiceCluster:
     """Return a cached value that services with the same counts and gateways share."""
     return ServiceCluster(
         total=counts.total,
         healthy=counts.healthy,
         degraded=counts.degraded,
-        ingress_gateways=ingress_gateways,
-        public_gateways=public_gateways,
+        ingress_gateways=ingress_gateway_names,
+        public_gateways=public_gateway_names,
     )

@@ -85,10 +85,12 @@ def plan_service(
         if routes is not None
         else _routes(service, candidates, fleet, constrained_flows)
     )
-    if service.rollout is not None and not service.rollout.moves_subsets:
+    if service.latest_rollout is not None and not service.latest_rollout.moves_subsets:
         budgeted = dataclasses.replace(
             budgeted,
-            routes=_cluster_rollout_routes(service, service.rollout, candidates, fleet, budgeted.routes),
+            routes=_cluster_rollout_routes(
+                service, service.latest_rollout, candidates, fleet, budgeted.routes
+            ),
         )
     times = [at for at in (next_change_at(service, candidates), budgeted.next_step_at) if at is not None]
     clusters = {
@@ -114,9 +116,9 @@ def plan_service(
         }
         or msgspec.UNSET,
     )
-    if service.rollout is not None and service.rollout.moves_subsets:
+    if service.latest_rollout is not None and service.latest_rollout.moves_subsets:
         plan = replace(
-            plan, subset_split=split_subsets(service.rollout, plan.routes, service.report_by_cluster)
+            plan, subset_split=split_subsets(service.latest_rollout, plan.routes, service.report_by_cluster)
         )
     loads = _load_by_ceiling(service, fleet, plan.routes) if fleet.ceilings else {}
     return ServicePlanResult(
@@ -150,7 +152,7 @@ def _cluster_rollout_routes(
 def _routes_without_failed(
     service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs, plan_to_prune: ServicePlan
 ) -> tuple[Route, ...] | None:
-    if service.rollout is not None and service.rollout.keeps_shares:
+    if service.latest_rollout is not None and service.latest_rollout.keeps_shares:
         return None  # the previous routes include the rollout's step, which would be applied twice
 
     def waterfall_routes(source_rows: Sequence[int]) -> Mapping[int, Route]:
@@ -167,7 +169,7 @@ def _routes_without_failed(
         service,
         candidates,
         fleet.traffic_sources,
-        fleet.unreachable_by_source,
+        fleet.unreachable_by_caller_cluster,
         plan_to_prune.routes,
         waterfall_routes,
     )
@@ -303,7 +305,7 @@ def _route_each_source(
         traffic_source = fleet.traffic_sources[row]
         caller = traffic_source.caller_cluster
         all_eligible = (
-            context.all_eligible and traffic_source.caller_cluster not in fleet.unreachable_by_source
+            context.all_eligible and traffic_source.caller_cluster not in fleet.unreachable_by_caller_cluster
         )
         if row in context.rps_by_source_row:
             route_inputs = _route_inputs(
@@ -397,7 +399,7 @@ def _service_context(
         slow_path_caller_clusters={
             name for name in service.cluster_names if not is_fully_in_or_out(candidates[name, Access.LOCAL])
         }
-        | fleet.unreachable_by_source.keys(),
+        | fleet.unreachable_by_caller_cluster.keys(),
     )
 
 

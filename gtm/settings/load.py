@@ -281,13 +281,13 @@ def _error_with_location(
     line_by_path: Mapping[yaml_parser.Path, int],
     origin_by_path: Mapping[tuple[str, ...], tuple[SettingOrigin, str]],
 ) -> str:
-    keys = tuple(str(segment) for segment in error.path)
+    keys = tuple(str(segment) for segment in error.field_path)
     for depth in range(len(keys), 0, -1):
         origin = origin_by_path.get(keys[:depth])
         if origin:
             if origin[0] is not SettingOrigin.FILE:
                 return f"{origin[0]} {origin[1]}: {error}"
-            line = line_by_path.get(error.path[:depth])
+            line = line_by_path.get(error.field_path[:depth])
             return f"{settings_file}{f':{line}' if line else ''}: {error}"
     return f"{settings_file}: {error}"
 

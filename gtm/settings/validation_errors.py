@@ -25,20 +25,20 @@ _MAX_NAMES_SHOWN = 12
 class FieldError:
     """One validation error: its path, its reason and a fix ('' if the reason is enough)."""
 
-    path: Path
+    field_path: Path
     reason: str
     fix_hint: str = ""
 
     def __str__(self) -> str:
         """Format as `dns.listen[0].port: 70000 is not in 1..65535`, with the fix in parentheses."""
-        where = f"{render_path(self.path)}: " if self.path else ""
+        where = f"{render_path(self.field_path)}: " if self.field_path else ""
         return f"{where}{self.reason}" + (f" ({self.fix_hint})" if self.fix_hint else "")
 
 
-def render_path(path: Path) -> str:
+def render_path(field_path: Path) -> str:
     """Format a path such as `spec.ports[0].name`."""
     text = ""
-    for segment in path:
+    for segment in field_path:
         if isinstance(segment, int):
             text += f"[{segment}]"
         elif text:
@@ -68,7 +68,7 @@ def explain_validation_error(
     errors: dict[tuple[Path, str], FieldError] = {}
     for path, details in _error_details_by_path(error, raw_input).items():
         for field_error in _errors_at(path, details, model, raw_input):
-            errors.setdefault((field_error.path, field_error.reason), field_error)
+            errors.setdefault((field_error.field_path, field_error.reason), field_error)
     return list(errors.values())
 
 
@@ -120,8 +120,8 @@ def _input_path(detail: ErrorDetails, raw_input: Raw) -> Path:
     return tuple(path)
 
 
-def _value_at(raw_input: Raw, path: Path) -> Raw:
-    for segment in path:
+def _value_at(raw_input: Raw, field_path: Path) -> Raw:
+    for segment in field_path:
         if isinstance(raw_input, dict):
             raw_input = raw_input.get(str(segment))
         elif isinstance(raw_input, list) and isinstance(segment, int) and segment < len(raw_input):
@@ -132,75 +132,81 @@ def _value_at(raw_input: Raw, path: Path) -> Raw:
 
 
 def _errors_at(
-    path: Path, details: list[ErrorDetails], model: type[BaseModel], raw_input: Raw
+    field_path: Path, details: list[ErrorDetails], model: type[BaseModel], raw_input: Raw
 ) -> Iterator[FieldError]:
     literals = [detail for detail in details if detail["type"] == "literal_error"]
     if literals and len(details) > 1:
         expected = literals[0].get("ctx", {}).get("expected", "a known word")
         reason = f"{_describe_value(details[0]['input'])} is not {expected}"
-        keys = known_keys(model, path)
+        keys = known_keys(model, field_path)
         yield FieldError(
-            path=path, reason=reason, fix_hint=f"or write a mapping with: {', '.join(keys)}" if keys else ""
+            field_path=field_path,
+            reason=reason,
+            fix_hint=f"or write a mapping with: {', '.join(keys)}" if keys else "",
         )
         return
     for detail in details:
         if detail["type"] in {"value_error", "assertion_error"}:
-            yield from _from_validator(path, detail, raw_input)
+            yield from _from_validator(field_path, detail, raw_input)
         else:
-            yield _builtin_error(path, detail, model)
+            yield _builtin_error(field_path, detail, model)
 
 
-def _from_validator(path: Path, detail: ErrorDetails, raw_input: Raw) -> Iterator[FieldError]:
+def _from_validator(field_path: Path, detail: ErrorDetails, raw_input: Raw) -> Iterator[FieldError]:
     message = detail["msg"].removeprefix("Value error, ").removeprefix("Assertion failed, ")
-    node = _value_at(raw_input, path)
+    node = _value_at(raw_input, field_path)
     for line in message.split("\n"):
         field, colon, rest = line.partition(": ")
         if colon and isinstance(node, dict) and field.translate(str.maketrans("", "", "._[]")).isalnum():
             first, *others = field.split(".")
-            yield FieldError(path=(*path, first, *others), reason=rest)
+            yield FieldError(field_path=(*field_path, first, *others), reason=rest)
         else:
-            yield FieldError(path=path, reason=line)
+            yield FieldError(field_path=field_path, reason=line)
 
 
-def _builtin_error(path: Path, detail: ErrorDetails, model: type[BaseModel]) -> FieldError:
+def _builtin_error(field_path: Path, detail: ErrorDetails, model: type[BaseModel]) -> FieldError:
     kind = detail["type"]
     context = detail.get("ctx", {})
     shown = _describe_value(detail["input"])
     if kind == "extra_forbidden":
-        name = str(path[-1]) if path else ""
+        name = str(field_path[-1]) if field_path else ""
         return FieldError(
-            path=path, reason="is not a known key", fix_hint=suggest_name(name, known_keys(model, path[:-1]))
+            field_path=field_path,
+            reason="is not a known key",
+            fix_hint=suggest_name(name, known_keys(model, field_path[:-1])),
         )
     if kind == "missing":
-        return FieldError(path=path, reason="is missing", fix_hint="add it")
+        return FieldError(field_path=field_path, reason="is missing", fix_hint="add it")
     if kind in {"union_tag_invalid", "union_tag_not_found"}:
         field = str(context["discriminator"]).strip("'")
         if kind == "union_tag_not_found":
-            return FieldError(path=(*path, field), reason="is missing", fix_hint="it selects the kind")
+            return FieldError(
+                field_path=(*field_path, field), reason="is missing", fix_hint="it selects the kind"
+            )
         words = str(context["expected_tags"]).replace("'", "").split(", ")
         tag = str(context["tag"])
         return FieldError(
-            path=(*path, field), reason=f"{tag!r} is unknown", fix_hint=suggest_name(tag, words)
+            field_path=(*field_path, field), reason=f"{tag!r} is unknown", fix_hint=suggest_name(tag, words)
         )
     if kind == "literal_error":
         expected = str(context.get("expected", ""))
         words = expected.replace("'", "").replace(" or ", ", ").split(", ")
         fix = suggest_name(str(detail["input"]), words)
         return FieldError(
-            path=path,
+            field_path=field_path,
             reason=f"{shown} is not {expected}",
             fix_hint="" if fix.startswith("known") else fix,
         )
     if kind == "string_pattern_mismatch":
         pattern = str(context["pattern"])
         fix = _PATTERNS.get(pattern, f"it must match {pattern}")
-        return FieldError(path=path, reason=f"{shown} is not well formed", fix_hint=fix)
+        return FieldError(field_path=field_path, reason=f"{shown} is not well formed", fix_hint=fix)
     if kind == "string_type":
         is_scalar = detail["input"] is not None and not isinstance(detail["input"], dict | list)
         fix = "quote it, if it was meant as text" if is_scalar else ""
-        return FieldError(path=path, reason=f"{shown} is not text", fix_hint=fix)
+        return FieldError(field_path=field_path, reason=f"{shown} is not text", fix_hint=fix)
     return FieldError(
-        path=path,
+        field_path=field_path,
         reason=_WORDING.get(kind, "{shown}: {msg}").format(
             shown=shown, msg=detail["msg"], **{f"c_{key}": item for key, item in context.items()}
         ),
@@ -256,10 +262,10 @@ def _describe_value(value: object) -> str:
     return text if len(text) <= 80 else text[:79] + "…"
 
 
-def known_keys(model: type[BaseModel], path: Path) -> tuple[str, ...]:
-    """Return the keys allowed in the mapping at `path`, as written in YAML, or () if any key is allowed."""
+def known_keys(model: type[BaseModel], field_path: Path) -> tuple[str, ...]:
+    """Return the keys allowed in the mapping at `field_path`, as written in YAML, or () for any key."""
     models = [model]
-    for segment in path:
+    for segment in field_path:
         annotations = [_field_annotation(parent, segment) for parent in models]
         models = [child for annotation in annotations for child in _models_in(annotation, segment)]
     return tuple(dict.fromkeys(key for candidate in models for key in _yaml_keys(candidate)))

@@ -127,7 +127,7 @@ class PortProbe:
     async def probe(self, timeout_s: float) -> WitnessProbeResult:
         """Open a connection and close it immediately. Raises only on cancellation."""
         outcome = await _run_probe(self._probe, timeout_s, self.close)
-        return replace(outcome, is_tentative_failure=True)
+        return replace(outcome, is_ignored_until_first_reply=True)
 
     def close(self) -> None:
         """Do nothing, because this probe keeps no connection."""

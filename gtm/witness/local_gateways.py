@@ -101,7 +101,7 @@ class LocalGatewayProbes:
             before = self._states.get(key, UNKNOWN)
             if (
                 not outcome.ok
-                and outcome.is_tentative_failure
+                and outcome.is_ignored_until_first_reply
                 and before.up is None
                 and not self._has_route(world, key)
             ):

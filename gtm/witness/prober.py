@@ -108,8 +108,8 @@ class Prober:
         from gtm.federation.mtls.ssl_context import gateway_probe_context
 
         trust_domain = SpiffeId.parse(target.spiffe_id).trust_domain
-        if not target.trust_bundle:
+        if not target.spiffe_bundle_json:
             raise WireError(f"no bundle of {trust_domain} is known")
         return gateway_probe_context(
-            self._required_identity(), parse_bundle(target.trust_bundle, trust_domain), target.cluster
+            self._required_identity(), parse_bundle(target.spiffe_bundle_json, trust_domain), target.cluster
         )

@@ -39,7 +39,7 @@ class _Inputs(NamedTuple):
     documents: object
     profiles: object
     cluster_ledgers: object
-    services: object
+    service_reports: object
 
 
 class TargetChecker:

@@ -19,8 +19,9 @@ from gtm.model.world import World
 class ListenerTarget:
     """One gateway listener at one address.
 
-    For an ingress listener, `spiffe_id` is the only accepted ID and `trust_bundle` is its trust domain's
-    bundle (empty if unknown, which prevents verification). `is_tcp_check_only` selects a TCP health check.
+    For an ingress listener, `spiffe_id` is the only accepted ID and `spiffe_bundle_json` is its trust
+    domain's bundle (empty if unknown, which prevents verification). `is_tcp_check_only` selects a TCP health
+    check.
     """
 
     cluster: str
@@ -30,7 +31,7 @@ class ListenerTarget:
     port: int
     spiffe_id: str = ""
     server_name: str = ""
-    trust_bundle: str = ""
+    spiffe_bundle_json: str = ""
     is_tcp_check_only: bool = False
 
 
@@ -79,7 +80,7 @@ def find_targets(
 
 
 def gateway_listener_targets(
-    cluster: str, gateway: Gateway, trust_domain: str, trust_bundle: str
+    cluster: str, gateway: Gateway, trust_domain: str, spiffe_bundle_json: str
 ) -> list[ListenerTarget]:
     """Return a target for each of a gateway's listeners at each of its addresses."""
     targets = []
@@ -94,7 +95,7 @@ def gateway_listener_targets(
                     port=gateway.ports.ingress,
                     spiffe_id=str(gateway_id(trust_domain, cluster)),
                     server_name=gateway_server_name(cluster),
-                    trust_bundle=trust_bundle,
+                    spiffe_bundle_json=spiffe_bundle_json,
                 )
             )
         if gateway.ports.public:

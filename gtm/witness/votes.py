@@ -29,7 +29,7 @@ class WitnessProbeResult:
     ok: bool
     round_trip_ms: float | None = None
     failure_reason: str = ""
-    is_tentative_failure: bool = False
+    is_ignored_until_first_reply: bool = False
     is_local_error: bool = False
 
 
@@ -125,7 +125,7 @@ def apply_probe_round(
 
 
 def _should_count(result: WitnessProbeResult, previous_state: ProbeState) -> bool:
-    return result.ok or not result.is_tentative_failure or previous_state.up is not None
+    return result.ok or not result.is_ignored_until_first_reply or previous_state.up is not None
 
 
 def _health_changed(

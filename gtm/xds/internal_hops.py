@@ -177,9 +177,9 @@ def _rewrite_assignment(resource: Resource, redirect_settings: _RedirectSettings
 
 
 @lru_cache(maxsize=1 << 12)
-def _rewrite_locality(serialised_locality: bytes, redirect_settings: _RedirectSettings) -> bytes:
+def _rewrite_locality(serialised_locality_endpoints: bytes, redirect_settings: _RedirectSettings) -> bytes:
     """Rewrite one locality. Most services list the same peers, so the result is cached."""
-    group = endpoint_components_pb2.LocalityLbEndpoints.FromString(serialised_locality)
+    group = endpoint_components_pb2.LocalityLbEndpoints.FromString(serialised_locality_endpoints)
     for endpoint in group.lb_endpoints:
         owner = internal.peer_label_of(endpoint)
         if owner != names.LOCAL_ZONE:

@@ -205,11 +205,11 @@ def digest_of(resources: Iterable[Resource]) -> str:
 
 
 def updated_digest(
-    old_digest: str, old_resources: Mapping[str, Resource], updated_resources: Mapping[str, Resource]
+    old_digest: str, old_resources: Mapping[str, Resource], added_or_replaced: Mapping[str, Resource]
 ) -> str:
     """Return the `digest_of` a set of resources after the updated ones have replaced their namesakes."""
     total = int(old_digest, 16)
-    for name, resource in updated_resources.items():
+    for name, resource in added_or_replaced.items():
         total += resource.fingerprint - (old_resources[name].fingerprint if name in old_resources else 0)
     return _digest_text(total)
 

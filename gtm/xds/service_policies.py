@@ -133,11 +133,11 @@ class _FleetSettings(NamedTuple):
 class _TranslatedRoutes(TrackedTables):
     """The translated routes by service; `tcp_routes` also by port.
 
-    `attached_hosts` maps each host to whether it has no backend.
+    `lacks_backend_by_attached_host` maps each host to whether it has no backend.
     """
 
     http_routes: Mapping[ServiceKey, tuple[HostRules, ...]]
-    attached_hosts: Mapping[ServiceKey, Mapping[str, bool]]
+    lacks_backend_by_attached_host: Mapping[ServiceKey, Mapping[str, bool]]
     tcp_routes: Mapping[tuple[ServiceKey, int], tuple[ConnectionRule, ...]]
     longest_route_timeout_s: Mapping[ServiceKey, float]
 
@@ -302,7 +302,7 @@ def _build_service(
     """Build a service's IR without the settings that depend on other services."""
     key = document.service
     resources = resources_by_service[key]
-    public, attached = public_hosts[key], routes.attached_hosts.get(key, {})
+    public, attached = public_hosts[key], routes.lacks_backend_by_attached_host.get(key, {})
     plaintext = plaintext_ports(document, resources.peer_authentications)
 
     def build_port(single_port_service: GlobalService) -> Port:

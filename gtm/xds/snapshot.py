@@ -272,8 +272,8 @@ def _resources_without_endpoints(
         "", listeners.build_public_listener, cluster, catalog.client_localities, public_security, telemetry
     )
     all_listeners = [
-        tcp_proxy.with_filter_chains(egress_listener, [port.egress_chains for port in tcp_ports]),
-        tcp_proxy.with_filter_chains(public_listener, [port.public_chains for port in tcp_ports]),
+        tcp_proxy.with_filter_chains(egress_listener, [port.egress_listener_fragment for port in tcp_ports]),
+        tcp_proxy.with_filter_chains(public_listener, [port.public_listener_fragment for port in tcp_ports]),
         *(port.dedicated_listener for port in tcp_ports if port.dedicated_listener is not None),
     ]
     route_configs = [
@@ -331,7 +331,7 @@ def _ingress_listener(
         catalog.partners,
         accepts_plaintext=plaintext,
     )
-    chains = [port.ingress_chains for parts in exported_services for port in parts.tcp_listeners]
+    chains = [port.ingress_listener_fragment for parts in exported_services for port in parts.tcp_listeners]
     return tcp_proxy.with_filter_chains(
         listener, [tcp_proxy.wildcard_ingress_chain(catalog.gateway_spiffe_ids), *chains]
     )
@@ -378,7 +378,7 @@ def _gateway_use(catalog: Catalog, parts: ServiceParts, cluster: ClusterName) ->
     region = catalog.locality_by_cluster[cluster].region if cluster in catalog.locality_by_cluster else ""
     if catalog.forbids(key, cluster) or (policy is not None and not policy.residency_allows(region, region)):
         return GatewayUse.REQUIRED
-    if not parts.hosts.serialised_egress:
+    if not parts.hosts.egress_route_config_fragment:
         return GatewayUse.NEVER
     if catalog.plugins.by_service.get(key) or parts.applied_patches:
         return GatewayUse.REQUIRED

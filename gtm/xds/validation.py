@@ -246,9 +246,9 @@ class _LocalityGroup(NamedTuple):
 
 
 @lru_cache(maxsize=1 << 14)
-def _read_locality_group(serialised_locality: bytes) -> _LocalityGroup:
+def _read_locality_group(serialised_locality_endpoints: bytes) -> _LocalityGroup:
     """Parse one locality. The result is cached, because all clusters' assignments share a few localities."""
-    group = endpoint_components_pb2.LocalityLbEndpoints.FromString(serialised_locality)
+    group = endpoint_components_pb2.LocalityLbEndpoints.FromString(serialised_locality_endpoints)
     endpoints = group.lb_endpoints[:]
     locality_key = (group.locality.region, group.locality.zone, group.locality.sub_zone)
     owners = list(map(_peer_label, endpoints))

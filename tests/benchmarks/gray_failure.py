@@ -24,10 +24,10 @@ SYMPTOMS, ACTIONS = ("errors", "latency"), ("shift", "alert")
 COLUMNS = {
     "impaired after (s)": lambda run: run.detected_after_s,
     "trickle after (s)": lambda run: run.shifted_after_s,
-    "gateway share (%)": lambda run: 100 * run.during_fault.local_request_fraction,
-    "DNS share (%)": lambda run: 100 * run.during_fault.local_dns_answer_fraction,
-    "failed (%)": lambda run: 100 * run.during_fault.failed_fraction,
-    "median (ms)": lambda run: run.during_fault.median_latency_ms,
+    "gateway share (%)": lambda run: 100 * run.traffic_at_fault_end.local_request_fraction,
+    "DNS share (%)": lambda run: 100 * run.traffic_at_fault_end.local_dns_answer_fraction,
+    "failed (%)": lambda run: 100 * run.traffic_at_fault_end.failed_fraction,
+    "median (ms)": lambda run: run.traffic_at_fault_end.median_latency_ms,
     "back after (s)": lambda run: run.failback_after_s,
 }
 

@@ -104,7 +104,7 @@ def _removal(memory: PlanCache, world: World, *, at_once: bool) -> tuple[float, 
     lost = ClusterLedger(lost=dead, sides={"ingress": dead, "public": dead})
     gone = world.evolve(cluster_ledgers=world.cluster_ledgers.set("c000", lost))
     results = [_timed(lambda: replan(memory, gone, removals_only=at_once)) for _ in range(2)]
-    return min(took for _, took in results), len(results[0][0].changed_services)
+    return min(took for _, took in results), len(results[0][0].replanned_or_deleted_services)
 
 
 def _forecast(planned: ReplanResult, world: World) -> float:

@@ -56,7 +56,7 @@ async def injected_caller(fleet):
         None,
         lambda: {(gateway.address, gateway.egress_port) for gateway in site.gateways},
         CollectorRegistry(),
-        cluster_services=lambda: [_SERVICE],
+        get_exported_services=lambda: [_SERVICE],
     )
 
     def saved_assignment():

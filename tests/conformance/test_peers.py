@@ -258,7 +258,7 @@ def test_knot_answers_the_same(tmp_path: Path) -> None:
     def table_for(query: bytes) -> AnswerTable:
         question = question_from_wire(query)
         first = lookup(whole, question.name, question.qtype, 0, 0).steps[0]
-        return alone[first.detail.lower()]
+        return alone[first.related_name_or_cluster.lower()]
 
     with knot(found.texts, tmp_path) as port:
         responses = ask_all(port, [query for *_, query in found.asked])

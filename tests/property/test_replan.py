@@ -105,7 +105,7 @@ def test_what_is_taken_out_at_once_agrees_with_the_full_plan_in_the_end(
     second = first.evolve(**{part: getattr(other, part) for part in changed}, position=Position(1, 8))
     quick = replan(memory, second, removals_only=True)
     found = same(quick.plan_cache, second)
-    assert found.changed_services >= quick.partly_planned_services
+    assert found.replanned_or_deleted_services >= quick.partly_planned_services
     for key, service in found.plan.services.items():
         for route in quick.plan.services[key].routes:
             full = service.route(route.source)
@@ -158,12 +158,12 @@ def test_senseless_times_change_nothing_of_that(
 def test_one_service_changed_is_one_service_planned(world: World) -> None:
     world = settle_ledgers(world)
     memory = replan(None, world).plan_cache
-    assert replan(memory, world).changed_services == frozenset()
+    assert replan(memory, world).replanned_or_deleted_services == frozenset()
     reported = world.services.get(WEB, Map())
     second = world.evolve(
         services=world.services.set(WEB, reported.delete("eu") if "eu" in reported else reported)
     )
-    changed = replan(memory, second).changed_services
+    changed = replan(memory, second).replanned_or_deleted_services
     assert changed <= {WEB} or _one_group(world)
 
 
@@ -173,7 +173,7 @@ def test_a_service_that_is_gone_is_named(world: World) -> None:
     memory = replan(None, world).plan_cache
     gone = world.evolve(documents=Map({k: d for k, d in world.documents.items() if k.name != "cart"}))
     found = same(memory, gone)
-    assert CART in found.changed_services
+    assert CART in found.replanned_or_deleted_services
     assert str(CART) not in found.plan.services
 
 

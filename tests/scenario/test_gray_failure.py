@@ -404,7 +404,7 @@ def test_signals_that_change_no_decision_replan_nothing():
     loop.run(15)
     noisy = loop.world.signals[WEB].set("us", signal(500, 0.01)).set("eu", signal(30, 0.4))
     later = loop.world.evolve(signals=Map({WEB: noisy}), clock=loop.world.clock + 1)
-    assert not replan(loop.plan_cache, later).changed_services
+    assert not replan(loop.plan_cache, later).replanned_or_deleted_services
     assert not may_be_due(loop.record(), loop.world.clock, loop.world.clock + 1), (
         "a steady shift costs nothing"
     )

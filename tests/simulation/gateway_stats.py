@@ -98,11 +98,11 @@ class GatewayStats:
                 SERVICE,
                 *series,
                 error_count=due[series, "errors"],
-                latency_bucket_counts=latency[series].tolist(),
-                failed_or_4xx_count=due[series, "failed"],
-                late_error_count=due[series, "late errors"],
-                late_success_count=due[series, "late"],
-                waiting_bucket_counts=[due[series, wait_s] for wait_s in _WAITS_S],
+                success_latency_buckets=latency[series].tolist(),
+                prompt_failed_or_4xx_count=due[series, "failed"],
+                slow_error_count=due[series, "late errors"],
+                slow_success_count=due[series, "late"],
+                entries_per_waiting_bucket=[due[series, wait_s] for wait_s in _WAITS_S],
                 error_counts_by_http_status={
                     code: due[series, name] for name, code in _STATUSES.items() if due[series, name]
                 },

@@ -61,7 +61,7 @@ def draw(rng, service, traffic, noise=0.0, share=1.0, caller="local"):
 def report(attempts):
     rates = Counter()
     for counts in attempts:
-        rates[counts.service] += sum(counts.latency_bucket_counts) / INTERVAL_S
+        rates[counts.service] += sum(counts.success_latency_buckets) / INTERVAL_S
     return GatewayLoad(
         interval_s=INTERVAL_S, requests_per_second=rates, attempts=attempts, attempts_interval_s=INTERVAL_S
     )

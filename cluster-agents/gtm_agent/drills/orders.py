@@ -35,10 +35,10 @@ _RESULT_RETENTION_S = 2 * ORDER_LIFETIME_S
 
 @dataclass(slots=True)
 class _ActiveFault:
-    """An active fault. `expires_at_s` is event loop time, and `signed_at_s` is from the newest order seen."""
+    """An active fault. `signed_at_s` is from the newest order seen."""
 
     signed_at_s: float
-    expires_at_s: float
+    expires_at_loop_time_s: float
     stop_fault: Callable[[], None]
 
 
@@ -138,7 +138,7 @@ class DrillOrderExecutor:
         self._wake.clear()
         orders = {} if self._is_kill_switch_set else self._current_orders()
         for name in list(self._active):
-            if name not in orders or self._active[name].expires_at_s <= loop.time():
+            if name not in orders or self._active[name].expires_at_loop_time_s <= loop.time():
                 await self._end(name)
         fault_starters = [
             start_fault
@@ -148,7 +148,7 @@ class DrillOrderExecutor:
         for start_fault in fault_starters:  # report all results first, because a fault may silence the agent
             start_fault()
         self._delete_expired_results(orders)
-        deadlines = [active.expires_at_s for active in self._active.values()]
+        deadlines = [active.expires_at_loop_time_s for active in self._active.values()]
         try:
             async with asyncio.timeout_at(min(deadlines, default=None)):
                 await self._wake.wait()
@@ -177,7 +177,7 @@ class DrillOrderExecutor:
             if active is None:
                 return await self._begin(order, deadline_s, is_resumed=result is not None)
             if order.signed_s > active.signed_at_s:
-                active.signed_at_s, active.expires_at_s = order.signed_s, deadline_s
+                active.signed_at_s, active.expires_at_loop_time_s = order.signed_s, deadline_s
         except OrderRejected as error:
             if order_id not in self._active:  # an active fault expires by itself
                 self._rejected_orders.inc()

@@ -28,11 +28,11 @@ class GrpcClientXdsServer:
     def __init__(
         self,
         egress_addresses: Callable[[], GatewaySockets],
-        egress_hosts: Callable[[], Collection[str]],
+        domains_known_to_gateways: Callable[[], Collection[str]],
         registry: CollectorRegistry,
     ) -> None:
         self._egress_addresses = egress_addresses
-        self._egress_hosts = egress_hosts
+        self._egress_hosts = domains_known_to_gateways
         self._snapshots = SnapshotCache()
         self._assignment: XdsSnapshot | None = None
         self._assignment_changed = asyncio.Event()

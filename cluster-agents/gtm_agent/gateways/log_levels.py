@@ -38,36 +38,38 @@ _SILENT = EnvoyLogLevels(
 
 @dataclass(slots=True)
 class _GatewayLogState:
-    """One gateway's override, and its open request. `override_expires_at_s` is event loop time."""
+    """One gateway's override, and its open request. `override_ends_at_loop_time_s` is event loop time."""
 
     override: LogOverride | None = None
     override_revision: int = 0
-    override_expires_at_s: float = 0.0
-    request_revision: int = 0
+    override_ends_at_loop_time_s: float = 0.0
+    open_request_revision: int = 0
     """The etcd revision of the open request, or 0 if there is none."""
     levels_by_node_id: dict[str, EnvoyLogLevels] = field(default_factory=dict)
     request_or_reply_received: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
     def active_override(self) -> LogOverride | None:
-        return self.override if asyncio.get_running_loop().time() < self.override_expires_at_s else None
+        return (
+            self.override if asyncio.get_running_loop().time() < self.override_ends_at_loop_time_s else None
+        )
 
 
 class LogLevelService:
     """The gRPC service that Envoys poll.
 
-    `identify_gateway` checks a peer as for xDS, or raises PermissionError.
+    `authorize_node_id` checks a peer as for xDS, or raises PermissionError.
     """
 
     def __init__(
         self,
         cluster: str,
         replicas_by_gateway: Mapping[str, GatewayReplicas],
-        identify_gateway: Callable[[PeerIdentity, NodeInfo], str],
+        authorize_node_id: Callable[[PeerIdentity, NodeInfo], str],
     ) -> None:
         self._cluster = cluster
         self._replicas = replicas_by_gateway
-        self._identify = identify_gateway
+        self._identify = authorize_node_id
         self._gateways = {name: _GatewayLogState() for name in replicas_by_gateway}
 
     def register(self, server: grpc.aio.Server) -> None:
@@ -97,9 +99,9 @@ class LogLevelService:
             if override := gateway.override:
                 # The duration limits the override even if this machine's clock is behind the manager's.
                 remaining_s = min(override.for_s, override.until_s - time.time())
-                gateway.override_expires_at_s = asyncio.get_running_loop().time() + remaining_s
-        if etcd_change.mod_revision > gateway.request_revision:
-            gateway.request_revision = etcd_change.mod_revision
+                gateway.override_ends_at_loop_time_s = asyncio.get_running_loop().time() + remaining_s
+        if etcd_change.mod_revision > gateway.open_request_revision:
+            gateway.open_request_revision = etcd_change.mod_revision
             gateway.levels_by_node_id = {}
             gateway.request_or_reply_received.set()
 
@@ -108,18 +110,18 @@ class LogLevelService:
         while True:
             await gateway.request_or_reply_received.wait()
             gateway.request_or_reply_received.clear()
-            request_revision = gateway.request_revision
+            request_revision = gateway.open_request_revision
             if not request_revision:
                 continue
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_TIMEOUT_S):
                     while (
-                        gateway.request_revision == request_revision
+                        gateway.open_request_revision == request_revision
                         and _SILENT in self._levels(gateway_name).values()
                     ):
                         await gateway.request_or_reply_received.wait()
                         gateway.request_or_reply_received.clear()
-            if gateway.request_revision != request_revision:
+            if gateway.open_request_revision != request_revision:
                 gateway.request_or_reply_received.set()  # the response to the newer request serves both
                 continue
             until_s = override.until_s if (override := gateway.active_override) else None
@@ -127,7 +129,7 @@ class LogLevelService:
                 revision=request_revision, replicas=self._levels(gateway_name), until_s=until_s
             )
             publish(keys.log_report(self._cluster, gateway_name), msgspec.json.encode(report))
-            gateway.request_revision = 0
+            gateway.open_request_revision = 0
 
     def _levels(self, gateway_name: str) -> dict[str, EnvoyLogLevels]:
         reported = self._gateways[gateway_name].levels_by_node_id
@@ -143,11 +145,15 @@ class LogLevelService:
             gateway = self._gateways[gateway_of(self._identify(peer, NodeInfo(id=poll.node_id)))]
         except (ValueError, KeyError, PermissionError) as error:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
-        if poll.levels_by_logger and gateway.request_revision and poll.request_id == gateway.request_revision:
+        if (
+            poll.levels_by_logger
+            and gateway.open_request_revision
+            and poll.answered_query_id == gateway.open_request_revision
+        ):
             gateway.levels_by_node_id[poll.node_id] = EnvoyLogLevels(levels=poll.levels_by_logger)
             gateway.request_or_reply_received.set()
         override = gateway.active_override
-        return poll_reply(gateway.request_revision, override.levels if override else {})
+        return poll_reply(gateway.open_request_revision, override.levels if override else {})
 
 
 def _read_override(etcd_change: Entry | Change) -> LogOverride | None:

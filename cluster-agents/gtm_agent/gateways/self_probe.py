@@ -36,13 +36,13 @@ class SelfProbe:
         cluster: str,
         get_gateways: Callable[[], Sequence[Gateway]],
         control_identity: IdentityFiles,
-        cluster_identity: IdentityFiles,
+        identity_with_gateway_bundle: IdentityFiles,
         on_change: Callable[[], None],
         registry: CollectorRegistry,
     ) -> None:
         self._cluster = cluster
         self._gateways = get_gateways
-        self._cluster_identity = cluster_identity
+        self._cluster_identity = identity_with_gateway_bundle
         self._on_change = on_change
         self._prober = Prober(
             control_identity, TIMEOUT_S, stagger_s=0

@@ -41,13 +41,13 @@ class InjectionWebhook:
         settings: InjectionSettings,
         cluster: str,
         ca_directory: Path,
-        cluster_identity: Callable[[], Identity],
+        get_xds_server_identity: Callable[[], Identity],
         kubernetes: KubernetesApi,
     ) -> None:
         self._settings = settings
         self._cluster = cluster
         self._ca_directory = ca_directory
-        self._cluster_identity = cluster_identity
+        self._cluster_identity = get_xds_server_identity
         self._kubernetes = kubernetes
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 

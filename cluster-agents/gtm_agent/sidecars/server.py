@@ -77,9 +77,9 @@ class SidecarXdsServer:
         egress_addresses: Callable[[], GatewaySockets],
         registry: CollectorRegistry,
         *,
-        cluster_services: Callable[[], Iterable[ClusterService]] = tuple,
+        get_exported_services: Callable[[], Iterable[ClusterService]] = tuple,
     ) -> None:
-        self._cluster_services = cluster_services
+        self._cluster_services = get_exported_services
         self._intercepted = InterceptedServices()
         self._settings = settings
         self._cluster = cluster

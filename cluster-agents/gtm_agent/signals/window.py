@@ -62,11 +62,11 @@ class Sample:
         caller_class: str,
         error_count: int,
         latency_bucket_counts: Sequence[int],
-        failed_without_latency: int = 0,
+        failed_or_4xx_count: int = 0,
     ) -> None:
         """Add errors, attempts by latency bucket, and failed attempts that have no latency."""
         counts = self.counts
-        attempts = sum(latency_bucket_counts) + failed_without_latency
+        attempts = sum(latency_bucket_counts) + failed_or_4xx_count
         end = _LATENCY + len(latency_bucket_counts)
         columns = (_ATTEMPTS, _CALLERS[caller_class]) if caller_class in _CALLERS else (_ATTEMPTS,)
         for column in columns:
@@ -77,12 +77,15 @@ class Sample:
     def add_counts(self, report: AttemptCounts) -> None:
         """Add a gateway's counts. A waiting attempt leaves a bucket when it enters the next one."""
         self.add(
-            report.caller_class, report.error_count, report.latency_bucket_counts, report.failed_or_4xx_count
+            report.caller_class,
+            report.error_count,
+            report.success_latency_buckets,
+            report.prompt_failed_or_4xx_count,
         )
-        self.counts[_ANSWERED_LATE] += report.late_success_count
-        self.counts[_LATE_ERRORS] += report.late_error_count
-        if any(report.waiting_bucket_counts):
-            moves = [entered - left for entered, left in pairwise((*report.waiting_bucket_counts, 0))]
+        self.counts[_ANSWERED_LATE] += report.slow_success_count
+        self.counts[_LATE_ERRORS] += report.slow_error_count
+        if any(report.entries_per_waiting_bucket):
+            moves = [entered - left for entered, left in pairwise((*report.entries_per_waiting_bucket, 0))]
             self.add(report.caller_class, 0, [0] * UNANSWERED_BUCKET + moves)
         for status, count in report.error_counts_by_http_status.items():
             self.statuses[status] = self.statuses.get(status, 0) + count
@@ -166,22 +169,24 @@ class SignalWindow:
         self._baseline_totals = totals[split_index]
         del totals[:split_index]
 
-    def _end_of_recovery(self, start_index: int) -> int:
-        """Return the split where failures fell again after a recovery from `start_index`, or that index.
+    def _end_of_recovery(self, estimated_recovery_index: int) -> int:
+        """Return the split where failures fell again after the estimated recovery, or that estimate.
 
         The start is an estimate, and a few failures from before the true end would delay the return.
         """
         totals = self._running_totals
 
         def fall(split_index: int) -> float:
-            old_failures, old_attempts = _failures_between(totals[start_index], totals[split_index])
+            old_failures, old_attempts = _failures_between(
+                totals[estimated_recovery_index], totals[split_index]
+            )
             new_failures, new_attempts = _failures_between(totals[split_index], totals[-1])
             if new_failures * old_attempts >= old_failures * new_attempts:
                 return 0.0
             return ratio_change_score(new_failures, new_attempts, old_failures, old_attempts, _ERROR_STEP)
 
-        split = max(range(start_index, len(totals) - 1), key=fall)
-        return split if fall(split) > _LIKELY_SCORE else start_index
+        split = max(range(estimated_recovery_index, len(totals) - 1), key=fall)
+        return split if fall(split) > _LIKELY_SCORE else estimated_recovery_index
 
     def _may_end_later(self, split_index: int) -> bool:
         """Return whether the few attempts after `split_index` still fail, so it may be only a lucky stretch.

@@ -34,7 +34,7 @@ class ModuleFetcher:
         try:
             async with asyncio.timeout(self._settings.timeout), self._slots:
                 if isinstance(source, ImageReference):
-                    image = source._replace(digest=expected_sha256 or source.digest)
+                    image = source._replace(sha256_hex=expected_sha256 or source.sha256_hex)
                     module = await pull_module(self._http, image, max_bytes)
                 elif isinstance(source, str):
                     module = await self._http.get(source, max_bytes)

@@ -68,7 +68,7 @@ def verify_digest(content: bytes, expected_sha256: str, content_name: str) -> No
 async def pull_module(downloader: Downloader, image: ImageReference, max_bytes: int) -> bytes:
     """Return the image's module, which has at most `max_bytes` bytes. Raises FetchError."""
     repository = _Repository(downloader, image)
-    manifest = await repository.manifest(f"sha256:{image.digest}" if image.digest else image.tag)
+    manifest = await repository.manifest(f"sha256:{image.sha256_hex}" if image.sha256_hex else image.tag)
     # Modules run on any platform. Docker lists its build attestations under the platform `unknown`.
     if images := [entry for entry in manifest.manifests if entry.platform.get("os") != "unknown"]:
         manifest = await repository.manifest(images[0].digest)

@@ -278,11 +278,11 @@ def _source_of(text: str | None, service_plan: ServicePlan) -> Source | None:
     return source
 
 
-def _kind_of(text: str) -> SourceKind | None:
+def _kind_of(source_kind_text: str) -> SourceKind | None:
     try:
-        return SourceKind(text) if text else None
+        return SourceKind(source_kind_text) if source_kind_text else None
     except ValueError:
-        raise ConfigError([f"from: {text[:100]} is neither clients nor cluster"]) from None
+        raise ConfigError([f"from: {source_kind_text[:100]} is neither clients nor cluster"]) from None
 
 
 def _demand_of(

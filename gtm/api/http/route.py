@@ -40,7 +40,7 @@ class ApiRoute:
     max_body_bytes: int = MAX_BODY_BYTES
     needs_state: bool = True
     """Whether to reject the request until the process has state. Aborts need only etcd, so they do not."""
-    catch_up_timeout_s: float = 20.0
+    wait_for_earlier_changes_s: float = 20.0
     """How long a change waits for this process to load earlier changes. Less than the client's timeout."""
     action_description: str = "changing anything"
     """Names the operation in the error for a caller who lacks `required_role`."""

@@ -69,13 +69,18 @@ def problems_of(forecast: Row, impact: Row) -> list[tuple[str, str]]:
     return problems + [("over its limit", description) for description in impact["over_limit"]]
 
 
-def show_problems(problems: Sequence[tuple[str, str]], console: Console) -> None:
+def show_problems(kinds_and_descriptions: Sequence[tuple[str, str]], console: Console) -> None:
     """Print up to MAX_ROWS problems in red."""
-    if problems:
+    if kinds_and_descriptions:
         console.print(
-            make_grid(*((Text(kind, style="red"), description) for kind, description in problems[:MAX_ROWS]))
+            make_grid(
+                *(
+                    (Text(kind, style="red"), description)
+                    for kind, description in kinds_and_descriptions[:MAX_ROWS]
+                )
+            )
         )
-        _print_truncation_note(problems, "problems", console)
+        _print_truncation_note(kinds_and_descriptions, "problems", console)
 
 
 def _print_truncation_note(rows: Sequence[object], noun_phrase: str, console: Console) -> None:

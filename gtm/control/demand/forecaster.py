@@ -55,7 +55,7 @@ class _DemandAssessment:
     overload_alerts: list[str] = field(default_factory=list)
     requests_per_s_after_loss: dict[tuple[str, str], float] = field(default_factory=dict)
     """The load after the worst loss of another cluster, by service and cluster."""
-    overload_in_s: dict[tuple[str, str], float] = field(default_factory=dict)
+    overload_in_s_by_service_scope: dict[tuple[str, str], float] = field(default_factory=dict)
     """Seconds until the expected overload, by service and scope."""
     growth_ratio_by_service: dict[str, float] = field(default_factory=dict)
 
@@ -211,7 +211,7 @@ class DemandForecaster:
         )
         for family, values in (
             (after_loss, assessment.requests_per_s_after_loss),
-            (overload, assessment.overload_in_s),
+            (overload, assessment.overload_in_s_by_service_scope),
         ):
             for labels, value in values.items():
                 family.add_metric(labels, value)
@@ -285,7 +285,7 @@ class DemandForecaster:
             overloads = fleet_overloads(headroom, prediction, now_s)
             for overload in overloads:
                 if overload.expected_at is not None:
-                    assessment.overload_in_s[headroom.service, overload.scope] = round(
+                    assessment.overload_in_s_by_service_scope[headroom.service, overload.scope] = round(
                         overload.expected_at - now_s
                     )
             if alert := overload_alert(headroom, overloads):

@@ -155,7 +155,7 @@ def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     voters = electorate(fleet.world)
     if len(active) < 2:
         return
-    non_voters = sorted(voters.witness_by_name.keys() - voters.completed_round_by_voter.keys())
+    non_voters = sorted(voters.surviving_witness_by_name.keys() - voters.completed_round_by_voter.keys())
     quorum_fix = "run witnesses at two more sites, in two more regions"
     if non_voters:
         quorum_fix = (

@@ -35,12 +35,12 @@ class _ReportTimings(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class DrillRecordSummary:
-    """What lists and retention need of a stored state or report. `chain_link` is None for a state."""
+    """What lists and retention need of a stored state or report. A state has no chain link."""
 
     mod_revision: int
     size_bytes: int
     list_columns: View
-    chain_link: ReportChainLink | str | None
+    chain_link_or_error: ReportChainLink | str | None
 
 
 class DrillIndex:
@@ -88,14 +88,16 @@ class DrillIndex:
         for state in (
             summary.list_columns
             for summary in summaries.values()
-            if summary.chain_link is None and summary.list_columns
+            if summary.chain_link_or_error is None and summary.list_columns
         ):
             report = summaries.get(report_key(state["id"]))
             outcome = state["outcome"] or ("running" if state["id"] == running_id else "lost")
             times = report.list_columns if report else {}
             rows.append({**state, "outcome": outcome, "moved_s": None, "restored_s": None, **times})
         links = {
-            key: summary.chain_link for key, summary in summaries.items() if summary.chain_link is not None
+            key: summary.chain_link_or_error
+            for key, summary in summaries.items()
+            if summary.chain_link_or_error is not None
         }
         return {
             "stopped": describe_kill_switch(kill_switch_entry) if kill_switch_entry else "",

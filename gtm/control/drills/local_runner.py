@@ -104,7 +104,7 @@ class LocalDrillControl:
         return await self._repository.wait_for_agents(drill_id) if phase_number == 1 else ()
 
     async def beat(
-        self, drill_id: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
+        self, drill_id: str, phase: str, all_events: Sequence[Event], progress: Mapping[str, object]
     ) -> str:
         """Send a heartbeat. Return why the drill must end, or "" if it can continue.
 
@@ -112,7 +112,7 @@ class LocalDrillControl:
         """
         remaining_rates = remaining_request_rates(self._manager.world, self._spec.clusters)
         return await self._repository.beat(
-            drill_id, phase, events, {**progress, "still_coming": remaining_rates}
+            drill_id, phase, all_events, {**progress, "still_coming": remaining_rates}
         )
 
     async def restore(self, drill_id: str) -> None:

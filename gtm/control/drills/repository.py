@@ -198,7 +198,7 @@ class DrillRepository:
         return await self._orders.wait_for_agents(await self._require_running(drill_id))
 
     async def beat(
-        self, drill_id: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
+        self, drill_id: str, phase: str, all_events: Sequence[Event], progress: Mapping[str, object]
     ) -> str:
         """Handle a heartbeat: renew the lock, overrides and orders. Return why the drill must end, or ""."""
         lock, kill_switch_entry, entry = await asyncio.gather(
@@ -233,7 +233,7 @@ class DrillRepository:
             order_compares, orders = await self._orders.renewals(state)
             operations += orders
             compares += order_compares
-        new_state = replace(state, phase=phase, events=tuple(events), progress=dict(progress))
+        new_state = replace(state, phase=phase, events=tuple(all_events), progress=dict(progress))
         if new_state != state:
             operations.append(_put(entry.key, new_state))
             compares.append(Compare(entry.key, entry.mod_revision))

@@ -204,7 +204,7 @@ def share_views(world: World, plan: RoutingPlan) -> list[View]:
 def _cluster_shares(
     service: ServicePlan,
     share_by_cluster: Mapping[str, float],
-    unweighted_shares: Mapping[str, float],
+    shares_at_equal_demand: Mapping[str, float],
     report_by_cluster: Mapping[str, ServiceReport],
 ) -> View:
     reasons: dict[str, str] = {}
@@ -219,7 +219,7 @@ def _cluster_shares(
             "reason": reasons.get(cluster, "no share"),
             "healthy": counts.get(cluster, empty_report).healthy,
             "total": counts.get(cluster, empty_report).total,
-            "unweighted_share": round(unweighted_shares.get(cluster, 0.0), 4),
+            "unweighted_share": round(shares_at_equal_demand.get(cluster, 0.0), 4),
         }
         for cluster in sorted(reasons.keys() | counts.keys())
     }
@@ -341,7 +341,12 @@ def gateway_views(
 
 
 def _gateway_state(
-    world: World, cluster: str, status: GatewayStatus, assignment_digest: str, *, etcd_connected: bool
+    world: World,
+    cluster: str,
+    status: GatewayStatus,
+    wanted_agent_assignment_digest: str,
+    *,
+    etcd_connected: bool,
 ) -> View:
     """Return the sync state, its start time, and the reason if the agent's SYNCED cannot be trusted. That
     status stays in etcd after the agent is gone, and an agent without a manager may have an old assignment.
@@ -361,7 +366,7 @@ def _gateway_state(
         state = "PENDING"
         since_s = world.heartbeats[cluster].wall_time_s - unserved_s
         reason = "its agent is not connected to a manager"
-    elif assignment_digest and status.assignment not in {"", assignment_digest}:
+    elif wanted_agent_assignment_digest and status.assignment not in {"", wanted_agent_assignment_digest}:
         state, since_s, reason = "PENDING", 0.0, "its agent's assignment differs from this manager's"
     return {"state": state, "since_s": since_s, "why": reason}
 

@@ -234,7 +234,12 @@ async def write_documents(
 
     confirm_as = (actor.name, actor.reason) if confirm_deletion else None
     return await write_bulk(
-        store, writes, previous, commit_staged, deletion_actor_and_reason=confirm_as, on_progress=on_progress
+        store,
+        writes,
+        previous,
+        commit_staged,
+        confirming_actor_and_reason=confirm_as,
+        on_progress=on_progress,
     )
 
 

@@ -215,8 +215,8 @@ class VariantCycle:
     """The distinct variants of an answer and the order in which they are served.
 
     `draw_by_variant[i]` is a draw that produces variant i. `metric_labels[i]` is its metric label: the
-    cluster (empty for static data), a space and the reason. `order[k]` is the variant for draw k, over one
-    full cycle.
+    cluster (empty for static data), a space and the reason. `variant_by_draw[k]` is the variant for draw k,
+    over one full cycle.
     """
 
     draw_by_variant: tuple[int, ...]

@@ -146,7 +146,7 @@ class AnswerTable:
     def __init__(
         self,
         body: TableBody,
-        encoded: bytes,
+        encoded_body: bytes,
         serial: int,
         *,
         not_ready: bool,
@@ -157,7 +157,7 @@ class AnswerTable:
         encoded_zones: Mapping[bytes, msgspec.Raw] | None = None,
     ) -> None:
         self._body = body
-        self._encoded = encoded
+        self._encoded = encoded_body
         self.serial = serial
         self.not_ready = not_ready
         self.findings = findings
@@ -171,7 +171,7 @@ class AnswerTable:
             body.localities, unpack_intervals(32, body.v4), unpack_intervals(128, body.v6)
         )
         self.soas: Mapping[bytes, Rrset] = {key: _soa(zone, serial) for key, zone in body.zones.items()}
-        self.digest = digest or hashlib.sha256(bytes((not_ready,)) + encoded).hexdigest()[:16]
+        self.digest = digest or hashlib.sha256(bytes((not_ready,)) + encoded_body).hexdigest()[:16]
         self.inputs = inputs
         self._variants: dict[Shares, tuple[int, ...]] = {}
         self._steered: dict[bytes, SteeredSet] = {}

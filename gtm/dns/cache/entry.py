@@ -89,7 +89,7 @@ class CacheEntry:
     next_variant_index: Callable[[], int]
     variants: list[Variant | None]
     cycle: VariantCycle
-    query: bytes
+    normalized_query: bytes
     client: IPAddress
     transport: str
     rcode: int
@@ -134,28 +134,32 @@ def to_native_entry(
     response: Response,
     metric_labels: QueryLabels,
     *,
-    has_signed_zone: bool,
+    table_has_signed_zone: bool,
 ) -> NativeCacheEntry | None:
     """Convert a variant for the compiled loop.
 
-    Return None if it is truncated or depends on more than the name, type and locality. `has_signed_zone`
-    means that the table has a signed zone, so the DO bit matters too.
+    Return None if it is truncated or depends on more than the name, type and locality.
+    `table_has_signed_zone` means that the table has a signed zone, so the DO bit matters too.
     """
     result, wire = response.lookup_result, response.wire
     if result is None or (result.authority and not result.is_signed) or wire[2] & 0x02:
         return None
-    qname_end = entry.query.find(b"\0", 12) + 1
-    edns_flags = entry.query[qname_end + 11] if has_signed_zone and len(entry.query) > qname_end + 4 else 0
+    qname_end = entry.normalized_query.find(b"\0", 12) + 1
+    edns_flags = (
+        entry.normalized_query[qname_end + 11]
+        if table_has_signed_zone and len(entry.normalized_query) > qname_end + 4
+        else 0
+    )
     if edns_flags & 0xC0 == 0xC0:  # the CO flag changes the RCODE of a denial
         return None
     ede_option = entry.ede_option_encodings[0] if entry.ede_option_encodings else b""
-    opt_size = 11 + len(ede_option) if len(entry.query) > qname_end + 4 else 0
+    opt_size = 11 + len(ede_option) if len(entry.normalized_query) > qname_end + 4 else 0
     expected_additionals = sum(len(rrset.rdatas) for rrset in (*result.glue, *result.additional))
     additionals = int.from_bytes(wire[10:12], "big") - (opt_size > 0)
     if additionals != expected_additionals or (opt_size and not wire.endswith(ede_option)):
         return None
     return NativeCacheEntry(
-        name=entry.query[12:qname_end],
+        name=entry.normalized_query[12:qname_end],
         qtype=entry.qtype,
         locality_index=entry.locality_index,
         is_steered=entry.is_steered,

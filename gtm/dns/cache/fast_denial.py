@@ -35,15 +35,16 @@ class SignedDenials:
         query: bytes,
         question_end: int,
         zone: ZoneTable,
-        origin_offset: int,
+        origin_offset_in_qname: int,
         now: float,
         *,
         over_tcp: bool,
     ) -> tuple[bytes, Rcode] | None:
         """Return the response and RCODE for a query with the DO bit, or None to use the slow path.
 
-        The question ends at `question_end`, and the zone's origin starts `origin_offset` bytes into the
-        QNAME. While the signing budget is exhausted, UDP clients get a truncated response and retry over TCP.
+        The question ends at `question_end`, and the zone's origin starts `origin_offset_in_qname` bytes into
+        the QNAME. While the signing budget is exhausted, UDP clients get a truncated response and retry over
+        TCP.
         """
         signer, signing = self._signer, zone.signing
         assert signing is not None
@@ -58,8 +59,8 @@ class SignedDenials:
             signatures = signer.sign(
                 nsec, zone.origin, signing, charge_budget=lambda: signer.spend(now, over_tcp=over_tcp)
             )
-            section = self._sections.get((zone.origin, origin_offset)) or self._signed_soa_section(
-                zone, origin_offset
+            section = self._sections.get((zone.origin, origin_offset_in_qname)) or self._signed_soa_section(
+                zone, origin_offset_in_qname
             )
         except (MissingPrivateKey, SigningBudgetExceeded):
             return None
@@ -79,13 +80,13 @@ class SignedDenials:
         header = bytes((0x86 | query[2] & 1, query[3] & 0x10, 0, 1, 0, 0, 0, 0, 0, 1))
         return query[:2] + header + query[12:question_end] + _OPT_PREFIX + b"\x80\0\0\0", Rcode.NOERROR
 
-    def _signed_soa_section(self, zone: ZoneTable, origin_offset: int) -> bytes:
+    def _signed_soa_section(self, zone: ZoneTable, origin_offset_in_qname: int) -> bytes:
         """Render and cache the SOA and its signatures."""
         assert zone.signing is not None
         soa = negative_soa(self._table, zone)
         original_ttl = self._table.soas[zone.origin.lower()].ttl
         signatures = self._signer.sign(soa, zone.origin, zone.signing, original_ttl=original_ttl)
-        section = self._sections[zone.origin, origin_offset] = section_to_wire(
-            zone.origin, origin_offset, (soa, signatures)
+        section = self._sections[zone.origin, origin_offset_in_qname] = section_to_wire(
+            zone.origin, origin_offset_in_qname, (soa, signatures)
         )
         return section

@@ -116,7 +116,7 @@ class NegativeResponder:
         question_end: int,
         qtype: int,
         zone: ZoneTable,
-        origin_offset: int,
+        origin_offset_in_qname: int,
         now: float,
         over_tcp: bool,
     ) -> NegativeResponse | None:
@@ -131,7 +131,9 @@ class NegativeResponder:
             return None
         if qtype in _PROOF_TYPES:
             return None
-        denial = self._signed_denials.answer(query, question_end, zone, origin_offset, now, over_tcp=over_tcp)
+        denial = self._signed_denials.answer(
+            query, question_end, zone, origin_offset_in_qname, now, over_tcp=over_tcp
+        )
         if denial is None or len(denial[0]) > min(
             max(512, (query_opt[3] << 8) | query_opt[4]), self._max_size
         ):
@@ -162,7 +164,13 @@ class NegativeResponder:
         return zone
 
     def _no_data(
-        self, query: bytes, question_end: int, qtype: int, zone: ZoneTable, node: Node, origin_offset: int
+        self,
+        query: bytes,
+        question_end: int,
+        qtype: int,
+        zone: ZoneTable,
+        node: Node,
+        origin_offset_in_qname: int,
     ) -> NegativeResponse | None:
         if (
             qtype in node.sets
@@ -171,7 +179,9 @@ class NegativeResponder:
             or Type.CNAME in node.steered
         ):
             return None
-        return self._render(query, question_end, qtype, zone, Rcode.NOERROR, origin_offset, node.steered_ttl)
+        return self._render(
+            query, question_end, qtype, zone, Rcode.NOERROR, origin_offset_in_qname, node.steered_ttl
+        )
 
     def _render(
         self,
@@ -180,7 +190,7 @@ class NegativeResponder:
         qtype: int,
         zone: ZoneTable,
         rcode: Rcode,
-        origin_offset: int,
+        origin_offset_in_qname: int,
         ttl_limit: int | None,
     ) -> NegativeResponse | None:
         """Build the response: QR and AA set, RD, CD and the question copied, then the SOA and OPT."""
@@ -191,10 +201,12 @@ class NegativeResponder:
                 return None
             opt = _OPT_BY_DO_BIT[query_opt[7] >> 7]
             max_size = min(max(512, (query_opt[3] << 8) | query_opt[4]), self._max_size)
-        key = (zone.origin, origin_offset, ttl_limit)
+        key = (zone.origin, origin_offset_in_qname, ttl_limit)
         section = self._soa_sections.get(key)
         if section is None:
-            section = self._soa_sections[key] = soa_section(self._table, zone, origin_offset, ttl_limit)
+            section = self._soa_sections[key] = soa_section(
+                self._table, zone, origin_offset_in_qname, ttl_limit
+            )
         if question_end + len(section) + len(opt) > max_size:
             return None
         flags = bytes((0x84 | (query[2] & 1), (query[3] & 0x10) | rcode))
@@ -208,10 +220,10 @@ def _redirects(node: Node) -> bool:
 
 
 def _is_redirected(
-    nodes: dict[bytes, Node], lower_qname: bytes, encloser_offset: int, origin_offset: int
+    nodes: dict[bytes, Node], lower_qname: bytes, encloser_offset: int, origin_offset_in_qname: int
 ) -> bool:
     """Return whether there is a delegation or DNAME at or above the closest encloser."""
-    while encloser_offset <= origin_offset:
+    while encloser_offset <= origin_offset_in_qname:
         if _redirects(nodes[lower_qname[encloser_offset:]]):
             return True
         encloser_offset += 1 + lower_qname[encloser_offset]
@@ -227,6 +239,8 @@ def _is_nested_zone(origin: bytes, table: AnswerTable) -> bool:
     return False
 
 
-def soa_section(table: AnswerTable, zone: ZoneTable, origin_offset: int, ttl_limit: int | None) -> bytes:
-    """Render the authority section for a QNAME that has the zone's origin at offset 12 + `origin_offset`."""
-    return section_to_wire(zone.origin, origin_offset, (negative_soa(table, zone, ttl_limit),))
+def soa_section(
+    table: AnswerTable, zone: ZoneTable, origin_offset_in_qname: int, ttl_limit: int | None
+) -> bytes:
+    """Render the authority section for a QNAME that has the zone's origin at the given offset."""
+    return section_to_wire(zone.origin, origin_offset_in_qname, (negative_soa(table, zone, ttl_limit),))

@@ -5,6 +5,7 @@ Cookies, client subnets, NSID and unknown options make queries differ even when 
 This module splits the OPT record into a core for the cache key and the options for the response.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from gtm.dns.answer import Secrets
@@ -20,6 +21,8 @@ _SCOPE_OFFSET = 2 + 4 + 3
 """The offset of the ECS scope, counted from RDLENGTH. ECS is always written first."""
 
 _NO_OPTIONS = b"\0\0"
+_MAX_SHAPES = 16384
+_COOKIE_SHAPE_AGE_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,21 +30,58 @@ class QueryShape:
     """A parsed OPT record.
 
     `normalized_opt` is an equivalent OPT record without options, and `max_response_bytes` the maximum
-    response size. `ecs_address` is the ECS address, or None to use the source address. `options_with_scope`
-    and `options_without_scope` are the response's OPT RDLENGTH and options, with and without an ECS scope;
-    they replace the last two bytes of a cached response. `has_valid_cookie` means that a cookie proves the
-    source address. `has_cookie` means that there is a cookie, which expires. A query is not `is_cacheable` if
-    its cookie lifts the size limit that cached responses obey.
+    response size. `ecs_address` is the ECS address, or None to use the source address.
+    `rdlength_and_scoped_options` and `rdlength_and_unscoped_options` are the response's OPT RDLENGTH and
+    options, with and without an ECS scope; they replace the last two bytes of a cached response.
+    `has_valid_cookie` means that a cookie proves the source address. `has_cookie` means that there is a
+    cookie, which expires. A query is not `is_cacheable` if its cookie lifts the size limit that cached
+    responses obey.
     """
 
     normalized_opt: bytes
     max_response_bytes: int
     ecs_address: IPAddress | None
-    options_with_scope: bytes
-    options_without_scope: bytes
+    rdlength_and_scoped_options: bytes
+    rdlength_and_unscoped_options: bytes
     has_valid_cookie: bool
     has_cookie: bool
     is_cacheable: bool = True
+
+
+class QueryShapeCache:
+    """A bounded cache of parsed OPT records by client. Those with a cookie last a minute."""
+
+    def __init__(
+        self,
+        secrets: Secrets,
+        localities: ClientLocalities,
+        locate_client: Callable[[str], tuple[int, IPAddress]],
+        now: float,
+    ) -> None:
+        self._secrets = secrets
+        self._localities = localities
+        self._locate_client = locate_client
+        self._udp_shapes: dict[tuple[str, bytes], QueryShape] = {}
+        self._tcp_shapes: dict[tuple[str, bytes], QueryShape] = {}
+        self._cookies_expired_at = now
+
+    def get(self, client_ip: str, opt_wire: bytes, transport: str, now: float) -> QueryShape | None:
+        """Return the result of `parse_query_shape` for the bytes after a query's question."""
+        if now - self._cookies_expired_at > _COOKIE_SHAPE_AGE_S:
+            self._cookies_expired_at = now
+            for shapes in (self._udp_shapes, self._tcp_shapes):
+                for key in [key for key, shape in shapes.items() if shape.has_cookie]:
+                    del shapes[key]
+        shapes = self._udp_shapes if transport == "udp" else self._tcp_shapes
+        query_shape = shapes.get((client_ip, opt_wire))
+        if query_shape is None:
+            _, client = self._locate_client(client_ip)
+            query_shape = parse_query_shape(opt_wire, client, transport, self._secrets, self._localities, now)
+            if query_shape is not None:
+                if len(shapes) >= _MAX_SHAPES:
+                    shapes.clear()
+                shapes[(client_ip, opt_wire)] = query_shape
+        return query_shape
 
 
 def parse_query_shape(
@@ -99,8 +139,8 @@ def _shape_from_edns(
         normalized_opt=bare_opt_record(max_size, dnssec_ok=edns.dnssec_ok, compact_ok=edns.compact_ok),
         max_response_bytes=max_size if transport == "udp" else 65535,
         ecs_address=ecs_address,
-        options_with_scope=options_with_scope,
-        options_without_scope=options_without_scope,
+        rdlength_and_scoped_options=options_with_scope,
+        rdlength_and_unscoped_options=options_without_scope,
         has_valid_cookie=has_valid_cookie,
         has_cookie=bool(server_cookie),
         is_cacheable=not (transport == "udp" and has_valid_cookie and secrets.nocookie_size),

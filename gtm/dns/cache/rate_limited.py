@@ -31,7 +31,7 @@ class RateLimitAccounts(Protocol):
         """The number of limited responses."""
 
     def charge(
-        self, client_network: bytes, kind: ResponseKind, account_name: bytes, now: float
+        self, client_network: bytes, kind: ResponseKind, response_key: bytes, now: float
     ) -> RateLimitAction:
         """Charge a response, and return its action."""
 

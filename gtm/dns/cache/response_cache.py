@@ -28,7 +28,7 @@ from gtm.dns.cache.entry import (
 )
 from gtm.dns.cache.fast_negative import NegativeResponder
 from gtm.dns.cache.fast_static import StaticResponder
-from gtm.dns.cache.query_key import QueryShape, is_valid_qname, parse_query_shape
+from gtm.dns.cache.query_key import QueryShape, QueryShapeCache, is_valid_qname
 from gtm.dns.geo.ranges import IPAddress
 from gtm.dns.protocol.edns import UDP_SIZE, caveat_options
 from gtm.dns.protocol.message import Rcode, Type
@@ -38,8 +38,6 @@ CACHE_LIMIT = 49152
 """The maximum entries per generation across all localities, and the maximum raw keys that point to them."""
 
 _MAX_HOSTS = 65536
-_MAX_SHAPES = 16384
-_SHAPE_AGE_S = 60.0
 _BARE_SIZES = frozenset((4, 15))
 """The bytes after the QNAME in a query without options: type and class, with or without an empty OPT."""
 
@@ -109,7 +107,7 @@ class ResponseCache:
         self._entry_count = self._raw_key_count = 0
         self._located_clients: dict[str, tuple[int, IPAddress]] = {}
         self.caches: dict[str, dict[bytes, CacheEntry]] = {}
-        self._clear_shapes()
+        self._shapes = QueryShapeCache(self._secrets, table.localities, self._locate_client, self.now)
 
     def _find(self, pool: CachePool, key: bytes) -> CacheEntry | None:
         """Return the entry for `key`, promoting it from the older generation if necessary."""
@@ -137,11 +135,6 @@ class ResponseCache:
             self._raw_key_count = 0
         self._raw_key_count += 1
         pool.raw[raw_query_key] = entry
-
-    def _clear_shapes(self) -> None:
-        self._udp_shapes: dict[tuple[str, bytes], QueryShape] = {}
-        self._tcp_shapes: dict[tuple[str, bytes], QueryShape] = {}
-        self._shapes_since = self.now
 
     def single_locality_cache(self) -> dict[bytes, CacheEntry] | None:
         """Return the cache for plain UDP queries if there is only one locality, otherwise None."""
@@ -191,7 +184,7 @@ class ResponseCache:
         lower_name = name.lower()
         if len(query) - qname_end in _BARE_SIZES:
             return self._answer_without_options(query, qname_end, name, lower_name, client_ip, transport)
-        shape = self._query_shape(client_ip, query[qname_end + 4 :], transport)
+        shape = self._shapes.get(client_ip, query[qname_end + 4 :], transport, self.now)
         self.last_query_had_valid_cookie = shape is not None and shape.has_valid_cookie
         if shape is None or not shape.is_cacheable:
             return self._answer_uncached(query, client_ip, transport)
@@ -224,30 +217,6 @@ class ResponseCache:
         wire = self.next_response(entry, query[:2])
         return None if wire is None else wire[:12] + name + wire[qname_end:]
 
-    def _query_shape(self, client_ip: str, opt_wire: bytes, transport: str) -> QueryShape | None:
-        """Parse the bytes after the question, using a bounded cache. Results with a cookie last a minute."""
-        if self.now - self._shapes_since > _SHAPE_AGE_S:
-            self._shapes_since = self.now
-            for shapes in (self._udp_shapes, self._tcp_shapes):
-                for key in [key for key, shape in shapes.items() if shape.has_cookie]:
-                    del shapes[key]
-        shapes = self._udp_shapes if transport == "udp" else self._tcp_shapes
-        query_shape = shapes.get((client_ip, opt_wire))
-        if query_shape is None:
-            query_shape = parse_query_shape(
-                opt_wire,
-                self._locate_client(client_ip)[1],
-                transport,
-                self._secrets,
-                self.table.localities,
-                self.now,
-            )
-            if query_shape is not None:
-                if len(shapes) >= _MAX_SHAPES:
-                    shapes.clear()
-                shapes[(client_ip, opt_wire)] = query_shape
-        return query_shape
-
     def _answer_with_options(
         self,
         query: bytes,
@@ -272,10 +241,13 @@ class ResponseCache:
                 return self._answer_uncached(query, client_ip, transport)
             normalized_query = query[: qname_end + 4] + shape.normalized_opt
             wire = self._answer_negative(
-                normalized_query, transport, len(shape.options_without_scope), shape.max_response_bytes
+                normalized_query,
+                transport,
+                len(shape.rdlength_and_unscoped_options),
+                shape.max_response_bytes,
             )
             if wire is not None:
-                return wire[:-2] + shape.options_without_scope
+                return wire[:-2] + shape.rdlength_and_unscoped_options
             address = ecs_address or self._locate_client(client_ip)[1]
             entry = self._create_entry(b"\0\0" + key, qname_end, address, transport, locality)
             if entry is None:
@@ -288,9 +260,9 @@ class ResponseCache:
         body, counter = variant
         counter[0] += 1
         options = (
-            shape.options_with_scope
+            shape.rdlength_and_scoped_options
             if entry.is_steered and ecs_address is shape.ecs_address
-            else shape.options_without_scope
+            else shape.rdlength_and_unscoped_options
         )
         ede_size = 0
         if entry.ede_option_encodings:  # the extended error follows all other options
@@ -306,11 +278,15 @@ class ResponseCache:
         return query[:2] + body[:10] + query[12:qname_end] + body[qname_end - 2 : -2 - ede_size] + options
 
     def _answer_negative(
-        self, query: bytes, transport: str, options_size: int = 2, max_response_bytes: int = 65535
+        self,
+        query: bytes,
+        transport: str,
+        rdlength_and_options_size: int = 2,
+        max_response_bytes: int = 65535,
     ) -> bytes | None:
         """Return NXDOMAIN or NODATA if the fast path can prove it and the options still fit."""
         negative = self._negative_responder.answer(query, self.now, over_tcp=transport != "udp")
-        if negative is None or len(negative[0]) - 2 + options_size > max_response_bytes:
+        if negative is None or len(negative[0]) - 2 + rdlength_and_options_size > max_response_bytes:
             return None
         wire, rcode, qtype, decision = negative
         counter = self._negative_counters.get((qtype, rcode, decision))
@@ -328,21 +304,27 @@ class ResponseCache:
             self.removed_name_queries[name] += 1
 
     def _create_entry(
-        self, query: bytes, qname_end: int, client: IPAddress, transport: str, locality_index: int
+        self, normalized_query: bytes, qname_end: int, client: IPAddress, transport: str, locality_index: int
     ) -> CacheEntry | None:
         """Create a cache entry, or return None unless the response is repeatable and the name exists."""
         static_answer = (
-            self._static_responder.answer(query, qname_end, transport)
-            if is_valid_qname(query, qname_end)
+            self._static_responder.answer(normalized_query, qname_end, transport)
+            if is_valid_qname(normalized_query, qname_end)
             else None
         )
         if static_answer is not None:
-            return self._create_static_entry(query, client, transport, locality_index, *static_answer)
-        response = self._respond(query, client, transport, 0)
+            return self._create_static_entry(
+                normalized_query, client, transport, locality_index, *static_answer
+            )
+        response = self._respond(normalized_query, client, transport, 0)
         if response is None or response.lookup_result is None or not response.is_repeatable:
             return None
         result = response.lookup_result
-        if not result.name_exists or result.used_wildcard_or_dname or not is_valid_qname(query, qname_end):
+        if (
+            not result.any_name_matched_exactly
+            or result.used_wildcard_or_dname
+            or not is_valid_qname(normalized_query, qname_end)
+        ):
             return None
         is_signed_or_steered = (
             result.is_signed or result.selection is not None
@@ -354,7 +336,7 @@ class ResponseCache:
             next_variant_index=next_index,
             variants=[None] * len(variant_cycle.draw_by_variant),
             cycle=variant_cycle,
-            query=query,
+            normalized_query=normalized_query,
             client=client,
             transport=transport,
             rcode=response.rcode,
@@ -370,7 +352,7 @@ class ResponseCache:
 
     def _create_static_entry(
         self,
-        query: bytes,
+        normalized_query: bytes,
         client: IPAddress,
         transport: str,
         locality_index: int,
@@ -382,7 +364,7 @@ class ResponseCache:
             next_variant_index=_ALWAYS_FIRST,
             variants=[(response_wire[2:], self._counter(qtype, Rcode.NOERROR, AnswerDecision.STATIC, ""))],
             cycle=_SINGLE_VARIANT_CYCLE,
-            query=query,
+            normalized_query=normalized_query,
             client=client,
             transport=transport,
             rcode=Rcode.NOERROR,
@@ -415,7 +397,7 @@ class ResponseCache:
     def render_variant(self, entry: CacheEntry, variant_index: int) -> Variant | None:
         """Render and cache the variant at `variant_index`."""
         draw = entry.cycle.draw_by_variant[variant_index]
-        response = self._respond(entry.query, entry.client, entry.transport, draw)
+        response = self._respond(entry.normalized_query, entry.client, entry.transport, draw)
         return None if response is None else self._render(entry, variant_index, response)
 
     def _render(self, entry: CacheEntry, variant_index: int, response: Response) -> Variant:
@@ -426,7 +408,7 @@ class ResponseCache:
         if self._front_cache is not None:
             labels = query_labels(entry.qtype, entry.rcode, decision, label)
             native_entry = to_native_entry(
-                entry, variant_index, response, labels, has_signed_zone=self.table.has_signed_zone
+                entry, variant_index, response, labels, table_has_signed_zone=self.table.has_signed_zone
             )
             if native_entry is not None and not self._front_cache.add_entry(native_entry):
                 self._clear_caches(entry, variant_index)

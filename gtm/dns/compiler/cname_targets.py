@@ -47,14 +47,14 @@ class _Resolution:
 class CnameTargets:
     """Rewrites the steered names of services that have CNAME targets.
 
-    It collects `involved_services`, the services whose plans the result depends on; `external_names`, the
+    It collects `services_depended_on`, the services whose plans the result depends on; `external_names`, the
     names to resolve; and `unresolved_targets`, the targets that could not be flattened at each name.
     """
 
     chains: AliasChains
     inputs: TableInputs
     external_addresses: Mapping[bytes, Outside]
-    involved_services: set[str] = field(default_factory=set)
+    services_depended_on: set[str] = field(default_factory=set)
     external_names: set[bytes] = field(default_factory=set)
     unresolved_targets: dict[bytes, tuple[bytes, ...]] = field(default_factory=dict)
     findings: list[str] = field(default_factory=list)
@@ -65,7 +65,7 @@ class CnameTargets:
         apex = apex_of(self.chains.tables_by_origin, owner_name)
         if not cnames or apex is None:
             return
-        self.involved_services.add(service)
+        self.services_depended_on.add(service)
         nodes = self.chains.tables_by_origin[apex].nodes
         always_flatten = always_flatten or bool(nodes[owner_name].sets)
         replaced: dict[bytes, Outside] = {}
@@ -123,16 +123,16 @@ class CnameTargets:
                         pending += rdatas
                     else:
                         resolution.add(rtype, ttl, rdatas)
-        self.involved_services |= seen
+        self.services_depended_on |= seen
         return resolution
 
-    def _add_static(self, resolution: _Resolution, name: bytes, node: Node | None) -> None:
+    def _add_static(self, resolution: _Resolution, chain_end_name: bytes, node: Node | None) -> None:
         if node is not None:
             for rtype in node.sets.keys() & resolution.addresses_by_rtype.keys():
                 resolution.add(rtype, node.sets[rtype].ttl, node.sets[rtype].rdatas)
             return
-        resolution.external_names.add(name)
-        if addresses := self.external_addresses.get(name):
+        resolution.external_names.add(chain_end_name)
+        if addresses := self.external_addresses.get(chain_end_name):
             resolution.add(Type.A, addresses.ttl, addresses.v4)
             resolution.add(Type.AAAA, addresses.ttl, addresses.v6)
 

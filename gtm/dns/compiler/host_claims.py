@@ -134,13 +134,13 @@ class HostClaims:
             _add_if_free(table, owner, rtype, records)
 
     def _claim_error(
-        self, zone: ZoneTable, allowed_namespaces: tuple[str, ...], owner_name: bytes, service: str
+        self, zone: ZoneTable, namespace_filter: tuple[str, ...], owner_name: bytes, service: str
     ) -> str | None:
         owner = self.service_by_steered_name.get(owner_name) or self.service_by_headless_name.get(owner_name)
         if owner:
             return f"already belongs to {owner}"
-        if allowed_namespaces and service.partition("/")[0] not in allowed_namespaces:
-            return f"zone {name_to_text(zone.origin)} is only for namespaces {', '.join(allowed_namespaces)}"
+        if namespace_filter and service.partition("/")[0] not in namespace_filter:
+            return f"zone {name_to_text(zone.origin)} is only for namespaces {', '.join(namespace_filter)}"
         node = zone.nodes.get(owner_name)
         if node is not None and Type.CNAME in node.sets:
             return "the zone has a CNAME there; remove it"

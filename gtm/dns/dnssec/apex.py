@@ -79,7 +79,7 @@ class _CachedZone:
     unsigned_zone: Zone
     key_sets: KeySets
     serial_increase: int
-    signed_zone: Zone
+    zone_with_keys: Zone
 
 
 class SignedZones:
@@ -95,7 +95,7 @@ class SignedZones:
             by_zone.setdefault(key.zone, []).append(key)
         to_sign = [zone for zone in zones if zone.validity_s > 0 and zone.key in by_zone]
         cache = self._cache = {zone.key: self._signed(zone, by_zone, now) for zone in to_sign}
-        return [cache[zone.key].signed_zone if zone.key in cache else zone for zone in zones]
+        return [cache[zone.key].zone_with_keys if zone.key in cache else zone for zone in zones]
 
     def _signed(self, zone: Zone, keys_by_zone: Mapping[bytes, Sequence[ZoneKey]], now: float) -> _CachedZone:
         sets, days = key_sets(keys_by_zone[zone.key], now), serial_days(zone, now)

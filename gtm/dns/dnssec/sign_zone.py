@@ -59,6 +59,6 @@ def _authoritative_names(
             yield owner, cut is not None
 
 
-def canonical_order(name: bytes) -> tuple[bytes, ...]:
+def canonical_order(lower_name: bytes) -> tuple[bytes, ...]:
     """Return the canonical sort key of a lower-case name (RFC 4034 section 6.1)."""
-    return labels_of(name)[::-1]
+    return labels_of(lower_name)[::-1]

@@ -38,9 +38,9 @@ class PlaceLocalityIndex:
     locality_by_country: Mapping[str, int]
     locality_by_subdivision: Mapping[str, int]
 
-    def find(self, continent: str, country: str, subdivisions: Iterable[str]) -> int:
+    def find(self, continent: str, country: str, subdivision_suffixes: Iterable[str]) -> int:
         """Return the index of the locality, or NO_LOCALITY."""
-        for subdivision in subdivisions:
+        for subdivision in subdivision_suffixes:
             if (locality := self.locality_by_subdivision.get(f"{country}-{subdivision}")) is not None:
                 return locality
         locality = self.locality_by_country.get(country)

@@ -337,14 +337,14 @@ class CompiledRateLimiter:
             raise NotBuilt("the compiled loop supports rate limit settings only up to 2,147,483,647")
 
     def charge(
-        self, client_network: bytes, kind: ResponseKind, account_name: bytes, now: float
+        self, client_network: bytes, kind: ResponseKind, response_key: bytes, now: float
     ) -> RateLimitAction:
-        """Decide whether to send, slip or drop a response about `account_name` to `client_network`.
+        """Decide whether to send, slip or drop a response about `response_key` to `client_network`.
 
         `now` is monotonic.
         """
         action: int = self._charge(
-            client_network, len(client_network), _KINDS.index(kind), account_name, len(account_name), int(now)
+            client_network, len(client_network), _KINDS.index(kind), response_key, len(response_key), int(now)
         )
         return _ACTIONS[action]
 

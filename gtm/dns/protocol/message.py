@@ -227,13 +227,13 @@ def name_end(rdata: bytes, offset: int) -> int:
     return offset + 1
 
 
-def section_to_wire(origin: bytes, origin_offset: int, rrsets: Iterable[Rrset]) -> bytes:
-    """Render records to follow any question whose name has `origin` at offset 12 + `origin_offset`.
+def section_to_wire(origin: bytes, origin_offset_in_qname: int, rrsets: Iterable[Rrset]) -> bytes:
+    """Render records to follow any question whose name has `origin` at offset 12 + `origin_offset_in_qname`.
 
     The placeholder labels match no real name, so the compression pointers are valid for every such question.
     """
     prefix = b""
-    remaining = origin_offset
+    remaining = origin_offset_in_qname
     while remaining:
         size = min(remaining, 62) if remaining != 63 else 61
         prefix += bytes((size - 1,)) + b"\xff" * (size - 1)

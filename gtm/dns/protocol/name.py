@@ -130,17 +130,17 @@ def parent_of(wire: bytes) -> bytes:
     return wire[1 + wire[0] :] if wire[0] else wire
 
 
-def is_within(lower_name: bytes, origin: bytes) -> bool:
-    """Return whether `lower_name` is `origin` or a subdomain of it. Both must be lowercase."""
-    while len(lower_name) > len(origin):
+def is_within(lower_name: bytes, lower_origin: bytes) -> bool:
+    """Return whether `lower_name` is `lower_origin` or a subdomain of it. Both must be lowercase."""
+    while len(lower_name) > len(lower_origin):
         lower_name = lower_name[1 + lower_name[0] :]
-    return lower_name == origin
+    return lower_name == lower_origin
 
 
-def ancestors(lower_name: bytes, origin: bytes) -> list[bytes]:
-    """Return the name and its ancestors through `origin`, nearest first. It must be within `origin`."""
+def ancestors(lower_name: bytes, lower_origin: bytes) -> list[bytes]:
+    """Return the name and its ancestors through the origin, nearest first. It must be within the origin."""
     names = [lower_name]
-    while len(lower_name) > len(origin):
+    while len(lower_name) > len(lower_origin):
         lower_name = lower_name[1 + lower_name[0] :]
         names.append(lower_name)
     return names

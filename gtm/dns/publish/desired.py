@@ -153,13 +153,13 @@ def publication_table(
     return table, findings + table.findings
 
 
-def _only_clusters(plan: ServicePlan, published_clusters: Collection[str]) -> ServicePlan:
+def _only_clusters(plan: ServicePlan, cluster_filter: Collection[str]) -> ServicePlan:
     """Drop the shares of unpublished clusters, so that they do not decide the record types."""
-    if not published_clusters:
+    if not cluster_filter:
         return plan
     routes = [
         msgspec.structs.replace(
-            route, targets=tuple(target for target in route.targets if target.cluster in published_clusters)
+            route, targets=tuple(target for target in route.targets if target.cluster in cluster_filter)
         )
         for route in plan.routes
     ]
@@ -173,9 +173,9 @@ def is_unresolved(table: AnswerTable, node: Node) -> bool:
 
 
 def steered_shares(
-    table: AnswerTable, node: Node, published_clusters: Collection[str]
+    table: AnswerTable, node: Node, cluster_filter: Collection[str]
 ) -> list[tuple[int, list[PublishedShare], SteeredSet]]:
-    """Return a steered name's shares for each address family, within `published_clusters` if set. If CNAME
+    """Return a steered name's shares for each address family, within `cluster_filter` if set. If CNAME
     targets hold most of the weight, return only their shares.
     """
     shares_by_type = []
@@ -190,7 +190,7 @@ def steered_shares(
         allowed = [
             share
             for share in shares
-            if not published_clusters or share.cluster in published_clusters or share.cluster == FALLBACK
+            if not cluster_filter or share.cluster in cluster_filter or share.cluster == FALLBACK
         ]
         if rtype != Type.CNAME:
             shares_by_type.append((rtype, allowed, steered))
@@ -216,11 +216,13 @@ def choose_addresses(
     return tuple(sorted(list(picked)[:max_answers]))
 
 
-def _weighted_records(ttl: int, shares: Collection[PublishedShare], max_answers: int) -> WeightedRecords:
+def _weighted_records(
+    ttl: int, shares: Collection[PublishedShare], max_answers_per_cluster: int
+) -> WeightedRecords:
     serving = {set_identifier(share.cluster): share for share in shares if share.weight and share.addresses}
     weights = percentages({cluster: share.weight for cluster, share in serving.items()})
     sets = (
-        WeightedSet(cluster, weights[cluster], choose_addresses((share,), 0, max_answers))
+        WeightedSet(cluster, weights[cluster], choose_addresses((share,), 0, max_answers_per_cluster))
         for cluster, share in serving.items()
     )
     return WeightedRecords.of(ttl, sets)

@@ -69,12 +69,12 @@ class NameChange:
 class ForeignName:
     """A desired name that gtm must not write, and the reason.
 
-    `has_stale_records` means that its old records stay.
+    `has_leftover_owned_records` means that its old records stay.
     """
 
     name: bytes
     reason: str
-    has_stale_records: bool = False
+    has_leftover_owned_records: bool = False
 
     def __str__(self) -> str:
         return f"{name_to_text(self.name)}: {self.reason}"
@@ -183,10 +183,12 @@ def _diff_name(
                       old_rrsets=owned_rrsets, new_rrsets={})  # fmt: skip
     if desired.is_unresolved:
         reason = "needs the addresses of a CNAME target, which gtm cannot publish, so it is left as it is"
-        return ForeignName(name=name, reason=reason, has_stale_records=True) if owned_rrsets else None
+        return (
+            ForeignName(name=name, reason=reason, has_leftover_owned_records=True) if owned_rrsets else None
+        )
     conflict = _conflict_reason(desired, present, owned_types, adopt_existing=adopt_existing)
     if conflict:
-        return ForeignName(name=name, reason=conflict, has_stale_records=bool(owned_rrsets))
+        return ForeignName(name=name, reason=conflict, has_leftover_owned_records=bool(owned_rrsets))
     existing = {rtype: present[rtype] for rtype in _exclusive_types(desired) if rtype in present}
     if claim and claim.owned_types == desired.owned_types and _same_rrsets(existing, desired.rrsets):
         return None

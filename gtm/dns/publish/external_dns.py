@@ -216,7 +216,7 @@ def _weighted_endpoints(
     rtype: str,
     ttl: int,
     shares: Sequence[PublishedShare],
-    max_answers: int,
+    max_answers_per_cluster: int,
     known_targets_by_cluster: Mapping[str, Targets],
     previous_endpoints: Sequence[ExternalDnsEndpoint],
 ) -> list[ExternalDnsEndpoint]:
@@ -230,7 +230,11 @@ def _weighted_endpoints(
     ]
     return [
         ExternalDnsEndpoint(
-            rtype=rtype, ttl=ttl, targets=targets[:max_answers], cluster=name, weight=weights.get(name, 0)
+            rtype=rtype,
+            ttl=ttl,
+            targets=targets[:max_answers_per_cluster],
+            cluster=name,
+            weight=weights.get(name, 0),
         )
         for name, targets in with_departed_clusters(current, published)
     ]

@@ -33,7 +33,7 @@ class DirectoryPublication:
         *,
         recheck: bool = False,
         dry_run: bool = False,
-        force: bool = False,
+        allow_mass_deletion: bool = False,
         may_write: Callable[[], bool],
     ) -> Proposal:
         """Sync the files with `inputs`, or with `dry_run` only return the changes. Raises PublishFault.
@@ -41,7 +41,7 @@ class DirectoryPublication:
         `recheck` has no effect, because every call reads the directory.
         """
         del recheck
-        return await asyncio.to_thread(self._publish, inputs, dry_run, force, may_write)
+        return await asyncio.to_thread(self._publish, inputs, dry_run, allow_mass_deletion, may_write)
 
     def _publish(
         self,

@@ -56,23 +56,29 @@ class HostedPublication:
         *,
         recheck: bool = False,
         dry_run: bool = False,
-        force: bool = False,
+        allow_mass_deletion: bool = False,
         may_write: Callable[[], bool],
     ) -> Proposal:
         """Sync the zone with `inputs`, or with `dry_run` only return the changes. Raises PublishFault."""
         weighted = self._provider.has_weights
         desired = await asyncio.to_thread(desired_records, self._spec, inputs, use_weighted_records=weighted)
         if dry_run:
-            diff = self._compare(desired, await self._provider.read_zone(), allow_mass_deletion=force)
+            diff = self._compare(
+                desired, await self._provider.read_zone(), allow_mass_deletion=allow_mass_deletion
+            )
             return proposal_of(diff, desired.findings, was_written=False)
         if recheck or _now() >= self._recheck_at:
             self.clear_cache()
         try:
-            return await self._sync(desired, may_write, allow_mass_deletion=force, one_by_one=False)
+            return await self._sync(
+                desired, may_write, allow_mass_deletion=allow_mass_deletion, one_by_one=False
+            )
         except ChangeRejected:
             # Another writer came first, or the provider rejects a name, which must not block the others.
             self.clear_cache()
-            return await self._sync(desired, may_write, allow_mass_deletion=force, one_by_one=True)
+            return await self._sync(
+                desired, may_write, allow_mass_deletion=allow_mass_deletion, one_by_one=True
+            )
 
     async def _sync(
         self,

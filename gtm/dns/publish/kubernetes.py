@@ -57,7 +57,7 @@ class KubernetesPublication:
         *,
         recheck: bool = False,
         dry_run: bool = False,
-        force: bool = False,
+        allow_mass_deletion: bool = False,
         may_write: Callable[[], bool],
     ) -> Proposal:
         """Sync the objects with `inputs`, or with `dry_run` only return the changes. Raises PublishFault."""
@@ -65,7 +65,7 @@ class KubernetesPublication:
         await asyncio.to_thread(import_module, "kubernetes.aio")  # too slow for the event loop
         try:
             async with self._api:  # reads the credentials again
-                return await self._sync(inputs, dry_run, force, may_write)
+                return await self._sync(inputs, dry_run, allow_mass_deletion, may_write)
         except ConfigError as error:
             fix = "set dnsEndpoint.kubernetes.kubeconfig, or mount a service account token"
             raise PublishFault(f"no usable Kubernetes credentials ({error}); {fix}") from error
@@ -164,7 +164,7 @@ class KubernetesPublication:
     async def _write(
         self,
         pending_changes: Iterator[Line],
-        body_by_object_name: Mapping[str, Body],
+        object_or_patch_by_name: Mapping[str, Body],
         error_by_object_name: dict[str, KubernetesApiError],
         may_write: Callable[[], bool],
     ) -> None:
@@ -172,7 +172,7 @@ class KubernetesPublication:
         for line in pending_changes:
             if not may_write():
                 raise PublishFault(LOST_LEADERSHIP)
-            path, body = f"{self._collection}/{line.name}", body_by_object_name[line.name]
+            path, body = f"{self._collection}/{line.name}", object_or_patch_by_name[line.name]
             try:
                 if line.action == "claim":
                     await self._api.create(self._collection, dict, body)

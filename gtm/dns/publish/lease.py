@@ -17,10 +17,10 @@ _FORMAT = re.compile(r"heritage=gtm,node=([\w.-]+),process=(\w+),seconds=(\d{1,6
 
 @dataclass(frozen=True, slots=True, order=True)
 class NodeIdentity:
-    """A writer. `name` survives a restart and `process_id` does not."""
+    """A writer. `name` survives a restart and `process_nonce` does not."""
 
     name: str
-    process_id: str
+    process_nonce: str
 
 
 FLEET = NodeIdentity("fleet", "elected")
@@ -58,7 +58,7 @@ def lease_name(zone: str, owner_id: str) -> bytes:
 
 def render_lease(lease: PublisherLease) -> bytes:
     """Encode a lease as TXT RDATA."""
-    holder = f"node={lease.holder.name},process={lease.holder.process_id}"
+    holder = f"node={lease.holder.name},process={lease.holder.process_nonce}"
     text = f"heritage=gtm,{holder},seconds={lease.duration_s},renewal={lease.renewal_count}".encode()
     return bytes((len(text),)) + text
 

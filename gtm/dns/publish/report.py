@@ -66,7 +66,7 @@ def proposal_of(diff: PublicationDiff, findings: tuple[str, ...], *, was_written
         held=tuple(map(_line, diff.pending_deletions)),
         foreign=tuple(map(str, diff.foreign_names)),
         stale=tuple(
-            name_to_text(foreign.name) for foreign in diff.foreign_names if foreign.has_stale_records
+            name_to_text(foreign.name) for foreign in diff.foreign_names if foreign.has_leftover_owned_records
         ),
         findings=findings,
         written=was_written,

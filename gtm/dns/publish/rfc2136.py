@@ -36,7 +36,7 @@ class ServerPublication:
         *,
         recheck: bool = False,
         dry_run: bool = False,
-        force: bool = False,
+        allow_mass_deletion: bool = False,
         may_write: Callable[[], bool],
     ) -> Proposal:
         """Sync the zone with `inputs`, or with `dry_run` only return the changes. Raises PublishFault."""
@@ -49,7 +49,7 @@ class ServerPublication:
                 owner_id=self._spec.owner,
                 registry_label=self._spec.registry_label,
                 adopt_existing=self._spec.adopt,
-                allow_mass_deletion=force,
+                allow_mass_deletion=allow_mass_deletion,
             )
             if dry_run:
                 return proposal_of(diff, desired.findings, was_written=False)

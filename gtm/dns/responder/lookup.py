@@ -106,7 +106,7 @@ def _look_up_in_zone(
         if Type.DNAME in node.sets and ancestor != lower_name:
             return _apply_dname(request, name, ancestor, node, result)
     if encloser == lower_name:
-        result.name_exists = True
+        result.any_name_matched_exactly = True
         return _answer_node(request, zone.nodes[lower_name], name, lower_name, result)
     wildcard = WILDCARD + encloser
     node = zone.nodes.get(wildcard)

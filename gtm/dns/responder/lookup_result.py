@@ -40,11 +40,11 @@ class LookupStepKind(StrEnum):
 
 
 class LookupStep(NamedTuple):
-    """One step of a lookup. `name` is where it happened, and `detail` is the data that it used."""
+    """One step of a lookup, with the `name` at which it happened and the data that it used."""
 
     kind: LookupStepKind
     name: bytes
-    detail: bytes = b""
+    related_name_or_cluster: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ class LookupResult:
 
     `glue` must fit in the response, but `additional` may be dropped. `rotation_key` is the name, type and
     locality of the final answer, and identifies its rotation counter; `rotated_record_count` is the number of
-    records to rotate. `name_exists` means that the QNAME or a CNAME target has a node.
+    records to rotate. `any_name_matched_exactly` means that the QNAME or a CNAME target has a node.
     `used_wildcard_or_dname` means that a wildcard or DNAME was used. `caveat` is sent as an extended error.
     `is_signed` means that the last name's zone, and this result, are signed.
     """
@@ -85,7 +85,7 @@ class LookupResult:
     selection: SteeredSelection | None = None
     rotation_key: tuple[bytes, int, int] = (b"", 0, 0)
     rotated_record_count: int = 1
-    name_exists: bool = False
+    any_name_matched_exactly: bool = False
     used_wildcard_or_dname: bool = False
     caveat: Caveat = Caveat.NONE
     is_signed: bool = False

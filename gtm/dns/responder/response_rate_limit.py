@@ -98,13 +98,13 @@ class RateLimiter:
         return len(self._recent_accounts) + len(self._older_accounts)
 
     def charge(
-        self, client_network: bytes, kind: ResponseKind, account_name: bytes, now: float
+        self, client_network: bytes, kind: ResponseKind, response_key: bytes, now: float
     ) -> RateLimitAction:
-        """Decide whether to send, slip or drop a response about `account_name` to `client_network`.
+        """Decide whether to send, slip or drop a response about `response_key` to `client_network`.
 
         `now` is monotonic.
         """
-        action = self._spend((client_network, kind, account_name), self._rates[kind], now)
+        action = self._spend((client_network, kind, response_key), self._rates[kind], now)
         all_rate = self._rates[ResponseKind.ALL]
         if action is RateLimitAction.SEND and all_rate:
             kind = ResponseKind.ALL
@@ -153,7 +153,7 @@ class ResponseClass(NamedTuple):
     """A response's kind and the name for its account. For NXDOMAIN that is the zone's name."""
 
     kind: ResponseKind
-    account_name: bytes
+    response_key: bytes
 
 
 def classify_response(reply: bytes) -> ResponseClass:

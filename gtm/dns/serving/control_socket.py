@@ -49,11 +49,11 @@ class ControlSocket:
                 self._supervisors[sock.fileno()] = sock
                 self._poller.register(sock.fileno(), select.EPOLLIN)
 
-    def share_poller(self, socket_fd: int) -> None:
+    def share_poller(self, supervisor_socket_fd: int) -> None:
         """Send the epoll descriptor over a supervisor's socket, which stays open until this process exits."""
         if self._activity_socket is not None:
             self._activity_socket.close()
-        self._activity_socket = socket.socket(fileno=socket_fd)
+        self._activity_socket = socket.socket(fileno=supervisor_socket_fd)
         tls = self._options.server.tls
         if not (tls.quic or tls.https):  # the poller does not cover their sockets
             socket.send_fds(self._activity_socket, [b"\0"], [self._poller.fileno()])

@@ -75,14 +75,14 @@ class RemovedNames:
     def restore(
         self,
         saved_removals: Sequence[SavedRemoval],
-        last_answered_names: Iterable[bytes],
+        last_steered_names: Iterable[bytes],
         unix_minus_monotonic_s: float,
     ) -> None:
         """Continue after a restart.
 
-        `last_answered_names` are the services' names that the last process answered.
+        `last_steered_names` are the services' names that the last process answered.
         """
-        self._is_steered_by_name = dict.fromkeys(last_answered_names, True)
+        self._is_steered_by_name = dict.fromkeys(last_steered_names, True)
         self._removals = {
             removal.name: _RemovedName(
                 removal.removed_at - unix_minus_monotonic_s,
@@ -108,9 +108,9 @@ class RemovedNames:
             dict(list(removals.items())[:MAX_NAMES]),
         )
 
-    def add_queries(self, query_counts: Iterable[tuple[bytes, int]], now: float) -> None:
+    def add_queries(self, new_query_counts: Iterable[tuple[bytes, int]], now: float) -> None:
         """Add the queries that a worker has counted since its last report."""
-        for name, count in query_counts:
+        for name, count in new_query_counts:
             if count and (removal := self._removals.get(name)):
                 removal.query_count += count
                 removal.last_queried_at = now

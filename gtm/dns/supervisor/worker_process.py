@@ -46,20 +46,20 @@ class WorkerSlot:
         self,
         index: int,
         state_dir: Path,
-        listen: tuple[tuple[str, int], ...],
+        expected_listen: tuple[tuple[str, int], ...],
         on_status: Callable[[int, WorkerStatus], WorkerCommand | None],
-        get_arguments: Callable[[], list[str]],
-        options_json: str,
+        get_extra_arguments: Callable[[], list[str]],
+        expected_options_json: str,
     ) -> None:
         self.index = index
         self.status: WorkerStatus | None = None
         self.starts = 0
         self.table_fd: int | None = None
         self._state_dir = state_dir
-        self._listen = listen
+        self._listen = expected_listen
         self._on_status = on_status
-        self._get_arguments = get_arguments
-        self._options_json = options_json
+        self._get_arguments = get_extra_arguments
+        self._options_json = expected_options_json
         self._child_pid: int | None = None
         self._sock: socket.socket | None = None
         self._lock = asyncio.Lock()

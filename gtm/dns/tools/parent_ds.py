@@ -21,14 +21,19 @@ _IN = dns.rdataclass.IN
 
 
 async def query_with_dnssec(
-    server: Server, name: dns.name.Name, rtype: dns.rdatatype.RdataType, *, recursion_desired: bool = False
+    server: Server,
+    name: dns.name.Name,
+    rtype: dns.rdatatype.RdataType,
+    *,
+    recurse_without_validation: bool = False,
 ) -> dns.message.Message:
     """Send a query with the DO bit, and use TCP if the response is truncated.
 
-    `recursion_desired` sets RD and CD, so that a resolver recurses without validating. Raises QueryFailed.
+    `recurse_without_validation` sets RD and CD, so that a resolver recurses without validating. Raises
+    QueryFailed.
     """
     query = dns.message.make_query(name, rtype, want_dnssec=True)
-    query.flags = dns.flags.Flag(dns.flags.RD | dns.flags.CD if recursion_desired else 0)
+    query.flags = dns.flags.Flag(dns.flags.RD | dns.flags.CD if recurse_without_validation else 0)
     host, port = server
     try:
         async with asyncio.timeout(3.0):
@@ -84,7 +89,7 @@ async def _parent_servers(name: dns.name.Name, resolver: Server) -> list[Server]
     while name != dns.name.root:
         name = name.parent()
         ns_rrset = answer_rrset(
-            await query_with_dnssec(resolver, name, dns.rdatatype.NS, recursion_desired=True),
+            await query_with_dnssec(resolver, name, dns.rdatatype.NS, recurse_without_validation=True),
             name,
             dns.rdatatype.NS,
         )
@@ -93,7 +98,7 @@ async def _parent_servers(name: dns.name.Name, resolver: Server) -> list[Server]
         servers: list[Server] = []
         for rdata in ns_rrset:
             host = dns.name.from_text(rdata.to_text())
-            reply = await query_with_dnssec(resolver, host, dns.rdatatype.A, recursion_desired=True)
+            reply = await query_with_dnssec(resolver, host, dns.rdatatype.A, recurse_without_validation=True)
             servers += [
                 (address.to_text(), 53) for address in answer_rrset(reply, host, dns.rdatatype.A) or ()
             ]

@@ -177,7 +177,11 @@ def _describe_steps(table: AnswerTable, result: LookupResult, qtype: int) -> lis
 
 
 def _describe_step(step: LookupStep, qtype: int) -> str:
-    detail = name_to_text(step.detail) if step.detail and step.kind != LookupStepKind.STEERED else ""
+    detail = (
+        name_to_text(step.related_name_or_cluster)
+        if step.related_name_or_cluster and step.kind != LookupStepKind.STEERED
+        else ""
+    )
     return _SENTENCES[step.kind].format(name=f"{name_to_text(step.name)}", detail=detail) + (
         f" ({type_name(qtype)})" if step.kind in (LookupStepKind.STATIC, LookupStepKind.NODATA) else ""
     )

@@ -145,10 +145,10 @@ class TcpConnections:
         poller: select.epoll,
         answer_query: QueryHandler,
         limits: TcpLimits,
-        offload: TcpOffload | None = None,
+        compiled_fast_path: TcpOffload | None = None,
     ) -> None:
         self._poller = poller
-        self._offload = offload
+        self._offload = compiled_fast_path
         self._answer_query = answer_query
         self._limits = limits
         self._connections: dict[int, _Connection] = {}

@@ -21,9 +21,9 @@ def check_zone_sizes(resources: Iterable[Document]) -> None:
     total_records = total_characters = 0
     for zone in (resource for resource in resources if isinstance(resource, DnsZone)):
         size = measure_zone_file(zone.spec.zone_file)
-        count = size.record_count + sum(len(record.values) for record in zone.spec.records)
+        count = size.expanded_record_count + sum(len(record.values) for record in zone.spec.records)
         total_records += count
-        total_characters += size.character_count
+        total_characters += size.expanded_character_count
         if count > MAX_ZONE_RECORDS:
             errors.append(
                 f"{zone.key}: the zone has {count} records, counting $GENERATE; the limit is "

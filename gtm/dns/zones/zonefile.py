@@ -81,8 +81,8 @@ class _ZoneSyntaxError(ValueError):
 class ZoneFileSize:
     """The size of a zone file after its directives are expanded."""
 
-    record_count: int = 0
-    character_count: int = 0
+    expanded_record_count: int = 0
+    expanded_character_count: int = 0
 
 
 @dataclass(slots=True)
@@ -117,13 +117,14 @@ def read_records(
     """
     files = _ReadAhead(include) if include else None
     size = measure_zone_file(text, files.read if files else None)
-    if size.record_count > _MAX_RECORDS:
+    if size.expanded_record_count > _MAX_RECORDS:
         raise ZoneTooLarge(
-            f"the zone expands to at least {size.record_count} records; the limit is {_MAX_RECORDS}"
+            f"the zone expands to at least {size.expanded_record_count} records; the limit is {_MAX_RECORDS}"
         )
-    if size.character_count > _MAX_CHARACTERS:
+    if size.expanded_character_count > _MAX_CHARACTERS:
         raise ZoneTooLarge(
-            f"the zone expands to at least {size.character_count} characters; the limit is {_MAX_CHARACTERS}"
+            f"the zone expands to at least {size.expanded_character_count} characters; "
+            f"the limit is {_MAX_CHARACTERS}"
         )
     context = _ParserState(origin, files.take if files else None)
     _read(text, context)
@@ -157,15 +158,15 @@ def measure_zone_file(text: str, include: Include | None = None) -> ZoneFileSize
         if (
             not include
             or not pending_files
-            or total.record_count > _MAX_RECORDS
-            or total.character_count > _MAX_CHARACTERS
+            or total.expanded_record_count > _MAX_RECORDS
+            or total.expanded_character_count > _MAX_CHARACTERS
         ):
             break
         file, depth = pending_files.pop()
         with suppress(IncludeError):
             size, files = scan(include(file))
-            total.record_count += size.record_count
-            total.character_count += size.character_count
+            total.expanded_record_count += size.expanded_record_count
+            total.expanded_character_count += size.expanded_character_count
             if depth < _MAX_INCLUDE_DEPTH:
                 pending_files += [(file, depth + 1) for file in reversed(files)]
     return total
@@ -173,7 +174,7 @@ def measure_zone_file(text: str, include: Include | None = None) -> ZoneFileSize
 
 def _scan(text: str) -> tuple[ZoneFileSize, list[str]]:
     """Return the size of one file and the names of the files that it includes."""
-    size = ZoneFileSize(character_count=len(text))
+    size = ZoneFileSize(expanded_character_count=len(text))
     files: list[str] = []
     depth = 0
     lines = text.split("\n")
@@ -191,10 +192,10 @@ def _scan(text: str) -> tuple[ZoneFileSize, list[str]]:
             elif name == "$GENERATE":
                 with suppress(GenerateError):
                     records, characters = expanded_size(entry.tokens[1:])
-                    size.record_count += records
-                    size.character_count += characters
+                    size.expanded_record_count += records
+                    size.expanded_character_count += characters
         elif not depth and line.lstrip()[:1] not in ("", ";"):
-            size.record_count += 1
+            size.expanded_record_count += 1
         if "(" in line or ")" in line:
             with suppress(_ZoneSyntaxError):
                 unquoted = [token.text for token in _tokens(line) if not token.quoted]

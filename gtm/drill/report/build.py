@@ -149,15 +149,15 @@ def _counts_after_shift(observations: DrillRunObservations, times: Times) -> mea
 
 
 def _settled_after(
-    times: Times, shares_before: SharesBySource, forecast_shares: Mapping[str, Mapping[str, int]]
+    times: Times, shares_before: SharesBySource, forecast_shares_by_source: Mapping[str, Mapping[str, int]]
 ) -> float:
     """Return the seconds from the fault until the forecast must hold.
 
     The forecast applies once the plan has changed, every gateway has it and traffic has moved. If no traffic
     should move, it applies from the start, even if the plan is rewritten or a gateway restarts.
     """
-    if forecast_shares and all(
-        shares_before.get(label) == shares for label, shares in forecast_shares.items()
+    if forecast_shares_by_source and all(
+        shares_before.get(label) == shares for label, shares in forecast_shares_by_source.items()
     ):
         return 0.0
     return max(times.moved_99 or times.moved_90 or 0.0, times.decided or 0.0, *times.gateways.values())

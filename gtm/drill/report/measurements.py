@@ -177,7 +177,7 @@ def answered_call_counts(samples: Iterable[RequestSample]) -> dict[str, int]:
 
 
 def forecast_error(
-    samples: Iterable[RequestSample], forecast_shares: Mapping[str, Mapping[str, int]]
+    samples: Iterable[RequestSample], forecast_shares_by_source: Mapping[str, Mapping[str, int]]
 ) -> float | None:
     """Return the largest gap in points between a cluster's measured and forecast share of all calls.
 
@@ -186,7 +186,7 @@ def forecast_error(
     counted = [
         sample
         for sample in samples
-        if sample.kind == "call" and sample.clusters and sample.label in forecast_shares
+        if sample.kind == "call" and sample.clusters and sample.label in forecast_shares_by_source
     ]
     if len(counted) < 5 * MIN_SAMPLES:
         return None
@@ -194,7 +194,7 @@ def forecast_error(
     expected: dict[str, float] = dict.fromkeys(measured, 0.0)
     variance: dict[str, float] = dict.fromkeys(measured, 0.0)
     for label, call_count in Counter(sample.label for sample in counted).items():
-        for cluster, percent in forecast_shares[label].items():
+        for cluster, percent in forecast_shares_by_source[label].items():
             fraction = percent / 100
             expected[cluster] = expected.get(cluster, 0.0) + fraction * call_count
             variance[cluster] = variance.get(cluster, 0.0) + fraction * (1 - fraction) * call_count
@@ -253,9 +253,15 @@ def by_second(
     return tuple(intervals)
 
 
-def samples_of_services(samples: Iterable[RequestSample], services: Collection[str]) -> list[RequestSample]:
+def samples_of_services(
+    samples: Iterable[RequestSample], service_filter: Collection[str]
+) -> list[RequestSample]:
     """Return the samples of these services, or all samples if no service is given."""
-    return [sample for sample in samples if not services or sample.label.partition(" from ")[0] in services]
+    return [
+        sample
+        for sample in samples
+        if not service_filter or sample.label.partition(" from ")[0] in service_filter
+    ]
 
 
 def _fraction_served_by(samples: Sequence[RequestSample], clusters: Collection[str]) -> float:

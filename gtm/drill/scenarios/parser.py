@@ -86,6 +86,6 @@ def _validate(document: TextDocument, source_name: str) -> DrillPlanSpec:
 
 def _line_suffix(document: TextDocument, field_error: FieldError) -> str:
     """Return the line of the field or its nearest parent, such as `:12`."""
-    paths = (field_error.path[:depth] for depth in range(len(field_error.path), 0, -1))
+    paths = (field_error.field_path[:depth] for depth in range(len(field_error.field_path), 0, -1))
     line = next((document.line_by_path[path] for path in paths if path in document.line_by_path), None)
     return f":{line}" if line is not None else ""

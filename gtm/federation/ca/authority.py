@@ -183,7 +183,7 @@ class Authority:
                     store.promote_next_root()
                     self._replace_intermediate()
                 store.save(root_rotation.advance_rotation(state, now_s))
-                store.delete_rotation_files(delete_next_root=starts_signing)
+                store.delete_rotation_files(next_instead_of_former_root=starts_signing)
 
     def _check_request(self, spiffe_id: SpiffeId, common_name: str, ttl_s: float) -> None:
         errors = []

@@ -135,9 +135,9 @@ class CaKeyStore:
             _write_key_pair(self.directory, "root", next_root)
             self.root = next_root
 
-    def delete_rotation_files(self, *, delete_next_root: bool) -> None:
-        """Delete the `next-root` files if `delete_next_root` is true, or else the old root's certificate."""
-        names = ("next-root.key", "next-root.pem") if delete_next_root else (_FORMER_ROOT_FILE,)
+    def delete_rotation_files(self, *, next_instead_of_former_root: bool) -> None:
+        """Delete either the `next-root` files or the former root's certificate."""
+        names = ("next-root.key", "next-root.pem") if next_instead_of_former_root else (_FORMER_ROOT_FILE,)
         for name in names:
             (self.directory / name).unlink(missing_ok=True)
 

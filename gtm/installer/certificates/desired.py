@@ -36,7 +36,7 @@ class Stage(IntEnum):
 class CaVersion(NamedTuple):
     """Orders the copies of a CA, which differ after an interrupted rotation."""
 
-    rotation_number: int
+    last_fleet_rotation_number: int
     """The number of the fleet's rotation that last changed the CA, or 0."""
     stage: Stage
 

@@ -80,7 +80,7 @@ async def rotate_roots(
     """Continue the rotation in progress, or start a rotation. Raises ConfigError or InstallError."""
     stored = await secrets.read()
     versions = [_require_ca(domain, stored).version for domain in domains]
-    rotation = max(versions).rotation_number
+    rotation = max(versions).last_fleet_rotation_number
     if all(version.stage is Stage.COMPLETE for version in versions):
         rotation += 1
     for stage, title in _STAGE_TITLES.items():

@@ -80,10 +80,10 @@ async def served_by(runner: DemoRunner, endpoint_addresses: set[str]) -> bool:
     return bool(served) and served <= endpoint_addresses
 
 
-async def answered_by(runner: DemoRunner, gateway_address: str, since: float) -> bool:
+async def answered_by(runner: DemoRunner, responding_gateway_ip: str, since: float) -> bool:
     """Whether the gateway itself has answered a caller since then."""
     return any(
-        request.ok and request.hops and f"//{gateway_address}:" in request.hops[-1]
+        request.ok and request.hops and f"//{responding_gateway_ip}:" in request.hops[-1]
         for request in runner.observations.between(since, time.monotonic())
         if request.kind == "egress"
     )

@@ -57,7 +57,7 @@ class GrayFailureResult:
     detected_after_s: float
     shifted_after_s: float | None
     failback_after_s: float | None
-    during_fault: CallerTrafficSummary
+    traffic_at_fault_end: CallerTrafficSummary
 
 
 def summarize_caller_traffic(
@@ -142,13 +142,13 @@ async def measure_gray_failure(
         detected_after_s=detected_s,
         shifted_after_s=shifted_s,
         failback_after_s=returned_s,
-        during_fault=during,
+        traffic_at_fault_end=during,
     )
 
 
 def evaluate_shift(step_result: StepResult, measurement: GrayFailureResult) -> None:
     """Check that both DNS and the gateways shifted in time, and that few requests failed afterwards."""
-    during = measurement.during_fault
+    during = measurement.traffic_at_fault_end
     shifted_s = measurement.shifted_after_s or 0.0
     step_result.detect_ms = round(measurement.detected_after_s * 1000, 1)
     step_result.notes += [

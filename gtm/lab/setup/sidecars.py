@@ -59,7 +59,7 @@ def render_manifests(topology: Topology, workload_ca: Authority) -> str:
 
 
 def write_sidecar(
-    directory: Path, cluster: ClusterLayout, sidecar: SidecarLayout, bundle_file: Path
+    directory: Path, cluster: ClusterLayout, sidecar: SidecarLayout, agent_trust_bundle_file: Path
 ) -> dict[str, str]:
     """Write a sidecar's token and `bootstrap.json` to `directory`, and return its entry for `agent.yaml`."""
     directory.mkdir(mode=0o700)
@@ -68,7 +68,7 @@ def write_sidecar(
     files = render_sidecar_secrets(
         cluster=cluster.name,
         trust_domain=cluster.trust_domain,
-        bundle_path=bundle_file,
+        bundle_path=agent_trust_bundle_file,
         token_path=directory / "token",
     )
     files["bootstrap.json"] = render_sidecar_bootstrap(

@@ -55,7 +55,7 @@ class PublicationTarget(Protocol):
         *,
         recheck: bool = False,
         dry_run: bool = False,
-        force: bool = False,
+        allow_mass_deletion: bool = False,
         may_write: Callable[[], bool],
     ) -> Proposal:
         """Update the destination, or with `dry_run` only return the changes. Raises PublishFault."""
@@ -299,7 +299,9 @@ class _OneShotPublication:
         plan = self._cycle.plan
         inputs = await asyncio.to_thread(publication_inputs, world, plan, self._publication)
         target = open_target(self._publication, self._zone_leases)
-        proposal = await target.publish(inputs, dry_run=dry_run, force=force, may_write=lambda: True)
+        proposal = await target.publish(
+            inputs, dry_run=dry_run, allow_mass_deletion=force, may_write=lambda: True
+        )
         if proposal.active_node:
             raise ConfigError([f"node {proposal.active_node} publishes this zone; run the command there"])
         return proposal

@@ -21,7 +21,7 @@ class PlacementService:
     """The manager's side of gtm.xds.assignment.placement.
 
     `cluster_of_spiffe_ids` maps a peer's SPIFFE IDs to its cluster, or raises PermissionError.
-    `can_serve_cluster` says whether this manager can keep a cluster's assignment current. `position_to_serve`
+    `can_serve_cluster` says whether this manager can keep a cluster's assignment current. `position_if_ready`
     is as for `XdsServer`.
     """
 
@@ -33,14 +33,14 @@ class PlacementService:
         cluster_of_spiffe_ids: Callable[[tuple[str, ...]], str],
         live_managers: Callable[[], frozenset[str]],
         can_serve_cluster: Callable[[str], bool],
-        position_to_serve: Callable[[str, Position | None], Position | None],
+        position_if_ready: Callable[[str, Position | None], Position | None],
     ) -> None:
         self._name = manager_name
         self._snapshots = snapshots
         self._cluster_of = cluster_of_spiffe_ids
         self._live_managers = live_managers
         self._is_healthy = can_serve_cluster
-        self._position_to_serve = position_to_serve
+        self._position_to_serve = position_if_ready
 
     def register(self, server: grpc.aio.Server) -> None:
         methods = {LOCATE: self._locate, PREPARE: self._prepare}

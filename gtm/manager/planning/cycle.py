@@ -39,7 +39,7 @@ class Cycle:
     writes: tuple[LedgerWrite, ...] = ()
     plan_digest: str = ""
     plan_cache: PlanCache | None = None
-    is_partial: bool = False
+    has_removal_only_plans: bool = False
     """Whether some service's plan has only its removals. The next cycle for the same state completes it."""
 
     @property
@@ -50,19 +50,19 @@ class Cycle:
     @property
     def settled(self) -> bool:
         """Whether the plan is complete and has no pending ledger writes."""
-        return not self.writes and not self.is_partial and not self.is_rebalancing
+        return not self.writes and not self.has_removal_only_plans and not self.is_rebalancing
 
 
 def next_cycle(previous: Cycle, world: World, *, max_rebalanced_services: int | None = None) -> Cycle:
     """Return the cycle for `world`, replanning only the affected services.
 
     Plan time, heartbeats and votes alone cause no replanning unless a change is due. Removals are planned
-    first, without the solver. Call this again while the result `is_partial`.
+    first, without the solver. Call this again while the result `has_removal_only_plans`.
     """
     is_same_world = previous.stored_world is world
     implied = add_implicit_services(world, previous.implicit_services)
     full_world = previous.world if is_same_world else _with_implied_services(world, implied, previous.world)
-    continues = is_same_world and (previous.is_partial or previous.is_rebalancing)
+    continues = is_same_world and (previous.has_removal_only_plans or previous.is_rebalancing)
     result = replan(
         previous.plan_cache,
         full_world,
@@ -80,7 +80,7 @@ def next_cycle(previous: Cycle, world: World, *, max_rebalanced_services: int | 
         writes=result.writes,
         plan_digest=previous.plan_digest if is_same_plan else result.plan_cache.digest(),
         plan_cache=result.plan_cache,
-        is_partial=bool(result.partly_planned_services),
+        has_removal_only_plans=bool(result.partly_planned_services),
     )
 
 
@@ -133,12 +133,14 @@ def _same_config(before: Cycle, after: Cycle) -> bool:
     )
 
 
-def _lost_capacity(reports_before: Map[str, ServiceReport], reports_after: Map[str, ServiceReport]) -> bool:
+def _lost_capacity(
+    old_report_by_cluster: Map[str, ServiceReport], new_report_by_cluster: Map[str, ServiceReport]
+) -> bool:
     """Return whether any cluster lost healthy endpoints or changed ports, even if it is still healthy."""
     changed = [
-        (report, reports_after.get(name))
-        for name, report in reports_before.items()
-        if report is not reports_after.get(name)
+        (report, new_report_by_cluster.get(name))
+        for name, report in old_report_by_cluster.items()
+        if report is not new_report_by_cluster.get(name)
     ]
     return any(
         new_report is None

@@ -69,7 +69,7 @@ class Planner:
         outputs: Sequence[PlanOutput],
         *,
         node_name: str,
-        heartbeat_timeout_s: float,
+        witness_heartbeat_timeout_s: float,
         registry: CollectorRegistry,
         make_cycle: MakeCycle = next_batched_cycle,
     ) -> None:
@@ -78,7 +78,7 @@ class Planner:
         self._follower = follower
         self._outputs = tuple(outputs)
         self._ledger_writer = LedgerWriter(store, registry)
-        self._heartbeat_loss_watch = HeartbeatLossWatch(heartbeat_timeout_s)
+        self._heartbeat_loss_watch = HeartbeatLossWatch(witness_heartbeat_timeout_s)
         self._clock_watch = ClockWatch(CLOCK_INTERVAL_S - TICK_S / 2)  # a tick may come slightly early
         self._has_advanced_clock = False
         self._offline_expiry = OfflineExpiry()
@@ -217,7 +217,7 @@ class Planner:
         succeeded = await self._run_cycle(world, changed_keys)
         while succeeded and was_planned and self.cycle.is_rebalancing and not self._due.is_set():
             succeeded = await self._run_cycle(world, changed_keys)
-        while succeeded and self.cycle.is_partial:
+        while succeeded and self.cycle.has_removal_only_plans:
             self._publish_cycle()
             succeeded = await self._run_cycle(world, changed_keys)
         return succeeded
@@ -302,7 +302,7 @@ def _is_small_change(before: Cycle, world: World, changed_keys: frozenset[str]) 
         0 < len(changed_keys) <= SMALL_CHANGE_LIMIT
         and all(_key_kind(key) in _SINGLE_SERVICE_KINDS for key in effective_keys)
         and len(before.world.heartbeats) == len(world.heartbeats)
-        and not before.is_partial
+        and not before.has_removal_only_plans
         and not before.is_rebalancing
     )
 

@@ -118,7 +118,11 @@ def _report_chain_link(
     summary_by_store_key: Mapping[str, DrillRecordSummary], drill_id: str
 ) -> ReportChainLink | None:
     report = summary_by_store_key.get(report_key(drill_id))
-    return report.chain_link if report and isinstance(report.chain_link, ReportChainLink) else None
+    return (
+        report.chain_link_or_error
+        if report and isinstance(report.chain_link_or_error, ReportChainLink)
+        else None
+    )
 
 
 async def remove_expired_overrides(store: Store, world: World, retention: RetentionSettings) -> None:

@@ -49,17 +49,18 @@ class TracedChange:
     published_ns: int = 0
     acknowledged_ns_by_gateway: dict[str, int] = field(default_factory=dict)
 
-    def record_acknowledgements(self, digests_by_gateway: _GatewayDigests, now_ns: int) -> None:
+    def record_acknowledgements(self, applied_and_wanted_by_gateway: _GatewayDigests, now_ns: int) -> None:
         """Record the gateways that have applied a new config and are up to date."""
-        for name, (applied, wanted) in digests_by_gateway.items():
+        for name, (applied, wanted) in applied_and_wanted_by_gateway.items():
             if applied == wanted != self.previous_digest_by_gateway.get(name, ""):
                 self.acknowledged_ns_by_gateway.setdefault(name, now_ns)
 
-    def is_over(self, digests_by_gateway: _GatewayDigests, now_ns: int) -> bool:
+    def is_over(self, applied_and_wanted_by_gateway: _GatewayDigests, now_ns: int) -> bool:
         """Return whether every gateway has acknowledged the change, or the wait has timed out."""
         has_timed_out = now_ns > self.planned_ns + ACKNOWLEDGED_WITHIN_S * 1e9
         return has_timed_out or (
-            self.published_ns > 0 and digests_by_gateway.keys() <= self.acknowledged_ns_by_gateway.keys()
+            self.published_ns > 0
+            and applied_and_wanted_by_gateway.keys() <= self.acknowledged_ns_by_gateway.keys()
         )
 
 

@@ -134,11 +134,13 @@ class CutFault(Part):
         )
         return self
 
-    def clusters_cut_off(self, cluster: str, all_clusters: Iterable[str]) -> tuple[str, ...]:
-        """Return the clusters that this fault cuts off from `cluster`."""
-        if cluster == self.cluster:
-            return tuple(name for name in all_clusters if name != cluster and self.peer in {None, name})
-        return (self.cluster,) if self.peer in {None, cluster} else ()
+    def clusters_cut_off(self, viewpoint_cluster: str, all_clusters: Iterable[str]) -> tuple[str, ...]:
+        """Return the clusters that this fault cuts off from `viewpoint_cluster`."""
+        if viewpoint_cluster == self.cluster:
+            return tuple(
+                name for name in all_clusters if name != viewpoint_cluster and self.peer in {None, name}
+            )
+        return (self.cluster,) if self.peer in {None, viewpoint_cluster} else ()
 
 
 class TrustFault(Part):

@@ -39,10 +39,10 @@ class AttributeComparison:
     should_match: bool = True
 
 
-def parse_value(text: str) -> Value:
+def parse_value(mixer_expression: str) -> Value:
     """Parse `request.headers["x"] | destination.service.name | "unknown"`, or raise ValueError."""
     alternatives: list[MixerAttribute | str] = []
-    for operand in _split_top_level(_strip_parentheses(text), "|"):
+    for operand in _split_top_level(_strip_parentheses(mixer_expression), "|"):
         literal, attribute = _LITERAL.fullmatch(operand), _ATTRIBUTE.fullmatch(operand)
         if literal is not None:
             alternatives.append(literal[1] if literal[1] is not None else literal[2])

@@ -16,12 +16,12 @@ _DOCKER_HUB = "registry-1.docker.io"
 
 
 class ImageReference(NamedTuple):
-    """An image in an OCI registry. `digest` is hexadecimal, or '' if only the tag names the image."""
+    """An image in an OCI registry. `sha256_hex` is hexadecimal, or '' if only the tag names the image."""
 
     registry: str
     repository: str
     tag: str
-    digest: str
+    sha256_hex: str
 
 
 def parse_module_url(url: str) -> ImageReference | PurePosixPath | str:

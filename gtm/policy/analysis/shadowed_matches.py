@@ -73,7 +73,7 @@ class MatchIndex:
         conditions = _conditions(match)
         ignore_case = _ignores_case(match)
         paths = self._paths.setdefault((conditions, ignore_case), _SeenPaths())
-        paths.add(_case_folded(match, ignore_case=ignore_case), manifest_location)
+        paths.add(_case_folded(match, lowercase_path=ignore_case), manifest_location)
         if any(condition.value_match.kind != "exact" for _, condition in conditions):
             similar = self._inexact_sets.setdefault(_names(conditions), {})
             if len(similar) < _MAX_COMPARED_SETS:
@@ -87,7 +87,7 @@ class MatchIndex:
                 paths = self._paths.get((conditions, ignore_case))
                 if paths is None or (_ignores_case(match) and not ignore_case):
                     continue
-                location = paths.covers(_case_folded(match, ignore_case=ignore_case))
+                location = paths.covers(_case_folded(match, lowercase_path=ignore_case))
                 if location:
                     return location
         return ""
@@ -160,9 +160,9 @@ def _ignores_case(match: Match) -> bool:
     return match.ignore_case and match.path is not None and match.path.kind != "regex"
 
 
-def _case_folded(match: Match, *, ignore_case: bool) -> TextMatch:
+def _case_folded(match: Match, *, lowercase_path: bool) -> TextMatch:
     path = match.path or TextMatch("prefix", "")
-    if ignore_case and path.kind != "regex":
+    if lowercase_path and path.kind != "regex":
         return TextMatch(path.kind, path.value.lower())
     return path
 

@@ -47,7 +47,9 @@ def _fill_message(
     descriptor = descriptor_of(message)
     if not isinstance(value, Mapping):
         errors.append(
-            FieldError(path=message_field_path, reason=f"must be a mapping of type {descriptor.full_name}")
+            FieldError(
+                field_path=message_field_path, reason=f"must be a mapping of type {descriptor.full_name}"
+            )
         )
         return
     fields = {name: field for field in descriptor.fields for name in (field.json_name, field.name)}
@@ -56,7 +58,9 @@ def _fill_message(
         if field is None:
             reason = f"is not a field of {descriptor.full_name}"
             errors.append(
-                FieldError(path=field_path, reason=reason, fix_hint=_unknown_field_hint(key, descriptor))
+                FieldError(
+                    field_path=field_path, reason=reason, fix_hint=_unknown_field_hint(key, descriptor)
+                )
             )
             continue
         if item is None:
@@ -65,7 +69,7 @@ def _fill_message(
         if oneof_field not in {None, field.name}:
             errors.append(
                 FieldError(
-                    path=field_path,
+                    field_path=field_path,
                     reason=f"can't be set together with {oneof_field}",
                     fix_hint="keep one of them",
                 )
@@ -95,7 +99,7 @@ def _set_field(
         _set_from_json(message, field, json_value, field_path, errors)
     elif field.is_repeated:
         if not isinstance(json_value, Sequence) or isinstance(json_value, str):
-            errors.append(FieldError(path=field_path, reason="must be a list"))
+            errors.append(FieldError(field_path=field_path, reason="must be a list"))
             return
         for index, element in enumerate(json_value):
             _fill_child(getattr(message, field.name).add(), element, (*field_path, index), errors)
@@ -138,7 +142,7 @@ def _set_from_json(
     except json_format.ParseError as error:
         text = str(error).partition("\n")[0].removeprefix(f"Failed to parse {field.name} field: ")
         text = text.partition(f" at {message.DESCRIPTOR.name}")[0].rstrip(".")
-        errors.append(FieldError(path=field_path, reason=f"can't be read: {text}"))
+        errors.append(FieldError(field_path=field_path, reason=f"can't be read: {text}"))
 
 
 def _fill_child(child: Message, value: JsonValue, field_path: Path, errors: list[FieldError]) -> None:
@@ -160,7 +164,7 @@ def _parse_into_any(
     url = value.get("@type") if isinstance(value, Mapping) else None
     if not isinstance(value, Mapping) or not isinstance(url, str):
         fix_hint = "add @type: type.googleapis.com/envoy.…"
-        errors.append(FieldError(path=(*field_path, "@type"), reason="is missing", fix_hint=fix_hint))
+        errors.append(FieldError(field_path=(*field_path, "@type"), reason="is missing", fix_hint=fix_hint))
         return
     body: JsonValue | Mapping[str, JsonValue] = {key: item for key, item in value.items() if key != "@type"}
     type_path, name = (*field_path, "@type"), v3_type_name(type_name_from_url(url))
@@ -172,7 +176,7 @@ def _parse_into_any(
     if message_class is None:
         fix_hint = "gateways run plain Envoy, without Istio's extensions"
         reason = f"{type_name_from_url(str(url))!r} is not an Envoy type"
-        errors.append(FieldError(path=type_path, reason=reason, fix_hint=fix_hint))
+        errors.append(FieldError(field_path=type_path, reason=reason, fix_hint=fix_hint))
         return
     inner = message_class()
     if _is_well_known_type(descriptor_of(inner)):
@@ -180,7 +184,7 @@ def _parse_into_any(
         try:
             json_format.Parse(json.dumps(plain), inner)
         except json_format.ParseError as error:
-            errors.append(FieldError(path=field_path, reason=f"can't be read: {error}"))
+            errors.append(FieldError(field_path=field_path, reason=f"can't be read: {error}"))
     else:
         _fill_message(inner, body, field_path, errors)
     repack(any_message, inner)

@@ -72,11 +72,12 @@ def parse_patch_value(patch: ConfigPatchPart) -> tuple["Message | None", list[Fi
     message, errors = parse_envoy_message(message_class, value)
     if not errors and not is_merge_patch(patch) and patch.patch.operation != "REMOVE":
         errors = [
-            FieldError(path=manifest_path(value, path), reason=reason) for path, reason in violations(message)
+            FieldError(field_path=manifest_path(value, path), reason=reason)
+            for path, reason in violations(message)
         ]
         if patch.apply_to in _FILTERS and message.WhichOneof("config_type") is None:
             errors.append(
-                FieldError(path=("typed_config",), reason="is missing", fix_hint=_TYPED_CONFIG_HINT)
+                FieldError(field_path=("typed_config",), reason="is missing", fix_hint=_TYPED_CONFIG_HINT)
             )
     return message, errors
 
@@ -113,14 +114,18 @@ def validate_envoy_filter(document: EnvoyFilter) -> list[FieldError]:
         _, value_errors = parse_patch_value(patch)
         value_path: Path = ("spec", "configPatches", index, "patch", "value")
         errors += [
-            FieldError(path=(*value_path, *error.path), reason=error.reason, fix_hint=error.fix_hint)
+            FieldError(
+                field_path=(*value_path, *error.field_path), reason=error.reason, fix_hint=error.fix_hint
+            )
             for error in value_errors
         ]
         if patch.apply_to == "BOOTSTRAP":
             reason = "BOOTSTRAP can't be patched, because a gateway reads it only at startup"
             fix_hint = "edit the output of `gtm xds bootstrap`"
             errors.append(
-                FieldError(path=("spec", "configPatches", index, "applyTo"), reason=reason, fix_hint=fix_hint)
+                FieldError(
+                    field_path=("spec", "configPatches", index, "applyTo"), reason=reason, fix_hint=fix_hint
+                )
             )
     return errors
 
@@ -135,14 +140,18 @@ def find_ineffective_patches(document: EnvoyFilter) -> Iterator[FieldError]:
         if operation not in OPERATIONS[patch.apply_to] and patch.apply_to != "BOOTSTRAP":
             fix_hint = f"supported: {', '.join(sorted(OPERATIONS[patch.apply_to]))}"
             reason = f"{operation} has no effect on {patch.apply_to}, as in Istio"
-            yield FieldError(path=(*patch_path, "patch", "operation"), reason=reason, fix_hint=fix_hint)
+            yield FieldError(field_path=(*patch_path, "patch", "operation"), reason=reason, fix_hint=fix_hint)
         if context == "WAYPOINT" or patch.match.waypoint is not None:
             reason = "there are no waypoints, so the patch has no effect"
-            yield FieldError(path=(*patch_path, "match", "context"), reason=reason, fix_hint="use GATEWAY")
+            yield FieldError(
+                field_path=(*patch_path, "match", "context"), reason=reason, fix_hint="use GATEWAY"
+            )
         if proxy is not None and (proxy.proxy_version or proxy.metadata):
             reason = "gateways aren't Istio proxies, so the patch has no effect"
             yield FieldError(
-                path=(*patch_path, "match", "proxy"), reason=reason, fix_hint="remove it to apply the patch"
+                field_path=(*patch_path, "match", "proxy"),
+                reason=reason,
+                fix_hint="remove it to apply the patch",
             )
         if patch.apply_to == "HTTP_FILTER" and is_add_patch(patch) and context == "SIDECAR_INBOUND":
             reason = (
@@ -150,7 +159,7 @@ def find_ineffective_patches(document: EnvoyFilter) -> Iterator[FieldError]:
                 "ingress listener"
             )
             fix_hint = "to cover local requests, add patches for GATEWAY and SIDECAR_OUTBOUND"
-            yield FieldError(path=(*patch_path, "match", "context"), reason=reason, fix_hint=fix_hint)
+            yield FieldError(field_path=(*patch_path, "match", "context"), reason=reason, fix_hint=fix_hint)
 
 
 def patch_has_effect(patch: ConfigPatchPart) -> bool:

@@ -83,7 +83,9 @@ class HostIndex(TrackedTables):
     grants: frozenset[Grant] = frozenset()
     non_http_ports: Mapping[ServiceKey, frozenset[int]] = field(default_factory=dict)
     """The ports of each service that aren't HTTP."""
-    services_by_gateway_port: Mapping[int, Sequence[tuple[int, ServiceKey]]] = field(default_factory=dict)
+    ranked_services_by_gateway_port: Mapping[int, Sequence[tuple[int, ServiceKey]]] = field(
+        default_factory=dict
+    )
     """The services that request each gateway port, as (position among all services, key)."""
 
     def match_owned_hosts(self, host: str, default_namespace: str) -> dict[ServiceKey, frozenset[str]]:
@@ -273,7 +275,7 @@ def index_service_hosts(
         internal_hosts=memo.map_items(_internal_hosts, services),
         grants=frozenset(grant for document in grants for grant in document.grants),
         non_http_ports=memo.map_items(_non_http_ports, services),
-        services_by_gateway_port=memo.call(
+        ranked_services_by_gateway_port=memo.call(
             "", _services_by_gateway_port, keys, memo.map_items(_gateway_ports, services)
         ),
         listeners_by_gateway={
@@ -329,12 +331,12 @@ def _name_owner(is_authority_by_service: Mapping[ServiceKey, bool]) -> ServiceKe
 
 
 def _services_by_gateway_port(
-    keys: Iterable[ServiceKey], gateway_ports: Mapping[ServiceKey, list[int]]
+    service_keys_in_rank_order: Iterable[ServiceKey], gateway_ports: Mapping[ServiceKey, list[int]]
 ) -> dict[int, list[tuple[int, ServiceKey]]]:
     by_port: dict[int, list[tuple[int, ServiceKey]]] = {}
     if not gateway_ports:
         return by_port
-    for number, key in enumerate(keys):
+    for number, key in enumerate(service_keys_in_rank_order):
         for port in gateway_ports.get(key, ()):
             by_port.setdefault(port, []).append((number, key))
     return by_port

@@ -69,7 +69,7 @@ def _strip_fields(value: Raw, value_field_path: Path, warnings: list[FieldError]
             fix_hint = _HINTS.get(key, "the service works without it")
             warnings.append(
                 FieldError(
-                    path=(*value_field_path, key),
+                    field_path=(*value_field_path, key),
                     reason="isn't supported yet and is ignored",
                     fix_hint=fix_hint,
                 )

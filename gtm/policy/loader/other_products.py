@@ -41,7 +41,7 @@ def other_product_notice(api_group: str, kind: str) -> FieldError | None:
     if product is None:
         return None
     return FieldError(
-        path=("kind",),
+        field_path=("kind",),
         reason=f"{kind} of {api_group} belongs to {product}, and gtm does not apply it",
         fix_hint=_REMEDIES.get(kind, "gtm has no equivalent"),
     )

@@ -205,23 +205,27 @@ def _strip_fields(
             and not _is_valid_export_to(item)
         ):
             reason = "is not a list of namespaces, so it is ignored"
-            warnings.append(FieldError(path=field_path, reason=reason, fix_hint='write it like [".", shop]'))
+            warnings.append(
+                FieldError(field_path=field_path, reason=reason, fix_hint='write it like [".", shop]')
+            )
         elif field_pattern in ignored:
             warnings.append(
                 FieldError(
-                    path=field_path, reason="isn't supported and is ignored", fix_hint=ignored[field_pattern]
+                    field_path=field_path,
+                    reason="isn't supported and is ignored",
+                    fix_hint=ignored[field_pattern],
                 )
             )
         elif field_pattern in rejected:
             errors.append(
-                FieldError(path=field_path, reason="isn't supported", fix_hint=rejected[field_pattern])
+                FieldError(field_path=field_path, reason="isn't supported", fix_hint=rejected[field_pattern])
             )
         else:
             if item and field_pattern in UNMATCHABLE_FIELDS.get(resource_kind, {}):
                 reason = "can't be evaluated, so this never matches"
                 warnings.append(
                     FieldError(
-                        path=field_path,
+                        field_path=field_path,
                         reason=reason,
                         fix_hint=UNMATCHABLE_FIELDS[resource_kind][field_pattern],
                     )

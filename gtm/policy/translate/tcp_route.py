@@ -99,7 +99,7 @@ def _public_ports(
     candidates = {
         candidate
         for number in listener_ports | guessed
-        for candidate in host_index.services_by_gateway_port.get(number, ())
+        for candidate in host_index.ranked_services_by_gateway_port.get(number, ())
     }
     for _, key in sorted(candidates):
         # Without this check, anyone who can create a Gateway could capture any service's connections.

@@ -108,13 +108,13 @@ def _host_rule_groups(
     hosts: frozenset[str],
     internal_and_public: tuple[bool, bool],
     rules: Sequence[Rule],
-    merged_rules: Sequence[Rule],
+    rules_from_newer_resources: Sequence[Rule],
 ) -> tuple[HostRules, ...]:
-    """Group the owner's `rules` for these hosts, adding `merged_rules` for public clients."""
-    if not merged_rules:
+    """Group the owner's `rules` for these hosts, adding `rules_from_newer_resources` for public clients."""
+    if not rules_from_newer_resources:
         restricted = rules if all(internal_and_public) else _restrict_to_listeners(internal_and_public, rules)
         return (HostRules(hosts=hosts, rules=tuple(restricted)),)
-    combined = [piece for rule in (*rules, *merged_rules) for piece in _split_catch_all(rule)]
+    combined = [piece for rule in (*rules, *rules_from_newer_resources) for piece in _split_catch_all(rule)]
     # As in Istio, catch-all rules come last, whichever VirtualService defines them.
     combined.sort(key=lambda rule: any(map(is_catch_all, rule.matches)))
     public = HostRules(hosts=hosts, rules=tuple(_restrict_to_listeners((False, True), combined)))

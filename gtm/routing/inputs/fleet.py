@@ -24,7 +24,7 @@ from gtm.routing.inputs.service import Overrides, ServiceInputs, overrides_by_cl
 class FleetInputs:
     """The shared inputs of one plan.
 
-    `unreachable_by_source` holds the clusters that each source cannot reach.
+    `unreachable_by_caller_cluster` holds the clusters that each source cannot reach.
     """
 
     world: World
@@ -33,7 +33,7 @@ class FleetInputs:
     traffic_sources: tuple[TrafficSource, ...]
     costs: CostMatrix
     overrides: Overrides
-    unreachable_by_source: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    unreachable_by_caller_cluster: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     demand: Demand = field(default_factory=dict)
     ceilings: Ceilings = field(default_factory=dict)
     health_check_voters: TargetVoters = field(default_factory=TargetVoters)
@@ -59,7 +59,7 @@ def fleet_inputs_of(world: World, previous: FleetInputs | None = None) -> FleetI
         overrides=previous.overrides
         if previous is not None and world.overrides is previous.world.overrides
         else overrides_by_cluster(world),
-        unreachable_by_source=previous.unreachable_by_source
+        unreachable_by_caller_cluster=previous.unreachable_by_caller_cluster
         if previous is not None and cluster_views is previous.cluster_views
         else _failed_links(cluster_views),
         health_check_voters=_voters(world, previous),

@@ -69,11 +69,11 @@ class ServiceInputs:
     """Whether the ledger records an absence, a return, a paused ramp, a drain or a shift."""
     destinations_by_cluster: Mapping[str, ClusterDestinations] = field(default_factory=dict)
     """The clusters that have targets, or external gateways to which the service's health check applies."""
-    rollout: RolloutRecord | None = None
+    latest_rollout: RolloutRecord | None = None
 
-    def targets_of(self, name: str, access: Access = Access.PUBLIC) -> ClusterDestinations | None:
+    def targets_of(self, cluster_name: str, access: Access = Access.PUBLIC) -> ClusterDestinations | None:
         """Return a cluster's targets, if it has any. Only DNS clients use them."""
-        destinations = self.destinations_by_cluster.get(name) if access is Access.PUBLIC else None
+        destinations = self.destinations_by_cluster.get(cluster_name) if access is Access.PUBLIC else None
         return destinations if destinations is not None and destinations.are_targets else None
 
     def view(self, name: str, access: Access) -> ClusterView:
@@ -183,7 +183,7 @@ def service_inputs_of(
         report_by_cluster=reports,
         counts_by_cluster=counts,
         destinations_by_cluster=destinations,
-        rollout=world.rollouts.get(key),
+        latest_rollout=world.rollouts.get(key),
         active_overrides={
             name: resolve_overrides(overrides[name], service_name, world.clock)
             if name in overrides

@@ -155,7 +155,7 @@ def group_uniform_sources(
     residency and panic.
     """
     routing = service.spec.routing
-    if not rps_by_source_row or not allows_fast_path(routing) or fleet.unreachable_by_source:
+    if not rps_by_source_row or not allows_fast_path(routing) or fleet.unreachable_by_caller_cluster:
         return None
     if service.ledger.settled is not msgspec.UNSET:
         return None
@@ -234,8 +234,8 @@ def _clusters_in_rotation(
     return in_rotation, local_only
 
 
-def _target(cluster: str, weight: int, because: Because) -> Target:
-    return Target(cluster=cluster, weight=weight, because=because)
+def _target(cluster: str, weight_percent: int, because: Because) -> Target:
+    return Target(cluster=cluster, weight=weight_percent, because=because)
 
 
 def _reason(cluster_name: str, nearest_cluster: str, traffic_source: TrafficSource) -> Reason:

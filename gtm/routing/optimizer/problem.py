@@ -442,21 +442,21 @@ def _apply_preferences(
     supply_units: int,
     column_by_cluster: Mapping[str, int],
     arc_cost_row: Matrix,
-    soft_caps: Matrix,
+    soft_cap_row: Matrix,
 ) -> None:
     """Fill in one source's row: the strategy's costs, and the caps from ramps, drains and weights."""
     route_inputs = source.route_inputs
     rules = STRATEGIES[route_inputs.routing.strategy]
     if rules.uses_weights and any(candidate.weight > 0 for candidate in source.eligible_candidates):
         for name, share in shares_by_weight(source.eligible_candidates).items():
-            soft_caps[column_by_cluster[name]] = -(-supply_units * share // 100)
+            soft_cap_row[column_by_cluster[name]] = -(-supply_units * share // 100)
         return
     for position, candidate in enumerate(source.eligible_candidates):
         index = column_by_cluster[candidate.cluster]
         if rules.priority_of is not None:
             arc_cost_row[index] = rules.priority_of(route_inputs, candidate, position) * PRIORITY_COST
         if (percent := _cap_percent(source, candidate)) < 100:
-            soft_caps[index] = supply_units * percent // 100
+            soft_cap_row[index] = supply_units * percent // 100
 
 
 def _cap_percent(source: OptimizerSource, candidate: RoutingCandidate) -> int:

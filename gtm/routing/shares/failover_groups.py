@@ -146,9 +146,13 @@ def _exclude_unless_last(
     }
 
 
-def _usable_accesses(served_accesses: set[Access]) -> set[Access]:
+def _usable_accesses(accesses_in_rotation: set[Access]) -> set[Access]:
     """Return the access paths that have a cluster in rotation. Local callers can also use other clusters."""
-    return served_accesses | {Access.LOCAL} if Access.INGRESS in served_accesses else served_accesses
+    return (
+        accesses_in_rotation | {Access.LOCAL}
+        if Access.INGRESS in accesses_in_rotation
+        else accesses_in_rotation
+    )
 
 
 def _is_out_for_own_reason(service: ServiceInputs, candidate: RoutingCandidate) -> bool:

@@ -25,7 +25,7 @@ def remove_failed_clusters(
     service: ServiceInputs,
     candidates: CandidateClusters,
     traffic_sources: Sequence[TrafficSource],
-    unreachable_by_source: Mapping[str, tuple[str, ...]],
+    unreachable_by_caller_cluster: Mapping[str, tuple[str, ...]],
     routes: Sequence[Route],
     waterfall_routes: Callable[[Sequence[int]], Mapping[int, Route]],
 ) -> tuple[Route, ...] | None:
@@ -54,7 +54,7 @@ def remove_failed_clusters(
             removed = {name: candidate for name, candidate in removed.items() if name != caller}
             if caller in out_by_access[Access.LOCAL]:
                 removed = {**removed, caller: out_by_access[Access.LOCAL][caller]}
-        for name in unreachable_by_source.get(caller or "", ()):
+        for name in unreachable_by_caller_cluster.get(caller or "", ()):
             if (name, Access.INGRESS) in candidates:
                 removed = {**removed, name: build_candidate(service, name, Access.INGRESS, caller)}
         if not removed:

@@ -86,7 +86,7 @@ def rank_candidates(
         caller = origin.caller_cluster
         if caller is None:
             continue
-        if caller in fleet.unreachable_by_source:
+        if caller in fleet.unreachable_by_caller_cluster:
             candidates_per_source[index] = [
                 _as_seen_by(service, candidates, caller, candidate)
                 for candidate in candidates_per_source[index]

@@ -164,11 +164,11 @@ def _availability(route_inputs: RouteInputs, candidates: Iterable[RoutingCandida
 
 
 def _loads(
-    shares_per_route: Sequence[Mapping[str, float]], rps_by_source_row: Mapping[int, float]
+    share_percents_per_route: Sequence[Mapping[str, float]], rps_by_source_row: Mapping[int, float]
 ) -> Mapping[str, float]:
     loads: dict[str, float] = {}
     for row, rate in rps_by_source_row.items():
-        for name, share in shares_per_route[row].items():
+        for name, share in share_percents_per_route[row].items():
             loads[name] = loads.get(name, 0.0) + rate * share / 100
     return loads
 

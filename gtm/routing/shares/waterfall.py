@@ -58,11 +58,11 @@ def is_fully_in_or_out(candidate: RoutingCandidate) -> bool:
     return candidate.rank is FallbackRank.NONE
 
 
-def all_fully_eligible(members: Iterable[RoutingCandidate]) -> bool:
+def all_fully_eligible(candidates: Iterable[RoutingCandidate]) -> bool:
     """Return whether all candidates are in rotation, with no ramp, drain or special reason."""
     return not [
         candidate
-        for candidate in members
+        for candidate in candidates
         if candidate.because is not None
         or candidate.allowed_share_percent < 100
         or candidate.rank is not _ABLE
@@ -111,11 +111,11 @@ def single_target(cluster: str, reason: Reason) -> tuple[Target, ...]:
     return (Target(cluster=cluster, weight=100, because=_cached_reason(reason, cluster)),)
 
 
-def panic_candidates(members: Sequence[RoutingCandidate]) -> list[RoutingCandidate]:
+def panic_candidates(candidates: Sequence[RoutingCandidate]) -> list[RoutingCandidate]:
     """Return the undrained clusters that would be in rotation if endpoint health were ignored."""
     return [
         candidate
-        for candidate in members
+        for candidate in candidates
         if candidate.rotation_status.is_usable_when_all_down
         and candidate.phase is not RotationPhase.DRAINED
         and candidate.endpoint_count > 0

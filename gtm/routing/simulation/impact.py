@@ -77,7 +77,7 @@ class _TrafficTotals(NamedTuple):
     rps_weighted_round_trip_ms: float = 0.0
     rps_with_known_round_trip: float = 0.0
     cross_cluster_rps: float = 0.0
-    east_west_rps: float = 0.0
+    local_and_cross_cluster_rps: float = 0.0
     hourly_egress_cost: float = 0.0
 
 
@@ -332,7 +332,11 @@ def _egress_cost(totals: _TrafficTotals, world: World, demand: _ForecastDemand) 
 
 
 def _cross_cluster_percent(totals: _TrafficTotals) -> float:
-    return round(100 * totals.cross_cluster_rps / totals.east_west_rps, 1) if totals.east_west_rps else 0.0
+    return (
+        round(100 * totals.cross_cluster_rps / totals.local_and_cross_cluster_rps, 1)
+        if totals.local_and_cross_cluster_rps
+        else 0.0
+    )
 
 
 def _has_location(traffic_source: TrafficSource) -> bool:

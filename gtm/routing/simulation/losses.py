@@ -83,21 +83,21 @@ def _undetected_losses(
     world: World,
     fleet: FleetInputs,
     lost_clusters: Collection[str],
-    lost_sites: Collection[str],
+    assumed_lost_sites: Collection[str],
     *,
     is_store_reachable: bool,
 ) -> Iterator[tuple[ServiceKey, str, str]]:
     """Yield (service, cluster, why) for each lost cluster that would stay in a service's DNS answers."""
     voters = target_voters(world)
-    no_quorum = {name for name in lost_clusters if not _has_quorum(world, fleet, name, lost_sites)}
-    checks_locally = any(voters.site_by_witness[name] not in lost_sites for name in world.planners())
+    no_quorum = {name for name in lost_clusters if not _has_quorum(world, fleet, name, assumed_lost_sites)}
+    checks_locally = any(voters.site_by_witness[name] not in assumed_lost_sites for name in world.planners())
     for key, resource in fleet.services.items():
         spec = resource.spec
         reports = world.services.get(key, Map())
         for name in sorted(involved_clusters(world, key, resource).intersection(lost_clusters)):
             reason = None
             if any(target.cluster == name for target in spec.targets or ()):
-                reason = undetected_live_loss_reason(world, voters, resource, name, lost_sites)
+                reason = undetected_live_loss_reason(world, voters, resource, name, assumed_lost_sites)
             elif name in no_quorum and name in reports and (spec.hosts or reports[name].hosts):
                 if spec.without_quorum == "hold":
                     reason = "too few witnesses would be left for a quorum, and withoutQuorum is hold"
@@ -110,15 +110,23 @@ def _undetected_losses(
                 yield key, name, reason
 
 
-def _has_quorum(world: World, fleet: FleetInputs, cluster_name: str, lost_sites: Collection[str]) -> bool:
+def _has_quorum(
+    world: World, fleet: FleetInputs, cluster_name: str, assumed_lost_sites: Collection[str]
+) -> bool:
     """Return whether the witnesses that outlive these sites could vote an agent's cluster out."""
     view = fleet.cluster_views[cluster_name]
     all_witnesses = electorate(world)
     lost_witnesses = frozenset(
-        witness.name for witness in all_witnesses.witness_by_name.values() if witness.site in lost_sites
+        witness.name
+        for witness in all_witnesses.surviving_witness_by_name.values()
+        if witness.site in assumed_lost_sites
     )
     silent = all_witnesses.silent_witnesses | lost_witnesses
-    voting = all_witnesses.witness_by_name.keys() - silent - witnesses_isolated_by(world, lost_sites)
+    voting = (
+        all_witnesses.surviving_witness_by_name.keys()
+        - silent
+        - witnesses_isolated_by(world, assumed_lost_sites)
+    )
     survivors = dataclasses.replace(
         all_witnesses, silent_witnesses=silent, completed_round_by_voter=dict.fromkeys(voting, 1)
     )

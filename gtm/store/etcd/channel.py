@@ -206,10 +206,12 @@ class EtcdChannelPool:
         """Return the index of the endpoint that requests or watches use by default."""
         return self._preferred_by_purpose[channel_purpose]
 
-    def fail_over(self, channel_purpose: str, endpoint_index: int) -> None:
-        """Fail over from endpoint `endpoint_index` to the next, unless another caller already has."""
-        if self._preferred_by_purpose[channel_purpose] == endpoint_index:
-            self._preferred_by_purpose[channel_purpose] = (endpoint_index + 1) % len(self.options.endpoints)
+    def fail_over(self, channel_purpose: str, failed_endpoint_index: int) -> None:
+        """Fail over from endpoint `failed_endpoint_index` to the next, unless another caller already has."""
+        if self._preferred_by_purpose[channel_purpose] == failed_endpoint_index:
+            self._preferred_by_purpose[channel_purpose] = (failed_endpoint_index + 1) % len(
+                self.options.endpoints
+            )
 
     def set_reachable(self, is_reachable: bool) -> None:
         """Record whether the last request succeeded."""

@@ -231,12 +231,12 @@ class EtcdStore:
             return Committed(min(revisions), response.header.cluster_id)
         return None
 
-    def _rewatch(self, endpoint_index: int, reason_label: str, error_text: str) -> None:
+    def _rewatch(self, failed_endpoint_index: int, reason_label: str, error_text: str) -> None:
         if self._closed.is_set():
             return
         self._pool.metrics.rewatches.labels(reason_label).inc()
         self._pool.drop_token()
-        self._pool.fail_over("watch", endpoint_index)
+        self._pool.fail_over("watch", failed_endpoint_index)
         _log.warning("store_watch_opened_anew", reason=reason_label, error=error_text)
 
     def _absolute_key(self, relative_key: str) -> bytes:

@@ -82,8 +82,9 @@ class AssignmentClient:
     `credentials` may be a function, which is called for each connection to pick up a renewed identity. None
     means plaintext, for trusted sockets only. `tls_server_name` is the expected DNS SAN. `initial_assignment`
     is read from disk, so that the manager sends only differences. A lagging manager keeps the stream waiting,
-    and the client then tries the next one. That timeout grows each round, up to `accept_timeout_s`. While it
-    is served, the client checks at least every `rebalance_interval_s` whether it belongs to another manager.
+    and the client then tries the next one. That timeout grows each round, up to `max_accept_timeout_s`. While
+    it is served, the client checks at least every `rebalance_interval_s` whether it belongs to another
+    manager.
     """
 
     def __init__(
@@ -95,7 +96,7 @@ class AssignmentClient:
         registry: CollectorRegistry,
         *,
         initial_assignment: XdsSnapshot | None = None,
-        accept_timeout_s: float = 30.0,
+        max_accept_timeout_s: float = 30.0,
         rebalance_interval_s: float = CHECK_INTERVAL_S,
     ) -> None:
         if not manager_addresses:
@@ -108,7 +109,7 @@ class AssignmentClient:
         self._assignment = initial_assignment
         # Both grow once per round of the targets, so that one dead manager does not delay the next.
         self._backoff = Backoff(BACKOFF_FIRST_S, BACKOFF_LAST_S, jitter_fraction=0.75)
-        self._accept_timeouts = Backoff(FIRST_ACCEPT_TIMEOUT_S, accept_timeout_s, jitter_fraction=0)
+        self._accept_timeouts = Backoff(FIRST_ACCEPT_TIMEOUT_S, max_accept_timeout_s, jitter_fraction=0)
         self._status = ConnectionStatus(connected=False, changed_at=time.time())
         self._connected_gauge = Gauge(
             "gtm_xds_client_connected", "Whether a manager is serving this client.", registry=registry

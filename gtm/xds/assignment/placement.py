@@ -130,10 +130,10 @@ class Rebalancer:
         return self._ranking.index(manager_name) if manager_name in self._ranking else len(self._ranking)
 
 
-async def _call(connection: ManagerConnection, rpc_method: str, request: bytes) -> bytes | None:
+async def _call(connection: ManagerConnection, short_method_name: str, request: bytes) -> bytes | None:
     """Return the response, or None if the call fails for any reason."""
     try:
-        call = connection.channel.unary_unary(f"/{SERVICE}/{rpc_method}")
+        call = connection.channel.unary_unary(f"/{SERVICE}/{short_method_name}")
         return bytes(await call(request, timeout=_CALL_TIMEOUT_S) or b"")
     except grpc.aio.AioRpcError:
         return None

@@ -67,10 +67,10 @@ Json = dict[str, object]
 
 
 class LogLevelPoll(NamedTuple):
-    """An Envoy's poll. If `request_id` is not 0, `levels_by_logger` are the response to that request."""
+    """An Envoy's poll. If `answered_query_id` is not 0, `levels_by_logger` are the response to it."""
 
     node_id: str
-    request_id: int
+    answered_query_id: int
     levels_by_logger: dict[str, str]
 
 
@@ -82,10 +82,10 @@ def read_poll(message: bytes) -> LogLevelPoll:
     )
 
 
-def poll_reply(request_id: int, levels_by_logger: Mapping[str, str]) -> bytes:
-    """Build the reply to a poll. A `request_id` other than 0 makes the Envoy report its levels."""
+def poll_reply(level_query_id: int, levels_by_logger: Mapping[str, str]) -> bytes:
+    """Build the reply to a poll. A `level_query_id` other than 0 makes the Envoy report its levels."""
     pairs = ",".join(f"{name}:{level}" for name, level in levels_by_logger.items())
-    return f"{request_id or ''}\n{pairs}".encode()
+    return f"{level_query_id or ''}\n{pairs}".encode()
 
 
 def render_log_control(

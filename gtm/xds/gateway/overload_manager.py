@@ -60,14 +60,16 @@ def render_overload_manager(memory_limit_bytes: int) -> dict[str, object]:
     }
 
 
-def _threshold_action(name: str, heap_fraction: float) -> dict[str, object]:
+def _threshold_action(action_name_suffix: str, heap_fraction: float) -> dict[str, object]:
     trigger = {"name": _HEAP, "threshold": {"value": heap_fraction}}
-    return {"name": f"envoy.overload_actions.{name}", "triggers": [trigger]}
+    return {"name": f"envoy.overload_actions.{action_name_suffix}", "triggers": [trigger]}
 
 
-def _scaled_action(name: str, scaling_threshold: float, saturation_threshold: float) -> dict[str, object]:
+def _scaled_action(
+    action_name_suffix: str, scaling_threshold: float, saturation_threshold: float
+) -> dict[str, object]:
     trigger = {
         "name": _HEAP,
         "scaled": {"scaling_threshold": scaling_threshold, "saturation_threshold": saturation_threshold},
     }
-    return {"name": f"envoy.overload_actions.{name}", "triggers": [trigger]}
+    return {"name": f"envoy.overload_actions.{action_name_suffix}", "triggers": [trigger]}

@@ -20,7 +20,7 @@ class ServiceTimeouts(NamedTuple):
 
     request_s: float = 0.0
     """The time limit for the whole response. 0 is unlimited."""
-    per_try_s: float | None = None
+    hedge_after_s: float | None = None
     """The delay before a hedged request. None turns hedging off."""
     idle_s: float = 300.0
     """The time limit between two bytes of a stream."""
@@ -30,12 +30,16 @@ class ServiceTimeouts(NamedTuple):
     def hedge_delay_s(self, timeout_s: float | None) -> float | None:
         """Return the delay before a hedge under a rule with this timeout, or None if no hedge is sent."""
         total_s = self.request_s if timeout_s is None else timeout_s
-        return None if self.per_try_s is None or 0 < total_s <= self.per_try_s else self.per_try_s
+        return None if self.hedge_after_s is None or 0 < total_s <= self.hedge_after_s else self.hedge_after_s
 
     def joined(self, other: "ServiceTimeouts") -> "ServiceTimeouts":
         """Return the longer timeouts of two services. A request is hedged only if both allow it."""
         request_s = max(self.request_s, other.request_s) if self.request_s and other.request_s else 0.0
-        per_try_s = max(self.per_try_s, other.per_try_s) if self.per_try_s and other.per_try_s else None
+        per_try_s = (
+            max(self.hedge_after_s, other.hedge_after_s)
+            if self.hedge_after_s and other.hedge_after_s
+            else None
+        )
         methods = self.hedge_methods & other.hedge_methods
         return ServiceTimeouts(request_s, per_try_s, max(self.idle_s, other.idle_s), methods)
 

@@ -26,17 +26,17 @@ def try_patch(
     resource_description: str,
     results: PatchResults,
     *,
-    apply_change: Callable[[PatchedMessage], str | None],
+    apply_if_matching: Callable[[PatchedMessage], str | None],
     check_change: Callable[[PatchedMessage], str],
 ) -> PatchedMessage:
     """Return the patched message, or the original object if the patch does not apply.
 
-    `apply_change` returns '' on success, None if nothing matches, or an error. `check_change` returns an
+    `apply_if_matching` returns '' on success, None if nothing matches, or an error. `check_change` returns an
     error if a protected field changed.
     """
     patched = type(message)()
     patched.CopyFrom(message)
-    outcome = apply_change(patched)
+    outcome = apply_if_matching(patched)
     if outcome is None:
         return message
     reason = outcome or check_change(patched)

@@ -38,7 +38,7 @@ def patch_cluster(
             patch,
             location,
             results,
-            apply_change=change,
+            apply_if_matching=change,
             check_change=partial(cluster_change_error, before),
         )
         if changed is not message:

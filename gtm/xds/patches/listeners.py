@@ -60,7 +60,7 @@ def patch_listener(
                 patch,
                 location,
                 results,
-                apply_change=partial(_apply_patch, step=step, patch=patch),
+                apply_if_matching=partial(_apply_patch, step=step, patch=patch),
                 check_change=partial(listener_change_error, before, listener_name=listener_name),
             )
             if changed is not message:

@@ -122,14 +122,16 @@ def _listener_patches(ordered_patches: Iterable[Patch], matched_ids: frozenset[P
 
 
 def _read_envoy_filters(
-    memo: Memo, documents: Sequence[EnvoyFilter], targets_by_host: Mapping[str, PatchTarget]
+    memo: Memo, envoy_filters_oldest_first: Sequence[EnvoyFilter], targets_by_host: Mapping[str, PatchTarget]
 ) -> Patches:
     """Parse and order the patches, without matching them to services."""
     ranks = {
         document.key: (document.key.namespace != ROOT_NAMESPACE, age)
-        for age, document in enumerate(documents)
+        for age, document in enumerate(envoy_filters_oldest_first)
     }
-    ordered = sorted(documents, key=lambda document: (document.spec.priority, ranks[document.key]))
+    ordered = sorted(
+        envoy_filters_oldest_first, key=lambda document: (document.spec.priority, ranks[document.key])
+    )
     results = PatchResults()
     patches = [
         patch

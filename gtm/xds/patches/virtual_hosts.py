@@ -36,20 +36,20 @@ def patch_virtual_hosts(
     """Return a service's virtual hosts with the matching patches applied. A removed one becomes empty."""
     return replace(
         hosts,
-        serialised_egress=_patch_virtual_host(
-            hosts.serialised_egress, ListenerName.EGRESS, target_service, patches, results
+        egress_route_config_fragment=_patch_virtual_host(
+            hosts.egress_route_config_fragment, ListenerName.EGRESS, target_service, patches, results
         ),
-        serialised_public=_patch_virtual_host(
-            hosts.serialised_public, ListenerName.PUBLIC, target_service, patches, results
+        public_route_config_fragment=_patch_virtual_host(
+            hosts.public_route_config_fragment, ListenerName.PUBLIC, target_service, patches, results
         ),
-        serialised_ingress=_patch_virtual_host(
-            hosts.serialised_ingress, ListenerName.INGRESS, target_service, patches, results
+        ingress_route_config_fragment=_patch_virtual_host(
+            hosts.ingress_route_config_fragment, ListenerName.INGRESS, target_service, patches, results
         ),
     )
 
 
 def _patch_virtual_host(
-    serialised_host: bytes,
+    route_config_fragment: bytes,
     listener_name: ListenerName,
     target_service: PatchTarget,
     patches: Sequence[Patch],
@@ -64,9 +64,9 @@ def _patch_virtual_host(
         for patch in patches
         if _matches_virtual_host(patch, listener_name, target_service)
     ]
-    if not serialised_host or not (matching or scoped):
-        return serialised_host
-    host = before = route_pb2.RouteConfiguration.FromString(serialised_host).virtual_hosts[0]
+    if not route_config_fragment or not (matching or scoped):
+        return route_config_fragment
+    host = before = route_pb2.RouteConfiguration.FromString(route_config_fragment).virtual_hosts[0]
     location = f"virtual host {host.name} ({listener_name})"
     applied: list[Patch] = []
     for patch in matching:
@@ -86,14 +86,14 @@ def _patch_virtual_host(
             patch,
             location,
             results,
-            apply_change=change,
+            apply_if_matching=change,
             check_change=partial(virtual_host_change_error, before),
         )
         if changed is not host:
             applied.append(patch)
         host = changed
     if host is before and not scoped:
-        return serialised_host
+        return route_config_fragment
     for patch in scoped:
         assert isinstance(patch.value, hcm_pb2.HttpFilter)
         if not patch.value.disabled:

@@ -86,9 +86,9 @@ def stream_client_status(
     )
 
 
-def merge_statuses(statuses: Iterable[ClientStatus]) -> ClientStatus:
-    """Merge the statuses of one client's streams. `statuses` must be ordered oldest first."""
-    rest = iter(statuses)
+def merge_statuses(statuses_oldest_first: Iterable[ClientStatus]) -> ClientStatus:
+    """Merge the statuses of one client's streams. `statuses_oldest_first` must be ordered oldest first."""
+    rest = iter(statuses_oldest_first)
     merged = next(rest, None) or ClientStatus(connected=False)
     for status in rest:
         merged = ClientStatus(

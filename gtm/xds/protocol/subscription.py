@@ -224,7 +224,7 @@ def apply_request(
     subscription, ack_result = _apply_ack_or_nack(subscription, request)
     if variant is Variant.DELTA:
         return _change_names(subscription, request), ack_result
-    return _replace_names(subscription, request, is_repeated=is_repeated), ack_result
+    return _replace_names(subscription, request, repeats_acked_nonce=is_repeated), ack_result
 
 
 def mark_for_resend(subscription: XdsSubscription, resource_names: Iterable[str]) -> XdsSubscription:
@@ -406,7 +406,7 @@ def _change_names(subscription: XdsSubscription, request: ParsedXdsRequest) -> X
 
 
 def _replace_names(
-    subscription: XdsSubscription, request: ParsedXdsRequest, *, is_repeated: bool
+    subscription: XdsSubscription, request: ParsedXdsRequest, *, repeats_acked_nonce: bool
 ) -> XdsSubscription:
     """Apply a state-of-the-world list of resource names, even if the nonce is stale."""
     names = frozenset(request.resource_names)
@@ -417,7 +417,7 @@ def _replace_names(
     if named == subscription.subscribed_names and wildcard == subscription.is_wildcard:
         # A repeated request with an ACKed nonce means that the client lost the resources. Envoy does this
         # when one update removes and adds resources that use the same secret or endpoints.
-        must_resend = is_repeated and not subscription.sends_full_state
+        must_resend = repeats_acked_nonce and not subscription.sends_full_state
         return (
             replace(subscription, names_to_resend=subscription.names_to_resend | named)
             if must_resend

@@ -37,7 +37,7 @@ class AssignmentStream:
         snapshots: SnapshotCache,
         watch: SnapshotWatch,
         *,
-        position_to_serve: Callable[[], Position | None],
+        position_if_ready: Callable[[], Position | None],
         on_nack: Callable[[XdsNack, str], None],
         on_sent: Callable[[XdsResponse, float], None],
         on_ack_or_nack: Callable[[str, float], None],
@@ -46,7 +46,7 @@ class AssignmentStream:
         self._context = context
         self._snapshots = snapshots
         self._watch = watch
-        self._position_to_serve = position_to_serve
+        self._position_to_serve = position_if_ready
         self._on_nack = on_nack
         self._on_sent = on_sent
         self._on_ack_or_nack = on_ack_or_nack

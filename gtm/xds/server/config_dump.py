@@ -41,7 +41,7 @@ class ResourceStatus:
     """The latest version, or empty if the resource no longer exists."""
     nack_message: str = ""
     """The NACK message."""
-    body: bytes | None = field(default=None, repr=False)
+    sent_body: bytes | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,7 +116,7 @@ def _resource_status(
         sent_version=sent.version if sent else "",
         latest_version=latest_resource.version if latest_resource else "",
         nack_message=nack.message if nack and (is_nacked or is_quarantined) else "",
-        body=sent.body if sent and subscription.type_url != SECRET else None,
+        sent_body=sent.body if sent and subscription.type_url != SECRET else None,
     )
 
 
@@ -194,13 +194,17 @@ def describe_difference(status: ResourceStatus, dumped: DumpedResource | None) -
 def _is_wanted_listener(status: ResourceStatus, dumped: DumpedResource) -> bool:
     """Compare a listener by content. When only its filter chains change, Envoy updates it in place and keeps
     the old version (`ListenerImpl::newListenerWithFilterChain`). The caller has imported the dump's types."""
-    if dumped.listener_json is None or status.body is None or status.sent_version != status.latest_version:
+    if (
+        dumped.listener_json is None
+        or status.sent_body is None
+        or status.sent_version != status.latest_version
+    ):
         return False
     try:
         loaded = json_format.ParseDict(
             dict(dumped.listener_json), listener_pb2.Listener(), ignore_unknown_fields=True
         )
-        sent = listener_pb2.Listener.FromString(status.body)
+        sent = listener_pb2.Listener.FromString(status.sent_body)
         return bool(json_format.MessageToDict(loaded) == json_format.MessageToDict(sent))
     except (json_format.Error, TypeError):
         return False  # One of the two has an extension whose type is unknown here.
@@ -213,7 +217,7 @@ def _content_hash(version: str) -> str:
 
 
 def _endpoints_difference(status: ResourceStatus, dumped: DumpedResource) -> str:
-    assignment = endpoint_pb2.ClusterLoadAssignment.FromString(status.body or b"")
+    assignment = endpoint_pb2.ClusterLoadAssignment.FromString(status.sent_body or b"")
     sent = {
         (locality.priority, real_address(endpoint))
         for locality in assignment.endpoints

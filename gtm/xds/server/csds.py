@@ -118,8 +118,8 @@ def _client_config(node_id: str, statuses: Iterable[ResourceStatus], *, omit_con
         if status.nack_message or status.latest_version != status.sent_version:
             entry.error_state.details = status.nack_message
             entry.error_state.version_info = status.latest_version
-        if status.body is not None and not omit_contents:
-            entry.xds_config.CopyFrom(any_pb2.Any(type_url=status.type_url, value=status.body))
+        if status.sent_body is not None and not omit_contents:
+            entry.xds_config.CopyFrom(any_pb2.Any(type_url=status.type_url, value=status.sent_body))
     return config
 
 
@@ -136,7 +136,7 @@ def read_resource_statuses(client_config: _Untyped) -> Iterator[ResourceStatus]:
             sent_version=entry.version_info,
             latest_version=entry.error_state.version_info if has_error else entry.version_info,
             nack_message=entry.error_state.details,
-            body=entry.xds_config.value if entry.HasField("xds_config") else None,
+            sent_body=entry.xds_config.value if entry.HasField("xds_config") else None,
         )
 
 

@@ -133,7 +133,7 @@ class XdsServer:
         view_for_peer: Callable[[PeerIdentity, NodeInfo], str],
         on_status: Callable[[str, str, ClientStatus], None] | None = None,
         registry: CollectorRegistry,
-        position_to_serve: Callable[
+        position_if_ready: Callable[
             [str, Position | None], Position | None
         ] = lambda _view, _client_position: Position(0, 0),
         max_connection_age_s: float | None = None,
@@ -151,7 +151,7 @@ class XdsServer:
         self._extra_services = tuple(extra_services)
         self._view_for_peer = view_for_peer
         self._on_status = on_status
-        self._position_to_serve = position_to_serve
+        self._position_to_serve = position_if_ready
         self._admission = admission_rate or AdmissionRate()
         self._ack_timeout_s = ack_timeout_s
         self._reserved_until_s = 0.0
@@ -273,7 +273,7 @@ class XdsServer:
             grpc_context,
             self._snapshots,
             watch,
-            position_to_serve=lambda: self._position_to_serve(view_name, node.snapshot_position),
+            position_if_ready=lambda: self._position_to_serve(view_name, node.snapshot_position),
             on_nack=partial(self._record_nack, view_name, node),
             on_sent=self._metrics.record_sent,
             on_ack_or_nack=self._metrics.record_ack_or_nack,
@@ -316,7 +316,7 @@ class XdsServer:
             stream_id=f"{secrets.token_hex(3)}-{next(self._stream_numbers)}",
             node=node,
             stream_type_url=stream_type_url,
-            position_to_serve=lambda: self._position_to_serve(view_name, node.snapshot_position),
+            position_if_ready=lambda: self._position_to_serve(view_name, node.snapshot_position),
             on_status=report,
             on_nack=partial(self._record_nack, view_name, node),
             on_sent=self._metrics.record_sent,

@@ -104,23 +104,23 @@ Json = dict[str, object]
 class AttemptCounts(NamedTuple):
     """The attempts of one class of callers at an Envoy cluster's local endpoints, in one interval.
 
-    The latency buckets have the attempts that ended without a failure, and `failed_or_4xx_count` counts those
-    that failed or got a 4xx. Both omit attempts that waited longer than `UNANSWERED_MS`. Those count as
-    waiting each time that they enter a latency bucket, from `UNANSWERED_BUCKET` on. `late_success_count`
-    counts those that then succeeded, and `late_error_count` those that then failed. `error_count` and the
-    status counts cover all attempts.
+    The latency buckets have the attempts that ended without a failure, and `prompt_failed_or_4xx_count`
+    counts those that failed or got a 4xx. Both omit attempts that waited longer than `UNANSWERED_MS`. Those
+    count as waiting each time that they enter a latency bucket, from `UNANSWERED_BUCKET` on.
+    `slow_success_count` counts those that then succeeded, and `slow_error_count` those that then failed.
+    `error_count` and the status counts cover all attempts.
     """
 
     service: ServiceKey
     subset: str
     caller_class: str
     error_count: int
-    latency_bucket_counts: Sequence[int]
-    failed_or_4xx_count: int = 0
-    waiting_bucket_counts: Sequence[int] = ()
+    success_latency_buckets: Sequence[int]
+    prompt_failed_or_4xx_count: int = 0
+    entries_per_waiting_bucket: Sequence[int] = ()
     error_counts_by_http_status: Mapping[int, int] = {}
-    late_success_count: int = 0
-    late_error_count: int = 0
+    slow_success_count: int = 0
+    slow_error_count: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -243,7 +243,7 @@ class _AttemptStats:
     error_count: int = 0
     ended_latency_buckets: Sequence[int] = ()
     failed_latency_buckets: Sequence[int] = ()
-    waiting_count_by_age_ms: dict[str, int] = field(default_factory=dict)
+    count_reaching_age_ms: dict[str, int] = field(default_factory=dict)
     error_counts_by_http_status: dict[int, int] = field(default_factory=dict)
 
     def add_histogram(self, stat_tags: Mapping[str, str], bucket_counts: Sequence[int]) -> None:
@@ -256,7 +256,7 @@ class _AttemptStats:
         if SERIES_TAG in stat_tags:
             self.error_count += counter_delta
         elif names.WAITED_TAG in stat_tags:
-            self.waiting_count_by_age_ms[stat_tags[names.WAITED_TAG]] = counter_delta
+            self.count_reaching_age_ms[stat_tags[names.WAITED_TAG]] = counter_delta
         elif status := _failure_status(stat_tags):
             self.error_counts_by_http_status[status] = (
                 self.error_counts_by_http_status.get(status, 0) + counter_delta
@@ -276,13 +276,13 @@ class _AttemptStats:
             caller_class,
             self.error_count,
             latency,
-            failed_or_4xx_count=sum(self.ended_latency_buckets[:UNANSWERED_BUCKET]) - sum(latency),
-            waiting_bucket_counts=[
-                self.waiting_count_by_age_ms.get(str(age_ms), 0) for age_ms in names.WAITED_MS
+            prompt_failed_or_4xx_count=sum(self.ended_latency_buckets[:UNANSWERED_BUCKET]) - sum(latency),
+            entries_per_waiting_bucket=[
+                self.count_reaching_age_ms.get(str(age_ms), 0) for age_ms in names.WAITED_MS
             ],
             error_counts_by_http_status=self.error_counts_by_http_status,
-            late_success_count=sum(succeeded[UNANSWERED_BUCKET:]),
-            late_error_count=min(self.error_count, sum(self.failed_latency_buckets[UNANSWERED_BUCKET:-1])),
+            slow_success_count=sum(succeeded[UNANSWERED_BUCKET:]),
+            slow_error_count=min(self.error_count, sum(self.failed_latency_buckets[UNANSWERED_BUCKET:-1])),
         )
 
 
@@ -389,19 +389,19 @@ def _reporting_node_id(export_request: _Untyped) -> str:
 class LoadReportService:
     """The gRPC service that receives load reports.
 
-    `identify_gateway` returns a peer's gateway name or raises PermissionError, as for xDS.
+    `authorize_node_id` returns a peer's gateway name or raises PermissionError, as for xDS.
     `on_load(gateway, load)` is called for each report. A gateway that sends none is not reported as idle.
     """
 
     def __init__(
         self,
         *,
-        identify_gateway: Callable[[PeerIdentity, NodeInfo], str],
-        on_load: Callable[[str, GatewayLoad], None],
+        authorize_node_id: Callable[[PeerIdentity, NodeInfo], str],
+        on_node_load: Callable[[str, GatewayLoad], None],
         registry: CollectorRegistry,
     ) -> None:
-        self._identify = identify_gateway
-        self._on_load = on_load
+        self._identify = authorize_node_id
+        self._on_load = on_node_load
         self._reports = Counter("gtm_load_reports", "Load reports received.", registry=registry)
 
     def register(self, server: grpc.aio.Server) -> None:

@@ -112,10 +112,10 @@ class SnapshotCache:
         self.on_watch(view_name)
         return watch
 
-    def accept(self, watch: SnapshotWatch) -> None:
+    def accept(self, watch_to_start_serving: SnapshotWatch) -> None:
         """Mark the stream as served. From then on, only changes to its own view wake it."""
-        watch.holding_back = False
-        self._pending_watches.discard(watch)
+        watch_to_start_serving.holding_back = False
+        self._pending_watches.discard(watch_to_start_serving)
 
     def release(self, watch: SnapshotWatch) -> None:
         """Stop watching."""

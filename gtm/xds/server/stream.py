@@ -49,7 +49,7 @@ class XdsStream:
         stream_id: str,
         node: NodeInfo,
         stream_type_url: str,
-        position_to_serve: Callable[[], Position | None],
+        position_if_ready: Callable[[], Position | None],
         on_status: Callable[[], None],
         on_nack: Callable[[XdsNack, str], None],
         on_sent: Callable[[XdsResponse, float], None],
@@ -65,7 +65,7 @@ class XdsStream:
         self._watch = watch
         self._stream_id = stream_id
         self._stream_type_url = stream_type_url
-        self._position_to_serve = position_to_serve
+        self._position_to_serve = position_if_ready
         self._on_status = on_status
         self._on_nack = on_nack
         self._on_sent = on_sent

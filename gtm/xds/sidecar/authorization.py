@@ -36,7 +36,7 @@ class SidecarTrust:
 
     trust_domain: str
     gateway_spiffe_id: str
-    mesh_trust_domains: tuple[str, ...]
+    local_mesh_trust_domains: tuple[str, ...]
     fleet_trust: WorkloadTrust
 
     def bind_to_caller(self, identity_check: AttributeMatch) -> AttributeMatch:
@@ -51,7 +51,9 @@ class SidecarTrust:
             *(alias for alias, domains in self.fleet_trust.trust_domains_by_alias if own_domain in domains),
         ]
         local = WorkloadTrust(
-            trust_domains_by_alias=tuple((alias, (own_domain, *self.mesh_trust_domains)) for alias in aliases)
+            trust_domains_by_alias=tuple(
+                (alias, (own_domain, *self.local_mesh_trust_domains)) for alias in aliases
+            )
         )
         return local.with_aliases(identity_check)
 
@@ -108,19 +110,22 @@ def _after_gateway(security: ServiceSecurity, trust: SidecarTrust) -> ServiceSec
         return check.attribute is not RequestAttribute.PATH and check.header_or_claim_path != (":method",)
 
     def resolve(condition: Condition, is_allow_policy: bool) -> Condition:
-        return resolve_unknown_checks(condition, is_unknown, assume_match=is_allow_policy == gateway_decided)
+        return resolve_unknown_checks(
+            condition, is_unknown, favor_overall_match=is_allow_policy == gateway_decided
+        )
 
     return replace(_map_policies(security, resolve), jwt_issuers=(), audit=())
 
 
 def _map_policies(
-    security: ServiceSecurity, map_condition: Callable[[Condition, bool], Condition]
+    security: ServiceSecurity, map_condition_given_is_allow: Callable[[Condition, bool], Condition]
 ) -> ServiceSecurity:
     """Change each policy's condition. The flag is true for ALLOW policies."""
 
     def map_all(policies: tuple[AccessPolicy, ...], *, is_allow: bool = False) -> tuple[AccessPolicy, ...]:
         return tuple(
-            AccessPolicy(policy.name, map_condition(policy.condition, is_allow)) for policy in policies
+            AccessPolicy(policy.name, map_condition_given_is_allow(policy.condition, is_allow))
+            for policy in policies
         )
 
     allow = None if security.allow is None else map_all(security.allow, is_allow=True)

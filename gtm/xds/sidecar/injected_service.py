@@ -67,7 +67,7 @@ def build_injected_service(
         if port.protocol == "http" and gateway_use is not GatewayUse.NEVER:
             has_policies = _has_gateway_policies(service, port, policy)
             may_call_directly = gateway_use is GatewayUse.PREFERRED and not has_policies
-            resources.append(_outbound_routes(service, port, may_call_directly=may_call_directly))
+            resources.append(_outbound_routes(service, port, may_fall_back_to_direct=may_call_directly))
     for number, policy in policy_by_port.items():
         # Only the agent knows the protocol of an unlisted port, so it gets a listener for each.
         for is_http, inbound_port in ((True, policy.as_http), (False, policy.as_tcp)):
@@ -92,12 +92,12 @@ def _has_gateway_policies(service: Service, port: Port, injected_port: InjectedP
     )
 
 
-def _outbound_routes(service: Service, port: Port, *, may_call_directly: bool) -> Resource:
+def _outbound_routes(service: Service, port: Port, *, may_fall_back_to_direct: bool) -> Resource:
     route = http.route_to_gateways()
     # The cluster IP selects the service, whichever name the client used.
     host = service.hosts.domains[0]
     route.route.host_rewrite_literal = f"{host}:{port.number}" if port.is_additional else host
-    if may_call_directly:
+    if may_fall_back_to_direct:
         route.route.cluster = GATEWAYS_THEN_DIRECT
         route.route.retry_policy.num_retries.value = http.GATEWAY_ATTEMPTS
         route.route.retry_policy.retry_back_off.base_interval.CopyFrom(seconds(0.002))

@@ -130,12 +130,12 @@ def _service_ports(service: ClusterService, packed_resources: Resource) -> Itera
 
 
 def _unlisted_listener(
-    service: ClusterService, port: int, service_resources: Iterable[Resource]
+    service: ClusterService, service_port: int, service_resources: Iterable[Resource]
 ) -> listener_pb2.Listener | None:
     """Return the listener for a port that the GlobalService omits, if the service has any policy."""
     listeners = {resource.name: resource for resource in service_resources if resource.type_url == LISTENER}
-    for number in (port, OTHER_PORTS):
-        name = unlisted_name(service.key, number, is_http=port in service.http_ports)
+    for number in (service_port, OTHER_PORTS):
+        name = unlisted_name(service.key, number, is_http=service_port in service.http_ports)
         if name in listeners:
             return listener_pb2.Listener.FromString(listeners[name].body)
     return None

@@ -219,7 +219,7 @@ def _public_services(scopes: Scopes, scope: ClusterScope) -> set[ServiceKey]:
     """Return the services that stay on the public listener. Sidecars and `exportTo` do not affect clients."""
     services = scopes.catalog.services
     # gtm does not answer DNS for hosts that no service owns, so their clients may arrive anywhere.
-    public = {key for key, parts in services.items() if parts.hosts.serialised_attached}
+    public = {key for key, parts in services.items() if parts.hosts.attached_route_config_fragment}
     with_hosts = {key: hosts for key, parts in services.items() if (hosts := parts.service.hosts.public)}
     for key in with_hosts:
         spec = scopes.global_services[key].spec
@@ -254,9 +254,11 @@ def _destinations(service: Service) -> Iterator[ServiceKey]:
 def _scoped_virtual_hosts(
     hosts: VirtualHosts, hosts_for_callers: VirtualHosts | None, *, is_public: bool
 ) -> VirtualHosts:
-    egress = hosts_for_callers.serialised_egress if hosts_for_callers else b""
+    egress = hosts_for_callers.egress_route_config_fragment if hosts_for_callers else b""
     return replace(
-        hosts, serialised_egress=egress, serialised_public=hosts.serialised_public if is_public else b""
+        hosts,
+        egress_route_config_fragment=egress,
+        public_route_config_fragment=hosts.public_route_config_fragment if is_public else b"",
     )
 
 
@@ -265,11 +267,11 @@ def _scoped_tcp_listeners(
 ) -> TcpListenerParts:
     caller_parts = listener_for_callers or TcpListenerParts()
     if is_public:
-        return replace(listener, egress_chains=caller_parts.egress_chains)
+        return replace(listener, egress_listener_fragment=caller_parts.egress_listener_fragment)
     return replace(
         listener,
-        egress_chains=caller_parts.egress_chains,
-        public_chains=b"",
+        egress_listener_fragment=caller_parts.egress_listener_fragment,
+        public_listener_fragment=b"",
         dedicated_listener=caller_parts.dedicated_listener,
     )
 

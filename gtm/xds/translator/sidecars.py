@@ -48,7 +48,7 @@ class FleetSidecars:
         trust = SidecarTrust(
             trust_domain=trust_domain,
             gateway_spiffe_id=gateway_id(trust_domain, cluster),
-            mesh_trust_domains=tuple(
+            local_mesh_trust_domains=tuple(
                 mesh.trust_domain for mesh in self.identity.spec.meshes if mesh.covers(cluster)
             ),
             fleet_trust=self.trust,
@@ -59,7 +59,7 @@ class FleetSidecars:
             if key in self.inbound_ports:
                 resources.append(memo.call(key, build_inbound, key, self.inbound_ports[key], trust))
             # Without a mesh, the gateways would reject the sidecars' certificates.
-            if trust.mesh_trust_domains and (ports := self.injected_ports.get(key)):
+            if trust.local_mesh_trust_domains and (ports := self.injected_ports.get(key)):
                 resources.append(memo.call(key, build_injected_service, service, ports, trust, gateway_use))
         return {resource.name: resource for resource in resources}
 

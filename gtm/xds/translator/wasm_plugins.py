@@ -145,7 +145,7 @@ def _assemble(
 def _settings(document: WasmPlugin) -> PluginSettings:
     spec, source = document.spec, parse_module_url(document.spec.url)
     image = source if isinstance(source, ImageReference) else None
-    pinned = bool(spec.sha256 or (image and image.digest))
+    pinned = bool(spec.sha256 or (image and image.sha256_hex))
     mutable = isinstance(source, PurePosixPath) or (image is not None and image.tag == "latest")
     always = mutable if spec.image_pull_policy == "UNSPECIFIED_POLICY" else spec.image_pull_policy == "Always"
     return PluginSettings(
@@ -199,10 +199,16 @@ def _end_of_phase(connection_manager: HttpConnectionManager, plugin_phase: str) 
     return next(positions, len(connection_manager.http_filters) - 1)
 
 
-def _enable_in_part(plugins: WasmPlugins, always_enabled: _Plugins, serialised_route_config: bytes) -> bytes:
-    message = route_pb2.RouteConfiguration.FromString(serialised_route_config)
+def _enable_in_part(
+    plugins: WasmPlugins, always_enabled: _Plugins, serialised_route_config_chunk: bytes
+) -> bytes:
+    message = route_pb2.RouteConfiguration.FromString(serialised_route_config_chunk)
     changed = [_enable_in_host(host, plugins, always_enabled) for host in message.virtual_hosts]
-    return bytes(message.SerializeToString(deterministic=True)) if any(changed) else serialised_route_config
+    return (
+        bytes(message.SerializeToString(deterministic=True))
+        if any(changed)
+        else serialised_route_config_chunk
+    )
 
 
 def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always_enabled: _Plugins) -> bool:

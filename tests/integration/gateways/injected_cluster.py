@@ -115,7 +115,7 @@ class InjectedCluster:
             None,
             lambda: self.gateways,
             CollectorRegistry(),
-            cluster_services=lambda: self.services,
+            get_exported_services=lambda: self.services,
         )
         discovered.set()
         task = asyncio.create_task(server.run(lambda: self.assignment, discovered))

@@ -119,8 +119,8 @@ class Site:
 
     def _new_server(self) -> XdsServer:
         reports = LoadReportService(
-            identify_gateway=lambda *_: self.name,
-            on_load=lambda _, load: self.loads.append(load),
+            authorize_node_id=lambda *_: self.name,
+            on_node_load=lambda _, load: self.loads.append(load),
             registry=CollectorRegistry(),
         )
         return XdsServer(

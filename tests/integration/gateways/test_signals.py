@@ -62,7 +62,9 @@ def counted(site):
     attempts, errors = Counter(), Counter()
     for each in (each for load in site.loads for each in load.attempts):
         attempts[each.service.name, each.subset, each.caller_class] += (
-            sum(each.latency_bucket_counts) + each.failed_or_4xx_count + each.waiting_bucket_counts[0]
+            sum(each.success_latency_buckets)
+            + each.prompt_failed_or_4xx_count
+            + each.entries_per_waiting_bucket[0]
         )
         errors[each.service.name, each.subset, each.caller_class] += each.error_count
     return {series: (count, errors[series]) for series, count in attempts.items()}
@@ -73,7 +75,7 @@ def reported(site, name):
 
 
 def successes(site, name):
-    return sum(sum(counts.latency_bucket_counts) for counts in reported(site, name))
+    return sum(sum(counts.success_latency_buckets) for counts in reported(site, name))
 
 
 def statuses(site, name):
@@ -81,13 +83,14 @@ def statuses(site, name):
 
 
 def waiting(site, name):
-    return merge_latency(counts.waiting_bucket_counts for counts in reported(site, name))
+    return merge_latency(counts.entries_per_waiting_bucket for counts in reported(site, name))
 
 
 def slowest_ms(site, name):
     """A busy machine can delay any attempt until it counts as unanswered."""
     histograms = (
-        [*counts.latency_bucket_counts, counts.waiting_bucket_counts[0]] for counts in reported(site, name)
+        [*counts.success_latency_buckets, counts.entries_per_waiting_bucket[0]]
+        for counts in reported(site, name)
     )
     return latency_quantile_ms(merge_latency(histograms), 1.0)
 
@@ -304,7 +307,7 @@ async def test_a_hang_counts_while_it_lasts_and_an_open_stream_does_not(tmp_path
         }
         assert (waiting(eu, "hung"), waiting(eu, "poll")) == ((1, 1, 1, 1), (1, 0, 0, 0))
         late = {
-            name: sum(counts.late_success_count for counts in reported(eu, name)) for name in ("hung", "poll")
+            name: sum(counts.slow_success_count for counts in reported(eu, name)) for name in ("hung", "poll")
         }
         assert late == {"hung": 0, "poll": 1}
         assert mesh.refusals == []

@@ -107,7 +107,7 @@ class Harness:
             view_for_peer=self.identify,
             on_status=self.statuses,
             registry=self.registry,
-            position_to_serve=self.serving,
+            position_if_ready=self.serving,
             admission_rate=self.admission,
             ack_timeout_s=self.patience_s,
             control_plane_id="test",

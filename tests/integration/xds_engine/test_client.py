@@ -82,7 +82,13 @@ def new_client(
 ) -> AssignmentClient:
     """A plaintext client, which as node `eu` tries the targets in whatever order."""
     return AssignmentClient(
-        targets, None, "", "eu", CollectorRegistry(), initial_assignment=initial, accept_timeout_s=timeout_s
+        targets,
+        None,
+        "",
+        "eu",
+        CollectorRegistry(),
+        initial_assignment=initial,
+        max_accept_timeout_s=timeout_s,
     )
 
 

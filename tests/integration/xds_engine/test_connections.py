@@ -28,7 +28,7 @@ def ending_old_connections() -> Harness:
         view_for_peer=harness.identify,
         on_status=harness.statuses,
         registry=harness.registry,
-        position_to_serve=harness.serving,
+        position_if_ready=harness.serving,
         max_connection_age_s=AGE_S,
     )
     return harness

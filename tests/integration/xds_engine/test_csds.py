@@ -47,7 +47,7 @@ def with_status(harness: Harness, *, may_ask: bool = True) -> XdsServer:
         view_for_peer=harness.identify,
         on_status=harness.statuses,
         registry=CollectorRegistry(),
-        position_to_serve=harness.serving,
+        position_if_ready=harness.serving,
         extra_services=(service.register,),
     )
 
@@ -93,7 +93,9 @@ async def test_client_status_shows_acked_nacked_and_pending_resources() -> None:
                 "bad": ERROR,
             }
             assert rows["bad"].nack_message == "bad has no virtual host"
-            assert (rows["key"].body, rows["good"].body) == (None, b""), "secrets are named, never shown"
+            assert (rows["key"].sent_body, rows["good"].sent_body) == (None, b""), (
+                "secrets are named, never shown"
+            )
 
             parts = [Resource(ROUTE, name, "2", b"") for name in ("good", "bad")]
             harness.board.publish(VIEW, make_snapshot(Position(1, 2), [key, *parts]))

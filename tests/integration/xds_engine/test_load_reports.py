@@ -70,7 +70,7 @@ def identify(_peer: PeerIdentity, node: NodeInfo) -> str:
 async def agent(counted: Counted) -> AsyncIterator[int]:
     """A discovery server that takes load reports beside; yields its port."""
     registry = CollectorRegistry()
-    loads = LoadReportService(identify_gateway=identify, on_load=counted.take, registry=registry)
+    loads = LoadReportService(authorize_node_id=identify, on_node_load=counted.take, registry=registry)
     server = XdsServer(
         SnapshotCache(),
         view_for_peer=identify,

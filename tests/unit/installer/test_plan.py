@@ -237,7 +237,7 @@ def test_helm_values_that_agree_with_the_file_and_the_installation_are_accepted(
         "agent": {"etcd": etcd},
     }
     fleet = fleet_of("eu", values=values)
-    assert plan_changes(fleet, {"eu": ClusterState(kube_system_uid="eu")}).added_clusters == ("eu",)
+    assert plan_changes(fleet, {"eu": ClusterState(kube_system_uid="eu")}).clusters_to_install == ("eu",)
     assert described(fleet, states_of("eu", installed="eu", values=values)) == ["eu: up to date"]
 
 

@@ -291,7 +291,7 @@ def test_a_vote_replans_only_its_service():
     planned = replan(None, world)
     changed = restore_world(world, {keys.target_votes(f"w-{site}", WEB): results(FRA1) for site in "ab"})
     again = replan(planned.plan_cache, changed)
-    assert again.changed_services == {WEB}
+    assert again.replanned_or_deleted_services == {WEB}
     assert again.plan == compute_plan(changed)[0]
     quiet = changed.evolve(heartbeats=changed.heartbeats.delete("w-a"))
     assert replan(again.plan_cache, quiet).plan == compute_plan(quiet)[0] != again.plan

@@ -18,7 +18,7 @@ def test_both_sides_of_every_gateway_at_other_sites() -> None:
         ("us-2", Side.INGRESS),
     ]
     first = targets.listeners[0]
-    assert (first.spiffe_id, first.server_name, first.trust_bundle) == (
+    assert (first.spiffe_id, first.server_name, first.spiffe_bundle_json) == (
         "spiffe://us.test/gtm/gateway/us",
         "us.gateway.gtm.internal",
         '{"keys": []}',

@@ -44,13 +44,13 @@ def test_a_side_that_could_not_be_probed_stays_as_it_was() -> None:
 
 
 def test_a_load_balancer_that_never_answered_is_no_vote() -> None:
-    failed = WitnessProbeResult(ok=False, failure_reason="timeout", is_tentative_failure=True)
+    failed = WitnessProbeResult(ok=False, failure_reason="timeout", is_ignored_until_first_reply=True)
     tally = ClusterProbeTally()
     for number in range(1, 9):
         tally = apply_probe_round(tally, (OUT,), {OUT: failed}, number, T)
     assert tally.vantage.gateways == {}
     tally = apply_probe_round(
-        tally, (OUT,), {OUT: WitnessProbeResult(ok=True, is_tentative_failure=True)}, 9, T
+        tally, (OUT,), {OUT: WitnessProbeResult(ok=True, is_ignored_until_first_reply=True)}, 9, T
     )
     for number in range(10, 13):
         assert tally.vantage.gateways["g1"].public is True

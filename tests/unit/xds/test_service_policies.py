@@ -31,7 +31,7 @@ def policies_of(text: str) -> tuple[dict[str, Service], list[Document]]:
 
 
 def guests_of(policy: Service) -> dict[str, route_components_pb2.VirtualHost]:
-    read = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(policy).serialised_attached)
+    read = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(policy).attached_route_config_fragment)
     return {host.domains[0]: host for host in read.virtual_hosts}
 
 
@@ -100,7 +100,7 @@ def test_the_421_response_names_a_gateway_port_only_if_the_service_has_one() -> 
 
     def advice(name: str) -> str:
         routes = route_pb2.RouteConfiguration.FromString(
-            build_virtual_hosts(services[name]).serialised_egress
+            build_virtual_hosts(services[name]).egress_route_config_fragment
         )
         body = routes.virtual_hosts[0].routes[0].direct_response.body.inline_string
         return body.removeprefix(f"{name} is not an HTTP service; ")
@@ -166,7 +166,7 @@ def test_a_route_has_a_per_try_timeout_only_if_one_is_set_and_can_fire(
     world = Fleet(domains={}, services=(service,), policies=tuple(documents)).world()
     (policy,), _ = translate_services(world)
     (host,) = route_pb2.RouteConfiguration.FromString(
-        build_virtual_hosts(policy).serialised_egress
+        build_virtual_hosts(policy).egress_route_config_fragment
     ).virtual_hosts
     found = next(each for each in host.routes if each.name.endswith("idempotent")).route.retry_policy
     one_try = found.per_try_timeout.ToTimedelta() if found.HasField("per_try_timeout") else None
@@ -179,7 +179,11 @@ def test_responses_have_no_timeout_unless_one_is_configured(protocol: str) -> No
     service = service_document("shop/web", ["web.test"], protocol=protocol, spec={"timeouts": {}})
     (policy,), _ = translate_services(Fleet(domains={}, services=(service,)).world())
     found = build_virtual_hosts(policy)
-    for side in (found.serialised_egress, found.serialised_public, found.serialised_ingress):
+    for side in (
+        found.egress_route_config_fragment,
+        found.public_route_config_fragment,
+        found.ingress_route_config_fragment,
+    ):
         (host,) = route_pb2.RouteConfiguration.FromString(side).virtual_hosts
         ways = [each.route for each in host.routes if each.HasField("route")]
         assert {each.timeout.ToMilliseconds() for each in ways} == {0}
@@ -210,7 +214,7 @@ spec:
 def test_clients_stay_with_endpoints_of_whichever_service_a_rule_leads_to() -> None:
     policies, _ = policies_of(LED.replace("SOME", "{destination: {host: cart}, weight: 1}"))
     read = route_pb2.RouteConfiguration.FromString(
-        build_virtual_hosts(policies["shop/web"]).serialised_public
+        build_virtual_hosts(policies["shop/web"]).public_route_config_fragment
     )
     (host,) = read.virtual_hosts
     found = {
@@ -227,7 +231,7 @@ def test_gateways_wait_as_the_service_says_to_which_a_rule_leads() -> None:
     world = Fleet(domains={}, services=(slow, quick), policies=tuple(documents)).world()
     policies = {str(policy.key): policy for policy in translate_services(world)[0]}
     read = route_pb2.RouteConfiguration.FromString(
-        build_virtual_hosts(policies["shop/web"]).serialised_egress
+        build_virtual_hosts(policies["shop/web"]).egress_route_config_fragment
     )
     found = {
         each.match.prefix: (

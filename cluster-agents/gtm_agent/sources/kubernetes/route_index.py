@@ -51,7 +51,7 @@ ObjectError = tuple[EventSubject, str]
 class _RouteEntry:
     """A parsed object.
 
-    `export_label_value` is its own or its Gateway's; `has_own_export_label` reflects only its own.
+    `export_label_value` is its own or its Gateway's; `is_own_export_label_true` reflects only its own.
     """
 
     service: ServiceKey
@@ -60,7 +60,7 @@ class _RouteEntry:
     parsed_route: ParsedRoute
     probe: ProbeSpec | None
     export_label_value: bool | None
-    has_own_export_label: bool
+    is_own_export_label_true: bool
     errors: tuple[str, ...]
     address_errors: tuple[ObjectError, ...] = ()
     signal_queries: SignalQueries | None = None
@@ -175,7 +175,7 @@ class RouteIndex:
         """
         errors: list[ObjectError] = []
         for (kind, name), entry in sorted(self._entries_by_service.get(key, {}).items()):
-            if entry.has_own_export_label:
+            if entry.is_own_export_label_true:
                 errors += [(EventSubject(kind, name, entry.object_uid), message) for message in entry.errors]
             if entry.is_exported(has_service_export):
                 errors += entry.address_errors
@@ -284,6 +284,6 @@ def _build_entry(
         probe=probe,
         signal_queries=signals,
         export_label_value=export_label_value,
-        has_own_export_label=_export_label(kube_object) is True,
+        is_own_export_label_true=_export_label(kube_object) is True,
         errors=(*errors, *filter(None, (error, signals_error))),
     )

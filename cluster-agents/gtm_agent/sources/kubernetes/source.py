@@ -78,14 +78,20 @@ ROUTES = {
 class KubernetesSource:
     """Reports nothing until the API server responds, so a restarted agent keeps its stored reports.
 
-    `host_resource_kinds` lists the kinds whose hosts and addresses are exported, as in the settings.
+    `kinds_to_publish_addresses_of` lists the kinds whose hosts and addresses are exported, as in the
+    settings.
     """
 
     def __init__(
-        self, api: KubernetesApi, registry: CollectorRegistry, host_resource_kinds: Collection[str] = ()
+        self,
+        api: KubernetesApi,
+        registry: CollectorRegistry,
+        kinds_to_publish_addresses_of: Collection[str] = (),
     ) -> None:
         self._api = api
-        self._inventory = inventory = Inventory(publish_load_balancers="service" in host_resource_kinds)
+        self._inventory = inventory = Inventory(
+            publish_load_balancers="service" in kinds_to_publish_addresses_of
+        )
         self.metrics = InformerMetrics(registry)
         self._exports = self._informer(EXPORTS, inventory.update_exports)
         self._informers = (
@@ -93,7 +99,7 @@ class KubernetesSource:
             self._informer(SLICES, inventory.update_slices),
             self._informer(NODES, inventory.update_nodes),
             self._exports,
-            *self._host_informers(host_resource_kinds),
+            *self._host_informers(kinds_to_publish_addresses_of),
         )
         self._status_writer = ExportStatusWriter(api, inventory, lambda: self._exports.path)
         self._changed = asyncio.Event()
@@ -130,12 +136,12 @@ class KubernetesSource:
         self.want_labels()
 
     def _host_informers(
-        self, host_resource_kinds: Collection[str]
+        self, kinds_to_publish_addresses_of: Collection[str]
     ) -> Iterator[Informer[Ingress] | Informer[KubeGateway] | Informer[KubeRoute]]:
         route_index = self._inventory.route_index
-        if "ingress" in host_resource_kinds:
+        if "ingress" in kinds_to_publish_addresses_of:
             yield self._informer(INGRESSES, route_index.update_ingresses)
-        if "gateway" in host_resource_kinds:
+        if "gateway" in kinds_to_publish_addresses_of:
             yield self._informer(GATEWAYS, route_index.update_gateways)
             for kind, resource in ROUTES.items():
                 yield self._informer(resource, partial(route_index.update_routes, kind))

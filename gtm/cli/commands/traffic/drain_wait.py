@@ -35,14 +35,14 @@ _CLIENT_SOURCE_PREFIX = "clients:"
 _CALLERS_BY_LISTENER = {"public": "clients", "ingress": "other clusters"}
 
 
-def describe_remaining_traffic(gateways: list[_Row]) -> str:
+def describe_remaining_traffic(drained_cluster_gateways: list[_Row]) -> str:
     """Describe the traffic that these gateways still receive, by listener, or return '' if there is none.
 
     Idle connections alone do not count, because witnesses keep some open.
     """
     descriptions = []
     for listener, callers in _CALLERS_BY_LISTENER.items():
-        reports = [row["remaining"].get(listener, {}) for row in gateways]
+        reports = [row["remaining"].get(listener, {}) for row in drained_cluster_gateways]
         streams, rate, connections = (
             sum(report.get(name, 0) for report in reports)
             for name in ("streams", "requests_per_second", "connections")

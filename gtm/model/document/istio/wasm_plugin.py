@@ -84,7 +84,7 @@ class WasmPluginSpec(TargetedSpec):
         except ValueError as error:
             raise ValueError(f"url: {error}") from None
         if isinstance(source, ImageReference):
-            if self.sha256 and source.digest not in {"", self.sha256}:
+            if self.sha256 and source.sha256_hex not in {"", self.sha256}:
                 errors.append("sha256: differs from the digest in url; remove one of them")
         elif isinstance(source, str) and not self.sha256:
             errors.append("sha256: is missing; it is required for https:// and http:// URLs")

@@ -78,7 +78,7 @@ def _build_egress_cluster(
     name = names.egress_cluster(service.key, subset, port.id)
     cluster.name = name
     if port.protocol == "http":
-        has_hedging = port.timeouts.per_try_s is not None
+        has_hedging = port.timeouts.hedge_after_s is not None
         add_retry_budget(
             cluster, port.backend.retry_budget, port.backend.endpoint_policy(subset), uses_hedging=has_hedging
         )
@@ -109,13 +109,13 @@ def _build_egress_cluster(
 
 @lru_cache(maxsize=1 << 8)
 def _local_socket_match(
-    tls: ClientTlsPart | None, alpn_protocols: tuple[str, ...], spiffe_id_patterns: tuple[str, ...]
+    tls: ClientTlsPart | None, alpn_protocols: tuple[str, ...], spiffe_id_regexes: tuple[str, ...]
 ) -> bytes:
     """Serialise a partial cluster with the local endpoints' socket and a default socket that always fails."""
     cluster = cluster_pb2.Cluster(transport_socket=transport_socket.rejecting_upstream_socket())
     match_name = "tls" if tls is not None and tls.mode != "DISABLE" else "plaintext"
     _add_socket_match(
-        cluster, match_name, names.LOCAL_ZONE, _endpoint_socket(tls, alpn_protocols, spiffe_id_patterns)
+        cluster, match_name, names.LOCAL_ZONE, _endpoint_socket(tls, alpn_protocols, spiffe_id_regexes)
     )
     return bytes(cluster.SerializeToString())
 
@@ -143,10 +143,10 @@ def _endpoint_settings(
 
 
 def _endpoint_socket(
-    tls: ClientTlsPart | None, alpn_protocols: tuple[str, ...], spiffe_id_patterns: tuple[str, ...]
+    tls: ClientTlsPart | None, alpn_protocols: tuple[str, ...], spiffe_id_regexes: tuple[str, ...]
 ) -> base_pb2.TransportSocket:
-    if tls is not None and spiffe_id_patterns:
-        return transport_socket.workload_upstream_socket(spiffe_id_patterns, tls.sni or "", alpn_protocols)
+    if tls is not None and spiffe_id_regexes:
+        return transport_socket.workload_upstream_socket(spiffe_id_regexes, tls.sni or "", alpn_protocols)
     return transport_socket.endpoint_upstream_socket(tls, alpn_protocols)
 
 
@@ -244,7 +244,7 @@ def _build_base_cluster(service: Service, port: Port, subset: str) -> cluster_pb
     if (
         port.protocol == "http"
         and (port.timeouts.request_s or service.longest_route_timeout_s)
-        and not port.timeouts.per_try_s
+        and not port.timeouts.hedge_after_s
     ):
         # With hedging, failover retries use the retry budget, so a dead endpoint must be ejected soon.
         tolerate_timeouts(cluster.outlier_detection)

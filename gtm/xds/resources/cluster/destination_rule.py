@@ -89,10 +89,10 @@ def hash_policies(settings: ConsistentHashPart | None) -> list[route_components_
     return [policy_type(connection_properties=policy_type.ConnectionProperties(source_ip=True))]
 
 
-def endpoints_use_http2(policy: EndpointPolicyPart, default_is_http2: bool) -> bool:
-    """Return whether endpoints use HTTP/2. `default_is_http2` is the default from the service's protocol."""
+def endpoints_use_http2(policy: EndpointPolicyPart, service_uses_http2: bool) -> bool:
+    """Return whether endpoints use HTTP/2. The default follows the service's protocol."""
     http = policy.connection_pool.http if policy.connection_pool is not None else None
-    return default_is_http2 or (http is not None and http.h2_upgrade_policy == "UPGRADE")
+    return service_uses_http2 or (http is not None and http.h2_upgrade_policy == "UPGRADE")
 
 
 def _set_load_balancer(cluster: cluster_pb2.Cluster, balancer: LoadBalancerPart) -> None:

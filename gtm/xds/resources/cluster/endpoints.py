@@ -156,12 +156,12 @@ def is_valid_endpoint(address: str, port: int) -> bool:
     return is_address(address) and 0 < port < 65536
 
 
-def load_assignment(envoy_cluster_name: str, serialised_localities: Sequence[bytes]) -> Resource:
+def load_assignment(envoy_cluster_name: str, load_assignment_fragments: Sequence[bytes]) -> Resource:
     """Build a ClusterLoadAssignment from the result of `serialise_localities`."""
     return resource_from_bytes(
         ENDPOINT,
         envoy_cluster_name,
-        (_serialised_cluster_name(envoy_cluster_name), *serialised_localities, _POLICY),
+        (_serialised_cluster_name(envoy_cluster_name), *load_assignment_fragments, _POLICY),
     )
 
 

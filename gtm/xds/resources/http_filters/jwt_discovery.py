@@ -93,7 +93,7 @@ def move_providers_to_ecds(
         write_config(
             name,
             _merge_filters(
-                requirements_by_filter[name], configs_by_filter, is_reroute_filter=name != names[0]
+                requirements_by_filter[name], configs_by_filter, runs_after_reroute=name != names[0]
             ),
         )
         for name in names
@@ -225,7 +225,7 @@ def _move_headers(header_names: Sequence[str]) -> header_mutation_pb2.HeaderMuta
 
 
 def _merge_filters(
-    required_filter_sets: set[_FilterNames], configs_by_filter: _ConfigsByFilter, *, is_reroute_filter: bool
+    required_filter_sets: set[_FilterNames], configs_by_filter: _ConfigsByFilter, *, runs_after_reroute: bool
 ) -> JwtAuthentication:
     """Build one config with these requirements. One that lacks a filter is omitted, so it fails closed."""
     merged = JwtAuthentication(bypass_cors_preflight=True)
@@ -242,9 +242,9 @@ def _merge_filters(
                 if reference.provider_name not in merged.providers:
                     merged.providers[reference.provider_name].CopyFrom(provider)
                     _adapt_to_shared_filter(
-                        merged.providers[reference.provider_name], is_reroute_filter=is_reroute_filter
+                        merged.providers[reference.provider_name], runs_after_reroute=runs_after_reroute
                     )
-                if is_reroute_filter and not provider.forward:
+                if runs_after_reroute and not provider.forward:
                     # Every route of the host needs this token. The first filter has verified and removed it.
                     _make_optional(reference)
         if len(requirements) == 1:
@@ -254,15 +254,15 @@ def _merge_filters(
     return merged
 
 
-def _adapt_to_shared_filter(provider: JwtProvider, *, is_reroute_filter: bool) -> None:
+def _adapt_to_shared_filter(provider: JwtProvider, *, runs_after_reroute: bool) -> None:
     """Adapt a provider to a filter that all services share."""
     if provider.HasField("remote_jwks"):
         # A replaced config lives until its last stream ends on a worker thread, so it must not own a
         # background fetch on the main thread.
         provider.remote_jwks.ClearField("async_fetch")
-    if is_reroute_filter:
+    if runs_after_reroute:
         provider.clear_route_cache = False
-    if is_reroute_filter and not provider.forward:
+    if runs_after_reroute and not provider.forward:
         provider.ClearField("forward_payload_header")
         provider.ClearField("claim_to_headers")
     if provider.forward_payload_header:

@@ -268,6 +268,8 @@ def _path_rewrite_rule(path_regex: str, substitution: str) -> header_to_metadata
     return rule
 
 
-def _header_value_option(name: str, value: str, append_action: int) -> base_pb2.HeaderValueOption:
-    header = base_pb2.HeaderValue(key=name, value=value)
-    return base_pb2.HeaderValueOption(header=header, append_action=append_action, keep_empty_value=not value)
+def _header_value_option(name: str, value_format: str, append_action: int) -> base_pb2.HeaderValueOption:
+    header = base_pb2.HeaderValue(key=name, value=value_format)
+    return base_pb2.HeaderValueOption(
+        header=header, append_action=append_action, keep_empty_value=not value_format
+    )

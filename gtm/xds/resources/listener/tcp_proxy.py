@@ -50,9 +50,9 @@ class TcpListenerParts:
     """A service's dedicated listener, and its filter chains for shared listeners as serialised Listeners."""
 
     dedicated_listener: Resource | None = None
-    egress_chains: bytes = b""
-    public_chains: bytes = b""
-    ingress_chains: bytes = b""
+    egress_listener_fragment: bytes = b""
+    public_listener_fragment: bytes = b""
+    ingress_listener_fragment: bytes = b""
 
 
 def build_tcp_listeners(
@@ -78,9 +78,9 @@ def build_tcp_listeners(
         public_chains = _routing_chains(service, port, service.hosts.public, is_public_listener=True)
     return TcpListenerParts(
         dedicated_listener=_port_listener(service, port) if port.gateway_port else None,
-        egress_chains=_serialise_chains(*egress_chains),
-        public_chains=_serialise_chains(*public_chains),
-        ingress_chains=_serialise_chains(*ingress_chains),
+        egress_listener_fragment=_serialise_chains(*egress_chains),
+        public_listener_fragment=_serialise_chains(*public_chains),
+        ingress_listener_fragment=_serialise_chains(*ingress_chains),
     )
 
 
@@ -91,10 +91,10 @@ def passes_tls_through(service: Service, port: Port, subset: str = "") -> bool:
     return port.tls_passthrough and (tls is None or tls.mode in plain_modes)
 
 
-def with_filter_chains(listener: Resource, serialised_chains: Iterable[bytes]) -> Resource:
+def with_filter_chains(listener: Resource, listener_fragments: Iterable[bytes]) -> Resource:
     """Return a shared listener with more SNI filter chains. Concatenating serialised messages merges them."""
     # Join the parts first, so that an agent that assembles the same listener computes the same version.
-    return resource_from_bytes(LISTENER, listener.name, b"".join([listener.body, *serialised_chains]))
+    return resource_from_bytes(LISTENER, listener.name, b"".join([listener.body, *listener_fragments]))
 
 
 def _serialise_chains(*chains: FilterChain) -> bytes:

@@ -177,13 +177,13 @@ def build_ip_tagging(networks_by_locality: Tags) -> ip_tagging_pb2.IPTagging:
     return config
 
 
-def build_locality_metadata(locality_names: Sequence[str]) -> header_to_metadata_pb2.Config:
+def build_locality_metadata(localities_with_default_last: Sequence[str]) -> header_to_metadata_pb2.Config:
     """Build the config that copies the locality header to metadata, where access logs can still read it."""
     config = header_to_metadata_pb2.Config()
     rule = config.request_rules.add(header=names.CLIENTS_HEADER)
     for pair in (rule.on_header_present, rule.on_header_missing):
         pair.metadata_namespace, pair.key = names.CLIENTS_HEADER, names.CLIENTS_KEY
-    rule.on_header_missing.value = locality_names[-1]
+    rule.on_header_missing.value = localities_with_default_last[-1]
     return config
 
 

@@ -68,15 +68,15 @@ def clusters_of(host: route_components_pb2.VirtualHost) -> list[str]:
 class VirtualHosts:
     """A service's virtual hosts, which are the same in every cluster.
 
-    Each is a serialised RouteConfiguration with no other fields. `serialised_public` is empty without public
-    hosts. `serialised_attached` has a virtual host for each unowned host whose rules are attached to this
-    service.
+    Each is a serialised RouteConfiguration with no other fields. `public_route_config_fragment` is empty
+    without public hosts. `attached_route_config_fragment` has a virtual host for each unowned host whose
+    rules are attached to this service.
     """
 
-    serialised_egress: bytes
-    serialised_public: bytes
-    serialised_ingress: bytes
-    serialised_attached: bytes = b""
+    egress_route_config_fragment: bytes
+    public_route_config_fragment: bytes
+    ingress_route_config_fragment: bytes
+    attached_route_config_fragment: bytes = b""
 
 
 def build_virtual_hosts(service: Service) -> VirtualHosts:
@@ -99,10 +99,12 @@ def build_virtual_hosts(service: Service) -> VirtualHosts:
         session_persistence.add_pinned_routes(host, service.session_persistence.clusters)
     attached = [_attached_virtual_host(service, domain) for domain in _attached_domains(service)]
     return VirtualHosts(
-        serialised_egress=serialise_host(hosts[ListenerName.EGRESS]),
-        serialised_public=serialise_host(hosts[ListenerName.PUBLIC]) if service.hosts.public else b"",
-        serialised_ingress=serialise_host(hosts[ListenerName.INGRESS]),
-        serialised_attached=b"".join(map(serialise_host, attached)),
+        egress_route_config_fragment=serialise_host(hosts[ListenerName.EGRESS]),
+        public_route_config_fragment=serialise_host(hosts[ListenerName.PUBLIC])
+        if service.hosts.public
+        else b"",
+        ingress_route_config_fragment=serialise_host(hosts[ListenerName.INGRESS]),
+        attached_route_config_fragment=b"".join(map(serialise_host, attached)),
     )
 
 
@@ -216,13 +218,18 @@ def _non_http_hosts(service: Service, port: Port) -> _Hosts:
 
 
 def build_egress_routes(
-    service_hosts: Iterable[VirtualHosts], cluster: ClusterName, partner_virtual_hosts: Iterable[bytes] = ()
+    service_hosts: Iterable[VirtualHosts],
+    cluster: ClusterName,
+    partner_route_config_fragments: Iterable[bytes] = (),
 ) -> Resource:
     """Build the egress route configuration.
 
-    `partner_virtual_hosts` holds the serialised virtual hosts of partners.
+    `partner_route_config_fragments` holds the serialised virtual hosts of partners.
     """
-    hosts = [*(service.serialised_egress for service in service_hosts), *partner_virtual_hosts]
+    hosts = [
+        *(service.egress_route_config_fragment for service in service_hosts),
+        *partner_route_config_fragments,
+    ]
     return _assemble_route_config(_outbound_configuration(ListenerName.EGRESS, cluster), hosts)
 
 
@@ -233,8 +240,8 @@ def build_public_routes(service_hosts: Iterable[VirtualHosts], cluster: ClusterN
     return _assemble_route_config(
         message,
         [
-            *(service.serialised_public for service in service_hosts),
-            *(service.serialised_attached for service in service_hosts),
+            *(service.public_route_config_fragment for service in service_hosts),
+            *(service.attached_route_config_fragment for service in service_hosts),
         ],
     )
 
@@ -249,7 +256,9 @@ def build_ingress_routes(
     message.vhost_header = SERVICE_HEADER
     message.request_headers_to_remove.append(CALLER_HEADER)
     message.response_headers_to_add.append(route_actions.header_value_option(CLUSTER_HEADER, cluster))
-    return _assemble_route_config(message, [service.serialised_ingress for service in service_hosts])
+    return _assemble_route_config(
+        message, [service.ingress_route_config_fragment for service in service_hosts]
+    )
 
 
 def _outbound_configuration(route_config_name: str, cluster: ClusterName) -> route_pb2.RouteConfiguration:
@@ -276,20 +285,22 @@ def serialise_host(host: route_components_pb2.VirtualHost) -> bytes:
     return as_field(_HOSTS_FIELD, host)
 
 
-def _assemble_route_config(message: route_pb2.RouteConfiguration, serialised_hosts: list[bytes]) -> Resource:
+def _assemble_route_config(
+    message: route_pb2.RouteConfiguration, route_config_fragments: list[bytes]
+) -> Resource:
     """Assemble a route configuration by concatenating serialised messages, which avoids parsing."""
     name = str(message.name)
     message.ClearField("name")
     head = route_pb2.RouteConfiguration(name=name).SerializeToString()
     rest = message.SerializeToString(deterministic=True)
-    return resource_from_bytes(ROUTE, name, [head, *serialised_hosts, rest])
+    return resource_from_bytes(ROUTE, name, [head, *route_config_fragments, rest])
 
 
 def _virtual_host(
-    name: str, domains: tuple[str, ...], serialised_routes: bytes = b""
+    name: str, domains: tuple[str, ...], virtual_host_fragment: bytes = b""
 ) -> route_components_pb2.VirtualHost:
-    """Build a virtual host. `serialised_routes` is a serialised VirtualHost that holds only routes."""
-    host = route_components_pb2.VirtualHost.FromString(serialised_routes)
+    """Build a virtual host. `virtual_host_fragment` is a serialised VirtualHost that holds only routes."""
+    host = route_components_pb2.VirtualHost.FromString(virtual_host_fragment)
     host.name = name
     host.domains.extend(domains)
     host.request_body_buffer_limit.value = http_limits.REQUEST_BODY_BUFFER_BYTES
@@ -349,16 +360,18 @@ def _applies_on_listener(match: Match, listener: ListenerName, service_port: int
     )
 
 
-def _select_domains(selected: list[str], domains: tuple[str, ...]) -> list[_AuthorityMatchers]:
+def _select_domains(
+    domains_to_match: list[str], all_host_domains: tuple[str, ...]
+) -> list[_AuthorityMatchers]:
     """Return alternative lists of matchers for the authorities whose most specific domain is selected.
 
     A wildcard excludes the domains below it that are not selected, as it would between virtual hosts.
     """
-    unselected = [domain for domain in domains if domain not in selected]
+    unselected = [domain for domain in all_host_domains if domain not in domains_to_match]
     if not unselected:
         return [[]]
     selected_by_exclusions: dict[tuple[str, ...], list[str]] = {}
-    for domain in selected:
+    for domain in domains_to_match:
         below = [other for other in unselected if other.endswith(domain[1:])] if domain[0] == "*" else []
         selected_by_exclusions.setdefault(tuple(below), []).append(domain)
     alternatives = []

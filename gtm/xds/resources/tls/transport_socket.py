@@ -79,9 +79,9 @@ _ISTIO_PROTOCOLS = {"h2": "istio-h2", "http/1.1": "istio-http/1.1"}
 
 
 def workload_upstream_socket(
-    spiffe_id_patterns: Sequence[str], sni: str, alpn_protocols: Protocols
+    spiffe_id_regexes: Sequence[str], sni: str, alpn_protocols: Protocols
 ) -> base_pb2.TransportSocket:
-    """Build the ISTIO_MUTUAL socket. The endpoint's SPIFFE ID must match one of `spiffe_id_patterns`."""
+    """Build the ISTIO_MUTUAL socket. The endpoint's SPIFFE ID must match one of `spiffe_id_regexes`."""
     # An Istio sidecar in PERMISSIVE mode terminates TLS only if the client offers one of Istio's protocols.
     offered = [*(_ISTIO_PROTOCOLS[protocol] for protocol in alpn_protocols), *alpn_protocols] or ["istio"]
     common = _allow_tls_1_2(
@@ -91,7 +91,7 @@ def workload_upstream_socket(
     )
     combined = common.combined_validation_context
     combined.validation_context_sds_secret_config.CopyFrom(_sds_secret_config(WORKLOAD_TRUST))
-    for pattern in spiffe_id_patterns:
+    for pattern in spiffe_id_regexes:
         san = combined.default_validation_context.match_typed_subject_alt_names.add()
         san.san_type, san.matcher.safe_regex.regex = common_pb2.SubjectAltNameMatcher.URI, pattern
     context = tls_pb2.UpstreamTlsContext(common_tls_context=common, sni=sni, max_session_keys=uint32(0))

@@ -12,7 +12,7 @@ shop/*.storage.example:
           port: 8080
     number: 80
     timeouts:
-      per_try_s: 3600.0
+      hedge_after_s: 3600.0
   - backend:
       external_endpoints:
         found:
@@ -24,7 +24,7 @@ shop/*.storage.example:
     number: 443
     protocol: tls
     timeouts:
-      per_try_s: 3600.0
+      hedge_after_s: 3600.0
   wildcard_target_ports:
   - - 0
     - 8080

@@ -15,4 +15,4 @@ shop/api.payments.example:
             mode: SIMPLE
     number: 80
     timeouts:
-      per_try_s: 3600.0
+      hedge_after_s: 3600.0

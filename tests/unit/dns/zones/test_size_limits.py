@@ -45,7 +45,9 @@ def test_a_zone_file_that_expands_too_far_is_not_parsed(content, limit):
 def test_records_are_counted_not_lines():
     content = '; (\n$TTL 5\n@ SOA a b (\n1 2\n3 4 5 )\n\n  NS a\nt TXT "("\n$GENERATE 1-9/2 h$ A 192.0.2.$\n'
     assert (
-        zonefile.measure_zone_file(content).record_count == len(zonefile.read_records(content, b"\0")[0]) == 8
+        zonefile.measure_zone_file(content).expanded_record_count
+        == len(zonefile.read_records(content, b"\0")[0])
+        == 8
     )
 
 

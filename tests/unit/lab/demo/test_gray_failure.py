@@ -38,7 +38,7 @@ def test_each_missed_target_fails_the_step(traffic, shifted_s, faults):
     evaluate_shift(
         result,
         GrayFailureResult(
-            detected_after_s=10, shifted_after_s=shifted_s, failback_after_s=20, during_fault=during
+            detected_after_s=10, shifted_after_s=shifted_s, failback_after_s=20, traffic_at_fault_end=during
         ),
     )
     assert len(result.faults) == len(faults)
@@ -53,7 +53,7 @@ def test_the_return_is_printed_if_it_was_measured(returned_s, notes):
     evaluate_shift(
         result,
         GrayFailureResult(
-            detected_after_s=10, shifted_after_s=20, failback_after_s=returned_s, during_fault=during
+            detected_after_s=10, shifted_after_s=20, failback_after_s=returned_s, traffic_at_fault_end=during
         ),
     )
     assert [note for note in result.notes if "return" in note] == notes

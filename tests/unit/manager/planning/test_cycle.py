@@ -181,19 +181,19 @@ def test_a_planner_that_keeps_plans_agrees_every_second_with_one_that_never_does
 def test_what_leaves_is_out_before_the_optimum_is_found_and_both_agree_in_the_end() -> None:
     world = large_world(Size(services=3, clusters=5, presence=1.0, load=0.7))
     first = _first(world)
-    assert not first.is_partial
+    assert not first.has_removal_only_plans
     key = sorted(world.services)[0]
     name = sorted(world.services[key])[0]
     report = world.services[key][name]
     unwell = replace(report, localities=tuple(replace(part, healthy=0) for part in report.localities))
     after = world.evolve(services=world.services.set(key, world.services[key].set(name, unwell)))
     quick = next_cycle(first, after)
-    assert quick.is_partial
+    assert quick.has_removal_only_plans
     assert not quick.settled
     routes = quick.plan.services[str(key)].routes
     assert all(name not in {target.cluster for target in route.targets} for route in routes)
     whole = next_cycle(quick, after)
-    assert not whole.is_partial
+    assert not whole.has_removal_only_plans
     assert whole.plan == compute_plan(after)[0]
 
 
@@ -229,7 +229,7 @@ def test_a_step_is_small_while_few_services_plans_differ(settled: ScriptedFleet)
 
 def test_a_step_that_concerns_many_services_is_not_small() -> None:
     first = _first(large_world(Size(services=20, clusters=3)))
-    while first.is_partial:
+    while first.has_removal_only_plans:
         first = next_cycle(first, first.stored_world or first.world)
     many = first.world.services
     for key, by_cluster in first.world.services.items():

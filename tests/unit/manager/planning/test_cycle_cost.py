@@ -89,7 +89,7 @@ def test_replanning_one_service_costs_the_same_with_any_number_of_services() -> 
     def lines(world: World) -> int:
         memory, changed = replan(None, world).plan_cache, _report(world, healthy=0)
         memory.digest()
-        assert replan(memory, changed).changed_services == {FIRST}
+        assert replan(memory, changed).replanned_or_deleted_services == {FIRST}
         work = partial(replan, memory, changed, removals_only=True)
         return lines_run(work) + lines_run(work().plan_cache.digest)
 

@@ -53,7 +53,13 @@ async def _planning(
     registry = registry or CollectorRegistry()
     follower = Follower(store, registry=registry)
     planner = Planner(
-        store, follower, outputs, node_name="m1", heartbeat_timeout_s=15, registry=registry, make_cycle=make
+        store,
+        follower,
+        outputs,
+        node_name="m1",
+        witness_heartbeat_timeout_s=15,
+        registry=registry,
+        make_cycle=make,
     )
     task = asyncio.create_task(planner.run())
     try:
@@ -144,7 +150,7 @@ async def test_a_planner_that_was_ended_goes_on_where_it_was() -> None:
     store, registry = MemoryStore(), CollectorRegistry()
     await store.commit([], _documents("eu", "us"))
     follower = Follower(store, registry=registry)
-    planner = Planner(store, follower, (), node_name="m1", heartbeat_timeout_s=15, registry=registry)
+    planner = Planner(store, follower, (), node_name="m1", witness_heartbeat_timeout_s=15, registry=registry)
     for healthy in (4, 0, 4, 0):
         task = asyncio.create_task(planner.run())
         await until(lambda: planner.settled)

@@ -41,7 +41,7 @@ async def test_a_failure_is_published_before_the_fleet_is_rebalanced() -> None:
     loop = asyncio.get_running_loop()
 
     def report_while_rebalancing(previous: Cycle, state: World) -> Cycle:
-        if previous.is_rebalancing and not previous.is_partial and unreported:
+        if previous.is_rebalancing and not previous.has_removal_only_plans and unreported:
             asyncio.run_coroutine_threadsafe(store.commit([], [unreported.pop()]), loop).result()
         return next_batched_cycle(previous, state)
 
@@ -51,7 +51,7 @@ async def test_a_failure_is_published_before_the_fleet_is_rebalanced() -> None:
         Follower(store, registry=registry),
         [],
         node_name="m1",
-        heartbeat_timeout_s=600,
+        witness_heartbeat_timeout_s=600,
         registry=registry,
         make_cycle=report_while_rebalancing,
     )

@@ -158,8 +158,13 @@ def test_the_most_exact_pair_counts_and_the_way_back_where_none_is_said_for_the_
 def test_one_measurement_changes_one_entry_and_the_plan_of_those_that_stand_in_another_order() -> None:
     now = world(Routing(), vantages=measured(us=30.0, ap=60.0))
     memory = replan(None, now).plan_cache
-    assert replan(memory, now.evolve(vantages=measured(us=35.0, ap=60.0))).changed_services == frozenset()
-    assert replan(memory, now.evolve(vantages=measured(us=60.0, ap=30.0))).changed_services == {WEB}
+    assert (
+        replan(memory, now.evolve(vantages=measured(us=35.0, ap=60.0))).replanned_or_deleted_services
+        == frozenset()
+    )
+    assert replan(memory, now.evolve(vantages=measured(us=60.0, ap=30.0))).replanned_or_deleted_services == {
+        WEB
+    }
     fleet = view_fleet(now)
     before = build_cost_matrix(traffic_sources(now, fleet), fleet)
     after = build_cost_matrix(traffic_sources(now.evolve(vantages=measured(us=95.0, ap=60.0)), fleet), fleet)

@@ -108,7 +108,9 @@ def test_a_service_whose_reports_are_doubted_pulls_nobody() -> None:
 def test_the_whole_group_is_planned_again() -> None:
     now = settle_ledgers(shop(web=FINE, cart=FINE))
     memory = replan(None, now).plan_cache
-    assert replan(memory, now.evolve(services=now.services.set(CART, reports(SICK)))).changed_services == {
+    assert replan(
+        memory, now.evolve(services=now.services.set(CART, reports(SICK)))
+    ).replanned_or_deleted_services == {
         WEB,
         CART,
     }

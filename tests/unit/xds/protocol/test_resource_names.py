@@ -123,7 +123,7 @@ def test_rows_never_hold_a_secret() -> None:
     for kind, name in ((SECRET, "key"), (ROUTE, "r")):
         client.say(kind, (name,))
         client.ack(client.heard())
-    assert {row.name: row.body for row in resource_statuses(client.state, client.view)} == {
+    assert {row.name: row.sent_body for row in resource_statuses(client.state, client.view)} == {
         "key": None,
         "r": b"1",
     }
@@ -131,7 +131,7 @@ def test_rows_never_hold_a_secret() -> None:
 
 def row(kind: str = CLUSTER, *, state: str = SYNCED, wanted: str = "2", body: bytes = b"") -> ResourceStatus:
     return ResourceStatus(
-        type_url=kind, name="x", sync_state=state, sent_version=wanted, latest_version=wanted, body=body
+        type_url=kind, name="x", sync_state=state, sent_version=wanted, latest_version=wanted, sent_body=body
     )
 
 
