@@ -32,6 +32,8 @@ class ShiftContext:
     """Whether flap damping and the failback policy let a recovered cluster ramp up."""
     min_percent_for_share: Callable[[str, float], int] = lambda _name, share: math.ceil(100 * share)
     """The lowest percentage that leaves a cluster with this fraction of its requests."""
+    planned_rps_of: Callable[[str], float] = lambda _name: math.inf
+    """The requests/s that the current routes send to a cluster's backends. Infinite if demand is unknown."""
     all_clusters: Collection[str] = ()
     """The service's clusters, in rotation or not."""
 

@@ -19,6 +19,7 @@ from gtm.health.latency_baseline import ADOPT_S, baseline_record, next_baseline,
 from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import fails_more, with_all_failures
 from gtm.health.shift_review import FOLLOW_S, ShiftReview
+from gtm.health.trickle import MAX_TRICKLE, corrected_trickle, initial_trickle
 from gtm.model.impairment import Impairment, ImpairmentEvidence, ImpairmentState, ShiftBlocker, Symptom
 from gtm.model.signals import Signal
 
@@ -30,13 +31,6 @@ MARGINAL_CONFIRM_S = 90.0
 """One bad minute can put a sample just above a limit, so such a suspect waits for a later sample."""
 STEPS, STEP_S = (50, 20), 5.0
 """The percentages above the trickle, and the time between two steps."""
-MIN_TRICKLE_RATE, MAX_TRICKLE = 0.5, 50
-"""The trickle is raised to this many requests/s, but not above this percentage."""
-USEFUL_TRICKLE_RATE = 1.0
-"""Up to this many requests/s, gtm makes up for a trickle that both DNS and the cluster's gateway reduce."""
-TRICKLE_ERROR_RATE, MAX_MILD_TRICKLE = 0.27, 0.2
-"""The end of a failure shows once about 10 errors are missing. The trickle of a mild failure is therefore
-raised to this many errors/s, but not above this fraction."""
 UNBLOCK_S = 10.0
 """A shift starts this long after it was last blocked."""
 RETRY_S = (0.0, 40.0, 160.0, 640.0, 1800.0)
@@ -183,6 +177,8 @@ class _ImpairmentTransitions:
         health = self._detector.recheck(signal, self._peer_signal, impairment.evidence)
         if health is TrafficHealth.UNSURE and self._context.is_idle(self._cluster):
             health = TrafficHealth.HEALTHY  # no sample will come, and the shift protects no request
+        if health is not TrafficHealth.HEALTHY:
+            impairment = self._correct_trickle(impairment, is_failing=health is TrafficHealth.BAD)
         if health is TrafficHealth.UNSURE:
             return self._raise_share_if_unsure(impairment)
         if impairment.unsure_since is not None:
@@ -279,7 +275,7 @@ class _ImpairmentTransitions:
         is_relapse = impairment.penalty is not None and impairment.retry_at is None
         impairment = replace(
             self._enter(impairment, _State.IMPAIRED),
-            trickle=self._trickle_percent(impairment.evidence),
+            trickle=initial_trickle(self._context, self._cluster, impairment.evidence),
             relapses=impairment.relapses + is_relapse,
             blocker=None,
             retry_at=None,
@@ -289,18 +285,11 @@ class _ImpairmentTransitions:
             return replace(impairment, percent=100, stepped_at=self._now, blocker=blocker)
         return self._step_down(impairment)
 
-    def _trickle_percent(self, evidence: ImpairmentEvidence) -> int:
-        """Return the percentage that leaves the cluster enough requests to show its recovery."""
-        rate = max(1e-3, evidence.requests_per_second)
-        needed_fraction = max(
-            MIN_TRICKLE_RATE / rate, min(self._settings.trickle, USEFUL_TRICKLE_RATE / rate)
-        )
-        if evidence.symptom is Symptom.ERRORS and evidence.error_ratio:
-            needed_fraction = max(
-                needed_fraction, min(MAX_MILD_TRICKLE, TRICKLE_ERROR_RATE / (evidence.error_ratio * rate))
-            )
-        percent = self._context.min_percent_for_share(self._cluster, needed_fraction)
-        return max(round(100 * self._settings.trickle), min(MAX_TRICKLE, percent))
+    def _correct_trickle(self, impairment: Impairment, *, is_failing: bool) -> Impairment:
+        if impairment.state is not _State.IMPAIRED or impairment.percent != impairment.trickle:
+            return impairment
+        trickle = corrected_trickle(self._context, self._cluster, impairment, is_failing=is_failing)
+        return replace(impairment, percent=trickle, trickle=trickle)
 
     def _are_peers_idle(self, signal: Signal) -> bool:
         """Return whether the other clusters get too little traffic for a comparison, as standbys do."""
@@ -435,9 +424,8 @@ class _ImpairmentTransitions:
     def _step_down(self, impairment: Impairment) -> Impairment:
         if impairment.percent == STEPS[0]:
             # Only the routes of a shifted cluster show whether other gateways send requests back to it.
-            impairment = replace(
-                impairment, trickle=min(impairment.trickle, self._trickle_percent(impairment.evidence))
-            )
+            trickle = initial_trickle(self._context, self._cluster, impairment.evidence)
+            impairment = replace(impairment, trickle=min(impairment.trickle, trickle))
         percent = max(impairment.trickle, next((step for step in STEPS if step < impairment.percent), 0))
         return replace(impairment, percent=percent, stepped_at=self._now)
 

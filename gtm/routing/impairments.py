@@ -82,6 +82,7 @@ def review_impairments(
         receiver_utilisation_without=view.utilisation_without,
         may_fail_back=view.may_fail_back,
         min_percent_for_share=view.min_percent_for_share,
+        planned_rps_of=view.planned_rps,
         all_clusters=service.cluster_names,
     )
     before = service.ledger.impaired or {}
@@ -237,11 +238,11 @@ class _ServiceView:
             route for route in self.routes if any(target.cluster == cluster_name for target in route.targets)
         ]
 
+    def planned_rps(self, cluster_name: str) -> float:
+        return self._planned_loads.get(cluster_name, 0.0)
+
     def is_idle(self, cluster_name: str) -> bool:
-        return (
-            cluster_name in self.fleet.world.heartbeats
-            and self._planned_loads.get(cluster_name, 0.0) < IDLE_BELOW_RPS
-        )
+        return cluster_name in self.fleet.world.heartbeats and self.planned_rps(cluster_name) < IDLE_BELOW_RPS
 
     def receivers(self, cluster_name: str) -> list[str]:
         """Return the other targets of the cluster's routes, or else the first fallback, unless shifted."""

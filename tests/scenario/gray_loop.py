@@ -29,15 +29,18 @@ class Loop:
         if capacity is not None:
             spec = document.spec.model_copy(update={"capacity": CapacityPart(requests_per_second=capacity)})
             document = document.model_copy(update={"spec": spec})
-        loads = {
-            name: Map({"0": LoadReport(loads=(ServiceLoad(**self._load(name)),))}) for name in self.callers
-        }
-        self.world = start.evolve(documents=start.documents.set(document.key, document), loads=Map(loads))
+        self.world = start.evolve(documents=start.documents.set(document.key, document))
+        self.set_callers(self.callers)
         self.errors, self.latency, self.caller_errors = {}, dict(latency), {}
         self.edit = lambda signals: signals
         self.history, self.memory, self.late = [], None, deque(maxlen=10)
         self._plan()
         self.run(15)
+
+    def set_callers(self, callers):
+        self.callers = callers
+        loads = {name: Map({"0": LoadReport(loads=(ServiceLoad(**self._load(name)),))}) for name in callers}
+        self.world = self.world.evolve(loads=Map(loads))
 
     def _load(self, name):
         return {"service": str(WEB), "source": f"cluster:{name}", "requests_per_second": self.callers[name]}

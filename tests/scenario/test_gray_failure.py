@@ -370,6 +370,17 @@ def test_a_cluster_that_fails_only_under_load_returns_ever_more_rarely():
     assert gaps == sorted(gaps)
 
 
+def test_the_trickle_of_a_long_failure_follows_the_demand():
+    loop = Loop(TWO, callers=dict.fromkeys(TWO, 4.0))
+    loop.errors["eu"] = 0.9
+    shares = []
+    for rate in (4.0, 200.0, 2.0, 200.0):
+        loop.set_callers(dict.fromkeys(TWO, rate))
+        loop.run(120)
+        shares.append(loop.shares()["eu"])
+    assert shares == [13, 5, 25, 5]
+
+
 def test_manual_failback_holds_the_trickle():
     loop = shifted(failback="manual")
     loop.errors.clear()
@@ -404,7 +415,7 @@ def test_signals_that_change_no_decision_replan_nothing():
     loop.run(15)
     noisy = loop.world.signals[WEB].set("us", signal(500, 0.01)).set("eu", signal(30, 0.4))
     later = loop.world.evolve(signals=Map({WEB: noisy}), clock=loop.world.clock + 1)
-    assert not replan(loop.plan_cache, later).replanned_or_deleted_services
+    assert not replan(loop.memory, later).replanned_or_deleted_services
     assert not may_be_due(loop.record(), loop.world.clock, loop.world.clock + 1), (
         "a steady shift costs nothing"
     )

@@ -18,6 +18,27 @@ def with_incidents(*incidents, **settings):
 
 
 SCENARIOS = {
+    "rounded weights make the trickle too small": with_incidents(
+        Incident("5xx", 74, 20, "c2"),
+        sites=(Site("c1", "eu", latency_ms=10, ipv6=True), Site("c2", "eu", latency_ms=10)),
+        strategy="istioLocality",
+        rate=34.0,
+        public_share=0.5,
+        background_errors=0.005,
+        seed=65131622,
+    ),
+    "a shift resumes during the receiver's ramp, whose end shrinks the trickle": with_incidents(
+        Incident("fast-5xx", 91, 300, "c1", fraction=0.33),
+        Incident("crash", 159, 20, "c2"),
+        sites=(Site("c1", "eu", latency_ms=250), Site("c2", "us")),
+        rate=79.0,
+        public_share=1.0,
+        background_errors=0.001,
+        ramp=(0.1, 5),
+        ttl_s=(5, 10),
+        declares_capacity=True,
+        seed=65131714,
+    ),
     "one cluster answers 404 at once": with_incidents(Incident("fast-4xx", 40, 120, "c2")),
     "one cluster answers 503 at once": with_incidents(Incident("fast-5xx", 40, 120, "c2")),
     "the receiver is briefly slow": with_incidents(

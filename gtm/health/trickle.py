@@ -1,0 +1,65 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Sizes the trickle: the share that a shifted cluster keeps, so that its recovery can be measured. Pure."""
+
+import math
+
+from gtm.health.shift_context import ShiftContext
+from gtm.model.impairment import Impairment, ImpairmentEvidence, Symptom
+
+MIN_TRICKLE_RATE, MAX_TRICKLE = 0.5, 50
+"""The trickle is raised to this many requests/s, but not above this percentage."""
+USEFUL_TRICKLE_RATE = 1.0
+"""Up to this many requests/s, gtm makes up for routes that reduce a trickle further."""
+TRICKLE_ERROR_RATE, MAX_MILD_TRICKLE = 0.27, 0.2
+"""The end of a failure shows once about 10 errors are missing. The trickle of a mild failure is therefore
+raised to this many errors/s, but not above this fraction."""
+EXCESS_FACTOR = 4.0
+"""A trickle is lowered once it carries this many times the requests that it needs."""
+
+
+def initial_trickle(context: ShiftContext, cluster_name: str, evidence: ImpairmentEvidence) -> int:
+    """Return the percentage that leaves the cluster enough requests to show its recovery."""
+    needed_fraction = _needed_rps(context, evidence) / _rps_at_detection(evidence)
+    percent = context.min_percent_for_share(cluster_name, needed_fraction)
+    return max(_configured_percent(context), min(MAX_TRICKLE, percent))
+
+
+def corrected_trickle(
+    context: ShiftContext, cluster_name: str, impairment: Impairment, *, is_failing: bool
+) -> int:
+    """Return the next percentage for a cluster at its trickle, whose routes or demand may have changed.
+
+    The planned rate responds to a step at once, and the measured rate must agree with it. A step changes the
+    percentage by the square root of the error, because both DNS and a gateway may apply it.
+    """
+    trickle = impairment.trickle
+    planned_rps = context.planned_rps_of(cluster_name)
+    if not 0 < planned_rps < math.inf:
+        return trickle
+    signal = context.signal_by_cluster.get(cluster_name)
+    measured_rps = signal.requests_per_second if signal is not None else 0.0
+    needed_rps = _needed_rps(context, impairment.evidence)
+    useful_rps = min(needed_rps, USEFUL_TRICKLE_RATE)
+    if round(max(planned_rps, measured_rps) / useful_rps, 2) < 1:
+        raised = math.ceil(trickle * min(2.0, math.sqrt(useful_rps / planned_rps)))
+        return max(trickle, min(MAX_TRICKLE, raised))
+    if is_failing and min(planned_rps, measured_rps) > EXCESS_FACTOR * needed_rps:
+        lowered = math.ceil(trickle * math.sqrt(needed_rps / planned_rps))
+        return min(trickle, max(_configured_percent(context), lowered))
+    return trickle
+
+
+def _needed_rps(context: ShiftContext, evidence: ImpairmentEvidence) -> float:
+    rate = _rps_at_detection(evidence)
+    needed_rps = max(MIN_TRICKLE_RATE, min(context.detector.settings.trickle * rate, USEFUL_TRICKLE_RATE))
+    if evidence.symptom is Symptom.ERRORS and evidence.error_ratio:
+        return max(needed_rps, min(MAX_MILD_TRICKLE * rate, TRICKLE_ERROR_RATE / evidence.error_ratio))
+    return needed_rps
+
+
+def _rps_at_detection(evidence: ImpairmentEvidence) -> float:
+    return max(1e-3, evidence.requests_per_second)
+
+
+def _configured_percent(context: ShiftContext) -> int:
+    return round(100 * context.detector.settings.trickle)
