@@ -26,7 +26,7 @@ from gtm.model.override import Action, Override
 from gtm.model.plan import Route, RoutingPlan, SourceKind
 from gtm.model.world import World
 from gtm.routing.compute import ReplanResult, replan
-from gtm.routing.simulation.impact import ForecastBaseline, compute_impact, forecast_baseline
+from gtm.routing.simulation.impact import ForecastBaseline, compute_impact, forecast_baseline, moved_percent
 from gtm.routing.simulation.plan_diff import Comparison, compare_with_baseline
 from gtm.routing.simulation.scenarios import mark_cluster_lost, mark_links_down, settle_and_plan
 
@@ -44,7 +44,7 @@ class Forecast(Impact, frozen=True, kw_only=True):
     shares: Shares
     """Percent by `service from source` and cluster."""
     returning: float = 0.0
-    """The percentage of all traffic that has yet to fail back to recovered clusters."""
+    """The percentage of all traffic that has yet to fail back, or that of the calls if it is higher."""
 
 
 def overrides_of(
@@ -156,7 +156,10 @@ def trim_forecast(full_forecast: Forecast) -> Forecast:
 
 
 def _returning_percent(baseline: ForecastBaseline, current_plan_result: ReplanResult) -> float:
-    """Return the percentage of all traffic that will move before every ramp-up ends."""
+    """Return the percentage of all traffic, or of the calls if that is higher, that ramp-ups will move.
+
+    A drill compares only the calls from clusters with its forecast, so client traffic must not dilute them.
+    """
     world = baseline.comparison.world
     ramped = {key: _after_ramps(ledger) for key, ledger in world.service_ledgers.items()}
     changed = {key: ledger for key, ledger in ramped.items() if ledger != world.service_ledgers[key]}
@@ -164,9 +167,8 @@ def _returning_percent(baseline: ForecastBaseline, current_plan_result: ReplanRe
         return 0.0
     later = world.evolve(service_ledgers=world.service_ledgers.update(changed))
     plan = replan(current_plan_result.plan_cache, later).plan
-    return compute_impact(
-        baseline, later, plan, compare_with_baseline(baseline.comparison, later, plan)
-    ).moved.percent
+    changes = compare_with_baseline(baseline.comparison, later, plan)
+    return max(moved_percent(baseline, changes), moved_percent(baseline, changes, SourceKind.CLUSTER))
 
 
 def _after_ramps(ledger: ServiceLedger) -> ServiceLedger:

@@ -72,7 +72,7 @@ def check_failback_done(forecast: Forecast) -> list[str]:
     """Reject a drill during failback, which would distort its measurements."""
     if forecast.returning <= MAX_RETURNING_PERCENT:
         return []
-    problem = f"{forecast.returning:g} % of all traffic is still failing back to recovered clusters"
+    problem = f"{forecast.returning:g} % of the traffic is still failing back to recovered clusters"
     return [f"{problem}; wait until the ramp-up ends (`gtm status`)"]
 
 

@@ -7,7 +7,7 @@ prices that it needs are unknown.
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 import msgspec
@@ -345,6 +345,19 @@ def _has_location(traffic_source: TrafficSource) -> bool:
         or traffic_source.coordinates is not None
         or bool(traffic_source.locality.region)
     )
+
+
+def moved_percent(
+    baseline: ForecastBaseline, changes: Comparison, source_kind_filter: SourceKind | None = None
+) -> float:
+    """Return the percentage of all demand, or of the demand of one kind of source, that moves."""
+    prefix = source_kind_filter.value if source_kind_filter else ""
+    rates = {
+        (service, source): rate
+        for (service, source), rate in baseline.demand.rps_by_service_and_source.items()
+        if source.startswith(prefix)
+    }
+    return _moved_traffic(changes, replace(baseline.demand, rps_by_service_and_source=rates)).percent
 
 
 def _moved_traffic(changes: Comparison, demand: _ForecastDemand) -> Moved:

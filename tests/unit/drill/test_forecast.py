@@ -120,6 +120,15 @@ def test_no_drill_begins_while_much_traffic_is_coming_back(fleet: ScriptedFleet)
     assert told(ServiceLedger(out=out, returned=back, penalty=damped)) == []
 
 
+def test_a_failback_counts_by_its_share_of_the_calls_that_a_drill_measures(fleet):
+    world = fleet.world
+    key = next(iter(world.global_services()))
+    world = with_demand(world, {str(key): {"cluster:us": 10, "cluster:eu": 10, "clients:default": 10_000}})
+    returning = ServiceLedger(returned={f"us/{side}": world.clock for side in ("local", "ingress")})
+    world = world.evolve(service_ledgers=world.service_ledgers.set(key, returning))
+    assert check_failback_done(forecast(world, scenario("drain, cluster: eu")))
+
+
 def test_another_operators_override_is_respected(fleet: ScriptedFleet) -> None:
     override = Override(cluster="us", action=Action.DRAIN, owner="ann", reason="r", created_at=0.0)
     world = fleet.world.evolve(overrides=fleet.world.overrides.set("drain-us-1", override))
