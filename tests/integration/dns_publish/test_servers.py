@@ -171,7 +171,7 @@ async def test_a_mass_withdrawal_is_held_until_it_is_forced(primary: Primary, se
     assert [line.name[0] for line in proposal.held] == ["a", "b", "c", "d"]
     assert actions(proposal) == {"e": "change"}
     assert await primary.texts("a")
-    assert len((await put(one, inputs("e", us=100), force=True)).changes) == 4
+    assert len((await put(one, inputs("e", us=100), allow_mass_deletion=True)).changes) == 4
     assert await primary.texts("a") == ["NXDOMAIN"]
 
 

@@ -66,7 +66,7 @@ async def test_a_mass_removal_waits_and_another_owner_keeps_its_name(zone):
     proposal = await publish(target, routing("a", "test", us=100))
     assert (len(proposal.held), zone.values("a"), zone.values("b")) == (4, [US], [EU, EU_2])
     assert "belongs to owner staging" in proposal.foreign[0]
-    await publish(target, routing("a", us=100), force=True)
+    await publish(target, routing("a", us=100), allow_mass_deletion=True)
     assert (zone.values("b"), zone.values("test")) == ([], [US])
 
 

@@ -179,7 +179,7 @@ async def test_only_its_own_objects_are_changed_and_deleted(cluster, kubeconfig)
     proposal = await publish(target(kubeconfig), inputs)
     assert proposal.foreign == (f"DNSEndpoint external-dns/{WEB} has another owner and is not updated",)
     assert (await objects(cluster)).keys() - others.keys() == {"corp.api.example.com"}
-    await publish(target(kubeconfig), hosts(0), force=True)
+    await publish(target(kubeconfig), hosts(0), allow_mass_deletion=True)
     assert await objects(cluster) == others
 
 
@@ -199,7 +199,7 @@ async def test_an_empty_plan_deletes_nothing_until_it_is_forced(cluster, kubecon
     await publish(target(kubeconfig), hosts(12))
     assert len((await publish(target(kubeconfig), hosts(0))).held) == 12
     assert len(await objects(cluster)) == 12
-    await publish(target(kubeconfig), hosts(0), force=True)
+    await publish(target(kubeconfig), hosts(0), allow_mass_deletion=True)
     assert await objects(cluster) == {}
 
 

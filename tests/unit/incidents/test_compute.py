@@ -189,9 +189,9 @@ def test_errors_in_every_cluster_name_the_service(names, ratio):
     assert ids(loop) == []
     loop.errors = dict.fromkeys(names, ratio)
     loop.run(12)
-    (incident,) = of(loop, now_s=1e9)
+    (incident,) = of(loop, unix_time_s=1e9)
     assert (incident.id, incident.clusters, incident.started_s) == ("service-errors/shop/web", names, 1e9)
-    assert of(loop, now_s=1e9 + 9, previous_incidents=[incident])[0].started_s == 1e9
+    assert of(loop, unix_time_s=1e9 + 9, previous_incidents=[incident])[0].started_s == 1e9
 
 
 def test_a_gray_failure_is_never_also_reported_as_errors_of_the_service():

@@ -152,7 +152,7 @@ async def test_a_mass_withdrawal_of_files_is_held(tmp_path: Path) -> None:
     proposal = await put(tmp_path, many(1))
     assert (len(proposal.held), proposal.changes) == (4, ())
     assert len(texts(tmp_path)) == 5
-    assert len((await put(tmp_path, many(1), force=True)).changes) == 4
+    assert len((await put(tmp_path, many(1), allow_mass_deletion=True)).changes) == 4
 
 
 async def test_a_folder_that_is_not_there_is_told(tmp_path: Path) -> None:

@@ -28,8 +28,8 @@ class Workers:
 
     tables: list[AnswerTable] = field(default_factory=list)
 
-    async def publish(self, table: AnswerTable, *, age_s: float) -> None:
-        assert age_s >= 0
+    async def publish(self, table: AnswerTable, *, source_data_age_s: float) -> None:
+        assert source_data_age_s >= 0
         self.tables.append(table)
 
 
