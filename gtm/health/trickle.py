@@ -12,7 +12,7 @@ USEFUL_TRICKLE_RATE = 1.0
 """Up to this many requests/s, gtm makes up for routes that reduce a trickle further."""
 TRICKLE_ERROR_RATE, MAX_MILD_TRICKLE = 0.27, 0.2
 """The end of a failure shows once about 10 errors are missing. The trickle of a mild failure is therefore
-raised to this many errors/s, but not above this fraction."""
+raised to this many errors/s, but not above both this fraction and `USEFUL_TRICKLE_RATE`."""
 EXCESS_FACTOR = 4.0
 """A trickle is lowered once it carries this many times the requests that it needs."""
 
@@ -53,7 +53,8 @@ def _needed_rps(context: ShiftContext, evidence: ImpairmentEvidence) -> float:
     rate = _rps_at_detection(evidence)
     needed_rps = max(MIN_TRICKLE_RATE, min(context.detector.settings.trickle * rate, USEFUL_TRICKLE_RATE))
     if evidence.symptom is Symptom.ERRORS and evidence.error_ratio:
-        return max(needed_rps, min(MAX_MILD_TRICKLE * rate, TRICKLE_ERROR_RATE / evidence.error_ratio))
+        max_mild_rps = max(MAX_MILD_TRICKLE * rate, USEFUL_TRICKLE_RATE)
+        return max(needed_rps, min(max_mild_rps, TRICKLE_ERROR_RATE / evidence.error_ratio))
     return needed_rps
 
 

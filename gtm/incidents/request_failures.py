@@ -24,6 +24,7 @@ _SUSPECT_FOR_S = 30.0
 _ERROR_KINDS = ("service-errors", "client-errors", "impaired", "service-down")
 """A service that has one of these gets no such time, so that it does not look healthy in between."""
 _MIN_ERRORS = 5
+_RESTARTED_WINDOW_S = 15.0
 _SAMPLE_LIFETIME_S = 330.0
 """The longest window of a signal, and the time until its successor is written."""
 _START_AT, _END_AT = 0.8, 0.5
@@ -161,8 +162,7 @@ def error_incidents(
         }
         attempts = sum(signal.attempts for signal in signals.values())
         errors = sum(signal.errors for signal in signals.values())
-        # A window that has just restarted is small. If most of it still fails, the incident goes on.
-        still_fails = is_ongoing and any(signal.error_ratio > 0.5 for signal in signals.values())
+        still_fails = is_ongoing and any(_may_still_fail(signal, floor) for signal in signals.values())
         has_sample = attempts >= settings.min_requests and errors >= _MIN_ERRORS
         if settings.action == "ignore" or not (has_sample or still_fails):
             continue
@@ -190,6 +190,12 @@ def error_incidents(
             next_step=f"Check the service's last release and its dependencies. `gtm explain {name}` has each "
             f"cluster's numbers. {advice}".rstrip(),
         )
+
+
+def _may_still_fail(signal: Signal, error_ratio_floor: float) -> bool:
+    """Return whether a sample keeps an incident open, although it may be too small to open one."""
+    has_just_restarted = signal.after_recovery and signal.window_s <= _RESTARTED_WINDOW_S
+    return signal.error_ratio > (error_ratio_floor if has_just_restarted else 0.5)
 
 
 def _live_signals(world: World, key: ServiceKey) -> Mapping[str, Signal]:

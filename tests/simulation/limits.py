@@ -27,6 +27,7 @@ CHECK_TIMEOUT_S = 2
 DRAIN_S = 50
 MEASURABLE_RATE, MEASURABLE_FRACTION = 2, 0.2
 """A gray failure must be detected from this many requests per second and this failing fraction on."""
+QUIET_RATE = 5
 HANG_MS = 15_000
 """Helps: responses that typically take this long look like hung requests."""
 LOAD_GROWTH = 2.7
@@ -70,10 +71,14 @@ def gray_detection_s(scenario, load, peer_loads):
     return 3 * _REPORT_S + max(10, 150 / slowest) + 15 + trial_s
 
 
-def gray_return_s(load):
-    """The time in which the trickle carries 50 requests, but at least 50 s, and the 30 s hold."""
+def gray_return_s(load, *, is_mild=False):
+    """The time in which the trickle carries 50 requests, but at least 50 s, and the 30 s hold.
+
+    The end of a mild failure shows only after 100 requests, which a quiet cluster cannot collect sooner.
+    """
+    requests = 100 if is_mild and load < QUIET_RATE else 50
     trickle = min(max(TRICKLE_SHARE * load, TRICKLE_RATE), load / 2)
-    return max(50, 50 / trickle if trickle else 0) + _GRAY_HOLD_S
+    return max(50, requests / trickle if trickle else 0) + _GRAY_HOLD_S
 
 
 def return_s(scenario, cluster, load):
@@ -86,7 +91,8 @@ def return_s(scenario, cluster, load):
     wait_s = rise_s(scenario)
     if scenario.gray_action == "shift" and any(fault.kind in GRAY_FAILURES for fault in faults):
         # Each relapse doubles the hold.
-        wait_s = gray_return_s(load) + _GRAY_HOLD_S * (2 ** (len(faults) - 1) - 1)
+        is_mild = any(fault.fraction < MEASURABLE_FRACTION for fault in faults)
+        wait_s = gray_return_s(load, is_mild=is_mild) + _GRAY_HOLD_S * (2 ** (len(faults) - 1) - 1)
     if len(faults) > 2 or any(fault.kind == "flapping" for fault in faults):
         wait_s += _DAMPING_S
     return wait_s + ramp_s(scenario) + (0 if scenario.failback == "auto" else scenario.failback)

@@ -206,7 +206,7 @@ def _faults_to_avoid(run, now_s):
     in_rotation = set(scenario.names) - conditions.forbidden - conditions.drained
     if len(faulty) > max(1, len(in_rotation) / 2):
         return []
-    receivers = {name for name in in_rotation - faulty if not _is_returning(run, name, now_s)}
+    receivers = {name for name in in_rotation - faulty if not _is_returning(run, name, now_s, faults)}
     guesses_capacity = not scenario.declares_capacity and all(fault.kind in GRAY_FAILURES for fault in faults)
     if guesses_capacity and len(in_rotation) > limits.LOAD_GROWTH * len(receivers):
         return []
@@ -244,11 +244,12 @@ def _permits_move(run, fault):
     return fault.fraction >= limits.MEASURABLE_FRACTION
 
 
-def _is_returning(run, cluster, now_s):
+def _is_returning(run, cluster, now_s, faults_to_avoid):
     scenario = run.scenario
     return_s = limits.return_s(scenario, cluster, run.usual_load[cluster])
     # A slow cluster still serves its requests, so it can relieve one that fails them.
-    faults = [fault for fault in faults_of(scenario, cluster) if fault.kind not in {"slow", "cold-cache"}]
+    harmless_kinds = set() if faults_to_avoid[0].kind == "slow" else {"slow", "cold-cache"}
+    faults = [fault for fault in faults_of(scenario, cluster) if fault.kind not in harmless_kinds]
     drains = [item for item in scenario.incidents_of({"drain", "forbid"}) if item.cluster == cluster]
     return any(fault.start_s <= now_s < fault.end_s + return_s for fault in faults) or any(
         drain.start_s <= now_s < drain.end_s + limits.ramp_s(scenario) for drain in drains

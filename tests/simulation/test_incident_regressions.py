@@ -11,6 +11,23 @@ EU_US_AP = (Site("c1", "eu"), Site("c2", "us"), Site("c3", "ap"))
 EU, EU_US = EU_US_AP[:1], EU_US_AP[:2]
 
 SCENARIOS = {
+    "a total failure eases to a mild one, whose first sample is small": Scenario(
+        sites=(Site("c1", "eu"), Site("c2", "eu", ipv6=True)),
+        incidents=(
+            Incident("rollout", 78, 1, fraction=0.1, new="one-url"),
+            Incident("fast-5xx", 81, 180, "c2"),
+            Incident("crash", 89, 60, "c1"),
+        ),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=16.0,
+        public_share=1.0,
+        background_errors=0.005,
+        request_timeout_s=15,
+        forbidden=("c1",),
+        bake_s=60,
+        seed=65131957,
+    ),
     "the policy forbids the only cluster": Scenario(sites=EU, forbidden=("c1",)),
     "an edit forbids the only cluster": Scenario(sites=EU, incidents=(Incident("forbid", 82, 90, "c1"),)),
     "an edit forbids the last site with targets": Scenario(

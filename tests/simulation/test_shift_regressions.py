@@ -18,6 +18,28 @@ def with_incidents(*incidents, **settings):
 
 
 SCENARIOS = {
+    "a mild failure at a low rate needs a large trickle to show its end": with_incidents(
+        Incident("one-url", 75, 300, "c1", fraction=0.1),
+        sites=tuple(
+            Site(name, region, latency_ms=150, ipv6=True)
+            for name, region in (("c1", "eu"), ("c2", "us"), ("c3", "ap"))
+        ),
+        strategy="zone",
+        rate=6.4,
+        public_share=0.5,
+        background_errors=0.005,
+        declares_capacity=True,
+        partial_family="answer",
+        seed=65131870,
+    ),
+    "a slow cluster keeps its traffic while another waits for its failback": with_incidents(
+        Incident("slow", 77, 300, "c2", slowdown=6),
+        Incident("slow", 287, 180, "c1", slowdown=6),
+        sites=(Site("c1", "eu"), Site("c2", "eu"), Site("c3", "eu")),
+        strategy="istioLocality",
+        rate=450.0,
+        failback=60,
+    ),
     "rounded weights make the trickle too small": with_incidents(
         Incident("5xx", 74, 20, "c2"),
         sites=(Site("c1", "eu", latency_ms=10, ipv6=True), Site("c2", "eu", latency_ms=10)),
