@@ -56,7 +56,7 @@ class Prediction:
 
 def predict(series: Series, steps: Steps) -> Prediction:
     """Predict these steps. The series must end with a value. Steps up to its end get that value."""
-    models = _Models(series.values)
+    models = _ForecastModels(series.values)
     end = len(series.values) - 1
     steps_ahead = np.maximum(steps - series.last_step, 1)
     horizons = np.array(_HORIZONS)[np.minimum(np.searchsorted(_HORIZONS, steps_ahead), len(_HORIZONS) - 1)]
@@ -90,7 +90,7 @@ class _Backtest:
     usual_error: Values
 
 
-class _Models:
+class _ForecastModels:
     """Runs all models on one series. A prediction uses no value after its origin."""
 
     def __init__(self, values: Values) -> None:

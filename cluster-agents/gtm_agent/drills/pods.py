@@ -14,13 +14,13 @@ _GRACE_S = 1
 """The grace period. With zero, a StatefulSet could start a second pod while the first still runs."""
 
 
-class _TargetRef(msgspec.Struct):
+class _EndpointTargetRef(msgspec.Struct):
     kind: str = ""
     name: str = ""
 
 
 class _Endpoint(msgspec.Struct, rename="camel"):
-    target_ref: _TargetRef | None = None
+    target_ref: _EndpointTargetRef | None = None
 
 
 class _EndpointSlice(msgspec.Struct):

@@ -89,7 +89,7 @@ def injected_ports(
         numbers.update(number for peer in peer_authentications for number in peer.spec.port_level_mtls)
     ports = []
     for number in sorted(numbers):
-        single_port = _with_only_port(service, number)
+        single_port = _with_first_port_renumbered(service, number)
         as_http = InboundPort(
             port=number,
             protocol="http1",
@@ -115,7 +115,7 @@ def _ports_in_rules(policies: Iterable[AuthorizationPolicy]) -> set[int]:
     return {int(value) for value in values if value.isdecimal() and len(value) <= _MAX_PORT_DIGITS}
 
 
-def _with_only_port(service: GlobalService, port_number: int) -> GlobalService:
+def _with_first_port_renumbered(service: GlobalService, port_number: int) -> GlobalService:
     port = service.spec.ports[0].model_copy(update={"port": port_number})
     return service.model_copy(update={"spec": service.spec.model_copy(update={"ports": (port,)})})
 

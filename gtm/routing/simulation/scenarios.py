@@ -199,7 +199,7 @@ def apply_ledger_writes(world: World, writes: Iterable[LedgerWrite]) -> World:
     for write in writes:
         if all(world.revisions.get(key, 0) == revision for key, revision in write.compares):
             latest_revision += 1
-            world = _apply_write(world, write, latest_revision)
+            world = _apply_ledger_write(world, write, latest_revision)
     return world
 
 
@@ -229,7 +229,7 @@ def _without_loads(
     )
 
 
-def _apply_write(world: World, write: LedgerWrite, revision: int) -> World:
+def _apply_ledger_write(world: World, write: LedgerWrite, revision: int) -> World:
     revisions = world.revisions
     if write.record is not None:
         revisions = revisions.set(write.key, revision)
