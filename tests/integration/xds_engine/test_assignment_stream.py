@@ -16,7 +16,7 @@ pytestmark = pytest.mark.integration
 
 @pytest.fixture
 async def manager():
-    harness = Harness(push_assignments=True)
+    harness = Harness(use_assignment_streams=True)
     await harness.start()
     harness.board.publish(VIEW, assignment(1, a="1"))
     yield harness
