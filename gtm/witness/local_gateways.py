@@ -15,7 +15,10 @@ from gtm.witness.targets import ListenerTarget
 from gtm.witness.votes import WitnessProbeResult
 
 GatewayResults = Mapping[str, Mapping[str, AddressVote]]
-"""The health of gateways after rise and fall, by cluster and gateway name."""
+"""The health of gateways after rise and fall, by cluster and gateway name.
+
+A cluster is missing until its probes have decided something, and the plan's verdict applies meanwhile.
+"""
 
 
 def clusters_without_quorum(world: World) -> set[str]:
@@ -105,6 +108,7 @@ class LocalGatewayProbes:
                 and before.up is None
                 and not self._has_route(world, key)
             ):
+                results.setdefault(cluster, {})  # it neither fails nor passes
                 continue
             states[key] = state = next_probe_state(before, outcome.ok, self._thresholds)
             if state.up is not None:

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Real DNS nodes on a real etcd, when sites or etcd fail and no quorum can decide."""
 
+import asyncio
 from contextlib import AsyncExitStack
 
 import dns.exception
@@ -26,13 +27,16 @@ HELD = "db.example.org"
 
 
 class Site:
-    """A server that can be down, or cut off from the nodes whose checks carry a given name."""
+    """A server that can hang, be down, or be cut off from the nodes whose checks carry a given name."""
 
     def __init__(self, address, port):
         self.address, self.port = address, port
         self.down, self.cut_from, self.dropped = False, set(), 0
+        self.hangs = False
 
     async def handle(self, request):
+        if self.hangs:
+            await asyncio.Event().wait()
         if self.down or request.headers.get("x-node") in self.cut_from:
             self.dropped += 1
             request.transport.abort()
@@ -49,7 +53,7 @@ async def sites():
     found = Site(EU, port), Site(US, port)
     async with AsyncExitStack() as stack:
         for site in found:
-            runner = web.ServerRunner(web.Server(site.handle, access_log=None))
+            runner = web.ServerRunner(web.Server(site.handle, access_log=None, handler_cancellation=True))
             await runner.setup()
             stack.push_async_callback(runner.cleanup)
             await web.TCPSite(runner, site.address, port).start()
@@ -82,6 +86,21 @@ async def use_targets(stage: Stage, port):
     }
     services = [service("web", HOST, **spec), service("db", HELD, "hold", **spec)]
     await stage.store.commit([], [*services, witness("m1", "eu"), witness("m2", "us")])
+
+
+async def use_agents(stage: Stage, port):
+    """Give both clusters a public gateway. The only DNS node is in eu, so no quorum can decide on eu."""
+    ports = [{"name": "http", "port": 80, "protocol": "HTTP"}]
+    changes = [witness("m1", "eu"), Delete(keys.document(DocumentKey("Witness", "", "m2")))]
+    changes += [service("web", HOST, "localChecks", ports=ports), service("db", HELD, ports=ports)]
+    for name, address in ADDRESSES.items():
+        gateway = Gateway(name="gw-0", addresses=(address,), ports=GatewayPorts(15443, port))
+        (report,) = (await stage.store.list(keys.service_report(name, WEB))).entries
+        changes += [
+            Put(keys.profile(name), codec.encode(ClusterProfile(gateways=(gateway,)))),
+            Put(report.key.replace("/web", "/db"), report.value),
+        ]
+    await stage.store.commit([], changes)
 
 
 def dns_node(stage: Stage, name, **changes) -> Node:
@@ -185,17 +204,7 @@ async def test_a_partition_between_two_sites(stage: Stage, sites):
 async def test_a_cluster_dies_while_etcd_is_down_and_the_node_restarts(stage: Stage, sites):
     """The cluster has an agent, and is at the node's own site."""
     eu, _ = sites
-    ports = [{"name": "http", "port": 80, "protocol": "HTTP"}]
-    changes = [witness("m1", "eu"), Delete(keys.document(DocumentKey("Witness", "", "m2")))]
-    changes += [service("web", HOST, "localChecks", ports=ports), service("db", HELD, ports=ports)]
-    for name, address in ADDRESSES.items():
-        gateway = Gateway(name="gw-0", addresses=(address,), ports=GatewayPorts(15443, eu.port))
-        (report,) = (await stage.store.list(keys.service_report(name, WEB))).entries
-        changes += [
-            Put(keys.profile(name), codec.encode(ClusterProfile(gateways=(gateway,)))),
-            Put(report.key.replace("/web", "/db"), report.value),
-        ]
-    await stage.store.commit([], changes)
+    await use_agents(stage, eu.port)
     node = dns_node(stage, "m1")
     async with run(node):
         await answers(stage, node, EU)
@@ -217,3 +226,23 @@ async def test_a_cluster_dies_while_etcd_is_down_and_the_node_restarts(stage: St
         await until_answered(stays_away)
         eu.down = False
         await answers(stage, node, EU)
+
+
+@pytest.mark.own_etcd
+async def test_a_dead_cluster_stays_out_when_etcd_fails_too(stage: Stage, sites):
+    """The node then starts to probe us as well. That first round lasts until the probe of eu times out."""
+    eu, _ = sites
+    await use_agents(stage, eu.port)
+    node = dns_node(stage, "m1")
+    async with run(node):
+        await answers(stage, node, EU)
+        eu.hangs = True
+        await answers(stage, node, US)
+        await stage.etcd.members[0].kill()
+        saved = node.state / "local-checks.json"
+
+        async def stays_away():
+            assert addresses(await stage.resolve(node)) == [US]
+            return saved.exists() and '"us":{"gw-0"' in saved.read_text()
+
+        await until_answered(stays_away, 90)

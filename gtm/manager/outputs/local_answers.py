@@ -36,7 +36,8 @@ _POLL_S = 0.25
 class LocalCheckResults(msgspec.Struct, frozen=True, kw_only=True):
     """The results that may narrow a node's answers. It is empty while no check fails.
 
-    `votes` is keyed by `namespace/name`. `gateways` has only the clusters on which no quorum can decide.
+    `votes` is keyed by `namespace/name`. `gateways` has only the clusters on which no quorum can decide, once
+    the node's probes have a result. The other clusters keep the plan's verdict.
     """
 
     votes: dict[str, TargetVotes] = {}
@@ -222,8 +223,9 @@ class LocalAnswers:
         offline = self._store_outage.update(time.monotonic(), has_quorum=self._reaches_store())
         voters = target_voters(world)
         gateways = {
-            cluster: dict(self._gateway_probes.results.get(cluster, {}))
-            for cluster in self._outage_by_cluster
+            cluster: dict(gateway_votes)
+            for cluster, gateway_votes in self._gateway_probes.results.items()
+            if cluster in self._outage_by_cluster
         }
         has_failed_gateway = any(
             not health.healthy for gateway_votes in gateways.values() for health in gateway_votes.values()

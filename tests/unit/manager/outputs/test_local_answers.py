@@ -95,6 +95,15 @@ def test_a_flapping_gateway_does_not_change_health(healthy):
         assert probes.results["eu"]["gw"].healthy is healthy
 
 
+@pytest.mark.parametrize(("is_external", "expected"), [(False, {}), (True, {"eu": {}})])
+def test_one_lost_probe_overrules_the_plan_only_for_a_load_balancer_that_never_replied(is_external, expected):
+    (target,) = gateway_listener_targets("eu", gateway("gw", ingress=0), "", "")
+    probes = LocalGatewayProbes("dns", WitnessTiming(), {})
+    lost = WitnessProbeResult(False, failure_reason="timeout", is_ignored_until_first_reply=is_external)
+    probes.apply_round(world([cluster("eu")]), {target: lost})
+    assert probes.results == expected
+
+
 @pytest.mark.parametrize(("lasted_s", "ends_at"), [(1, 2), (100, 110)])
 def test_own_results_apply_until_the_witnesses_had_time_to_vote(lasted_s, ends_at):
     outage = QuorumOutage(max_extension_s=10)
