@@ -42,6 +42,8 @@ OVERLOAD_S = 60.0
 """For this long after a step, new errors in the receiving clusters count as the shift's own harm."""
 QUEUE_SLOWDOWN = 2.0
 """Receiving clusters that fail requests are overloaded if they have also become this much slower."""
+BACKLOG_S = 30.0
+"""After a shift is undone, the clusters that it overloaded get this long to empty their queues."""
 
 
 def error_follow_window_s(impairment: Impairment) -> float:
@@ -125,6 +127,22 @@ class ShiftReview:
             is_recent
             and added_error_rate(receivers, impairment.evidence) > 0
             and local_callers_fail_too(receivers)
+        )
+
+    def may_hold_backlog(self, symptom: Symptom) -> bool:
+        """Return whether this cluster's symptom may be left over from another's undone shift.
+
+        The errors of an overload end with the excess load, but its latency lasts until the queue is empty.
+        """
+        usual_ms = self._impairment.usual_latency_ms or 0.0
+        is_queueing = (self._signal.latency_ms(QUANTILE) or 0.0) > QUEUE_SLOWDOWN * usual_ms > 0
+        lasts_s = BACKLOG_S if symptom is Symptom.LATENCY else MIN_FOLLOW_S
+        return is_queueing and any(
+            record.undos > 0
+            and record.blocker in (ShiftBlocker.NO_CAPACITY, ShiftBlocker.PEERS_DEGRADED)
+            and self._impairment.since <= record.stepped_at
+            and self._context.now - record.stepped_at < lasts_s
+            for record in self._peer_impairments.values()
         )
 
     def are_too_many_impaired(self) -> bool:

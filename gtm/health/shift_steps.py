@@ -266,6 +266,8 @@ class _ImpairmentTransitions:
         """Return whether a bad sample may move traffic: its failure continues, and is no outlier."""
         if symptom is Symptom.ERRORS and signal.errors_subsided:
             return False
+        if self._impairment is not None and self._review(self._impairment).may_hold_backlog(symptom):
+            return False
         return waited_s >= (
             MARGINAL_CONFIRM_S if self._detector.is_marginal(signal, self._peer_signal) else CONFIRM_S
         )

@@ -426,6 +426,23 @@ SCENARIOS = {
         bake_s=60,
         seed=12101605,
     ),
+    "the backlog from an undone shift starts no shift in the other direction": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=150, capacity=0.4, ipv6=True),
+            Site(name="c2", region="us", latency_ms=150, capacity=0.8, weight=2, ipv6=True),
+            Site(name="c3", region="ap", latency_ms=150, capacity=0.4),
+        ),
+        incidents=(
+            Incident(kind="drain", start_s=71, duration_s=300, cluster="c1"),
+            Incident(kind="dead", start_s=237, duration_s=6, cluster="c2"),
+        ),
+        strategy="weighted",
+        rate=380.0,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        request_timeout_s=15,
+        seed=112501203,
+    ),
 }
 
 NO_REASON_TO_SHIFT = {
