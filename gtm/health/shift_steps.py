@@ -14,12 +14,12 @@ from statistics import median_low
 
 from msgspec.structs import replace
 
-from gtm.health.gray_failure import NO_TRAFFIC, QUANTILE, STRICT_Z, TrafficHealth, evidence_of
+from gtm.health.gray_failure import MIN_SAMPLE, NO_TRAFFIC, QUANTILE, STRICT_Z, TrafficHealth, evidence_of
 from gtm.health.latency_baseline import ADOPT_S, baseline_record, next_baseline, shared_slowdown
 from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import fails_more, with_all_failures
 from gtm.health.shift_review import FOLLOW_S, ShiftReview
-from gtm.health.trickle import MAX_TRICKLE, corrected_trickle, initial_trickle
+from gtm.health.trickle import MAX_TRICKLE, corrected_trickle, initial_trickle, percent_kept_in_retry
 from gtm.model.impairment import Impairment, ImpairmentEvidence, ImpairmentState, ShiftBlocker, Symptom
 from gtm.model.signals import Signal
 
@@ -325,10 +325,12 @@ class _ImpairmentTransitions:
         if symptom is Symptom.ERRORS and signal.errors_subsided:
             return None
         evidence = evidence_of(signal, NO_TRAFFIC, symptom)
-        comparison = replace(
-            self._enter(impairment, _State.COMPARING), evidence=evidence, percent=COMPARE_PERCENT
-        )
+        comparison = replace(self._enter_comparison(impairment, signal), evidence=evidence)
         return comparison if self._review(comparison).reason_not_to_start() is None else None
+
+    def _enter_comparison(self, impairment: Impairment, signal: Signal) -> Impairment:
+        percent = percent_kept_in_retry(signal.requests_per_second) if impairment.undos else COMPARE_PERCENT
+        return replace(self._enter(impairment, _State.COMPARING), percent=max(COMPARE_PERCENT, percent))
 
     def _compare(self, impairment: Impairment) -> Impairment:
         signal = self._signal or NO_TRAFFIC
@@ -352,7 +354,8 @@ class _ImpairmentTransitions:
         is_useless = peers_fail and (symptom is None or fails_more(self._detector, self._peer_signal, signal))
         is_needed = not is_useless and not self._have_errors_ended(signal, impairment.evidence)
         if waited_s < COMPARE_S and is_needed and self._review(impairment).reason_to_stop() is None:
-            return impairment
+            has_passed_sample = self._peer_signal.attempts >= MIN_SAMPLE
+            return replace(impairment, percent=COMPARE_PERCENT) if has_passed_sample else impairment
         ended = replace(self._enter(impairment, _State.BASELINE), percent=100)
         is_severe = impairment.evidence.error_ratio >= SEVERE_ERROR_RATIO
         if is_severe and not fails_more(self._detector, self._peer_signal, signal):
@@ -414,7 +417,7 @@ class _ImpairmentTransitions:
                 replace(impairment, evidence=evidence_of(signal, self._peer_signal, symptom))
             )
         if self._are_peers_idle(signal) and not signal.errors_subsided:
-            return replace(self._enter(impairment, _State.COMPARING), percent=COMPARE_PERCENT)
+            return self._enter_comparison(impairment, signal)
         return impairment
 
     def _is_relapse(self, impairment: Impairment) -> bool:

@@ -15,6 +15,8 @@ TRICKLE_ERROR_RATE, MAX_MILD_TRICKLE = 0.27, 0.2
 raised to this many errors/s, but not above both this fraction and `USEFUL_TRICKLE_RATE`."""
 EXCESS_FACTOR = 4.0
 """A trickle is lowered once it carries this many times the requests that it needs."""
+RETRY_COMPARISON_RATE = 2.0
+"""A repeated comparison first sends this many requests/s to the idle clusters, which may still be worse."""
 
 
 def initial_trickle(context: ShiftContext, cluster_name: str, evidence: ImpairmentEvidence) -> int:
@@ -47,6 +49,11 @@ def corrected_trickle(
         lowered = math.ceil(trickle * math.sqrt(needed_rps / planned_rps))
         return min(trickle, max(_configured_percent(context), lowered))
     return trickle
+
+
+def percent_kept_in_retry(cluster_rps: float) -> int:
+    """Return the percentage that a cluster keeps at the start of a repeated comparison."""
+    return 100 - math.ceil(100 * RETRY_COMPARISON_RATE / max(RETRY_COMPARISON_RATE, cluster_rps))
 
 
 def _needed_rps(context: ShiftContext, evidence: ImpairmentEvidence) -> float:

@@ -443,6 +443,21 @@ SCENARIOS = {
         request_timeout_s=15,
         seed=112501203,
     ),
+    "a comparison is repeated with few requests while the standby still fails": Scenario(
+        sites=(Site(name="c1", region="eu", latency_ms=400), Site(name="c2", region="eu", latency_ms=400)),
+        incidents=(
+            Incident(kind="etcd-lost", start_s=88, duration_s=20),
+            Incident(kind="5xx", start_s=94, duration_s=180, cluster="c2"),
+            Incident(kind="dependency", start_s=110, duration_s=180, fraction=0.3),
+        ),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=87.0,
+        background_errors=0.005,
+        gray_action="shift",
+        failback="manual",
+        seed=200000074,
+    ),
 }
 
 NO_REASON_TO_SHIFT = {
