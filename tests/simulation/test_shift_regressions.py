@@ -222,16 +222,6 @@ SCENARIOS = {
         sites=(Site("c1", "eu", latency_ms=10), Site("c2", "us", latency_ms=200)),
         gray_action="alert",
     ),
-    "a lucky stretch of the trickle looks like a recovery": Scenario(
-        (Site("c1", "eu", weight=4), Site("c2", "us", weight=2), Site("c3", "ap", weight=2)),
-        (Incident("fast-5xx", 78, 180, "c3", fraction=0.5), Incident("rollout", 200, 1)),
-        strategy="weighted",
-        rate=19.0,
-        public_share=0.5,
-        background_errors=0.005,
-        gray_action="shift",
-        seed=1339,
-    ),
     "the standby reports the end of a shared slowdown first": Scenario(
         sites=(Site(name="c1", region="eu", ipv6=True), Site(name="c2", region="us")),
         incidents=(
@@ -314,26 +304,6 @@ SCENARIOS = {
         bake_s=60,
         seed=920108,
     ),
-    "a small sample does not restart the failback delay": Scenario(
-        sites=(
-            Site(name="c1", region="eu", latency_ms=10, ipv6=True),
-            Site(name="c2", region="us", latency_ms=10, ipv6=True),
-        ),
-        incidents=(
-            Incident(kind="fast-5xx", start_s=94, duration_s=180, cluster="c1", fraction=0.33),
-            Incident(kind="slow", start_s=180, duration_s=20, cluster="c2", slowdown=6),
-            Incident(kind="dead", start_s=186, duration_s=20, cluster="c2"),
-        ),
-        rate=33.0,
-        background_errors=0.001,
-        gray_action="shift",
-        failback=600,
-        ramp=(0.25, 2),
-        request_timeout_s=15,
-        partial_family="answer",
-        bake_s=60,
-        seed=5101856,
-    ),
     "a standby whose gateway forwards its DNS clients is idle": Scenario(
         sites=(
             Site(name="c1", region="eu", latency_ms=150, ipv6=True),
@@ -372,23 +342,6 @@ SCENARIOS = {
         partial_family="answer",
         residency=(("eu", ("eu",)),),
         seed=10100069,
-    ),
-    "a small sample with many 4xx responses is no recovery": Scenario(
-        sites=(Site(name="c1", region="eu", latency_ms=10), Site(name="c2", region="us", latency_ms=10)),
-        incidents=(
-            Incident(kind="fast-4xx", start_s=91, duration_s=300, cluster="c1", fraction=0.33),
-            Incident(kind="slow", start_s=290, duration_s=20, cluster="c1"),
-        ),
-        strategy="failover",
-        order=("c1", "c2"),
-        rate=21.0,
-        public_share=0.5,
-        gray_action="shift",
-        ramp=(0.25, 2),
-        ttl_s=(5, 10),
-        request_timeout_s=15,
-        bake_s=60,
-        seed=11100187,
     ),
     "a hang outlasts the shared errors that seemed to follow its shift": Scenario(
         sites=(Site(name="c1", region="eu", ipv6=True), Site(name="c2", region="us", ipv6=True)),

@@ -99,6 +99,7 @@ class SignalWindow:
     __slots__ = (
         "_after_recovery",
         "_baseline_totals",
+        "_counts_unanswered",
         "_running_totals",
         "_starts_in_failure",
         "_statuses",
@@ -113,6 +114,8 @@ class SignalWindow:
         self._after_recovery = False
         self._starts_in_failure = False
         """Whether the first interval has the end of a failure. It is dropped when the next one arrives."""
+        self._counts_unanswered = True
+        """Whether attempts without a prompt response count as failures in the search for a change."""
         self._usual_latency = UsualLatency()
 
     def add(self, sample: Sample, interval_s: float) -> None:
@@ -126,6 +129,7 @@ class SignalWindow:
         latest = array("q", map(add, totals[-1], sample.counts + statuses))
         latest[_MS] += max(1, round(1000 * interval_s))
         totals.append(latest)
+        self._counts_unanswered = not _fails_promptly_but_succeeds_slowly(self._baseline_totals, latest)
         while len(totals) > 2:
             span_s = round((latest[_MS] - totals[1][_MS]) / 1000)
             has_enough = latest[_ATTEMPTS] - totals[1][_ATTEMPTS] >= ENOUGH_ATTEMPTS
@@ -133,7 +137,7 @@ class SignalWindow:
                 break
             del totals[0]
             self._after_recovery = False
-            if not is_failing(*_failures_between(self._baseline_totals, latest)):
+            if not is_failing(*self._failures_between(self._baseline_totals, latest)):
                 self._baseline_totals = totals[0]
         if self._starts_in_failure:
             del totals[0]
@@ -144,12 +148,24 @@ class SignalWindow:
             self._restart_after_change(split, has_improved=True)
         self._usual_latency.update(_latency_between(totals[0], totals[-1]), interval_s)
 
+    def _failures_between(self, start_totals: Sequence[int], end_totals: Sequence[int]) -> tuple[int, int]:
+        """Return the attempts that failed at once or got no prompt response, and all attempts.
+
+        A timeout is reported long after its attempt, so the error ratio of a short span can change by chance.
+        These two counts come from the same reports.
+        """
+        attempts = end_totals[_ATTEMPTS] - start_totals[_ATTEMPTS]
+        failures = _prompt_errors_between(start_totals, end_totals)
+        if self._counts_unanswered:
+            failures += _unanswered_between(start_totals, end_totals)
+        return min(attempts, failures), attempts
+
     def _restart_at_change(self) -> None:
         totals = self._running_totals
         splits = range(1, len(totals) - 1)
         # Trying a few recent splits finds nearly every change, at a fraction of the cost.
         candidates = [splits[-(1 << power)] for power in range(len(splits).bit_length())]
-        if splits and is_failing(*_failures_between(self._baseline_totals, totals[-1])):
+        if splits and is_failing(*self._failures_between(self._baseline_totals, totals[-1])):
             candidates.append(max(splits, key=self._error_score))  # a shifted cluster waits for this change
         if not any(self._score(split) > _CERTAIN_SCORE for split in candidates):
             return
@@ -163,7 +179,7 @@ class SignalWindow:
 
     def _restart_after_change(self, split_index: int, *, has_improved: bool) -> None:
         totals = self._running_totals
-        failures, _ = _failures_between(totals[split_index], totals[split_index + 1])
+        failures, _ = self._failures_between(totals[split_index], totals[split_index + 1])
         self._after_recovery = has_improved
         self._starts_in_failure = has_improved and failures > 0
         self._baseline_totals = totals[split_index]
@@ -177,10 +193,10 @@ class SignalWindow:
         totals = self._running_totals
 
         def fall(split_index: int) -> float:
-            old_failures, old_attempts = _failures_between(
+            old_failures, old_attempts = self._failures_between(
                 totals[estimated_recovery_index], totals[split_index]
             )
-            new_failures, new_attempts = _failures_between(totals[split_index], totals[-1])
+            new_failures, new_attempts = self._failures_between(totals[split_index], totals[-1])
             if new_failures * old_attempts >= old_failures * new_attempts:
                 return 0.0
             return ratio_change_score(new_failures, new_attempts, old_failures, old_attempts, _ERROR_STEP)
@@ -193,7 +209,9 @@ class SignalWindow:
 
         A restart there would forget the failure, and its true end would take much longer to show.
         """
-        errors, attempts = _failures_between(self._running_totals[split_index + 1], self._running_totals[-1])
+        errors, attempts = self._failures_between(
+            self._running_totals[split_index + 1], self._running_totals[-1]
+        )
         return attempts < _PARTIAL_RECOVERY_ATTEMPTS and errors >= max(2, _FAILING_RATIO * attempts)
 
     def signal(self) -> Signal | None:
@@ -250,8 +268,8 @@ class SignalWindow:
         )
 
     def _error_score(self, split_index: int) -> float:
-        old = _failures_between(self._baseline_totals, self._running_totals[split_index])
-        new = _failures_between(self._running_totals[split_index], self._running_totals[-1])
+        old = self._failures_between(self._baseline_totals, self._running_totals[split_index])
+        new = self._failures_between(self._running_totals[split_index], self._running_totals[-1])
         return ratio_change_score(*new, *old, _ERROR_STEP)
 
     def _client_error_score(self, split_index: int) -> float:
@@ -284,8 +302,10 @@ class SignalWindow:
 
     def _has_improved(self, split_index: int) -> bool:
         """Return whether a failure or a slowdown clearly eased at `split_index`."""
-        old_errors, old_attempts = _failures_between(self._baseline_totals, self._running_totals[split_index])
-        new_errors, new_attempts = _failures_between(
+        old_errors, old_attempts = self._failures_between(
+            self._baseline_totals, self._running_totals[split_index]
+        )
+        new_errors, new_attempts = self._failures_between(
             self._running_totals[split_index], self._running_totals[-1]
         )
         if self._error_score(split_index) > _CERTAIN_SCORE:
@@ -309,18 +329,21 @@ def _merge_unanswered(latency_bucket_counts: Sequence[int]) -> list[int]:
     return [*latency_bucket_counts[:UNANSWERED_BUCKET], sum(latency_bucket_counts[UNANSWERED_BUCKET:])]
 
 
-def _failures_between(start_totals: Sequence[int], end_totals: Sequence[int]) -> tuple[int, int]:
-    """Return the attempts that failed at once or got no prompt response, and all attempts.
+def _fails_promptly_but_succeeds_slowly(start_totals: Sequence[int], end_totals: Sequence[int]) -> bool:
+    """Return whether a failure consists of prompt errors, and the unanswered attempts are only slow.
 
-    A timeout is reported long after its attempt, so the error ratio of a short span can change by chance.
-    These two counts come from the same reports.
+    Those attempts continue after the failure, and would hide its end.
     """
-    attempts, prompt_errors = (
-        end_totals[_ATTEMPTS] - start_totals[_ATTEMPTS],
-        end_totals[_ERRORS] - start_totals[_ERRORS],
-    )
-    prompt_errors -= end_totals[_LATE_ERRORS] - start_totals[_LATE_ERRORS]
-    return min(attempts, max(0, prompt_errors) + _unanswered_between(start_totals, end_totals)), attempts
+    attempts = end_totals[_ATTEMPTS] - start_totals[_ATTEMPTS]
+    late_responses = end_totals[_ANSWERED_LATE] - start_totals[_ANSWERED_LATE]
+    errors = _prompt_errors_between(start_totals, end_totals)
+    unanswered = _unanswered_between(start_totals, end_totals)
+    return is_failing(errors, attempts) and unanswered < min(errors, 2 * late_responses)
+
+
+def _prompt_errors_between(start_totals: Sequence[int], end_totals: Sequence[int]) -> int:
+    late_errors = end_totals[_LATE_ERRORS] - start_totals[_LATE_ERRORS]
+    return max(0, end_totals[_ERRORS] - start_totals[_ERRORS] - late_errors)
 
 
 def _unanswered_between(start_totals: Sequence[int], end_totals: Sequence[int]) -> int:

@@ -1,0 +1,82 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Scenarios in which the end of a gray failure was seen too late, or before it had happened."""
+
+import pytest
+
+from tests.simulation.properties import violations
+from tests.simulation.run import simulate
+from tests.simulation.scenario import Incident, Scenario, Site
+
+SCENARIOS = {
+    "a lucky stretch of the trickle looks like a recovery": Scenario(
+        (Site("c1", "eu", weight=4), Site("c2", "us", weight=2), Site("c3", "ap", weight=2)),
+        (Incident("fast-5xx", 78, 180, "c3", fraction=0.5), Incident("rollout", 200, 1)),
+        strategy="weighted",
+        rate=19.0,
+        public_share=0.5,
+        background_errors=0.005,
+        gray_action="shift",
+        seed=1339,
+    ),
+    "a small sample does not restart the failback delay": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=10, ipv6=True),
+            Site(name="c2", region="us", latency_ms=10, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="fast-5xx", start_s=94, duration_s=180, cluster="c1", fraction=0.33),
+            Incident(kind="slow", start_s=180, duration_s=20, cluster="c2", slowdown=6),
+            Incident(kind="dead", start_s=186, duration_s=20, cluster="c2"),
+        ),
+        rate=33.0,
+        background_errors=0.001,
+        gray_action="shift",
+        failback=600,
+        ramp=(0.25, 2),
+        request_timeout_s=15,
+        partial_family="answer",
+        bake_s=60,
+        seed=5101856,
+    ),
+    "a small sample with many 4xx responses is no recovery": Scenario(
+        sites=(Site(name="c1", region="eu", latency_ms=10), Site(name="c2", region="us", latency_ms=10)),
+        incidents=(
+            Incident(kind="fast-4xx", start_s=91, duration_s=300, cluster="c1", fraction=0.33),
+            Incident(kind="slow", start_s=290, duration_s=20, cluster="c1"),
+        ),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=21.0,
+        public_share=0.5,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        ttl_s=(5, 10),
+        request_timeout_s=15,
+        bake_s=60,
+        seed=11100187,
+    ),
+    "the slow responses of a slow service do not hide the end of its errors": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=2000, ipv6=True),
+            Site(name="c2", region="us", latency_ms=400, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="fast-5xx", start_s=97, duration_s=300, cluster="c1", fraction=0.33),
+            Incident(kind="slow", start_s=159, duration_s=60, cluster="c2"),
+        ),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=17.0,
+        public_share=1.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        bake_s=60,
+        seed=200000217,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_no_property_is_violated(name):
+    assert violations(simulate(SCENARIOS[name])) == []
