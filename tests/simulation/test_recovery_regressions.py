@@ -74,6 +74,26 @@ SCENARIOS = {
         bake_s=60,
         seed=200000217,
     ),
+    "the late timeouts of an ended hang do not count against moved requests": Scenario(
+        sites=(
+            Site(name="c1", region="eu", ipv6=True),
+            Site(name="c2", region="us", ipv6=True),
+            Site(name="c3", region="ap", ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="one-url", start_s=74, duration_s=180, cluster="c1", fraction=0.2),
+            Incident(kind="hang", start_s=150, duration_s=12, cluster="c2"),
+        ),
+        rate=110.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ttl_s=(5, 10),
+        request_timeout_s=15,
+        declares_capacity=True,
+        partial_family="answer",
+        bake_s=60,
+        seed=210000799,
+    ),
 }
 
 

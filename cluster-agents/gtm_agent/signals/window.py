@@ -224,13 +224,15 @@ class SignalWindow:
         while latency and not latency[-1]:
             latency.pop()
         errors, _ = _errors_between(self._running_totals[0], self._running_totals[-1])
+        # Timeouts of attempts from before the window count for no class of callers either.
+        own_error_fraction = errors / counts[_ERRORS] if counts[_ERRORS] else 0.0
         return Signal(
             attempts=attempts,
             window_s=max(0.1, round(counts[_MS] / 1000, 1)),
             errors=errors,
             latency=tuple(latency),
             callers={
-                caller: (counts[column], min(counts[column], counts[column + 1]))
+                caller: (counts[column], min(counts[column], round(own_error_fraction * counts[column + 1])))
                 for caller, column in _CALLERS.items()
                 if counts[column]
             },

@@ -174,5 +174,5 @@ def _safe_delete_time(key: ZoneKey, now: int, delays: RolloverDelays) -> int:
 
 
 def has_ds(key: ZoneKey, ds_rdatas: Iterable[bytes]) -> bool:
-    """Return whether one of the DS records matches the key, with any digest type."""
+    """Return whether one of the DS records matches the key. Only SHA-256 and SHA-384 digests can."""
     return any(len(ds) > 4 and ds_rdata(key.zone, key.dnskey, ds[3]) == ds for ds in ds_rdatas)
