@@ -12,8 +12,8 @@ def identity_sources(settings: AgentSettings) -> list[WorkloadSource]:
     directory, spire = settings.identity.dir, settings.identity.spire
     if spire is None:
         return []
-    agent = match_kinds(AGENT, identity_name_filter=settings.cluster)
-    gateway = match_kinds(GATEWAY, identity_name_filter=settings.cluster)
+    agent = match_kinds(AGENT, required_identity_name=settings.cluster)
+    gateway = match_kinds(GATEWAY, required_identity_name=settings.cluster)
     matchers = {"cluster": agent, "gateway": gateway}
     cluster_matchers = {
         directory / name: matcher for name, matcher in matchers.items() if name in settings.identities

@@ -58,7 +58,7 @@ class Leader:
             lambda: fleet_state_cache.world,
             witness_timing(settings.witness),
             registry,
-            other_identities=(identities.cluster, identities.gateway),
+            identities_to_monitor=(identities.cluster, identities.gateway),
             check_settings=settings.checks,
         )
         fleet_state_cache.change_callbacks.append(self._witness.checker.on_state_change)

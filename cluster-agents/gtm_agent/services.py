@@ -22,11 +22,11 @@ class Bounds:
     at_least: float | None = None
     at_most: float | None = None
 
-    def describe_violation(self, value: float) -> str | None:
+    def describe_violation(self, measured_value: float) -> str | None:
         """Describe the bound that the value violates, or return None."""
-        if self.at_least is not None and value < self.at_least:
+        if self.at_least is not None and measured_value < self.at_least:
             return f"below {self.at_least:g}"
-        if self.at_most is not None and value > self.at_most:
+        if self.at_most is not None and measured_value > self.at_most:
             return f"above {self.at_most:g}"
         return None
 
@@ -107,7 +107,7 @@ class DesiredService:
     ports: tuple[ServicePort, ...]
     endpoints: tuple[DesiredEndpoint, ...] = ()
     probe: ProbeSpec | None = None
-    static_change_count: int = 0
+    static_source_generation: int = 0
     """Counts the changes to a static service since the agent started; 0 for Kubernetes."""
     headless: bool = False
     export: Export | None = None

@@ -48,8 +48,8 @@ class ResponseLost(ApiUnreachable):
 class ApiThrottled(GtmError):
     """The manager's rate limit rejected the request (HTTP 429)."""
 
-    def __init__(self, message: str, retry_after_s: float | None = None) -> None:
-        super().__init__(message)
+    def __init__(self, manager_message: str, retry_after_s: float | None = None) -> None:
+        super().__init__(manager_message)
         self.retry_after_s = retry_after_s
 
 

@@ -35,10 +35,10 @@ _FAILURES = {
 class Checker:
     """Holds what all checks of a process share."""
 
-    def __init__(self, settings: CheckSettings, user_agent: str) -> None:
-        self.settings = settings
+    def __init__(self, access_settings: CheckSettings, user_agent: str) -> None:
+        self.settings = access_settings
         self.user_agent = user_agent
-        self.secrets = SecretFiles(settings.secrets_dir)
+        self.secrets = SecretFiles(access_settings.secrets_dir)
         self.stalls = StallMeter()
         self.handshakes_per_s = 0.0
         # Hanging targets must leave descriptors for the process's store and listeners.
@@ -140,13 +140,13 @@ class AddressCheck:
                 await self._exchange(connection, headers)
             return
         checker, is_busy = self._checker, self._is_busy
-        offers = self._tls.offers(is_checker_busy=is_busy)
+        offers = self._tls.offers(is_handshake_rate_high=is_busy)
         for offer in offers:
             connection = Connection(self._address, self._port)
             try:
                 await connection.connect()
                 try:
-                    await self._tls.handshake(connection, offer, is_checker_busy=is_busy)
+                    await self._tls.handshake(connection, offer, is_handshake_rate_high=is_busy)
                 except (ssl.SSLError, ConnectionError):
                     if offer is offers[-1]:
                         raise

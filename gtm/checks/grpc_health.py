@@ -132,15 +132,15 @@ class HealthCall:
             raise CheckFailedError(f"gRPC health {status.name}")
 
 
-def _is_graceful_goaway(frame: bytes) -> bool:
+def _is_graceful_goaway(received_frame: bytes) -> bool:
     """Return whether the frame is a GOAWAY that lets the call finish (RFC 9113, section 6.8).
 
     h2 must not see such a frame, because it rejects every frame after a GOAWAY.
     """
-    payload = frame[_FRAME_HEADER_BYTES:]
+    payload = received_frame[_FRAME_HEADER_BYTES:]
     last_stream_id = int.from_bytes(payload[:4]) & 0x7FFF_FFFF
     error_code = payload[4:8]
-    return frame[3] == _GOAWAY and last_stream_id >= _STREAM_ID and error_code == bytes(4)
+    return received_frame[3] == _GOAWAY and last_stream_id >= _STREAM_ID and error_code == bytes(4)
 
 
 async def check_grpc(

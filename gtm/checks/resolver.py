@@ -60,9 +60,9 @@ def system_resolve(hostname: str, known_addresses: tuple[str, ...]) -> HostResol
     return HostResolution(tuple(addresses), error)
 
 
-def _getaddrinfo(hostname: str, family: int = socket.AF_UNSPEC) -> list[str]:
+def _getaddrinfo(hostname: str, socket_family: int = socket.AF_UNSPEC) -> list[str]:
     try:
-        return [str(entry[4][0]) for entry in socket.getaddrinfo(hostname, None, family, socket.SOCK_STREAM)]
+        return [str(entry[4][0]) for entry in socket.getaddrinfo(hostname, None, socket_family, socket.SOCK_STREAM)]
     except UnicodeError:
         return []
     except socket.gaierror as error:
@@ -143,8 +143,8 @@ class Resolver:
             return HostResolution(known_addresses, f"{RESOLVER_FAILED}: {error}")
 
 
-def _of_family(addresses: Iterable[str], family: int) -> list[str]:
-    return [address for address in addresses if (":" in address) == (family == socket.AF_INET6)]
+def _of_family(addresses: Iterable[str], socket_family: int) -> list[str]:
+    return [address for address in addresses if (":" in address) == (socket_family == socket.AF_INET6)]
 
 
 def _limit_per_family(addresses: Iterable[str]) -> tuple[str, ...]:

@@ -64,7 +64,7 @@ class CheckScheduler(Generic[Key]):
 
     def __init__(
         self,
-        settings: CheckSettings,
+        access_settings: CheckSettings,
         on_change: Callable[[Key], None],
         *,
         on_outcome: Callable[[Outcome], None] = lambda _: None,
@@ -78,7 +78,7 @@ class CheckScheduler(Generic[Key]):
         self._on_change = on_change
         self._on_outcome = on_outcome
         self._first_within_s = first_check_within_s
-        self._checker = Checker(settings, user_agent)
+        self._checker = Checker(access_settings, user_agent)
         self._resolver = Resolver(lookup)
         self._task_group = asyncio.TaskGroup()
         self._start_slots = asyncio.Semaphore(_STARTS_PER_ITERATION)

@@ -58,22 +58,22 @@ class TlsClient:
         self._new_session_socket: ssl.SSLSocket | None = None
         self._not_after = 0.0
 
-    def offers(self, *, is_checker_busy: bool) -> list[HandshakeOffer]:
+    def offers(self, *, is_handshake_rate_high: bool) -> list[HandshakeOffer]:
         """Return the offers to try in turn. A process that is not busy makes only ordinary handshakes."""
-        if not is_checker_busy:
+        if not is_handshake_rate_high:
             return [HandshakeOffer.SYSTEM_DEFAULT]
         first = self._offer if time.monotonic() < self._offer_until else self._cheapest_offer
         return [offer for offer in HandshakeOffer if offer >= first]
 
     async def handshake(
-        self, connection: Connection, offer: HandshakeOffer, *, is_checker_busy: bool
+        self, connection: Connection, offer: HandshakeOffer, *, is_handshake_rate_high: bool
     ) -> None:
         """Start TLS and check the certificate. Raises OSError, CheckFailedError or LocalCheckError."""
         ca = self._secrets.read_ca(self._settings.ca_file) if self._settings.ca_file else self._settings.ca
         context = _context(ca, self._settings.insecure_skip_verify, self._alpn, offer)
         saved_session, self._session = self._session, None
         now = time.monotonic()
-        if not (saved_session and saved_session[0] is context and is_checker_busy and self.is_fresh()):
+        if not (saved_session and saved_session[0] is context and is_handshake_rate_high and self.is_fresh()):
             saved_session = None
         try:
             tls = await connection.start_tls(
@@ -82,19 +82,19 @@ class TlsClient:
         except ssl.SSLCertVerificationError as error:
             reason = _VERIFY_FAILURES.get(error.verify_code)
             raise CheckFailedError(reason or f"certificate not trusted: {error.verify_message}") from None
-        if is_checker_busy and (offer != self._offer or now >= self._offer_until):
+        if is_handshake_rate_high and (offer != self._offer or now >= self._offer_until):
             self._offer = offer
             self._offer_until = now + _RETRY_CHEAPER_OFFER_S
         if tls.session_reused:
             self._session = saved_session
             return
         if self._settings.min_validity is not None or (
-            is_checker_busy and not self._settings.insecure_skip_verify
+            is_handshake_rate_high and not self._settings.insecure_skip_verify
         ):
             self._not_after = _not_after(tls)
             if reason := self._expiry_failure():
                 raise CheckFailedError(reason)
-        self._new_session_socket = tls if is_checker_busy else None
+        self._new_session_socket = tls if is_handshake_rate_high else None
 
     def is_fresh(self) -> bool:
         """Return whether a check may still rely on the certificate of the last full handshake."""

@@ -27,11 +27,11 @@ class _SocketFields(ctypes.Structure):
 class _OpenSslSession:
     """Owns one OpenSSL session."""
 
-    def __init__(self, library: ctypes.PyDLL, pointer: int, context: ssl.SSLContext) -> None:
+    def __init__(self, library: ctypes.PyDLL, session_pointer: int, context: ssl.SSLContext) -> None:
         self._library = library
-        self._pointer = pointer
+        self._pointer = session_pointer
         self._context = context
-        weakref.finalize(self, library.SSL_SESSION_free, pointer)
+        weakref.finalize(self, library.SSL_SESSION_free, session_pointer)
 
     def resume_on(self, tls: ssl.SSLSocket) -> None:
         if tls.context is not self._context:

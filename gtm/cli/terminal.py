@@ -29,14 +29,14 @@ class TextConsole(Console):
         return super().render(renderable, options)
 
 
-def write_rendered(text: str) -> bool:
+def write_rendered(escaped_text: str) -> bool:
     """Write text that is already safe to standard output. Return False if the reader closed the pipe.
 
     A closed pipe, as in `gtm services | head -1`, does not change the command's exit code.
     """
     encoding = sys.stdout.encoding or "utf-8"
     try:
-        sys.stdout.write(text.encode(encoding, "backslashreplace").decode(encoding))
+        sys.stdout.write(escaped_text.encode(encoding, "backslashreplace").decode(encoding))
         sys.stdout.flush()
     except BrokenPipeError:
         # Otherwise flushing the buffer would fail again when the interpreter exits.

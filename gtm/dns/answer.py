@@ -342,7 +342,7 @@ def _opt_record(
     rcode: int = 0,
     ede: Ede | None = None,
     ede_text: str = "",
-    is_dnssec_signed: bool = False,
+    echo_compact_ok: bool = False,
 ) -> bytes:
     """Return the response's OPT record, or empty bytes if the query had none."""
     if query.edns is None:
@@ -356,7 +356,7 @@ def _opt_record(
         nsid=query.secrets.nsid,
         keepalive_s=query.secrets.keepalive_s if query.transport == "tcp" else None,
         server_cookie=query.cookie.server_cookie if query.cookie else b"",
-        is_dnssec_signed=is_dnssec_signed,
+        echo_compact_ok=echo_compact_ok,
     )
 
 
@@ -390,10 +390,10 @@ def _render(
     """
     flags = AA if result.authoritative else 0
     code, text = CAVEATS.get(result.caveat, (None, ""))
-    opt = _opt_record(query, scope_prefixlen=scope_prefixlen, ede=code, is_dnssec_signed=result.is_signed)
+    opt = _opt_record(query, scope_prefixlen=scope_prefixlen, ede=code, echo_compact_ok=result.is_signed)
     opt_with_text = (
         _opt_record(
-            query, scope_prefixlen=scope_prefixlen, ede=code, ede_text=text, is_dnssec_signed=result.is_signed
+            query, scope_prefixlen=scope_prefixlen, ede=code, ede_text=text, echo_compact_ok=result.is_signed
         )
         if text and opt
         else opt

@@ -48,9 +48,9 @@ class Forecast(Impact, frozen=True, kw_only=True):
 
 
 def overrides_of(
-    spec: DrillPlanSpec, moved_fraction: float, *, owner: str, plan_time: float, duration_s: float
+    spec: DrillPlanSpec, fraction_to_move: float, *, owner: str, plan_time: float, duration_s: float
 ) -> list[Override]:
-    """Return the overrides for the scenario's drains and withdrawals, moving `moved_fraction` of traffic."""
+    """Return the overrides for the scenario's drains and withdrawals, moving `fraction_to_move` of traffic."""
     overrides = []
     for action in spec.method:
         fault = action.provider
@@ -64,7 +64,7 @@ def overrides_of(
             created_at=plan_time,
             expires_at=plan_time + duration_s,
             service=fault.service,
-            step=moved_fraction,
+            step=fraction_to_move,
             # One step, and no second one while the phase holds.
             every_s=1e6,
             side=Side(fault.side) if isinstance(fault, WithdrawFault) and fault.side else msgspec.UNSET,

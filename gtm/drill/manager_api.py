@@ -55,18 +55,18 @@ class ManagerStatus(msgspec.Struct, frozen=True, kw_only=True):
     """One for each of `alarms`. Empty from a manager of release 0.2.0."""
 
     def blocking_alerts(
-        self, accepted_incidents: Sequence[Incident] = ()
+        self, preexisting_incidents: Sequence[Incident] = ()
     ) -> list[tuple[str, Incident | None]]:
         """Return the alerts that make a drill unsafe, each with its incident if the manager sent one.
 
-        The `accepted_incidents` are omitted, unless they have become worse.
+        The `preexisting_incidents` are omitted, unless they have become worse.
         """
         pairs = zip_longest(self.alarms, self.incidents[: len(self.alarms)])
         return [
             (alert, incident)
             for alert, incident in pairs
             if not incident
-            or not (incident.kind in _HARMLESS_KINDS or _is_among(incident, accepted_incidents))
+            or not (incident.kind in _HARMLESS_KINDS or _is_among(incident, preexisting_incidents))
         ]
 
     def accepted_incidents(self, spec: DrillPlanSpec, *, is_lab: bool) -> list[Incident]:
@@ -82,10 +82,10 @@ class ManagerStatus(msgspec.Struct, frozen=True, kw_only=True):
         ]
 
 
-def _is_among(incident: Incident, accepted_incidents: Sequence[Incident]) -> bool:
+def _is_among(incident: Incident, preexisting_incidents: Sequence[Incident]) -> bool:
     return incident.may_be_intended and any(
         incident.id == known.id and set(incident.services) <= set(known.services)
-        for known in accepted_incidents
+        for known in preexisting_incidents
     )
 
 
@@ -146,7 +146,7 @@ def unserved_sources(routes: Iterable[Mapping[str, object]]) -> list[str]:
 
 
 def unexplained_alerts(
-    status: ManagerStatus, spec: DrillPlanSpec, *, is_lab: bool, accepted_incidents: Sequence[Incident] = ()
+    status: ManagerStatus, spec: DrillPlanSpec, *, is_lab: bool, preexisting_incidents: Sequence[Incident] = ()
 ) -> list[str]:
     """Return the active alerts that the drill cannot have caused.
 
@@ -164,7 +164,7 @@ def unexplained_alerts(
     has_clock_fault = any(isinstance(fault, ClockFault) for fault in faults)
     has_backend_fault = any(isinstance(fault, BackendFault) for fault in faults)
     unexplained = []
-    for alert, incident in status.blocking_alerts(accepted_incidents):
+    for alert, incident in status.blocking_alerts(preexisting_incidents):
         words = set(alert.replace(":", " ").replace(",", " ").split())
         kind, subjects = (
             (incident.kind, _alert_clusters(incident, words))

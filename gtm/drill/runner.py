@@ -253,7 +253,7 @@ class Runner:
             is_lab = self._fault_injector.lab
             alerts = (
                 unexplained_alerts(
-                    status, drill.spec, is_lab=is_lab, accepted_incidents=self._accepted_incidents
+                    status, drill.spec, is_lab=is_lab, preexisting_incidents=self._accepted_incidents
                 )
                 if status
                 else []
@@ -309,12 +309,12 @@ class Runner:
 
     # After.
 
-    async def _undo(self, drill: "_Drill", counts_before: dict[str, measurements.GatewayCounts]) -> str:
+    async def _undo(self, drill: "_Drill", counts_before_fault: dict[str, measurements.GatewayCounts]) -> str:
         """Remove faults, then retry removing overrides for up to a minute. Return the errors, if any.
 
-        `counts_before` holds the gateways' counts from before the first phase.
+        `counts_before_fault` holds the gateways' counts from before the first phase.
         """
-        drill.counts_by_gateway = _counter_increases(counts_before, await self._gateway_counts())
+        drill.counts_by_gateway = _counter_increases(counts_before_fault, await self._gateway_counts())
         self.phase = "restoring"
         self._record_event("restoring")
         errors = []

@@ -68,15 +68,15 @@ def check_fresh(world: World, plan: RoutingPlan, cluster_filter: Collection[str]
     return rejections
 
 
-def check_failback_done(forecast: Forecast) -> list[str]:
+def check_failback_done(drill_forecast: Forecast) -> list[str]:
     """Reject a drill during failback, which would distort its measurements."""
-    if forecast.returning <= MAX_RETURNING_PERCENT:
+    if drill_forecast.returning <= MAX_RETURNING_PERCENT:
         return []
-    problem = f"{forecast.returning:g} % of the traffic is still failing back to recovered clusters"
+    problem = f"{drill_forecast.returning:g} % of the traffic is still failing back to recovered clusters"
     return [f"{problem}; wait until the ramp-up ends (`gtm status`)"]
 
 
-def check_drill(world: World, spec: DrillPlanSpec, forecast: Forecast) -> list[str]:
+def check_drill(world: World, spec: DrillPlanSpec, drill_forecast: Forecast) -> list[str]:
     """Check the forecast against the scenario's limits, and check for active overrides."""
     rejections = [
         f"{override_id} by {override.owner} is active on {override.cluster}; end it first"
@@ -95,18 +95,18 @@ def check_drill(world: World, spec: DrillPlanSpec, forecast: Forecast) -> list[s
     rejections += [
         f"{total.cluster} would carry {total.after:.0f}/s of {total.limit:.0f}/s, more than maxUtilisation "
         f"{guards.max_utilisation:.0%}"
-        for total in forecast.changes.totals
+        for total in drill_forecast.changes.totals
         if total.cluster not in affected_clusters(spec)
         and total.after > total.before
         and total.after > total.limit * guards.max_utilisation
     ]
     rejections += [
         f"{service}: {ceil(rate)}/s would exceed the remaining capacity"
-        for service, rate in forecast.changes.unserved.items()
+        for service, rate in drill_forecast.changes.unserved.items()
     ]
-    if forecast.moved.percent > 100 * guards.max_moved:
+    if drill_forecast.moved.percent > 100 * guards.max_moved:
         rejections.append(
-            f"{forecast.moved.percent:g} % of all traffic would move, more than the maxMoved of "
+            f"{drill_forecast.moved.percent:g} % of all traffic would move, more than the maxMoved of "
             f"{guards.max_moved:.0%}"
         )
     return rejections

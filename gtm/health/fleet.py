@@ -173,7 +173,7 @@ def _cluster_view(world: World, cluster_name: str, cluster: Cluster) -> ClusterV
 
 
 def _usable_gateways(
-    profile: ClusterProfile, ledger: ClusterLedger, own_vantage: Vantage | None, side: Side
+    profile: ClusterProfile, ledger: ClusterLedger, cluster_agent_vantage: Vantage | None, side: Side
 ) -> tuple[str, ...]:
     """Return the gateways that are neither withdrawn by quorum nor failing their own agent's probe.
 
@@ -181,7 +181,7 @@ def _usable_gateways(
     """
     names = gateways_with_listener(profile.gateways, side)
     not_withdrawn = tuple(name for name in names if f"{name}/{side.value}" not in ledger.gateways) or names
-    return tuple(name for name in not_withdrawn if reachable(own_vantage, (name,), side) is not False)
+    return tuple(name for name in not_withdrawn if reachable(cluster_agent_vantage, (name,), side) is not False)
 
 
 def _ramps_paused_at(world: World, ledger: ClusterLedger, state: Liveness) -> float | None:

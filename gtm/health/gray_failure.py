@@ -73,10 +73,10 @@ def evidence_of(signal: Signal, peer_signal: Signal, symptom: Symptom) -> Impair
 
 @dataclass(frozen=True, slots=True)
 class GrayFailureDetector:
-    """The tests of one service, with its thresholds. `baseline_p90_ms` is the tested cluster's usual p90."""
+    """The tests of one service, with its thresholds. `cluster_baseline_p90_ms` is the tested cluster's usual p90."""
 
     settings: GrayFailurePart
-    baseline_p90_ms: float | None = None
+    cluster_baseline_p90_ms: float | None = None
 
     def error_limit(self, usual_error_ratio: float) -> float:
         """Return the error ratio above which a cluster is impaired, if `usual_error_ratio` is the normal
@@ -99,7 +99,7 @@ class GrayFailureDetector:
             return math.inf
         return max(
             1000 * self.settings.latency,
-            self.settings.factor * max(usual_latency_ms, self.baseline_p90_ms or 0),
+            self.settings.factor * max(usual_latency_ms, self.cluster_baseline_p90_ms or 0),
         )
 
     def outliers(self, signal_by_cluster: Mapping[str, Signal]) -> list[str]:

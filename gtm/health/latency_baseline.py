@@ -19,11 +19,11 @@ ADOPT_S = 1800.0
 _DRIFT, _DRIFT_ENDS = 2.0, 1.5
 
 
-def baseline_record(usual_latency_ms: float | None, now: float) -> Impairment:
+def baseline_record(cluster_p90_ms: float | None, now: float) -> Impairment:
     """Return the record of a healthy cluster."""
-    evidence = ImpairmentEvidence(latency_ms=usual_latency_ms)
+    evidence = ImpairmentEvidence(latency_ms=cluster_p90_ms)
     return Impairment(
-        state=ImpairmentState.BASELINE, since=now, evidence=evidence, usual_latency_ms=usual_latency_ms
+        state=ImpairmentState.BASELINE, since=now, evidence=evidence, usual_latency_ms=cluster_p90_ms
     )
 
 
@@ -74,8 +74,8 @@ def next_baseline(
     )
 
 
-def _with_new_baseline(impairment: Impairment, usual_latency_ms: float, now: float) -> Impairment:
+def _with_new_baseline(impairment: Impairment, cluster_p90_ms: float, now: float) -> Impairment:
     if impairment.evidence.symptom is Symptom.LATENCY:
-        return baseline_record(usual_latency_ms, now)
-    evidence = replace(impairment.evidence, latency_ms=usual_latency_ms)
-    return replace(impairment, evidence=evidence, usual_latency_ms=usual_latency_ms, unsure_since=None)
+        return baseline_record(cluster_p90_ms, now)
+    evidence = replace(impairment.evidence, latency_ms=cluster_p90_ms)
+    return replace(impairment, evidence=evidence, usual_latency_ms=cluster_p90_ms, unsure_since=None)

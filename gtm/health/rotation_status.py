@@ -208,5 +208,5 @@ def _no_usable_gateway_reason(cluster_view: ClusterView, report: ServiceReport, 
     return Because(Reason.NOT_SERVED, {"cluster": cluster_view.name})
 
 
-def _override_reason(reason: Reason, cluster_view: ClusterView, override: Override) -> Because:
-    return Because(reason, {"cluster": cluster_view.name, "owner": override.owner, "why": override.reason})
+def _override_reason(forced_state_reason: Reason, cluster_view: ClusterView, override: Override) -> Because:
+    return Because(forced_state_reason, {"cluster": cluster_view.name, "owner": override.owner, "why": override.reason})

@@ -146,19 +146,19 @@ def for_moved_traffic(receiver_signal: Signal) -> Signal:
     return replace(receiver_signal, errors=round(receiver_signal.attempts * errors / attempts))
 
 
-def local_callers_fail_too(receiver_signals: Collection[Signal]) -> bool:
+def local_callers_fail_too(shift_receiver_signals: Collection[Signal]) -> bool:
     """Return whether the receivers' own callers share their errors, which then did not come with a shift."""
-    local = [signal.callers.get(CallerClass.LOCAL, (0, 0)) for signal in receiver_signals]
+    local = [signal.callers.get(CallerClass.LOCAL, (0, 0)) for signal in shift_receiver_signals]
     attempts, errors = sum(counts[0] for counts in local), sum(counts[1] for counts in local)
-    remote_attempts, remote_errors = _remote_counts(receiver_signals)
+    remote_attempts, remote_errors = _remote_counts(shift_receiver_signals)
     return attempts >= MIN_SAMPLE and 3 * errors * remote_attempts >= remote_errors * attempts
 
 
-def _remote_counts(signals: Collection[Signal]) -> tuple[int, int]:
+def _remote_counts(shift_receiver_signals: Collection[Signal]) -> tuple[int, int]:
     """Return the attempts and the errors of east-west and public callers."""
     remote = [
         counts
-        for signal in signals
+        for signal in shift_receiver_signals
         for caller, counts in signal.callers.items()
         if caller != CallerClass.LOCAL
     ]

@@ -161,8 +161,8 @@ class ShiftReview:
             and (not loses_requests or self._loses_requests(name, record))
         }
 
-    def _loses_requests(self, cluster: str, impairment: Impairment) -> bool:
-        signal = self._context.signal_by_cluster.get(cluster, NO_TRAFFIC)
+    def _loses_requests(self, own_or_peer_cluster: str, impairment: Impairment) -> bool:
+        signal = self._context.signal_by_cluster.get(own_or_peer_cluster, NO_TRAFFIC)
         hangs = signal.hung > self._settings.error_rate * signal.attempts
         # An overloaded cluster is slow first, so its evidence can be older than its errors.
         error_ratio = wilson_interval(signal.errors, signal.attempts, LENIENT_Z)[0]
@@ -210,7 +210,7 @@ class ShiftReview:
             self._detector, moved_traffic_signal, self._signal, self._impairment.evidence
         ):
             return True
-        detector = dataclasses.replace(self._detector, baseline_p90_ms=self._receivers_usual_ms)
+        detector = dataclasses.replace(self._detector, cluster_baseline_p90_ms=self._receivers_usual_ms)
         receivers = [replace(signal, errors=0) for signal in self._receivers_that_were_healthy]
         have_slowed = detector.have_degraded(receivers, self._impairment.evidence)
         return have_slowed and is_no_faster(detector, pool_signals(receivers), self._signal)

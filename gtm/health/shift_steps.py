@@ -140,7 +140,7 @@ class _ImpairmentTransitions:
         usual_latency_ms = self._impairment.usual_latency_ms if self._impairment else None
         if usual_latency_ms is None and self._signal is not None:
             usual_latency_ms = self._signal.usual_latency_ms
-        self._detector = dataclasses.replace(context.detector, baseline_p90_ms=usual_latency_ms)
+        self._detector = dataclasses.replace(context.detector, cluster_baseline_p90_ms=usual_latency_ms)
         self._peer_impairments = {
             cluster: record for cluster, record in impairment_by_cluster.items() if cluster != cluster_name
         }
@@ -152,9 +152,9 @@ class _ImpairmentTransitions:
     def _symptom(self, signal: Signal) -> Symptom | None:
         """Return how the cluster is worse than its peers. A slowdown that they share does not count."""
         detector = self._detector
-        if detector.baseline_p90_ms is not None:
+        if detector.cluster_baseline_p90_ms is not None:
             slowdown = shared_slowdown(self._context.signal_by_cluster, self._peer_impairments)
-            detector = dataclasses.replace(detector, baseline_p90_ms=detector.baseline_p90_ms * slowdown)
+            detector = dataclasses.replace(detector, cluster_baseline_p90_ms=detector.cluster_baseline_p90_ms * slowdown)
         return detector.compare(signal, self._peer_signal)
 
     def advance(self) -> Impairment | None:
@@ -178,7 +178,7 @@ class _ImpairmentTransitions:
         if health is TrafficHealth.UNSURE and self._context.is_idle(self._cluster):
             health = TrafficHealth.HEALTHY  # no sample will come, and the shift protects no request
         if health is not TrafficHealth.HEALTHY:
-            impairment = self._correct_trickle(impairment, is_failing=health is TrafficHealth.BAD)
+            impairment = self._correct_trickle(impairment, is_still_impaired=health is TrafficHealth.BAD)
         if health is TrafficHealth.UNSURE:
             return self._raise_share_if_unsure(impairment)
         if impairment.unsure_since is not None:
@@ -217,7 +217,7 @@ class _ImpairmentTransitions:
         is_outlier = signal is not None and self._cluster in self._context.outliers
         symptom = self._symptom(signal) if signal is not None and is_outlier else None
         if signal is not None and symptom is not None:
-            usual_ms = self._detector.baseline_p90_ms
+            usual_ms = self._detector.cluster_baseline_p90_ms
             impairment = impairment or Impairment(state=_State.BASELINE, usual_latency_ms=usual_ms)
             evidence = evidence_of(signal, self._peer_signal, symptom)
             if impairment.state is not _State.SUSPECT:
@@ -287,10 +287,10 @@ class _ImpairmentTransitions:
             return replace(impairment, percent=100, stepped_at=self._now, blocker=blocker)
         return self._step_down(impairment)
 
-    def _correct_trickle(self, impairment: Impairment, *, is_failing: bool) -> Impairment:
+    def _correct_trickle(self, impairment: Impairment, *, is_still_impaired: bool) -> Impairment:
         if impairment.state is not _State.IMPAIRED or impairment.percent != impairment.trickle:
             return impairment
-        trickle = corrected_trickle(self._context, self._cluster, impairment, is_failing=is_failing)
+        trickle = corrected_trickle(self._context, self._cluster, impairment, is_still_impaired=is_still_impaired)
         return replace(impairment, percent=trickle, trickle=trickle)
 
     def _are_peers_idle(self, signal: Signal) -> bool:

@@ -27,7 +27,7 @@ def initial_trickle(context: ShiftContext, cluster_name: str, evidence: Impairme
 
 
 def corrected_trickle(
-    context: ShiftContext, cluster_name: str, impairment: Impairment, *, is_failing: bool
+    context: ShiftContext, cluster_name: str, impairment: Impairment, *, is_still_impaired: bool
 ) -> int:
     """Return the next percentage for a cluster at its trickle, whose routes or demand may have changed.
 
@@ -45,7 +45,7 @@ def corrected_trickle(
     if round(max(planned_rps, measured_rps) / useful_rps, 2) < 1:
         raised = math.ceil(trickle * min(2.0, math.sqrt(useful_rps / planned_rps)))
         return max(trickle, min(MAX_TRICKLE, raised))
-    if is_failing and min(planned_rps, measured_rps) > EXCESS_FACTOR * needed_rps:
+    if is_still_impaired and min(planned_rps, measured_rps) > EXCESS_FACTOR * needed_rps:
         lowered = math.ceil(trickle * math.sqrt(needed_rps / planned_rps))
         return min(trickle, max(_configured_percent(context), lowered))
     return trickle

@@ -133,7 +133,7 @@ def _cluster_ledger_write(
     view_by_cluster: Mapping[str, ClusterView],
     cluster_view: ClusterView,
     fleet_electorate: Electorate,
-    witnesses_reporting_failure: Collection[str],
+    witnesses_with_failed_probe: Collection[str],
 ) -> LedgerWrite | None:
     vote_counter = _ClusterVoteCounter(
         world=world,
@@ -153,7 +153,7 @@ def _cluster_ledger_write(
         cluster_view.ledger,
         sides=_listener_withdrawals(vote_counter, tallies),
         gateways=_gateway_withdrawals(vote_counter),
-        links=_link_withdrawals(vote_counter, view_by_cluster, witnesses_reporting_failure),
+        links=_link_withdrawals(vote_counter, view_by_cluster, witnesses_with_failed_probe),
         lost=_lost_withdrawal(vote_counter, tallies),
     )
     if new_ledger == cluster_view.ledger:
@@ -209,14 +209,14 @@ def _update_withdrawals(
 def _link_withdrawals(
     vote_counter: _ClusterVoteCounter,
     view_by_cluster: Mapping[str, ClusterView],
-    witnesses_reporting_failure: Collection[str],
+    witnesses_with_failed_probe: Collection[str],
 ) -> dict[str, Withdrawal]:
     """Return the sources that cannot reach any ingress gateway, by a valid vote of their own agent."""
     view = vote_counter.cluster_view
     gateway_names = gateways_with_listener(vote_counter.profile.gateways, Side.INGRESS)
     withdrawals = dict(view.ledger.links)
     change_count = 0
-    for source in sorted({*withdrawals, *witnesses_reporting_failure}):
+    for source in sorted({*withdrawals, *witnesses_with_failed_probe}):
         is_reachable = (
             vote_counter.probe_result(source, gateway_names, Side.INGRESS)
             if source in vote_counter.electorate.completed_round_by_voter

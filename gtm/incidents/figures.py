@@ -22,7 +22,7 @@ class SilentClusters(NamedTuple):
     """The clusters whose agents do not report."""
 
     stale: frozenset[str] = frozenset()
-    lost: frozenset[str] = frozenset()
+    lost_by_quorum: frozenset[str] = frozenset()
 
     @classmethod
     def of(cls, plan: RoutingPlan) -> "SilentClusters":
@@ -31,11 +31,11 @@ class SilentClusters(NamedTuple):
         def having(liveness: Liveness) -> frozenset[str]:
             return frozenset(name for name, verdict in plan.clusters.items() if verdict.liveness is liveness)
 
-        return cls(stale=having(Liveness.STALE), lost=having(Liveness.LOST))
+        return cls(stale=having(Liveness.STALE), lost_by_quorum=having(Liveness.LOST))
 
     def includes(self, cluster: str) -> bool:
         """Return whether a cluster is STALE or LOST."""
-        return cluster in self.stale or cluster in self.lost
+        return cluster in self.stale or cluster in self.lost_by_quorum
 
 
 def current_demand(demand: Demand, silent_clusters: SilentClusters) -> Demand:
@@ -45,7 +45,7 @@ def current_demand(demand: Demand, silent_clusters: SilentClusters) -> Demand:
 
 def demand_in_effect(demand: Demand, silent_clusters: SilentClusters) -> Demand:
     """Return the demand that weights planned shares."""
-    return {cluster: reports for cluster, reports in demand.items() if cluster not in silent_clusters.lost}
+    return {cluster: reports for cluster, reports in demand.items() if cluster not in silent_clusters.lost_by_quorum}
 
 
 def current_signals(world: World, service: ServiceKey, silent_clusters: SilentClusters) -> dict[str, Signal]:
@@ -65,7 +65,7 @@ def live_routes(service: ServicePlan, silent_clusters: SilentClusters) -> list[R
     return [
         route
         for route in service.routes
-        if route.source.kind is SourceKind.CLIENTS or route.source.name not in silent_clusters.lost
+        if route.source.kind is SourceKind.CLIENTS or route.source.name not in silent_clusters.lost_by_quorum
     ]
 
 

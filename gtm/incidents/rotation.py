@@ -152,9 +152,9 @@ def _out_of_rotation(
     service: ServicePlan,
     ledger: ServiceLedger,
     cluster: str,
-    cluster_accesses: Sequence[str],
+    ledger_entry_keys: Sequence[str],
 ) -> _RotationState | None:
-    out = {path: ledger.out[path] for path in cluster_accesses if path in ledger.out}
+    out = {path: ledger.out[path] for path in ledger_entry_keys if path in ledger.out}
     failures = {path: record for path, record in out.items() if record.reason not in DELIBERATE_ABSENCES}
     if not failures:
         grouped = [record.at for record in out.values() if record.reason == Reason.GROUPED]
@@ -191,24 +191,24 @@ def _is_standby(spec: GlobalServiceSpec, service: ServicePlan, cluster: str) -> 
 
 
 def _failed_recently(
-    world: World, key: ServiceKey, ledger: ServiceLedger, cluster: str, cluster_accesses: Sequence[str]
+    world: World, key: ServiceKey, ledger: ServiceLedger, cluster: str, ledger_entry_keys: Sequence[str]
 ) -> bool:
     """Return whether a recorded failure is newer than the end of the cluster's last override."""
     ended = world.cleared[cluster].at if cluster in world.cleared else {}
     override_ended_at = max(ended.get("", 0.0), ended.get(str(key), 0.0))
     return any(
-        ledger.penalty[path][0] >= override_ended_at for path in cluster_accesses if path in ledger.penalty
+        ledger.penalty[path][0] >= override_ended_at for path in ledger_entry_keys if path in ledger.penalty
     )
 
 
 def _ramp_up_state(
-    now: float, spec: GlobalServiceSpec, ledger: ServiceLedger, cluster_accesses: Sequence[str]
+    now: float, spec: GlobalServiceSpec, ledger: ServiceLedger, ledger_entry_keys: Sequence[str]
 ) -> _RotationState | None:
     ramp = spec.routing.ramp
-    starts = [ledger.returned[path] for path in cluster_accesses if path in ledger.returned]
+    starts = [ledger.returned[path] for path in ledger_entry_keys if path in ledger.returned]
     levels = [StepRamp(start, ramp.step, ramp.every).percent(now) for start in starts]
     level = min(
-        [*levels, *(ledger.held[path] for path in cluster_accesses if path in ledger.held)], default=100
+        [*levels, *(ledger.held[path] for path in ledger_entry_keys if path in ledger.held)], default=100
     )
     if level >= 100:
         return None

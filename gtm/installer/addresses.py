@@ -24,8 +24,8 @@ FleetAddresses = Mapping[str, ClusterAddresses]
 """Addresses by cluster name."""
 
 
-def host_port(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+def host_port(unbracketed_host: str, port: int) -> str:
+    return f"[{unbracketed_host}]:{port}" if ":" in unbracketed_host else f"{unbracketed_host}:{port}"
 
 
 async def read_addresses(cluster: ClusterClient) -> ClusterAddresses:

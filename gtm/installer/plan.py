@@ -226,7 +226,7 @@ def _endpoint_errors(fleet: FleetFile, state_by_cluster: FleetState) -> Iterator
 
 def _check_quorum(
     state_by_cluster: FleetState,
-    removed_members: Collection[FleetMember],
+    removed_clusters: Collection[FleetMember],
     forgotten_clusters: Collection[str],
 ) -> None:
     if not any(state.workload_values(MANAGER) for state in state_by_cluster.values()):
@@ -234,7 +234,7 @@ def _check_quorum(
             "the file keeps none of the installed control plane clusters, which would break etcd's quorum. "
             "Nothing was changed. Add the new clusters first, then remove the old ones one at a time."
         )
-    leaving = sorted(member.name for member in removed_members if member.addresses.etcd)
+    leaving = sorted(member.name for member in removed_clusters if member.addresses.etcd)
     staying_count = sum(1 for state in state_by_cluster.values() if state.etcd_member)
     if not leaving or staying_count > len(leaving):
         return

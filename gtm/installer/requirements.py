@@ -63,13 +63,13 @@ def _usable_storage_classes(storage_objects: Sequence[Manifest]) -> Iterator[str
             yield item["spec"].get("storageClassName", "")
 
 
-def image_errors(manifests: Sequence[Manifest], secret_names: Collection[str]) -> Iterator[str]:
+def image_errors(manifests: Sequence[Manifest], existing_secret_names: Collection[str]) -> Iterator[str]:
     pods = list(pod_specs(manifests))
     for image in sorted({container["image"] for pod in pods for container in pod["containers"]}):
         if not _IMAGE_REFERENCE.fullmatch(image):
             yield f"{image} is not a valid image name. Write the repository in lower case, without a tag."
     for name in sorted({secret["name"] for pod in pods for secret in pod.get("imagePullSecrets", ())}):
-        if name not in secret_names:
+        if name not in existing_secret_names:
             yield f"the image pull Secret {name} is missing. Create it in the fleet's namespace."
 
 
@@ -87,11 +87,11 @@ def quoting_errors(manifests: Sequence[Manifest]) -> Iterator[str]:
                         )
 
 
-def sidecar_ca_errors(manifests: Sequence[Manifest], secret_names: Collection[str]) -> Iterator[str]:
+def sidecar_ca_errors(manifests: Sequence[Manifest], existing_secret_names: Collection[str]) -> Iterator[str]:
     for pod in pod_specs(manifests):
         for volume in pod.get("volumes") or ():
             name = volume.get("secret", {}).get("secretName")
-            if volume["name"] == "sidecars-ca" and name and name not in secret_names:
+            if volume["name"] == "sidecars-ca" and name and name not in existing_secret_names:
                 yield (
                     f"the Secret {name} (agent.sidecarsCaSecret) is missing, so the agent would not start. "
                     "Create it in the fleet's namespace (see docs/guides/sidecars.md)."

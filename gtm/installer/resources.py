@@ -152,9 +152,9 @@ def _witnesses(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddresses) 
     ]
 
 
-def _name_server(fleet: FleetFile, cluster_name: str, host: str) -> str:
+def _name_server(fleet: FleetFile, cluster_name: str, dns_load_balancer_host: str) -> str:
     """An NS record must not point to an alias (RFC 2181, section 10.3), so a host name is used directly."""
-    return f"ns-{cluster_name}.{fleet.zone_origin}" if is_address(host) else host
+    return f"ns-{cluster_name}.{fleet.zone_origin}" if is_address(dns_load_balancer_host) else dns_load_balancer_host
 
 
 def _resource(kind: str, name: str, spec: Manifest) -> Manifest:

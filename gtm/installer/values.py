@@ -108,18 +108,18 @@ def with_initial_cluster(
     return changed
 
 
-def process_names(fleet: FleetFile, spec: FleetCluster, role: str) -> list[str]:
+def process_names(fleet: FleetFile, spec: FleetCluster, control_plane_role: str) -> list[str]:
     """Return the names of a control plane cluster's processes with the role `manager` or `dns`."""
-    return release_process_names(spec.name, merge_values(fleet.values.manager, spec.values.manager), role)
+    return release_process_names(spec.name, merge_values(fleet.values.manager, spec.values.manager), control_plane_role)
 
 
-def release_process_names(cluster_name: str, values: HelmValues, role: str) -> list[str]:
-    section = MANAGER.with_defaults(values)[role]
+def release_process_names(cluster_name: str, values: HelmValues, control_plane_role: str) -> list[str]:
+    section = MANAGER.with_defaults(values)[control_plane_role]
     # The chart's schema rejects values of other types, with a better message than a failure here.
     if not isinstance(section, dict) or not isinstance(section["replicas"], int):
         return []
     replicas = section["replicas"] if section.get("enabled", True) else 0
-    return [f"{cluster_name}-{MANAGER.name}-{role}-{ordinal}" for ordinal in range(replicas)]
+    return [f"{cluster_name}-{MANAGER.name}-{control_plane_role}-{ordinal}" for ordinal in range(replicas)]
 
 
 def _identity_provider(overrides: HelmValues) -> str:

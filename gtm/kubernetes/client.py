@@ -213,13 +213,13 @@ def watch_path(collection_path: str, label_selector: str, resource_version: str,
 
 
 async def _call(
-    api_client: "ApiClient", method: str, path: str, headers: dict[str, str], body: object, timeout_s: float
+    kubernetes_client: "ApiClient", method: str, path: str, headers: dict[str, str], body: object, timeout_s: float
 ) -> aiohttp.ClientResponse:
-    method, url, headers, body, _ = await api_client.param_serialize(
+    method, url, headers, body, _ = await kubernetes_client.param_serialize(
         method, path, header_params=headers, body=body, auth_settings=["BearerToken"]
     )
     timeout = aiohttp.ClientTimeout(total=timeout_s, sock_connect=5.0)
-    result = await api_client.call_api(method, url, headers, body, _request_timeout=timeout)
+    result = await kubernetes_client.call_api(method, url, headers, body, _request_timeout=timeout)
     response: aiohttp.ClientResponse = result.response
     return response
 

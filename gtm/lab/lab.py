@@ -84,7 +84,7 @@ class Lab:
         self.topology: Topology = make_topology(ports)
         if enable_sidecars:
             self.topology = with_sidecars(self.topology, ports)
-        self.processes = ProcessTable(self._token, pid_dir=directory / "pids", on_exit=self._report_exit)
+        self.processes = ProcessTable(self._token, pid_dir=directory / "pids", on_unexpected_exit=self._report_exit)
         self.explanation: list[dict[str, str]] = []
         """The lines of `gtm explain shop/web` at the last successful call of `explain`."""
         self.links = ClusterLinks(self.topology, self._token)
@@ -418,7 +418,7 @@ class Lab:
         ):
             return response.status == 200
 
-    async def _wait_until_ready(self, component: str, is_ready: Callable[[], Awaitable[bool]]) -> None:
+    async def _wait_until_ready(self, waiting_for: str, is_ready: Callable[[], Awaitable[bool]]) -> None:
         """Poll until `is_ready` is true. Raise LabError if a process exits or `ready_timeout_s` passes."""
         reason = ""
         try:
@@ -434,7 +434,7 @@ class Lab:
                     await asyncio.sleep(_RETRY_S)
         except TimeoutError as error:
             raise LabError(
-                f"{component} didn't become ready in {self.ready_timeout_s:.0f} s: {reason}"
+                f"{waiting_for} didn't become ready in {self.ready_timeout_s:.0f} s: {reason}"
             ) from error
 
     def _write_context(self) -> None:

@@ -70,7 +70,7 @@ class ProcessExit:
 class ProcessTable:
     """All processes of one lab, by name.
 
-    While a process runs, `pid_dir` holds its PID in NAME.pid. `on_exit` is called for each unexpected exit.
+    While a process runs, `pid_dir` holds its PID in NAME.pid. `on_unexpected_exit` is called for each unexpected exit.
     """
 
     def __init__(
@@ -78,11 +78,11 @@ class ProcessTable:
         lab_id: str,
         *,
         pid_dir: Path | None = None,
-        on_exit: Callable[[ProcessExit], None] = lambda _exit: None,
+        on_unexpected_exit: Callable[[ProcessExit], None] = lambda _exit: None,
     ) -> None:
         self._lab_id = lab_id
         self._pid_dir = pid_dir
-        self._on_exit = on_exit
+        self._on_exit = on_unexpected_exit
         self.specs: dict[str, ProcessSpec] = {}
         """The specs of all processes ever started."""
         self.unexpected_exits: list[ProcessExit] = []

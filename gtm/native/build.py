@@ -47,13 +47,13 @@ class NativeLibrary:
         self,
         output_path: Path,
         extra_sources: Sequence[Path] = (),
-        compiler_flags: Sequence[str] = (*FLAGS, "-shared"),
+        all_compiler_flags: Sequence[str] = (*FLAGS, "-shared"),
     ) -> None:
         """Compile the sources and `extra_sources` into `output_path`.
 
         Raises NotBuilt with the compiler's output.
         """
-        command = [find_compiler(), *compiler_flags, f"-I{self.directory}", "-o", str(output_path)]
+        command = [find_compiler(), *all_compiler_flags, f"-I{self.directory}", "-o", str(output_path)]
         process = subprocess.run(
             [*command, *map(str, (*self.sources(), *extra_sources))],
             capture_output=True,

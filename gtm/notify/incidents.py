@@ -94,16 +94,16 @@ class IncidentAnnouncer:
 
     def _due_messages(
         self,
-        pending_incidents: "_PendingIncidents",
+        open_incidents: "_PendingIncidents",
         must_wait: Callable[[Incident], bool],
         monotonic_s: float,
     ) -> Iterator[Message]:
-        """Yield a message for each kind that is due. Only consumed messages change `pending_incidents`."""
-        for kind, group in _by_kind(pending_incidents.unannounced(), must_wait).items():
+        """Yield a message for each kind that is due. Only consumed messages change `open_incidents`."""
+        for kind, group in _by_kind(open_incidents.unannounced(), must_wait).items():
             pause_s = self._wait_s if group[0].severity is IncidentSeverity.CRITICAL else self._quiet_s
             if kind not in self._announced_at or monotonic_s >= self._announced_at[kind] + pause_s:
-                yield pending_incidents.announce(opening_message(group), group)
-        unseen = pending_incidents.unseen()
+                yield open_incidents.announce(opening_message(group), group)
+        unseen = open_incidents.unseen()
         self._unseen_since = {
             incident.id: self._unseen_since.get(incident.id, monotonic_s) for incident in unseen
         }
@@ -112,7 +112,7 @@ class IncidentAnnouncer:
         ending = [incident for incident in unseen if quiet_s[incident.id] >= self._quiet_s / 2]
         for group in _by_kind(ending, must_wait).values():
             if any(quiet_s[incident.id] >= self._quiet_s for incident in group):
-                yield pending_incidents.resolve(group)
+                yield open_incidents.resolve(group)
 
     def _note_sightings(
         self,

@@ -66,9 +66,9 @@ def one_line(text: str) -> str:
     return line if len(line) <= MAX_TEXT else line[: MAX_TEXT - 1] + "…"
 
 
-def distinct_lines(texts: Iterable[str]) -> tuple[str, ...]:
+def distinct_lines(candidate_lines: Iterable[str]) -> tuple[str, ...]:
     """Return the distinct texts that are not empty, each as one line."""
-    return tuple(dict.fromkeys(filter(None, map(one_line, texts))))
+    return tuple(dict.fromkeys(filter(None, map(one_line, candidate_lines))))
 
 
 def webhook_body(notification: Notification) -> bytes:

@@ -94,12 +94,12 @@ class LoadedManifest:
 
     documents: list[Document]
     findings: list[Finding]
-    source_by_document: Mapping[str, TextDocument]
+    parsed_yaml_by_document: Mapping[str, TextDocument]
     _lines: dict[str, dict[str, int]] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def locate(self, finding: Finding) -> Finding:
         """Return the finding with the line number of its field, or of the nearest parent that is present."""
-        source = self.source_by_document.get(finding.document)
+        source = self.parsed_yaml_by_document.get(finding.document)
         if finding.line is not None or source is None:
             return finding
         if finding.document not in self._lines:

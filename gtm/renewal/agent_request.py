@@ -87,7 +87,7 @@ def sign_request(
 
 
 def accept_response(
-    identity_secret: IdentitySecret, encoded_exchange: bytes, ca: CaSecret, now: datetime
+    identity_secret: IdentitySecret, encoded_exchange: bytes, control_plane_trust_bundle: CaSecret, now: datetime
 ) -> IdentitySecret:
     """Return the renewed identity, or the old one unless the value is a valid certificate for its request."""
     if identity_secret.pending_key is None:
@@ -97,7 +97,7 @@ def accept_response(
         spiffe_id = check_leaf(certificate, now)
     except WireError:
         return identity_secret
-    if spiffe_id != identity_secret.spiffe_id or not chains_to_anchor([certificate], ca.roots):
+    if spiffe_id != identity_secret.spiffe_id or not chains_to_anchor([certificate], control_plane_trust_bundle.roots):
         return identity_secret
     if certificate.public_key() != identity_secret.pending_key.public_key():
         return identity_secret

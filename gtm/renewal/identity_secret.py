@@ -62,7 +62,7 @@ class IdentitySecret:
             identity_kind,
             identity_name,
             Path(),
-            dns_names=dns_names,
+            extra_dns_names=dns_names,
             ip_addresses=ip_addresses,
         )
         try:

@@ -38,11 +38,11 @@ def track_failures(
     return updated
 
 
-def describe_failures(failures: EndpointFailures, now: float) -> str:
+def describe_failures(outage_history: EndpointFailures, now: float) -> str:
     """Return why these failures end the rollout, or an empty string if they do not."""
-    if failures.count >= MAX_FAILURES:
-        return f"had no healthy endpoint {failures.count} times"
-    if failures.is_failing and now - failures.changed_at >= DEADLINE_S:
+    if outage_history.count >= MAX_FAILURES:
+        return f"had no healthy endpoint {outage_history.count} times"
+    if outage_history.is_failing and now - outage_history.changed_at >= DEADLINE_S:
         return f"had no healthy endpoint for {DEADLINE_S / 60:.0f} minutes"
     return ""
 

@@ -204,12 +204,12 @@ def _is_pending(world: World, key: ServiceKey, planned_service: PlannedService) 
 def _plan_services(
     fleet: FleetInputs,
     keys_to_replan: Iterable[ServiceKey],
-    results_to_prune: Mapping[ServiceKey, PlannedService],
+    plans_for_removals_only: Mapping[ServiceKey, PlannedService],
 ) -> dict[ServiceKey, PlannedService]:
     services = [fleet.service_inputs(key) for key in keys_to_replan]
     planned = {}
     for service, candidates in _with_candidates(services, fleet):
-        previous_result = results_to_prune.get(service.key)
+        previous_result = plans_for_removals_only.get(service.key)
         previous = (
             previous_result.plan
             if previous_result is not None and previous_result.cluster_names == service.cluster_names
@@ -219,7 +219,7 @@ def _plan_services(
         impaired = (
             review_impairments(service, candidates, fleet, result.plan.routes) if result.is_complete else None
         )
-        write = service_write(fleet.world, service, candidates, result.settled_shares, impaired)
+        write = service_write(fleet.world, service, candidates, result.shares_to_record, impaired)
         planned[service.key] = PlannedService(
             cluster_names=service.cluster_names,
             plan=result.plan,
@@ -284,7 +284,7 @@ def _replan_under_ceilings(
         planned_services[key] = PlannedService(
             cluster_names=service.cluster_names,
             plan=result.plan,
-            ledger_write=service_write(fleet.world, service, candidates, result.settled_shares, impaired),
+            ledger_write=service_write(fleet.world, service, candidates, result.shares_to_record, impaired),
             unconstrained_load_by_ceiling=planned_services[key].unconstrained_load_by_ceiling,
             was_solved_under_ceilings=True,
         )

@@ -118,7 +118,7 @@ def _is_fully_eligible(service: ServiceInputs, cluster_name: str) -> bool:
     view = service.cluster_views[cluster_name]
     counts = service.counts_by_cluster[cluster_name]
     if (
-        service.has_rotation_history
+        service.has_recorded_disruption
         or service.active_overrides[cluster_name] is not NO_OVERRIDES
         or service.spec.routing.policy is not None
     ):
@@ -192,8 +192,8 @@ def build_candidate(
     )
 
 
-def _was_last_in_rotation(service: ServiceInputs, cluster_access: str, overrides: ActiveOverrides) -> bool:
-    absence = service.ledger.out.get(cluster_access)
+def _was_last_in_rotation(service: ServiceInputs, cluster_access_key: str, overrides: ActiveOverrides) -> bool:
+    absence = service.ledger.out.get(cluster_access_key)
     is_recent = absence is None or is_in_shared_outage(absence, service.spec, service.now)
     return is_recent and drain_percent(overrides, service.now) > 0
 
@@ -235,13 +235,13 @@ def rotation_status(
     return status
 
 
-def _apply_policy(service: ServiceInputs, view: ClusterView, status: RotationStatus) -> RotationStatus:
+def _apply_policy(service: ServiceInputs, cluster_view: ClusterView, status: RotationStatus) -> RotationStatus:
     """Apply the service's placement policy. Even force-up cannot enable a forbidden cluster."""
     policy = service.spec.routing.policy
-    if policy is None or not policy.forbids(view.name, view.region):
+    if policy is None or not policy.forbids(cluster_view.name, cluster_view.region):
         return status
-    rule = f"region {view.region}" if policy.forbids_region(view.region) else "clusters"
-    because = Because(Reason.FORBIDDEN, {"cluster": view.name, "policy": rule})
+    rule = f"region {cluster_view.region}" if policy.forbids_region(cluster_view.region) else "clusters"
+    because = Because(Reason.FORBIDDEN, {"cluster": cluster_view.name, "policy": rule})
     return RotationStatus(is_in_rotation=False, is_usable_when_all_down=False, because=because)
 
 
@@ -273,120 +273,120 @@ def drain_ramp(overrides: ActiveOverrides, drain_index: int = 0) -> StepRamp:
 
 
 def cancelled_drain_percent(
-    service: ServiceInputs, overrides: ActiveOverrides, cluster_access: str
+    service: ServiceInputs, overrides: ActiveOverrides, cluster_access_key: str
 ) -> int | None:
     """Return the level of a drain that ended early and is not yet recorded as undone, or None."""
-    drain_schedule = service.ledger.drains.get(cluster_access)
+    drain_schedule = service.ledger.drains.get(cluster_access_key)
     if drain_schedule is None or overrides.drains:
         return None
-    cluster_name, _, access = cluster_access.partition("/")
+    cluster_name, _, access = cluster_access_key.partition("/")
     return max(
         1,
         min(
-            ramp_percent(service, service.view(cluster_name, Access(access)), cluster_access),
+            ramp_percent(service, service.view(cluster_name, Access(access)), cluster_access_key),
             100 - StepRamp(*drain_schedule).percent(service.now),
         ),
     )
 
 
-def recovery_ramp(service: ServiceInputs, cluster_access: str) -> StepRamp | None:
+def recovery_ramp(service: ServiceInputs, cluster_access_key: str) -> StepRamp | None:
     """Return the ramp-up of a recovered cluster, or None if it has none."""
-    since = service.ledger.returned.get(cluster_access)
-    if since is None or cluster_access in service.ledger.out:
+    since = service.ledger.returned.get(cluster_access_key)
+    if since is None or cluster_access_key in service.ledger.out:
         return None
     return StepRamp(since, service.spec.routing.ramp.step, service.spec.routing.ramp.every)
 
 
-def ramp_percent(service: ServiceInputs, view: ClusterView, cluster_access: str) -> int:
+def ramp_percent(service: ServiceInputs, cluster_view: ClusterView, cluster_access_key: str) -> int:
     """Return the progress of a ramp-up. The ramp pauses while the cluster's agent is silent."""
-    if cluster_access in service.ledger.held:
-        return max(1, min(100, service.ledger.held[cluster_access]))
-    ramp = recovery_ramp(service, cluster_access)
+    if cluster_access_key in service.ledger.held:
+        return max(1, min(100, service.ledger.held[cluster_access_key]))
+    ramp = recovery_ramp(service, cluster_access_key)
     if ramp is None:
         return 100
     return ramp.percent(
-        service.now if view.ramps_paused_at is None else min(service.now, view.ramps_paused_at)
+        service.now if cluster_view.ramps_paused_at is None else min(service.now, cluster_view.ramps_paused_at)
     )
 
 
 def failback_blocker(
-    service: ServiceInputs, view: ClusterView, cluster_access: str, overrides: ActiveOverrides
+    service: ServiceInputs, cluster_view: ClusterView, cluster_access_key: str, overrides: ActiveOverrides
 ) -> Because | None:
     """Return why a recovered cluster may not fail back yet, or None if it may.
 
     `gtm.routing.ledger_updates` overrides this when no other cluster is in rotation.
     """
-    values = {"cluster": view.name}
+    values = {"cluster": cluster_view.name}
     if overrides.force_up is not None:
         return None
-    if view.ramps_paused_at is not None:
+    if cluster_view.ramps_paused_at is not None:
         return Because(Reason.AWAITING_FAILBACK, values | {"failback": "its agent is silent"})
-    absence = service.ledger.out.get(cluster_access)
+    absence = service.ledger.out.get(cluster_access_key)
     if absence is not None and (
         absence.reason in DELIBERATE_ABSENCES or is_in_shared_outage(absence, service.spec, service.now)
     ):
         return None
-    reusable_at = reuse_at(service.ledger.penalty.get(cluster_access))
+    reusable_at = reuse_at(service.ledger.penalty.get(cluster_access_key))
     if reusable_at is not None and service.now < reusable_at:
         return Because(Reason.DAMPED, values)
-    dwell_ends_at = dwell_until(service, cluster_access)
+    dwell_ends_at = dwell_until(service, cluster_access_key)
     if dwell_ends_at is not None and service.now < dwell_ends_at:
         return Because(Reason.DWELLS, values | {"dwell": render_duration(service.spec.routing.dwell or 0)})
     failback = service.spec.routing.failback
     if failback == "manual":
         return Because(Reason.AWAITING_FAILBACK, values | {"failback": "manual"})
     if isinstance(failback, DelayedFailback):
-        due_at = failback_at(service, cluster_access)
+        due_at = failback_at(service, cluster_access_key)
         if due_at is None or service.now < due_at:
             after = f"after {render_duration(failback.after)}"
             return Because(Reason.AWAITING_FAILBACK, values | {"failback": after})
     return None
 
 
-def dwell_until(service: ServiceInputs, cluster_access: str) -> float | None:
+def dwell_until(service: ServiceInputs, cluster_access_key: str) -> float | None:
     """Return when an excluded cluster's dwell time ends, or None if none applies."""
-    absence = service.ledger.out.get(cluster_access)
+    absence = service.ledger.out.get(cluster_access_key)
     dwell = service.spec.routing.dwell
     return absence.at + dwell if absence is not None and dwell is not None else None
 
 
-def failback_at(service: ServiceInputs, cluster_access: str) -> float | None:
+def failback_at(service: ServiceInputs, cluster_access_key: str) -> float | None:
     """Return when a delayed failback is due, or None if there is none or the recovery is not yet recorded."""
     failback = service.spec.routing.failback
-    since = service.ledger.returned.get(cluster_access)
-    if not isinstance(failback, DelayedFailback) or since is None or cluster_access not in service.ledger.out:
+    since = service.ledger.returned.get(cluster_access_key)
+    if not isinstance(failback, DelayedFailback) or since is None or cluster_access_key not in service.ledger.out:
         return None
     return since + failback.after
 
 
 def _phase(
     service: ServiceInputs,
-    view: ClusterView,
-    cluster_access: str,
+    cluster_view: ClusterView,
+    cluster_access_key: str,
     status: RotationStatus,
     overrides: ActiveOverrides,
 ) -> tuple[RotationPhase, int, Because | None]:
     if not status.is_in_rotation:
         return RotationPhase.OUT, 0, status.because
-    if overrides is NO_OVERRIDES and not service.has_rotation_history:
+    if overrides is NO_OVERRIDES and not service.has_recorded_disruption:
         return RotationPhase.IN, 100, status.because
-    values = {"cluster": view.name}
+    values = {"cluster": cluster_view.name}
     remaining_percent = drain_percent(overrides, service.now)
     if remaining_percent <= 0:
         return RotationPhase.DRAINED, 0, Because(Reason.DRAINED, values)
-    if cluster_access in service.ledger.out:
-        because = failback_blocker(service, view, cluster_access, overrides) or Because(
+    if cluster_access_key in service.ledger.out:
+        because = failback_blocker(service, cluster_view, cluster_access_key, overrides) or Because(
             Reason.RETURN_UNRECORDED, values
         )
         return RotationPhase.HELD, 0, because
-    cancelled_percent = cancelled_drain_percent(service, overrides, cluster_access)
+    cancelled_percent = cancelled_drain_percent(service, overrides, cluster_access_key)
     if cancelled_percent is not None:
         return (
             RotationPhase.IN,
             cancelled_percent,
             Because(Reason.RAMPING, values | {"percent": str(cancelled_percent)}),
         )
-    ramped_percent = ramp_percent(service, view, cluster_access)
+    ramped_percent = ramp_percent(service, cluster_view, cluster_access_key)
     percent = max(1, ramped_percent * remaining_percent // 100)
     if remaining_percent < 100:
         return RotationPhase.IN, percent, Because(Reason.DRAINING, values | {"percent": str(percent)})

@@ -195,7 +195,7 @@ class _ServiceView:
     service: ServiceInputs
     fleet: FleetInputs
     routes: Sequence[Route]
-    ramp_percent_by_cluster: Mapping[str, int]
+    allowed_percent_by_cluster: Mapping[str, int]
     """The ramp or drain level of each cluster in rotation."""
     signal_by_cluster: Mapping[str, Signal]
 
@@ -254,7 +254,7 @@ class _ServiceView:
             receivers.update(targets or fallbacks[:1])
         return sorted(receivers)
 
-    def min_percent_for_share(self, cluster_name: str, remaining_fraction: float) -> int:
+    def min_percent_for_share(self, cluster_name: str, kept_request_fraction: float) -> int:
         """Return the lowest percentage that leaves a cluster with this fraction of its requests.
 
         DNS and then the cluster's gateway both reduce public requests, unless other gateways send some back.
@@ -264,7 +264,7 @@ class _ServiceView:
         sources = [route.source for route in self._routes_to(cluster_name)]
         # DNS sends no clients to the gateway of a cluster that is out of rotation.
         source_cluster_count = sum(
-            source.kind is SourceKind.CLUSTER and source.name in self.ramp_percent_by_cluster
+            source.kind is SourceKind.CLUSTER and source.name in self.allowed_percent_by_cluster
             for source in sources
         )
         if signal is not None and source_cluster_count == 1:
@@ -275,7 +275,7 @@ class _ServiceView:
         for percent in range(1, 100):
             if (
                 percent * (1 - public_fraction + public_fraction * percent / 100)
-                >= 100 * remaining_fraction - 1e-9
+                >= 100 * kept_request_fraction - 1e-9
             ):
                 return percent
         return 100
@@ -290,7 +290,7 @@ class _ServiceView:
             allowed.update(*(clusters for clusters in choices if cluster_name in clusters))
         sharing_clusters = [
             cluster
-            for cluster in self.ramp_percent_by_cluster
+            for cluster in self.allowed_percent_by_cluster
             if cluster == cluster_name or cluster in allowed or not routes
         ]
         receiving_clusters = [
@@ -299,7 +299,7 @@ class _ServiceView:
             if cluster != cluster_name and cluster not in excluded_receivers
         ]
         # A shift that is not in `excluded_receivers` gives way to this one, so its cluster counts in full.
-        percent_by_cluster = {**self.ramp_percent_by_cluster, **dict.fromkeys(self._shifted_clusters, 100)}
+        percent_by_cluster = {**self.allowed_percent_by_cluster, **dict.fromkeys(self._shifted_clusters, 100)}
         endpoints = {
             cluster: service.counts_by_cluster[cluster].healthy * percent_by_cluster[cluster] / 100
             for cluster in receiving_clusters

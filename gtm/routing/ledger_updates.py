@@ -83,12 +83,12 @@ def service_write(
     world: World,
     service: ServiceInputs,
     candidates: CandidateClusters,
-    settled_shares: BudgetedShares | msgspec.UnsetType | None = None,
+    shares_to_record: BudgetedShares | msgspec.UnsetType | None = None,
     impairment_by_cluster: Mapping[str, Impairment] | None = None,
 ) -> LedgerWrite | None:
     """Return the next ledger write for one service, or None if the ledger is up to date.
 
-    `settled_shares` holds the settled shares to record. UNSET clears them, and None leaves them unchanged.
+    `shares_to_record` holds the settled shares to record. UNSET clears them, and None leaves them unchanged.
     `impairment_by_cluster` holds the gray failures to record, and None leaves those unchanged.
     """
     old_ledger = service.ledger
@@ -100,18 +100,18 @@ def service_write(
         dict(old_ledger.held),
         dict(old_ledger.declined),
         dict(old_ledger.drains),
-        old_ledger.settled if settled_shares is None else settled_shares,
+        old_ledger.settled if shares_to_record is None else shares_to_record,
     )
-    if settled_shares is not None:
+    if shares_to_record is not None:
         ledger_builder.change_reasons.append(
-            "settled shares cleared" if settled_shares is msgspec.UNSET else "settled shares moved one step"
+            "settled shares cleared" if shares_to_record is msgspec.UNSET else "settled shares moved one step"
         )
     _forget_undeclared(ledger_builder)
     for candidate in candidates.values():
         if len(ledger_builder.changed_clusters) >= MAX_CLUSTERS_PER_WRITE:
             break
         if (
-            service.has_rotation_history
+            service.has_recorded_disruption
             or candidate.phase is not RotationPhase.IN
             or candidate.allowed_share_percent < 100
         ):
@@ -188,73 +188,73 @@ def _transition(
 
 
 def _record_removal(
-    ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, cluster_access: str, reason: Reason
+    ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, cluster_access_key: str, reason: Reason
 ) -> None:
     now = ledger_builder.service.now
-    absence = ledger_builder.absence_by_cluster_access.get(cluster_access)
+    absence = ledger_builder.absence_by_cluster_access.get(cluster_access_key)
     if absence is None:
-        ledger_builder.absence_by_cluster_access[cluster_access] = OutOfRotation(at=now, reason=reason.value)
+        ledger_builder.absence_by_cluster_access[cluster_access_key] = OutOfRotation(at=now, reason=reason.value)
         if reason.value not in DELIBERATE_ABSENCES:
-            ledger_builder.flap_penalty_by_cluster_access[cluster_access] = penalty_after_failure(
-                ledger_builder.flap_penalty_by_cluster_access.get(cluster_access), now
+            ledger_builder.flap_penalty_by_cluster_access[cluster_access_key] = penalty_after_failure(
+                ledger_builder.flap_penalty_by_cluster_access.get(cluster_access_key), now
             )
-        ledger_builder.record_change(candidate.cluster, f"{cluster_access} is out: {reason.value}")
+        ledger_builder.record_change(candidate.cluster, f"{cluster_access_key} is out: {reason.value}")
     elif (absence.reason in DELIBERATE_ABSENCES) != (reason.value in DELIBERATE_ABSENCES):
         since = absence.at if reason.value in DELIBERATE_ABSENCES else now
-        ledger_builder.absence_by_cluster_access[cluster_access] = OutOfRotation(
+        ledger_builder.absence_by_cluster_access[cluster_access_key] = OutOfRotation(
             at=since, reason=reason.value
         )
-        ledger_builder.record_change(candidate.cluster, f"{cluster_access} stays out: {reason.value}")
-    ledger_builder.drain_ramp_by_cluster_access.pop(cluster_access, None)
-    had_recovered = ledger_builder.recovered_at_by_cluster_access.pop(cluster_access, None) is not None
+        ledger_builder.record_change(candidate.cluster, f"{cluster_access_key} stays out: {reason.value}")
+    ledger_builder.drain_ramp_by_cluster_access.pop(cluster_access_key, None)
+    had_recovered = ledger_builder.recovered_at_by_cluster_access.pop(cluster_access_key, None) is not None
     if absence is not None and had_recovered and reason.value not in DELIBERATE_ABSENCES:
-        ledger_builder.flap_penalty_by_cluster_access[cluster_access] = penalty_after_failure(
-            ledger_builder.flap_penalty_by_cluster_access.get(cluster_access), now
+        ledger_builder.flap_penalty_by_cluster_access[cluster_access_key] = penalty_after_failure(
+            ledger_builder.flap_penalty_by_cluster_access.get(cluster_access_key), now
         )  # it flapped before failback
-    if ledger_builder.paused_percent_by_cluster_access.pop(cluster_access, None) is not None or had_recovered:
-        ledger_builder.record_change(candidate.cluster, f"{cluster_access} stopped recovering")
+    if ledger_builder.paused_percent_by_cluster_access.pop(cluster_access_key, None) is not None or had_recovered:
+        ledger_builder.record_change(candidate.cluster, f"{cluster_access_key} stopped recovering")
 
 
 def _record_recovery(
     ledger_builder: _LedgerBuilder,
     candidate: RoutingCandidate,
-    cluster_access: str,
+    cluster_access_key: str,
     *,
     no_other_in_rotation: bool,
 ) -> None:
     service = ledger_builder.service
     view = service.view(candidate.cluster, candidate.access)
     if no_other_in_rotation or is_in_shared_outage(
-        ledger_builder.absence_by_cluster_access[cluster_access], service.spec, service.now
+        ledger_builder.absence_by_cluster_access[cluster_access_key], service.spec, service.now
     ):
-        del ledger_builder.absence_by_cluster_access[cluster_access]
-        ledger_builder.recovered_at_by_cluster_access.pop(cluster_access, None)
+        del ledger_builder.absence_by_cluster_access[cluster_access_key]
+        ledger_builder.recovered_at_by_cluster_access.pop(cluster_access_key, None)
         reason = (
             "no other cluster is in rotation" if no_other_in_rotation else "all clusters had failed together"
         )
         ledger_builder.record_change(
-            candidate.cluster, f"{cluster_access} recovered and takes traffic at once: {reason}"
+            candidate.cluster, f"{cluster_access_key} recovered and takes traffic at once: {reason}"
         )
-    elif failback_blocker(service, view, cluster_access, service.active_overrides[candidate.cluster]) is None:
-        del ledger_builder.absence_by_cluster_access[cluster_access]
-        ledger_builder.recovered_at_by_cluster_access[cluster_access] = service.now
-        ledger_builder.record_change(candidate.cluster, f"{cluster_access} recovered and is ramping up")
-    elif cluster_access not in ledger_builder.recovered_at_by_cluster_access:
-        ledger_builder.recovered_at_by_cluster_access[cluster_access] = service.now
+    elif failback_blocker(service, view, cluster_access_key, service.active_overrides[candidate.cluster]) is None:
+        del ledger_builder.absence_by_cluster_access[cluster_access_key]
+        ledger_builder.recovered_at_by_cluster_access[cluster_access_key] = service.now
+        ledger_builder.record_change(candidate.cluster, f"{cluster_access_key} recovered and is ramping up")
+    elif cluster_access_key not in ledger_builder.recovered_at_by_cluster_access:
+        ledger_builder.recovered_at_by_cluster_access[cluster_access_key] = service.now
         ledger_builder.record_change(
-            candidate.cluster, f"{cluster_access} recovered and is waiting for failback"
+            candidate.cluster, f"{cluster_access_key} recovered and is waiting for failback"
         )
 
 
 def _record_shared_outage(
-    ledger_builder: _LedgerBuilder, same_access_candidates: Sequence[RoutingCandidate]
+    ledger_builder: _LedgerBuilder, access_path_candidates: Sequence[RoutingCandidate]
 ) -> None:
     """Mark the recent failures on one access path as shared if no cluster is left, and record its end."""
     service = ledger_builder.service
     has_healthy = any(
-        candidate.phase in (RotationPhase.IN, RotationPhase.HELD) for candidate in same_access_candidates
+        candidate.phase in (RotationPhase.IN, RotationPhase.HELD) for candidate in access_path_candidates
     )
-    for candidate in same_access_candidates:
+    for candidate in access_path_candidates:
         absence = ledger_builder.absence_by_cluster_access.get(candidate.cluster_access)
         if absence is None or absence.reason in DELIBERATE_ABSENCES:
             continue
@@ -305,70 +305,70 @@ def _forget_shared_outage(ledger_builder: _LedgerBuilder, candidate: RoutingCand
 
 
 def _record_ramp_progress(
-    ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, cluster_access: str
+    ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, cluster_access_key: str
 ) -> None:
     """Record a drain that starts or is undone, or a ramp that pauses, resumes or finishes."""
     service = ledger_builder.service
     view = service.view(candidate.cluster, candidate.access)
-    ramp = recovery_ramp(service, cluster_access)
-    if _record_drain(ledger_builder, candidate, cluster_access):
+    ramp = recovery_ramp(service, cluster_access_key)
+    if _record_drain(ledger_builder, candidate, cluster_access_key):
         return
     if (
         view.ramps_paused_at is not None
         and ramp is not None
-        and ramp_percent(service, view, cluster_access) < 100
+        and ramp_percent(service, view, cluster_access_key) < 100
     ):
-        del ledger_builder.recovered_at_by_cluster_access[cluster_access]
-        ledger_builder.paused_percent_by_cluster_access[cluster_access] = ramp_percent(
-            service, view, cluster_access
+        del ledger_builder.recovered_at_by_cluster_access[cluster_access_key]
+        ledger_builder.paused_percent_by_cluster_access[cluster_access_key] = ramp_percent(
+            service, view, cluster_access_key
         )
         ledger_builder.record_change(
             candidate.cluster,
-            f"{cluster_access} paused at {ledger_builder.paused_percent_by_cluster_access[cluster_access]} % "
+            f"{cluster_access_key} paused at {ledger_builder.paused_percent_by_cluster_access[cluster_access_key]} % "
             f"while {candidate.cluster} is silent",
         )
-    elif view.ramps_paused_at is None and cluster_access in ledger_builder.paused_percent_by_cluster_access:
+    elif view.ramps_paused_at is None and cluster_access_key in ledger_builder.paused_percent_by_cluster_access:
         ramp_settings = service.spec.routing.ramp
-        ledger_builder.recovered_at_by_cluster_access[cluster_access] = resume_ramp(
-            ledger_builder.paused_percent_by_cluster_access.pop(cluster_access),
+        ledger_builder.recovered_at_by_cluster_access[cluster_access_key] = resume_ramp(
+            ledger_builder.paused_percent_by_cluster_access.pop(cluster_access_key),
             service.now,
             ramp_settings.step,
             ramp_settings.every,
         ).started_at
-        ledger_builder.record_change(candidate.cluster, f"{cluster_access} resumed ramping up")
+        ledger_builder.record_change(candidate.cluster, f"{cluster_access_key} resumed ramping up")
     elif ramp is not None and service.now >= ramp.ends_at + service.spec.dns.ttl.max:
-        del ledger_builder.recovered_at_by_cluster_access[cluster_access]
-        ledger_builder.record_change(candidate.cluster, f"{cluster_access} has ramped up")
+        del ledger_builder.recovered_at_by_cluster_access[cluster_access_key]
+        ledger_builder.record_change(candidate.cluster, f"{cluster_access_key} has ramped up")
 
 
-def _record_drain(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, cluster_access: str) -> bool:
+def _record_drain(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, cluster_access_key: str) -> bool:
     """Record a drain that starts or ends. Returns True if one ended early and now ramps back up."""
     service = ledger_builder.service
     overrides = ledger_builder.service.overrides_for(candidate.cluster, candidate.access)
     if overrides.drains:
         furthest = max(overrides.drains, key=lambda drain: _drain_progress(service, drain))
         drain_schedule = (furthest.created_at, furthest.step, furthest.every_s)
-        if ledger_builder.drain_ramp_by_cluster_access.get(cluster_access) != drain_schedule and all(
+        if ledger_builder.drain_ramp_by_cluster_access.get(cluster_access_key) != drain_schedule and all(
             map(math.isfinite, drain_schedule)
         ):
-            ledger_builder.drain_ramp_by_cluster_access[cluster_access] = drain_schedule
-            ledger_builder.record_change(candidate.cluster, f"{cluster_access} is being drained")
+            ledger_builder.drain_ramp_by_cluster_access[cluster_access_key] = drain_schedule
+            ledger_builder.record_change(candidate.cluster, f"{cluster_access_key} is being drained")
         return False
-    cancelled_percent = cancelled_drain_percent(service, overrides, cluster_access)
+    cancelled_percent = cancelled_drain_percent(service, overrides, cluster_access_key)
     if cancelled_percent is None:
         return False
-    del ledger_builder.drain_ramp_by_cluster_access[cluster_access]
-    ledger_builder.recovered_at_by_cluster_access.pop(cluster_access, None)
+    del ledger_builder.drain_ramp_by_cluster_access[cluster_access_key]
+    ledger_builder.recovered_at_by_cluster_access.pop(cluster_access_key, None)
     if service.view(candidate.cluster, candidate.access).ramps_paused_at is not None:
-        ledger_builder.paused_percent_by_cluster_access[cluster_access] = cancelled_percent
+        ledger_builder.paused_percent_by_cluster_access[cluster_access_key] = cancelled_percent
     elif cancelled_percent < 100:
         ramp_settings = service.spec.routing.ramp
-        ledger_builder.recovered_at_by_cluster_access[cluster_access] = resume_ramp(
+        ledger_builder.recovered_at_by_cluster_access[cluster_access_key] = resume_ramp(
             cancelled_percent, service.now, ramp_settings.step, ramp_settings.every
         ).started_at
-        ledger_builder.paused_percent_by_cluster_access.pop(cluster_access, None)
+        ledger_builder.paused_percent_by_cluster_access.pop(cluster_access_key, None)
     ledger_builder.record_change(
-        candidate.cluster, f"{cluster_access} is no longer drained and ramps up from {cancelled_percent} %"
+        candidate.cluster, f"{cluster_access_key} is no longer drained and ramps up from {cancelled_percent} %"
     )
     return True
 

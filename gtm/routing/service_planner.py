@@ -51,7 +51,7 @@ class ServicePlanResult:
     """One service's plan and its by-products."""
 
     plan: ServicePlan
-    settled_shares: BudgetedShares | msgspec.UnsetType | None
+    shares_to_record: BudgetedShares | msgspec.UnsetType | None
     """The shares to record, if any."""
     is_complete: bool
     """False for a partial plan."""
@@ -122,13 +122,13 @@ def plan_service(
         )
     loads = _load_by_ceiling(service, fleet, plan.routes) if fleet.ceilings else {}
     return ServicePlanResult(
-        plan=plan, settled_shares=budgeted.settled_shares, is_complete=is_complete, load_by_ceiling=loads
+        plan=plan, shares_to_record=budgeted.shares_to_record, is_complete=is_complete, load_by_ceiling=loads
     )
 
 
 def _cluster_rollout_routes(
     service: ServiceInputs,
-    rollout: RolloutRecord,
+    latest_rollout: RolloutRecord,
     candidates: CandidateClusters,
     fleet: FleetInputs,
     routes: Sequence[Route],
@@ -146,7 +146,7 @@ def _cluster_rollout_routes(
         for name, rate in context.endpoint_rps_by_cluster.items()
         if capacity is not None
     }
-    return move_between_clusters(rollout, routes, inputs_per_route, context.rps_by_source_row, limits)
+    return move_between_clusters(latest_rollout, routes, inputs_per_route, context.rps_by_source_row, limits)
 
 
 def _routes_without_failed(
@@ -267,7 +267,7 @@ def _partition_sources(
     costs = costs_of(service, fleet)
     uniform_sources = (
         group_uniform_sources(
-            service, candidates, fleet, context.rps_by_source_row, costs, all_eligible=context.all_eligible
+            service, candidates, fleet, context.rps_by_source_row, costs, all_fully_in_rotation=context.all_fully_in_rotation
         )
         if context.has_no_special_cases
         else None
@@ -305,7 +305,7 @@ def _route_each_source(
         traffic_source = fleet.traffic_sources[row]
         caller = traffic_source.caller_cluster
         all_eligible = (
-            context.all_eligible and traffic_source.caller_cluster not in fleet.unreachable_by_caller_cluster
+            context.all_fully_in_rotation and traffic_source.caller_cluster not in fleet.unreachable_by_caller_cluster
         )
         if row in context.rps_by_source_row:
             route_inputs = _route_inputs(
@@ -360,7 +360,7 @@ class _ServiceContext:
     endpoints_needed: float | None
     has_no_special_cases: bool
     """Whether there is no weight override, no cluster below half healthy and no residency policy."""
-    all_eligible: bool
+    all_fully_in_rotation: bool
     """Whether, in addition, all candidates are fully in rotation."""
     can_use_nearest: bool
     """Whether `nearest_route` gives the right route."""
@@ -393,7 +393,7 @@ def _service_context(
         endpoint_rps_by_cluster=endpoint_rps_by_cluster if rps_by_source else {},
         endpoints_needed=endpoints_needed(rps_by_source, endpoint_rps_by_cluster),
         has_no_special_cases=has_no_special_cases,
-        all_eligible=has_no_special_cases and all_fully_eligible(candidates.values()),
+        all_fully_in_rotation=has_no_special_cases and all_fully_eligible(candidates.values()),
         can_use_nearest=has_no_special_cases
         and can_use_nearest_route(service.spec.routing, remote_candidates),
         slow_path_caller_clusters={

@@ -104,7 +104,7 @@ def _step_times(service: ServiceInputs, candidates: CandidateClusters) -> Iterat
                     step = drain_ramp(overrides, index).next_step_at(service.now)
                     if step is not None:
                         yield step
-    if not service.has_rotation_history:
+    if not service.has_recorded_disruption:
         return
     for candidate in candidates.values():
         name, key = candidate.cluster, candidate.cluster_access

@@ -89,16 +89,16 @@ def plan_file_change(
 
 
 class FileSync:
-    """Applies the file at `path` to `store`, as `audit_user`. `get_world` returns that store's state."""
+    """Applies the file at `resource_file` to `store`, as `audit_user`. `get_world` returns that store's state."""
 
-    def __init__(self, path: Path, store: Store, get_world: Callable[[], World], audit_user: str) -> None:
-        self._path = path
+    def __init__(self, resource_file: Path, store: Store, get_world: Callable[[], World], audit_user: str) -> None:
+        self._path = resource_file
         self._store = store
         self._get_world = get_world
-        self._actor = transactions.Actor(name=audit_user, reason=f"loaded {path}", auth_method="file")
+        self._actor = transactions.Actor(name=audit_user, reason=f"loaded {resource_file}", auth_method="file")
         self._applied = _AppliedFile()
         self._applied_text = ""
-        self.watcher = FileWatcher(path)
+        self.watcher = FileWatcher(resource_file)
         self.owned = frozenset[DocumentKey]()
         """The resources that came from the file."""
         self.loaded = asyncio.Event()

@@ -50,14 +50,14 @@ class MemoryStore:
         *,
         start: str = "",
         limit: int = 0,
-        reverse: bool = False,
+        limit_from_end: bool = False,
         keys_only: bool = False,
         skip_prefixes: Sequence[str] = (),
     ) -> Listing:
         self._require_reachable()
         keys = self._range(prefix, start, skip_prefixes)
         if limit:
-            keys = keys[-limit:] if reverse else keys[:limit]
+            keys = keys[-limit:] if limit_from_end else keys[:limit]
         entries = [self._entries[key] for key in keys]
         if keys_only:
             entries = [

@@ -112,15 +112,15 @@ class Store(Protocol):
         *,
         start: str = "",
         limit: int = 0,
-        reverse: bool = False,
+        limit_from_end: bool = False,
         keys_only: bool = False,
         skip_prefixes: Sequence[str] = (),
     ) -> Listing:
         """Return the keys under `prefix` at one revision that includes every acknowledged write.
 
         `start` omits the keys below it, and `skip_prefixes` the keys with one of its prefixes. `limit` keeps
-        only the first N keys, or with `reverse` the last N; the entries are in ascending order either way.
-        `keys_only` leaves the values empty. For `reverse`, etcd reads the whole range from its disk.
+        only the first N keys, or with `limit_from_end` the last N; the entries are in ascending order either way.
+        `keys_only` leaves the values empty. For `limit_from_end`, etcd reads the whole range from its disk.
 
         Raises StoreUnavailable.
         """

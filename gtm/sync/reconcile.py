@@ -63,7 +63,7 @@ def key_of(manifest: JsonObject) -> DocumentKey:
 
 
 def compare(
-    cluster_manifests: Collection[JsonObject],
+    kubernetes_manifests: Collection[JsonObject],
     stored_resources: Iterable[JsonObject],
     source_cluster: str,
     listed_kinds: Collection[str],
@@ -77,7 +77,7 @@ def compare(
     stored_by_key = {key_of(manifest): manifest for manifest in stored_resources}
     to_write: dict[DocumentKey, JsonObject] = {}
     results: dict[DocumentKey, SyncResult] = {}
-    oldest, duplicates = _oldest_and_duplicates(cluster_manifests)
+    oldest, duplicates = _oldest_and_duplicates(kubernetes_manifests)
     for key, manifest in oldest.items():
         desired_resource, errors = _to_stored_form(manifest, source_cluster)
         stored_resource = stored_by_key.get(key)
@@ -101,7 +101,7 @@ def compare(
     deleted = [
         key
         for key, manifest in stored_by_key.items()
-        if cluster_manifests
+        if kubernetes_manifests
         and source_of(manifest) == source_cluster
         and key not in oldest
         and key.kind in listed_kinds
@@ -110,12 +110,12 @@ def compare(
 
 
 def _oldest_and_duplicates(
-    cluster_manifests: Iterable[JsonObject],
+    kubernetes_manifests: Iterable[JsonObject],
 ) -> tuple[dict[DocumentKey, JsonObject], dict[DocumentKey, JsonObject]]:
     """Return the oldest object for each key, and any newer duplicate (a `Gateway` of the other API)."""
     oldest: dict[DocumentKey, JsonObject] = {}
     duplicates: dict[DocumentKey, JsonObject] = {}
-    for manifest in cluster_manifests:
+    for manifest in kubernetes_manifests:
         key = key_of(manifest)
         if key in oldest:
             manifest, duplicates[key] = sorted((oldest[key], manifest), key=_age_sort_key)

@@ -41,11 +41,11 @@ def pending_trigger(manifest: JsonObject, latest_run_json: JsonObject) -> str:
     )
 
 
-def conflicting_rollouts(pending_manifests: Sequence[JsonObject]) -> set[str]:
+def conflicting_rollouts(rollouts_to_start: Sequence[JsonObject]) -> set[str]:
     """Return the pending objects that share a service. None may start, because no order is defined."""
     services = {
         rollout_name(manifest): (key_of(manifest).namespace, manifest["spec"]["service"])
-        for manifest in pending_manifests
+        for manifest in rollouts_to_start
     }
     counts = Counter(services.values())
     return {name for name, service in services.items() if counts[service] > 1}

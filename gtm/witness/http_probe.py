@@ -190,7 +190,7 @@ def _parse_head(response_head: bytes) -> tuple[int, int, bool]:
 
 
 async def _run_probe(
-    measure_rtt_s: Callable[[], Awaitable[float]], timeout_s: float, close_connection: Callable[[], None]
+    measure_rtt_s: Callable[[], Awaitable[float]], timeout_s: float, close_on_failure: Callable[[], None]
 ) -> WitnessProbeResult:
     try:
         with unexpected_errors_are_local():
@@ -198,7 +198,7 @@ async def _run_probe(
     except LocalCheckError as error:
         result = WitnessProbeResult(False, failure_reason=str(error), is_local_error=True)
     if not result.ok:
-        close_connection()
+        close_on_failure()
     return result
 
 

@@ -54,7 +54,7 @@ class WitnessLoop:
     """Runs one witness. It calls `get_world` every round and reports `process_roles` in heartbeats.
 
     `heartbeat_lease` is the claim on the name, through which agents also write their reports.
-    `other_identities` lists this process's other SVIDs, whose errors are reported along with those of
+    `identities_to_monitor` lists this process's other SVIDs, whose errors are reported along with those of
     `identity`. Without an identity, the witness skips the probes that need mutual TLS. `check_settings`
     limits the health checks of targets.
     """
@@ -69,7 +69,7 @@ class WitnessLoop:
         settings: WitnessTiming,
         registry: CollectorRegistry,
         process_roles: tuple[str, ...] = (),
-        other_identities: "tuple[IdentityFiles, ...]" = (),
+        identities_to_monitor: "tuple[IdentityFiles, ...]" = (),
         check_settings: CheckSettings | None = None,
     ) -> None:
         self._name = witness_name
@@ -78,7 +78,7 @@ class WitnessLoop:
         self._get_world = get_world
         self._settings = settings
         self._identity = identity
-        self._other_identities = other_identities
+        self._other_identities = identities_to_monitor
         self.heartbeat_lease = HeartbeatLease(witness_name, store, settings.lease_ttl_s, registry)
         self.heartbeat_lease.roles = process_roles
         self._record_identity()

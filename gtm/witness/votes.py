@@ -85,14 +85,14 @@ def restore_tally(vantage: Vantage) -> ClusterProbeTally:
 
 def apply_probe_round(
     tally: ClusterProbeTally,
-    offered_listeners: Collection[tuple[str, Side]],
+    gateway_listener_pairs: Collection[tuple[str, Side]],
     results: ClusterProbeResults,
     round_number: int,
     thresholds: Thresholds,
 ) -> ClusterProbeTally:
     """Return the tally after one more round.
 
-    An offered listener that could not be probed keeps its state. Listeners not in `offered_listeners` are
+    An offered listener that could not be probed keeps its state. Listeners not in `gateway_listener_pairs` are
     dropped.
     """
     results = {
@@ -104,7 +104,7 @@ def apply_probe_round(
         key: next_probe_state(tally.listener_states.get(key, UNKNOWN), results[key].ok, thresholds)
         if key in results
         else tally.listener_states[key]
-        for key in offered_listeners
+        for key in gateway_listener_pairs
         if key in results or key in tally.listener_states
     }
     changed = {

@@ -211,10 +211,10 @@ class ServicePolicy:
         return session_affinity.consistent_hash_of(*_unpack(self), cluster)
 
 
-def _to_ir(ir_type: Callable[..., _Ir], policy: ServicePolicy, paths: Mapping[str, str]) -> _Ir:
+def _to_ir(ir_type: Callable[..., _Ir], policy: ServicePolicy, ir_path_by_policy_field: Mapping[str, str]) -> _Ir:
     arguments: dict[str, object] = {}
     nested_arguments: dict[str, dict[str, object]] = {}
-    for old_name, path in paths.items():
+    for old_name, path in ir_path_by_policy_field.items():
         parent, _, name = path.rpartition(".")
         target = nested_arguments.setdefault(parent, {}) if parent else arguments
         target[name] = getattr(policy, old_name)

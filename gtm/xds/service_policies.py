@@ -284,9 +284,9 @@ def _select_resources(document: GlobalService, indexes: _PolicyIndexes) -> _Appl
     )
 
 
-def _subsets(resources: _AppliedPolicies) -> frozenset[str] | None:
+def _subsets(applied_policies: _AppliedPolicies) -> frozenset[str] | None:
     return (
-        frozenset(subset.name for rule in resources.destination_rules for subset in rule.spec.subsets or ())
+        frozenset(subset.name for rule in applied_policies.destination_rules for subset in rule.spec.subsets or ())
         or None
     )
 
@@ -356,13 +356,13 @@ def build_timeouts(document: GlobalService) -> ServiceTimeouts:
     return ServiceTimeouts(timeouts.request or 0.0, timeouts.per_try, timeouts.idle, hedge_methods)
 
 
-def _build_backend(single_port_service: GlobalService, resources: _AppliedPolicies) -> Backend:
+def _build_backend(single_port_service: GlobalService, applied_policies: _AppliedPolicies) -> Backend:
     """Build the backend of `single_port_service`, a copy of a service with only one of its ports."""
     spec, port = single_port_service.spec, single_port_service.spec.ports[0]
     return Backend(
         fail_open=spec.routing.all_down == "failOpen",
         use_http2=port.protocol in {"GRPC", "HTTP2"},
-        traffic_policy=merge_traffic_policies(single_port_service, resources.destination_rules),
+        traffic_policy=merge_traffic_policies(single_port_service, applied_policies.destination_rules),
         retry_budget=spec.retry_budget,
         adaptive_concurrency=spec.adaptive_concurrency,
         external_endpoints=single_port_service.sites[port.port]
@@ -374,7 +374,7 @@ def _build_backend(single_port_service: GlobalService, resources: _AppliedPolici
 def _build_security(
     document: GlobalService,
     single_port_service: GlobalService,
-    resources: _AppliedPolicies,
+    applied_policies: _AppliedPolicies,
     fleet_settings: _FleetSettings,
     accepts_plaintext: bool,
 ) -> Security:
@@ -391,14 +391,14 @@ def _build_security(
     if not isinstance(document, ExternalHostService):
         if port.is_http:
             requests = security_of(
-                single_port_service, resources.authorization_policies, resources.request_authentications
+                single_port_service, applied_policies.authorization_policies, applied_policies.request_authentications
             )
         if not port.is_http or document.spec.passthrough:
-            connections = connection_security(single_port_service, resources.authorization_policies)
+            connections = connection_security(single_port_service, applied_policies.authorization_policies)
         if (
             fleet_settings.workload_trust
             and fleet_settings.workload_trust.enforce
-            and is_strict(document, port.port, resources.peer_authentications)
+            and is_strict(document, port.port, applied_policies.peer_authentications)
         ):
             requests = replace(requests, strict_mtls=port.is_http)
             connections = replace(connections, strict_mtls=not port.is_http)

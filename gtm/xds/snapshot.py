@@ -129,7 +129,7 @@ def assemble_assignment(
         ENDPOINT: load_assignments(
             translation, cluster, previous.translation if previous else None, previous_endpoints
         ),
-        IMPORT: translation.imports.resources_by_name,
+        IMPORT: translation.import_resources.resources_by_name,
     }
     snapshot, marker = _finish_snapshot(translation.plan.position, resources, previous)
     return AssembledAssignment(
@@ -205,9 +205,9 @@ def _scope_translation(
         for key in scoped.catalog.services
         if key in translation.service_peers
     }
-    imports = scoped.imports(translation.imports, previous.translation.imports if previous else None)
+    imports = scoped.imports(translation.import_resources, previous.translation.import_resources if previous else None)
     return replace(
-        translation, catalog=scoped.catalog, service_peers=peers, imports=imports, splits=None
+        translation, catalog=scoped.catalog, service_peers=peers, import_resources=imports, splits=None
     ), scoped
 
 
@@ -288,11 +288,11 @@ def _resources_without_endpoints(
             )
         )
     secrets = catalog.trust_secrets
-    if catalog.identity is not None:
+    if catalog.mesh_identity_settings is not None:
         domain = catalog.trust_bundles.trust_domains.get(cluster)
         secrets = {
             **secrets,
-            names.WORKLOAD_TRUST: workload_validator(catalog.identity, catalog.trust_bundles, cluster),
+            names.WORKLOAD_TRUST: workload_validator(catalog.mesh_identity_settings, catalog.trust_bundles, cluster),
         }
         route_configs = [workload_identity.forward_caller(routes, cluster) for routes in route_configs]
         all_listeners = [
@@ -351,7 +351,7 @@ def _envoy_clusters(
         *(parts.local_cluster for parts in exported_services),
         *(subset.egress_cluster for parts in services for subset in parts.subset_and_port_parts),
         *(subset.local_cluster for parts in exported_services for subset in parts.subset_and_port_parts),
-        *(pinned_cluster for parts in services for pinned_cluster in parts.pinned_clusters),
+        *(pinned_cluster for parts in services for pinned_cluster in parts.sticky_session_clusters),
         *catalog.shared_patches.added_clusters,
         *federation.egress_clusters(
             catalog.partners, cluster, catalog.trust_bundles.trust_domains.get(cluster, "")
@@ -374,7 +374,7 @@ def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> di
 
 def _gateway_use(catalog: Catalog, parts: ServiceParts, cluster: ClusterName) -> GatewayUse:
     key = parts.service.key
-    policy = catalog.routing[key].policy if key in catalog.routing else None
+    policy = catalog.routing_settings[key].policy if key in catalog.routing_settings else None
     region = catalog.locality_by_cluster[cluster].region if cluster in catalog.locality_by_cluster else ""
     if catalog.forbids(key, cluster) or (policy is not None and not policy.residency_allows(region, region)):
         return GatewayUse.REQUIRED

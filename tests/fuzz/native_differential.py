@@ -41,7 +41,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as directory:
         copy = shutil.copytree(PACKAGE, Path(directory) / "gtm")
         DNS_LOOP.compile(
-            copy / DNS_LOOP.path().relative_to(PACKAGE), compiler_flags=(*FLAGS, "-fPIC", "-shared")
+            copy / DNS_LOOP.path().relative_to(PACKAGE), all_compiler_flags=(*FLAGS, "-fPIC", "-shared")
         )
         # A sanitizer ends the process, so pytest must not capture the descriptor that it reports to.
         command = [sys.executable, "-c", RUN_PYTEST, directory, "--capture=sys", *TESTS, *sys.argv[1:]]

@@ -150,8 +150,8 @@ def _limits(gateway: GatewaySettings) -> GatewayLimits | msgspec.UnsetType:
     )
 
 
-def _is_valid_endpoint_address(address_text: str) -> bool:
-    address = ip_address(address_text)
+def _is_valid_endpoint_address(ip_text: str) -> bool:
+    address = ip_address(ip_text)
     return not (
         address.is_loopback or address.is_link_local or address.is_multicast or address.is_unspecified
     )

@@ -69,7 +69,7 @@ class LoadBalancerTracker:
 
     def restore(
         self,
-        balancer_names_by_service: Mapping[ServiceKey, Collection[str]],
+        external_lb_names_by_service: Mapping[ServiceKey, Collection[str]],
         stored_gateways: Iterable[Gateway],
     ) -> None:
         """Restore the previous run's load balancers for services that have none yet."""
@@ -80,7 +80,7 @@ class LoadBalancerTracker:
         }
         for gateway in previous_gateways.values():
             self._resolver.restore(_parse_balancer(gateway.name).host, gateway.addresses)
-        for key, names in balancer_names_by_service.items():
+        for key, names in external_lb_names_by_service.items():
             previous_balancers = tuple(
                 _parse_balancer(name) for name in sorted(names) if name in previous_gateways
             )

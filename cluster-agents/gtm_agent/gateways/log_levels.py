@@ -77,11 +77,11 @@ class LogLevelService:
         methods = {METHOD: grpc.unary_unary_rpc_method_handler(self._poll)}
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, methods),))
 
-    async def run(self, store: Store, publish: _Publish) -> None:
-        """Follow the requests in etcd until cancelled. `publish` stores a response under its key."""
+    async def run(self, store: Store, publish_levels_report: _Publish) -> None:
+        """Follow the requests in etcd until cancelled. `publish_levels_report` stores a response under its key."""
         async with asyncio.TaskGroup() as group:
             for name in self._gateways:
-                group.create_task(self._respond(name, publish))
+                group.create_task(self._respond(name, publish_levels_report))
             async for event in store.follow(keys.log_requests(self._cluster)):
                 changes = event.entries if isinstance(event, Listing) else event.changes
                 for change in changes:
@@ -105,7 +105,7 @@ class LogLevelService:
             gateway.levels_by_node_id = {}
             gateway.request_or_reply_received.set()
 
-    async def _respond(self, gateway_name: str, publish: _Publish) -> None:
+    async def _respond(self, gateway_name: str, publish_levels_report: _Publish) -> None:
         gateway = self._gateways[gateway_name]
         while True:
             await gateway.request_or_reply_received.wait()
@@ -128,7 +128,7 @@ class LogLevelService:
             report = GatewayLogLevels(
                 revision=request_revision, replicas=self._levels(gateway_name), until_s=until_s
             )
-            publish(keys.log_report(self._cluster, gateway_name), msgspec.json.encode(report))
+            publish_levels_report(keys.log_report(self._cluster, gateway_name), msgspec.json.encode(report))
             gateway.open_request_revision = 0
 
     def _levels(self, gateway_name: str) -> dict[str, EnvoyLogLevels]:
@@ -138,9 +138,9 @@ class LogLevelService:
             for node_id, extensions in sorted(self._replicas[gateway_name].extensions.items())
         }
 
-    async def _poll(self, serialised_poll: bytes, context: grpc.aio.ServicerContext) -> bytes:
+    async def _poll(self, envoy_poll_bytes: bytes, context: grpc.aio.ServicerContext) -> bytes:
         try:
-            poll = read_poll(serialised_poll)
+            poll = read_poll(envoy_poll_bytes)
             peer = PeerIdentity(spiffe_ids=peer_spiffe_ids_from_grpc(context))
             gateway = self._gateways[gateway_of(self._identify(peer, NodeInfo(id=poll.node_id)))]
         except (ValueError, KeyError, PermissionError) as error:

@@ -108,6 +108,6 @@ class SelfProbe:
         ]
 
 
-def _is_listener_up(tally: ClusterProbeTally, gateway_and_listener: tuple[str, Side]) -> bool | None:
-    state = tally.listener_states.get(gateway_and_listener)
+def _is_listener_up(self_probe_tally: ClusterProbeTally, gateway_and_listener: tuple[str, Side]) -> bool | None:
+    state = self_probe_tally.listener_states.get(gateway_and_listener)
     return state.up if state else None

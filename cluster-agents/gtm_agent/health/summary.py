@@ -150,7 +150,7 @@ def summarize(
             FailingEndpoint(address=address, port=port, reason=reason)
             for address, port, reason in failing[:MAX_FAILING]
         ),
-        generation=service.static_change_count,
+        generation=service.static_source_generation,
         export=service.export or msgspec.UNSET,
         exposure=service.exposed_hosts or msgspec.UNSET,
         doubt=next(
@@ -187,7 +187,7 @@ def _health_sort_key(locality_health: Sequence[LocalityHealth]) -> tuple[float, 
 
 
 def _count_by_locality(
-    evaluated_endpoints: Sequence[EvaluatedEndpoint], default_region: str, subset_name_to_report: str = ""
+    evaluated_endpoints: Sequence[EvaluatedEndpoint], default_region: str, report_as_subset: str = ""
 ) -> list[LocalityHealth]:
     """Count endpoints by locality, in sorted order."""
     counts: dict[Locality, Counter[EndpointCondition]] = {}
@@ -198,7 +198,7 @@ def _count_by_locality(
     return [
         LocalityHealth(
             locality=locality,
-            subset=subset_name_to_report,
+            subset=report_as_subset,
             total=count.total(),
             healthy=count[EndpointCondition.HEALTHY],
             draining=count[EndpointCondition.DRAINING],

@@ -40,13 +40,13 @@ class InjectionWebhook:
         self,
         settings: InjectionSettings,
         cluster: str,
-        ca_directory: Path,
+        sidecar_ca_directory: Path,
         get_xds_server_identity: Callable[[], Identity],
         kubernetes: KubernetesApi,
     ) -> None:
         self._settings = settings
         self._cluster = cluster
-        self._ca_directory = ca_directory
+        self._ca_directory = sidecar_ca_directory
         self._cluster_identity = get_xds_server_identity
         self._kubernetes = kubernetes
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -88,10 +88,10 @@ class _LeaseExpiry:
             self._unrenewed_s += RENEW_INTERVAL_S
         return self._unrenewed_s > LEASE_DURATION_S + self._grace_s
 
-    def record_failure(self, retry_after_s: float | None) -> None:
+    def record_failure(self, api_server_retry_after_s: float | None) -> None:
         """Record a failed request. The holder may be waiting out the same `Retry-After`."""
         self._failed = True
-        self._grace_s = max(self._grace_s, retry_after_s or 0.0)
+        self._grace_s = max(self._grace_s, api_server_retry_after_s or 0.0)
 
     @property
     def needs_probe(self) -> bool:

@@ -106,7 +106,7 @@ def export_conditions(
     *,
     service_exists: bool,
     is_exported: bool,
-    errors: Sequence[str],
+    errors_for_message: Sequence[str],
     conflicts: Sequence[ExportConflict] | None = None,
     now_timestamp: str,
 ) -> tuple[Condition, ...] | None:
@@ -114,7 +114,7 @@ def export_conditions(
 
     `conflicts` is None until a manager has evaluated them.
     """
-    message = "; ".join(errors)
+    message = "; ".join(errors_for_message)
     if not service_exists:
         message = f"there is no Service {export.metadata.key}; create it, or delete this ServiceExport"
     if is_exported:

@@ -442,10 +442,10 @@ _SliceContent = tuple[str, int, list[JsonObject], list[JsonObject]]
 
 
 def _gateway_slices(
-    service_import: ImportedService, gateway_ports: Sequence[PublicGatewayPort]
+    service_import: ImportedService, egress_or_public_ports: Sequence[PublicGatewayPort]
 ) -> Iterator[_SliceContent]:
     """Yield the slices for the gateways, without the ports that they cannot carry."""
-    for number, gateway_port in enumerate(gateway_ports):
+    for number, gateway_port in enumerate(egress_or_public_ports):
         ports: list[JsonObject] = [
             {
                 "name": _port_name(port, service_import),

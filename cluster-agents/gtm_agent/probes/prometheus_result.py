@@ -49,9 +49,9 @@ class _PrometheusResponse(msgspec.Struct, rename="camel"):
     warnings: list[str] | None = None
 
 
-def evaluate_query_response(http_status: int, body: bytes, bounds: Bounds) -> str | None:
+def evaluate_query_response(http_status: int, instant_query_body: bytes, bounds: Bounds) -> str | None:
     """Return None if all values are within bounds, or else the reason. Raises ProbeInconclusive."""
-    samples = read_series(http_status, body)
+    samples = read_series(http_status, instant_query_body)
     breaches = [
         (value, _format_labels(labels), breach)
         for value, labels in samples
@@ -64,10 +64,10 @@ def evaluate_query_response(http_status: int, body: bytes, bounds: Bounds) -> st
     return f"query: {value:g}{series_suffix} is {breach}"
 
 
-def read_series(http_status: int, body: bytes) -> list[tuple[float, dict[str, str]]]:
+def read_series(http_status: int, instant_query_body: bytes) -> list[tuple[float, dict[str, str]]]:
     """Return each value with its labels. Raises ProbeInconclusive unless at least one is a number."""
     try:
-        response = msgspec.json.decode(body, type=_PrometheusResponse)
+        response = msgspec.json.decode(instant_query_body, type=_PrometheusResponse)
         if http_status != 200 or response.status != "success" or response.data is None:
             raise ProbeInconclusive(
                 f"Prometheus: HTTP {http_status}: {response.error[:_MAX_SHOWN] or 'no data'}"

@@ -200,21 +200,21 @@ class ProbeScheduler:
                 with unexpected_errors_are_local(ProbeInconclusive):
                     failure = await check_query(self._prometheus, spec)
             except (ProbeInconclusive, LocalCheckError) as error:
-                self._record_inconclusive(key, spec, str(error), is_error=not isinstance(error, NoData))
+                self._record_inconclusive(key, spec, str(error), is_query_unanswered=not isinstance(error, NoData))
             else:
                 self._record_result(key, spec, failure)
             # Keep the phase so that probes stay spread out. An overrun skips the missed intervals.
             due = max(due + spec.interval_s, loop.time())
 
-    def _record_inconclusive(self, key: EndpointKey, spec: ProbeSpec, reason: str, *, is_error: bool) -> None:
+    def _record_inconclusive(self, key: EndpointKey, spec: ProbeSpec, reason: str, *, is_query_unanswered: bool) -> None:
         """Record an inconclusive probe and keep the previous result."""
         self._results.labels("unanswered").inc()
         query = self._queries.get(key)
         if query is None or query.spec is not spec or query.inconclusive_reason == reason:
             return
-        if not query.inconclusive_reason or (is_error and not query.last_query_unanswered):
+        if not query.inconclusive_reason or (is_query_unanswered and not query.last_query_unanswered):
             _log.warning("probe_unanswered", service=str(key.service), held=query.state.up, reason=reason)
-        query.inconclusive_reason, query.last_query_unanswered = reason, is_error
+        query.inconclusive_reason, query.last_query_unanswered = reason, is_query_unanswered
         self._on_change(key.service)
 
     def _record_result(self, key: EndpointKey, spec: ProbeSpec, failure_reason: str | None) -> None:

@@ -23,14 +23,14 @@ from gtm_agent.reporting.etcd_writer import ReportPublisher
 
 
 class Reporter:
-    """Passes the desired records to the publisher. `get_own_gateways` returns the gateways with their
+    """Passes the desired records to the publisher. `own_gateways_for_region` returns the gateways with their
     addresses, and `balancers` tracks external load balancers.
     """
 
     def __init__(
         self,
         cluster: str,
-        get_own_gateways: Callable[[str], tuple[Gateway, ...]],
+        own_gateways_for_region: Callable[[str], tuple[Gateway, ...]],
         replicas_by_gateway: Mapping[str, GatewayReplicas],
         is_listener_up: Callable[[str, Side], bool],
         observed_services: Callable[[], Mapping[ServiceKey, ObservedService]],
@@ -39,7 +39,7 @@ class Reporter:
     ) -> None:
         self._cluster = cluster
         self._services_prefix = keys.service_report(cluster, ServiceKey("", "")).rstrip("/") + "/"
-        self._gateways_in_region = get_own_gateways
+        self._gateways_in_region = own_gateways_for_region
         self._previous_gateways: tuple[Gateway, ...] = ()
         self._replicas = replicas_by_gateway
         self._is_listener_up = is_listener_up
@@ -119,10 +119,10 @@ class Reporter:
             self._publisher.drop(keys.endpoints(self._cluster, key, str(number)))
         self._shard_counts[key] = len(shards)
 
-    def publish_gateways(self, assignment_version: str = "") -> None:
+    def publish_gateways(self, received_assignment_version: str = "") -> None:
         """Publish the gateway statuses, and the reports of services whose gateways changed."""
         for name, replicas in self._replicas.items():
-            status = replace(replicas.status, assignment=assignment_version)
+            status = replace(replicas.status, assignment=received_assignment_version)
             previous = self._statuses.get(name)
             # Digest changes are informational, so they are not urgent.
             is_urgent = previous is None or (status.connected, status.nacks) != (

@@ -17,11 +17,11 @@ class ReportUpdates:
         self._assignment_version: Callable[[], str] = str
         self._is_gateway_report_scheduled = False
 
-    def start(self, reporter: Reporter, assignment_version: Callable[[], str]) -> None:
+    def start(self, reporter: Reporter, received_assignment_version: Callable[[], str]) -> None:
         """Publish the gateways' statuses now, and each change from now on."""
         self.reporter = reporter
-        self._assignment_version = assignment_version
-        reporter.publish_gateways(assignment_version())
+        self._assignment_version = received_assignment_version
+        reporter.publish_gateways(received_assignment_version())
 
     def services_changed(self, services: Iterable[ServiceKey]) -> None:
         if self.reporter:

@@ -141,8 +141,8 @@ class SidecarXdsServer:
         namespace, account = await self._tokens.verify(headers.get(CREDENTIAL_HEADER, ""))
         return PeerIdentity(spiffe_ids=(str(SpiffeId(self._trust_domain, f"/ns/{namespace}/sa/{account}")),))
 
-    def _identify(self, peer: PeerIdentity, node: NodeInfo) -> str:
-        (spiffe_id,) = peer.spiffe_ids
+    def _identify(self, token_identity: PeerIdentity, node: NodeInfo) -> str:
+        (spiffe_id,) = token_identity.spiffe_ids
         options = SidecarOptions.from_metadata(node.metadata)
         *_, namespace, _, account = spiffe_id.split("/")
         return json.dumps([namespace, account, asdict(options)])

@@ -44,10 +44,10 @@ class TokenVerifier:
     """Verifies static tokens by their hashes, and service account tokens with a Kubernetes TokenReview."""
 
     def __init__(
-        self, static_tokens: Iterable[WorkloadTokenSettings], kubernetes: KubernetesApi | None
+        self, static_token_hashes: Iterable[WorkloadTokenSettings], kubernetes: KubernetesApi | None
     ) -> None:
         self._static = {
-            entry.token_sha256: Workload(entry.namespace, entry.service_account) for entry in static_tokens
+            entry.token_sha256: Workload(entry.namespace, entry.service_account) for entry in static_token_hashes
         }
         self._kubernetes = kubernetes
         self._reviews = asyncio.Semaphore(_CONCURRENT_REVIEWS)

@@ -41,25 +41,25 @@ def rate_change_score(
 
 
 def latency_change_score(
-    histogram: Sequence[int], other_histogram: Sequence[int], min_fraction_changing_latency: float
+    window_histogram: Sequence[int], other_window_histogram: Sequence[int], min_fraction_changing_latency: float
 ) -> float:
     """Score two histograms. The given fraction of the attempts must move by more than one bucket.
 
     A move by one bucket is no evidence, because a steady latency can sit on the bound between two.
     """
     return max(
-        _slowdown_score(histogram, other_histogram, min_fraction_changing_latency),
-        _slowdown_score(other_histogram, histogram, min_fraction_changing_latency),
+        _slowdown_score(window_histogram, other_window_histogram, min_fraction_changing_latency),
+        _slowdown_score(other_window_histogram, window_histogram, min_fraction_changing_latency),
     )
 
 
 def _slowdown_score(
-    slow_histogram: Sequence[int], fast_histogram: Sequence[int], min_fraction_changing_latency: float
+    slower_window_histogram: Sequence[int], faster_window_histogram: Sequence[int], min_fraction_changing_latency: float
 ) -> float:
-    slow_total, fast_total = sum(slow_histogram), sum(fast_histogram)
+    slow_total, fast_total = sum(slower_window_histogram), sum(faster_window_histogram)
     slow_tail, fast_tail = slow_total, fast_total
     best = 0.0
-    for bucket, count in enumerate(slow_histogram):
+    for bucket, count in enumerate(slower_window_histogram):
         # Here `slow_tail` counts the buckets above `bucket`, and `fast_tail` includes it.
         slow_tail -= count
         if not slow_tail:
@@ -71,7 +71,7 @@ def _slowdown_score(
                     slow_tail, slow_total, fast_tail, fast_total, min_fraction_changing_latency
                 ),
             )
-        fast_tail -= fast_histogram[bucket] if bucket < len(fast_histogram) else 0
+        fast_tail -= faster_window_histogram[bucket] if bucket < len(faster_window_histogram) else 0
     return best
 
 

@@ -24,11 +24,11 @@ class UsualLatency:
         self.latency_ms: float | None = None
         self._slower_for_s = 0.0
 
-    def update(self, histogram: Sequence[int], interval_s: float) -> None:
+    def update(self, window_histogram: Sequence[int], interval_s: float) -> None:
         """Take the window's latency histogram, `interval_s` after the previous one."""
-        if sum(histogram) < _MIN_ATTEMPTS:
+        if sum(window_histogram) < _MIN_ATTEMPTS:
             return
-        current_ms = round(latency_quantile_ms(histogram, _QUANTILE) or 0.0, 1)
+        current_ms = round(latency_quantile_ms(window_histogram, _QUANTILE) or 0.0, 1)
         usual_ms = self.latency_ms or current_ms
         is_slower = current_ms > _CHANGE_FACTOR * usual_ms
         self._slower_for_s = self._slower_for_s + interval_s if is_slower else 0.0

@@ -49,8 +49,8 @@ def assign_generations(
 def _with_generation(old: DesiredService | None, new: DesiredService) -> DesiredService:
     if old is None:
         return new
-    renumbered = replace(new, static_change_count=old.static_change_count)
-    return renumbered if renumbered == old else replace(new, static_change_count=old.static_change_count + 1)
+    renumbered = replace(new, static_source_generation=old.static_source_generation)
+    return renumbered if renumbered == old else replace(new, static_source_generation=old.static_source_generation + 1)
 
 
 def _service(key: ServiceKey, service: StaticService) -> DesiredService:

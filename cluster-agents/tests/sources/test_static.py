@@ -74,7 +74,7 @@ def test_generation_counts_changes_of_the_declaration(path: Path) -> None:
     first = read_services(path)
     same = assign_generations(first, read_services(path))
     changed = assign_generations(same, parse(path, FILE.replace("9000", "9001")))
-    assert [services[WEB].static_change_count for services in (first, same, changed)] == [0, 0, 1]
+    assert [services[WEB].static_source_generation for services in (first, same, changed)] == [0, 0, 1]
 
 
 def _write(path: Path, text: str) -> None:

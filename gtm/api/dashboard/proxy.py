@@ -23,9 +23,9 @@ _DROPPED_RESPONSE_HEADERS = frozenset(
 )
 
 
-def proxy_application(client: ApiClient, browser_login_token: str, user_name: str) -> web.Application:
+def proxy_application(client: ApiClient, browser_login_token: str, user_display_name: str) -> web.Application:
     authenticator = OwnerAuthenticator(
-        browser_login_token, user_name, login_hint="the token in the link of `gtm dashboard`"
+        browser_login_token, user_display_name, login_hint="the token in the link of `gtm dashboard`"
     )
     application = web.Application(
         middlewares=[error_middleware, authenticator.admit], client_max_size=MAX_BODY_BYTES

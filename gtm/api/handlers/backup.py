@@ -292,25 +292,25 @@ class Restores:
 
 
 def _override_guards(
-    world: World, overrides: Sequence[Override], lock_compares: Sequence[Compare]
+    world: World, overrides: Sequence[Override], override_lock_compares: Sequence[Compare]
 ) -> tuple[list[Compare], list[Put]]:
     """Return the extra compares and puts for a transaction that restores overrides."""
     compares, bump = transactions.overrides_guard(world)
     records = override_restore_records(world, overrides)
     puts = [Put(keys.cleared(name), codec.encode(record)) for name, record in records.items()]
-    return [*compares, *lock_compares], [bump, *puts]
+    return [*compares, *override_lock_compares], [bump, *puts]
 
 
 def _interrupted_restore_error(
-    error: StoreUnavailable | StaleWrite, restored_count: int, total_count: int
+    error: StoreUnavailable | StaleWrite, restored_record_count: int, total_record_count: int
 ) -> GtmError:
     """Return an error that also says how far the restore got."""
     text = (
-        f"{restored_count} of {total_count} records are restored, {total_count - restored_count} aren't; "
+        f"{restored_record_count} of {total_record_count} records are restored, {total_record_count - restored_record_count} aren't; "
         "repeat the restore to continue"
     )
     if isinstance(error, StaleWrite):
-        error_type = GuardRefused if restored_count else _ConflictBeforeWriting
+        error_type = GuardRefused if restored_record_count else _ConflictBeforeWriting
         return error_type(f"{text}\none of them was changed concurrently")
     return StoreUnavailable(f"{text}: {error}")
 

@@ -131,10 +131,10 @@ class DrillChanges:
             raise ConfigError(["approval: is not supported here; use `gtm drill run --require-approval`"])
         return json_response(await self._local_drills.start(spec, actor, body.plan))
 
-    def _spec_and_actor(self, request: web.Request, body: Wanted) -> tuple[DrillPlanSpec, Actor]:
-        actor = actor_of(request, body.reason, forced=body.force)
-        require_reason(body.reason, "a drill")
-        return _scenario_of(body, self._manager.world).spec, actor
+    def _spec_and_actor(self, request: web.Request, drill_request: Wanted) -> tuple[DrillPlanSpec, Actor]:
+        actor = actor_of(request, drill_request.reason, forced=drill_request.force)
+        require_reason(drill_request.reason, "a drill")
+        return _scenario_of(drill_request, self._manager.world).spec, actor
 
     async def phase(self, request: web.Request) -> web.Response:
         """Enter a phase: repeat the safety checks and set its overrides. In the first phase, agents also
@@ -194,12 +194,12 @@ class DrillChanges:
         return json_response({"allowed": True})
 
 
-def _scenario_of(body: Wanted, world: World) -> ParsedScenario:
-    if bool(body.text) == bool(body.plan):
+def _scenario_of(drill_request: Wanted, world: World) -> ParsedScenario:
+    if bool(drill_request.text) == bool(drill_request.plan):
         raise ConfigError(["give a scenario's text, or the name of a DrillPlan"])
-    if body.text:
-        return read_scenario(body.text)
-    document = world.documents.get(DocumentKey("DrillPlan", "", body.plan))
+    if drill_request.text:
+        return read_scenario(drill_request.text)
+    document = world.documents.get(DocumentKey("DrillPlan", "", drill_request.plan))
     if not isinstance(document, DrillPlan):
-        raise NotFound([f"{body.plan}: there is no such DrillPlan; see `gtm get drillplan`"])
+        raise NotFound([f"{drill_request.plan}: there is no such DrillPlan; see `gtm get drillplan`"])
     return ParsedScenario(spec=document.spec)

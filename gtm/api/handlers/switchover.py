@@ -122,10 +122,10 @@ def _drain_override(cluster: str, body: Switch, owner: str, plan_time: float) ->
     )
 
 
-def _validate_switch(body: Switch, world: World) -> None:
-    if not body.dry_run:
-        require_reason(body.reason)
-    named = [*body.on, *body.off]
+def _validate_switch(switchover_request: Switch, world: World) -> None:
+    if not switchover_request.dry_run:
+        require_reason(switchover_request.reason)
+    named = [*switchover_request.on, *switchover_request.off]
     known = world.cluster_names()
     missing = [name for name in named if name not in known]
     if missing:
@@ -134,6 +134,6 @@ def _validate_switch(body: Switch, world: World) -> None:
     errors = []
     if not named or len(set(named)) != len(named):
         errors.append("on, off: name at least one cluster, and each once")
-    errors += check_ramp(body.step, body.every_s)
+    errors += check_ramp(switchover_request.step, switchover_request.every_s)
     if errors:
         raise ConfigError(errors)

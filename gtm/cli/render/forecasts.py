@@ -83,9 +83,9 @@ def show_problems(kinds_and_descriptions: Sequence[tuple[str, str]], console: Co
         _print_truncation_note(kinds_and_descriptions, "problems", console)
 
 
-def _print_truncation_note(rows: Sequence[object], noun_phrase: str, console: Console) -> None:
-    if len(rows) > MAX_ROWS:
-        console.print(f"{MAX_ROWS} of {len(rows)} {noun_phrase}; --output json has all")
+def _print_truncation_note(all_rows: Sequence[object], noun_phrase: str, console: Console) -> None:
+    if len(all_rows) > MAX_ROWS:
+        console.print(f"{MAX_ROWS} of {len(all_rows)} {noun_phrase}; --output json has all")
 
 
 def show_changes(forecast: Row, console: Console, lost_clusters: Sequence[str] = ()) -> None:
@@ -97,9 +97,9 @@ def show_changes(forecast: Row, console: Console, lost_clusters: Sequence[str] =
     show_problems(problems_of(forecast, forecast["impact"]), console)
 
 
-def show_drain_advice(response: Row, console: Console) -> None:
+def show_drain_advice(override_response: Row, console: Console) -> None:
     """Print whether the other clusters can carry the demand that is forecast for a drain."""
-    advice = response.get("demand")
+    advice = override_response.get("demand")
     if not advice or not advice["services"]:
         return
     show_problems([("warning", warning) for warning in advice["warnings"]], console)

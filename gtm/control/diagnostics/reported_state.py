@@ -62,7 +62,7 @@ class ReportedState:
 
     stored_world: World
     proposed_world: World
-    services: Sequence[ReportedService]
+    proposed_services: Sequence[ReportedService]
     etcd_connected: bool
 
 
@@ -95,7 +95,7 @@ def reported_findings(stored_world: World, proposed_world: World, *, etcd_connec
     fleet = ReportedState(
         stored_world=stored_world,
         proposed_world=proposed_world,
-        services=services,
+        proposed_services=services,
         etcd_connected=etcd_connected,
     )
     return [replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(fleet)]
@@ -132,7 +132,7 @@ def _abbreviate_names(names: Sequence[str]) -> str:
 
 
 def _missing_destination(
-    resource_key: str, field_path: str, message: str, hint: str, referring_routes: Sequence[str]
+    defining_resource_key: str, definition_path: str, message: str, hint: str, referring_routes: Sequence[str]
 ) -> Finding:
     """Return a finding about a missing destination.
 
@@ -140,8 +140,8 @@ def _missing_destination(
     """
     return Finding(
         severity=Severity.ERROR if referring_routes else Severity.WARNING,
-        document=resource_key,
-        path=field_path,
+        document=defining_resource_key,
+        path=definition_path,
         message=f"{message}; traffic is sent there by {_abbreviate_names(referring_routes)}"
         if referring_routes
         else message,
@@ -151,7 +151,7 @@ def _missing_destination(
 
 def services_unexported(fleet: ReportedState) -> Iterator[Finding]:
     """Some cluster exports each service. It is an error if a route sends traffic to an unexported one."""
-    for service in fleet.services:
+    for service in fleet.proposed_services:
         if not service.reports:
             message = f"no cluster exports {service.document.service}"
             hint = "create a ServiceExport in a cluster, or add the service to an agent's services.yaml"
@@ -170,7 +170,7 @@ def subsets_without_endpoints(fleet: ReportedState) -> Iterator[Finding]:
     """
     stored = fleet.stored_world.global_services()
     rules = index_rules_by_host(fleet.stored_world.destination_rules())
-    for service in fleet.services:
+    for service in fleet.proposed_services:
         if not (service.reports and service.subsets):
             continue
         before = stored.get(service.document.service)
@@ -178,24 +178,24 @@ def subsets_without_endpoints(fleet: ReportedState) -> Iterator[Finding]:
         applied_labels = {subset.name: subset.labels for subset in subsets}
         for subset in service.subsets:
             yield from _subset_findings(
-                service, subset, is_subset_applied=applied_labels.get(subset.name) == subset.labels
+                service, subset, is_subset_stored=applied_labels.get(subset.name) == subset.labels
             )
 
 
 def _subset_findings(
-    service: ReportedService, subset: MergedSubsetPolicy, *, is_subset_applied: bool
+    service: ReportedService, subset: MergedSubsetPolicy, *, is_subset_stored: bool
 ) -> Iterator[Finding]:
     localities_by_cluster = {
         cluster: [locality for locality in report.localities if locality.subset == subset.name]
         for cluster, report in sorted(service.reports.items())
     }
-    if is_subset_applied and any(
+    if is_subset_stored and any(
         locality.healthy for localities in localities_by_cluster.values() for locality in localities
     ):
         return
     key = service.document.service
     resource_key, path = _subset_path(service, subset.name)
-    if is_subset_applied and (problem := missing_subset_or_port(subset.name, 0, service.reports)):
+    if is_subset_stored and (problem := missing_subset_or_port(subset.name, 0, service.reports)):
         labels = ", ".join(f"{name}={value}" for name, value in subset.labels)
         total = sum(
             locality.total for localities in localities_by_cluster.values() for locality in localities
@@ -213,7 +213,7 @@ def _subset_findings(
         return
     reason = "agents do not count endpoints with these labels yet"
     hint = "apply the subset before the routes to it, then analyze again"
-    if is_subset_applied:
+    if is_subset_stored:
         uncounted = [cluster for cluster, localities in localities_by_cluster.items() if not localities]
         reason = f"it isn't counted in {_abbreviate_names(uncounted)}"
         hint = "try again in a moment; subsets of a service in observe mode are never counted"
@@ -235,7 +235,7 @@ def ports_unserved(fleet: ReportedState) -> Iterator[Finding]:
     """Each service port is served by some cluster. It is an error if a route sends traffic to one that is
     not. The first port is always served, whatever number the clusters give it.
     """
-    for service in fleet.services:
+    for service in fleet.proposed_services:
         resource_key = str(service.document.key)
         for index, port in enumerate(service.document.spec.ports):
             problem = missing_subset_or_port("", port.port, service.reports)
@@ -350,7 +350,7 @@ def gateways_refuse(fleet: ReportedState) -> Iterator[Finding]:
 
 def reports_old(fleet: ReportedState) -> Iterator[Finding]:
     """The reports are current. If an agent is silent or etcd is unreachable, the last known state is used."""
-    exporters = {cluster for service in fleet.services for cluster in service.reports}
+    exporters = {cluster for service in fleet.proposed_services for cluster in service.reports}
     silent = [name for name in sorted(exporters) if liveness(fleet.stored_world, name) is not Liveness.FRESH]
     if silent or not fleet.etcd_connected:
         reason = (

@@ -49,10 +49,10 @@ class StoredRun:
 class RolloutRepository:
     """One request's access to the Rollout `namespace/name`."""
 
-    def __init__(self, manager: Manager, namespace: str, name: str) -> None:
+    def __init__(self, manager: Manager, namespace: str, rollout_name: str) -> None:
         self._manager = manager
-        self._key = DocumentKey("Rollout", namespace, name)
-        self._name = sanitize_input(f"{namespace}/{name}")
+        self._key = DocumentKey("Rollout", namespace, rollout_name)
+        self._name = sanitize_input(f"{namespace}/{rollout_name}")
 
     async def show(self) -> RolloutRow:
         """Return the rollout as etcd holds it, so that no manager shows an earlier run. Raises NotFound."""

@@ -156,42 +156,42 @@ def _recovery_stages(ledger: ServiceLedger) -> Iterator[tuple[str, str]]:
             yield f"waiting {cluster}", f"{cluster} recovered and began to wait for failback"
 
 
-def _record(draft: TimelineUpdate, message: Message, at_s: float) -> None:
-    topic = _TOPICS[message.type]
-    cluster = message.cluster
-    event = _continued_event(draft, message, at_s) or _new_event(draft, message.type, cluster, at_s)
-    event = event.with_added_services(message.services)
+def _record(draft: TimelineUpdate, notification: Message, at_s: float) -> None:
+    topic = _TOPICS[notification.type]
+    cluster = notification.cluster
+    event = _continued_event(draft, notification, at_s) or _new_event(draft, notification.type, cluster, at_s)
+    event = event.with_added_services(notification.services)
     summary = topic.summary_template.format(cluster=cluster, services=_describe_services(event.services))
     if event.relapses:
         summary += f", and failed again {'once' if event.relapses == 1 else f'{event.relapses} times'}"
-    step = topic.summary_template.format(cluster=cluster, services=_describe_services(message.services))
+    step = topic.summary_template.format(cluster=cluster, services=_describe_services(notification.services))
     at_s = max(at_s, event.updated_s) if event.relapses else at_s
-    draft.save(event, at_s, [step, *message.details], summary)
+    draft.save(event, at_s, [step, *notification.details], summary)
 
 
-def _continued_event(draft: TimelineUpdate, message: Message, at_s: float) -> StoredEvent | None:
+def _continued_event(draft: TimelineUpdate, notification: Message, at_s: float) -> StoredEvent | None:
     """Return the event that a change belongs to. A relapse turns the return before it into steps."""
-    earlier = _latest_event(draft, message.type, message.cluster, message.services)
-    opposite_topic = _UNDONE_BY.get(message.type) or _TOPICS[message.type].undoes_topic
-    opposite_event = _latest_event(draft, opposite_topic, message.cluster, message.services)
-    if earlier and _covers(earlier, message.services):
+    earlier = _latest_event(draft, notification.type, notification.cluster, notification.services)
+    opposite_topic = _UNDONE_BY.get(notification.type) or _TOPICS[notification.type].undoes_topic
+    opposite_event = _latest_event(draft, opposite_topic, notification.cluster, notification.services)
+    if earlier and _covers(earlier, notification.services):
         if opposite_event is None or opposite_event.started_s < earlier.started_s:
             if at_s < earlier.updated_s + RELAPSE_S:
                 return earlier
-        elif _is_relapse(message, earlier) and at_s < opposite_event.updated_s + RELAPSE_S:
+        elif _is_relapse(notification, earlier) and at_s < opposite_event.updated_s + RELAPSE_S:
             draft.remove(opposite_event)
             return replace(
                 earlier, steps=(*earlier.steps, *opposite_event.steps), relapses=earlier.relapses + 1
             )
-    latest = _latest_event(draft, message.type, message.cluster, ())
+    latest = _latest_event(draft, notification.type, notification.cluster, ())
     if latest is None or (opposite_event and opposite_event.started_s >= latest.started_s):
         return None
     return latest if abs(at_s - latest.started_s) < GROUP_S else None
 
 
-def _is_relapse(message: Message, earlier_event: StoredEvent) -> bool:
+def _is_relapse(notification: Message, earlier_event: StoredEvent) -> bool:
     """One service that fails after a whole cluster has returned is no relapse of that cluster."""
-    return message.type in _UNDONE_BY and 2 * len(message.services) >= len(earlier_event.services)
+    return notification.type in _UNDONE_BY and 2 * len(notification.services) >= len(earlier_event.services)
 
 
 def _covers(event: StoredEvent, services: Collection[str]) -> bool:
@@ -199,14 +199,14 @@ def _covers(event: StoredEvent, services: Collection[str]) -> bool:
 
 
 def _latest_event(
-    draft: TimelineUpdate, change_type: str, cluster: str, service_filter: Collection[str]
+    draft: TimelineUpdate, topic: str, cluster: str, service_filter: Collection[str]
 ) -> StoredEvent | None:
     """Return a cluster's latest event with this topic. With a filter, it must name one of those services."""
     service_names = set(service_filter)
     candidates = (
         event
         for event in draft.events.values()
-        if (event.topic, event.clusters) == (change_type, (cluster,))
+        if (event.topic, event.clusters) == (topic, (cluster,))
         and (
             not service_names
             or len(event.services) > MAX_SERVICES
@@ -216,21 +216,21 @@ def _latest_event(
     return max(candidates, key=lambda event: event.started_s, default=None)
 
 
-def _new_event(draft: TimelineUpdate, change_type: str, cluster: str, at_s: float) -> StoredEvent:
-    event = draft.event(f"{change_type} {cluster} {at_s:.3f}", _TOPICS[change_type].kind, at_s, [cluster])
-    return replace(event, topic=change_type)
+def _new_event(draft: TimelineUpdate, topic: str, cluster: str, at_s: float) -> StoredEvent:
+    event = draft.event(f"{topic} {cluster} {at_s:.3f}", _TOPICS[topic].kind, at_s, [cluster])
+    return replace(event, topic=topic)
 
 
-def _failure_time(message: Message, world: World) -> float:
+def _failure_time(notification: Message, world: World) -> float:
     """Return the plan time of a change. The ledger has it only for a failover."""
-    if message.type != "cluster.failover":
+    if notification.type != "cluster.failover":
         return world.clock
-    services = set(message.services)
+    services = set(notification.services)
     times = (
         removal.at
         for service, ledger in world.service_ledgers.items()
         for path, removal in ledger.out.items()
-        if path.partition("/")[0] == message.cluster and str(service) in services
+        if path.partition("/")[0] == notification.cluster and str(service) in services
     )
     return max(times, default=world.clock)
 

@@ -76,7 +76,7 @@ def record_audit(
     draft: TimelineUpdate,
     record: AuditRecord,
     world: World,
-    drill_state: State | None,
+    drill_run: State | None,
     active_override_ids: set[str],
 ) -> bool:
     """Add one audit record, and update the active overrides. Return False if only a part of it fitted."""
@@ -87,8 +87,8 @@ def record_audit(
         removed = record.removed
     if record.documents:
         _record_apply(draft, record)
-    elif drill_state and record.action in _DRILL_SENTENCES:
-        _record_drill(draft, record, drill_state)
+    elif drill_run and record.action in _DRILL_SENTENCES:
+        _record_drill(draft, record, drill_run)
     for override_id in (*removed, *added):
         if draft.is_full:
             return False
@@ -217,15 +217,15 @@ def _end_override(
     draft.save(event, max(at_s, event.updated_s), [step_text], f"{subject} ({past_tense_verb})")
 
 
-def _record_drill(draft: TimelineUpdate, record: AuditRecord, drill_state: State) -> None:
-    event = draft.event(f"drill {drill_state.id}", EventKind.DRILL, record.wall_time_s, drill_state.clusters)
+def _record_drill(draft: TimelineUpdate, record: AuditRecord, drill_run: State) -> None:
+    event = draft.event(f"drill {drill_run.id}", EventKind.DRILL, record.wall_time_s, drill_run.clusters)
     text = _DRILL_SENTENCES[record.action].format(record=record)
-    summary = f'{drill_state.owner} started the drill "{drill_state.title}"'
+    summary = f'{drill_run.owner} started the drill "{drill_run.title}"'
     if record.action == "refuse-drill":
-        summary = f'The scheduled drill "{drill_state.title}" was rejected'
+        summary = f'The scheduled drill "{drill_run.title}" was rejected'
     elif record.outcome:
         summary = (
-            f'The drill "{drill_state.title}" by {drill_state.owner} ended with the result {record.outcome}'
+            f'The drill "{drill_run.title}" by {drill_run.owner} ended with the result {record.outcome}'
         )
     is_automatic = record.action in ("drill-phase", "end-drill")
     draft.save(event, record.wall_time_s, [text if is_automatic else record.with_reason(text)], summary)

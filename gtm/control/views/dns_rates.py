@@ -28,7 +28,7 @@ class DnsRateTable:
 
     def __init__(self) -> None:
         self._window: deque[tuple[float, dict[str, Counter[str]]]] = deque(maxlen=WINDOW_SAMPLES)
-        self._history = SeriesStore(("queries_per_s",), max_points=200_000)
+        self._history = SeriesStore(("queries_per_s",), max_total_points=200_000)
 
     def update(
         self, at_s: float, monotonic_s: float, counters: Iterable[tuple[Mapping[str, str], float]]

@@ -151,5 +151,5 @@ def _percent_or_none(percent: int) -> int | None:
     return None if percent == UNKNOWN else percent
 
 
-def _is_idle(measured_percents: bytearray) -> bool:
-    return all(percent in (0, UNKNOWN) for percent in measured_percents)
+def _is_idle(measured_share_percents: bytearray) -> bool:
+    return all(percent in (0, UNKNOWN) for percent in measured_share_percents)

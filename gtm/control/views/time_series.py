@@ -41,11 +41,11 @@ class SeriesStore:
     """Groups of named series that have the same `metric_names`. Reads keep the spikes of the peak metrics."""
 
     def __init__(
-        self, metric_names: Sequence[str], *, peak_metrics: Collection[str] = (), max_points: int = MAX_POINTS
+        self, metric_names: Sequence[str], *, peak_metrics: Collection[str] = (), max_total_points: int = MAX_POINTS
     ) -> None:
         self._metrics = metric_names
         self._peak_metrics = peak_metrics
-        self._max_points = max_points
+        self._max_points = max_total_points
         self._point_struct = struct.Struct(f"<d{len(metric_names)}f")
         self._groups: dict[str, dict[str, bytearray]] = {}
         self._no_data = self._pack(0.0, ())[8:]
@@ -98,9 +98,9 @@ class SeriesStore:
         ]
         return TimeSeries(at_s=times, series=[series for series in resampled if _has_data(series)])
 
-    def _pack(self, at_s: float, values: Values) -> bytes:
-        numbers = (math.nan if value is None else min(value, 1e30) for value in values)
-        return self._point_struct.pack(at_s, *numbers, *[math.nan] * (len(self._metrics) - len(values)))
+    def _pack(self, at_s: float, metric_values: Values) -> bytes:
+        numbers = (math.nan if value is None else min(value, 1e30) for value in metric_values)
+        return self._point_struct.pack(at_s, *numbers, *[math.nan] * (len(self._metrics) - len(metric_values)))
 
     def _resample(
         self, packed_points: bytearray, sample_times_s: Sequence[float], step_s: float

@@ -149,7 +149,7 @@ class TrafficTable:
         self._reporting_agents = self._unreachable_clusters = frozenset[str]()
         self._summaries: dict[str, ServiceSummary] = {}
         self._history = SeriesStore(_METRICS, peak_metrics=("error_ratio", "p50_ms", "p99_ms"))
-        self._responses = SeriesStore(("requests_per_s",), max_points=MAX_RESPONSE_POINTS)
+        self._responses = SeriesStore(("requests_per_s",), max_total_points=MAX_RESPONSE_POINTS)
 
     def update(self, at_s: float, world: World, plan: RoutingPlan, *, etcd_connected: bool = True) -> None:
         """Take in a planning cycle. Without etcd, the signals are not current and count as no data."""
@@ -248,7 +248,7 @@ class TrafficTable:
         silent = self._silent_clusters
         healthy, total = figures.endpoint_counts(plan, silent)
         # A STALE cluster still gets traffic, so a silent agent does not make a service down.
-        is_up = any(counts.healthy for cluster, counts in plan.clusters.items() if cluster not in silent.lost)
+        is_up = any(counts.healthy for cluster, counts in plan.clusters.items() if cluster not in silent.lost_by_quorum)
         causes: dict[Health, list[str]] = {
             "impaired": _impaired_clusters(plan, ImpairmentState.IMPAIRED),
             "failing": [cluster for cluster, signal in signals.items() if _is_failing(signal)],
@@ -376,10 +376,10 @@ def _is_failing(signal: Signal) -> bool:
     return signal.errors >= FAILING_ERRORS and signal.error_ratio >= FAILING_RATIO
 
 
-def _urgency(row: ClusterTraffic, affected_clusters: Iterable[str]) -> tuple[bool, float, float]:
+def _urgency(row: ClusterTraffic, unhealthy_clusters: Iterable[str]) -> tuple[bool, float, float]:
     errors = row.error_ratio or 0.0
     return (
-        row.cluster not in affected_clusters,
+        row.cluster not in unhealthy_clusters,
         -errors if errors >= FAILING_RATIO else 0.0,
         -row.planned_share,
     )

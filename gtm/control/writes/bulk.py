@@ -39,7 +39,7 @@ async def write_bulk(
     previous_values: Sequence[UndoEntry],
     commit: Callable[[StagedChange, Check], Awaitable[object]],
     *,
-    confirming_actor_and_reason: tuple[str, str] | None,
+    deletion_approver_and_reason: tuple[str, str] | None,
     on_progress: Progress,
 ) -> int:
     """Stage, commit and finish a change. Returns a revision at which it is in effect.
@@ -53,7 +53,7 @@ async def write_bulk(
             store,
             writes,
             previous_values,
-            confirm_owner_and_reason=confirming_actor_and_reason,
+            confirm_owner_and_reason=deletion_approver_and_reason,
             on_progress=lambda fraction: on_progress(fraction / 2),
         ) as staged:
             await commit(staged, _ConflictCheck(store, expected))

@@ -219,7 +219,7 @@ async def write_documents(
             if not writes:
                 raise
 
-    async def commit_staged(staged: StagedChange, check: Check) -> Committed:
+    async def commit_staged(staged: StagedChange, check_before_attempt: Check) -> Committed:
         body = {
             "documents": audited_names(names),
             "deleted": audited_names(deleted_keys),
@@ -230,7 +230,7 @@ async def write_documents(
         }
         compares = [*staged.commit_compares, *other_compares]
         puts = [*staged.commit_operations, *other_puts]
-        return await commit(store, world, compares, puts, actor, audit_action, body, check=check)
+        return await commit(store, world, compares, puts, actor, audit_action, body, check_before_attempt=check_before_attempt)
 
     confirm_as = (actor.name, actor.reason) if confirm_deletion else None
     return await write_bulk(
@@ -238,7 +238,7 @@ async def write_documents(
         writes,
         previous,
         commit_staged,
-        confirming_actor_and_reason=confirm_as,
+        deletion_approver_and_reason=confirm_as,
         on_progress=on_progress,
     )
 
@@ -434,7 +434,7 @@ async def commit(
     audit_action: str,
     audit_details: Mapping[str, object],
     *,
-    check: Check | None = None,
+    check_before_attempt: Check | None = None,
 ) -> Committed:
     """Commit a change and its audit record in one transaction. Raises what `Store.commit` raises."""
     body = {
@@ -450,8 +450,8 @@ async def commit(
 
     async def append() -> Committed:
         head = await audit_store.read_head(store)
-        if check is not None:
-            await check(head)
+        if check_before_attempt is not None:
+            await check_before_attempt(head)
         compare = Compare(audit_log.HEAD, head.mod_revision)
         try:
             return await store.commit(

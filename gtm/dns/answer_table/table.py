@@ -353,7 +353,7 @@ def _soa(zone: ZoneTable, serial: int) -> Rrset:
 
 def build_table(
     body: TableBody,
-    serial: int,
+    soa_serial: int,
     findings: tuple[str, ...] = (),
     inputs: "TableInputs | None" = None,
     *,
@@ -374,7 +374,7 @@ def build_table(
     return AnswerTable(
         body,
         _ENCODER.encode(msgspec.structs.replace(body, zones=zones)),
-        serial,
+        soa_serial,
         not_ready=False,
         findings=findings,
         inputs=inputs,

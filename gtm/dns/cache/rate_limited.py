@@ -37,14 +37,14 @@ class RateLimitAccounts(Protocol):
 
 
 class RateLimitedResponder:
-    """Applies rate limits to the responses of one worker. The compiled loop supplies `limiter`."""
+    """Applies rate limits to the responses of one worker. The compiled loop supplies `native_limiter`."""
 
     def __init__(
-        self, cache: ResponseCache, limits: RateLimits, limiter: RateLimitAccounts | None = None
+        self, cache: ResponseCache, limits: RateLimits, native_limiter: RateLimitAccounts | None = None
     ) -> None:
         self._cache = cache
         self._limits = limits
-        self._limiter = RateLimiter(limits) if limiter is None else limiter
+        self._limiter = RateLimiter(limits) if native_limiter is None else native_limiter
         self._prefixes: dict[str, bytes] = {}
 
     def answer(self, query: bytes, client_ip: str, now: float) -> bytes | None:

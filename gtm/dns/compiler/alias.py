@@ -134,9 +134,9 @@ class AliasFlattener:
                 if alias is not None:
                     yield apex, owner, alias.rdatas[0].lower(), alias.ttl
 
-    def _with_target_addresses(self, node: Node, owner: bytes, target: bytes, ttl: int) -> Node:
+    def _with_target_addresses(self, node: Node, owner: bytes, target: bytes, max_ttl: int) -> Node:
         """Return the node with its target's addresses. An unresolved target gives errors with a short TTL."""
-        resolution = self._resolve(target, ttl)
+        resolution = self._resolve(target, max_ttl)
         if isinstance(resolution, Outside):
             addresses = {Type.A: resolution.v4, Type.AAAA: resolution.v6}
             sets = {
@@ -146,30 +146,30 @@ class AliasFlattener:
         if isinstance(resolution, str):
             self._add_finding(owner, f"ALIAS {name_to_text(target)}: {resolution}")
             return Node(node.sets, dict.fromkeys(map(int, _FAMILIES), self._unresolved_set()), _RETRY_S)
-        key, target_node, ttl = resolution
+        key, target_node, max_ttl = resolution
         if target_node.steered:
             self.service_by_alias[owner] = self.service_by_steered_name.get(key, "")
             return Node(node.sets, target_node.steered, target_node.steered_ttl)
         copied = {
-            int(rtype): Records(min(ttl, target_node.sets[rtype].ttl), target_node.sets[rtype].rdatas)
+            int(rtype): Records(min(max_ttl, target_node.sets[rtype].ttl), target_node.sets[rtype].rdatas)
             for rtype in _FAMILIES
             if rtype in target_node.sets
         }
         return Node(dict(sorted({**node.sets, **copied}.items())))
 
-    def _resolve(self, target: bytes, ttl: int) -> tuple[bytes, Node, int] | Outside | str:
+    def _resolve(self, target: bytes, max_ttl: int) -> tuple[bytes, Node, int] | Outside | str:
         """Follow the chain. Return its final node and lowest TTL, external addresses, or an error message."""
         end = AliasChains(self.tables_by_origin, self.zones, self.service_by_steered_name).follow(target)
         if end is None:
             return "the chain forms a loop or is too long"
         if end.node is not None:
-            return end.node_name, end.node, min(ttl, end.min_ttl)
+            return end.node_name, end.node, min(max_ttl, end.min_ttl)
         if apex_of(self.tables_by_origin, end.name) is not None:
             return f"{name_to_text(end.name)} doesn't exist, or is delegated"
         addresses = self.external_addresses.get(end.name)
         if addresses is None:
             return f"{name_to_text(end.name)} is not in any served zone"
-        return addresses._replace(ttl=min(ttl, end.min_ttl, addresses.ttl))
+        return addresses._replace(ttl=min(max_ttl, end.min_ttl, addresses.ttl))
 
     def _unresolved_set(self) -> bytes:
         no_shares = (-1,) * self.locality_count

@@ -155,9 +155,9 @@ class HostClaims:
                 return f"is below the DNAME at {name_to_text(ancestor)}"
         return None
 
-    def _add_ports(self, zone: ZoneTable, owner_name: bytes, service: ServiceDns) -> None:
+    def _add_ports(self, zone: ZoneTable, owner_name: bytes, dns_settings: ServiceDns) -> None:
         """Add `_port._tcp.host SRV 0 0 number host` (RFC 2782). The zone's own records take precedence."""
-        for name, port in service.ports:
+        for name, port in dns_settings.ports:
             label = b"_" + name.encode()
             owner = bytes((len(label),)) + label + b"\x04_tcp" + owner_name
             if len(owner) > MAX_NAME or len(label) > 63:

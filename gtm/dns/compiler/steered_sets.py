@@ -258,19 +258,19 @@ def _failed_families(service_plan: ServicePlan) -> dict[str, int]:
 
 
 def _family_sets(
-    base_set: SteeredSet,
+    template_set: SteeredSet,
     routes: _Routes,
     family_weights_per_route: Sequence[Mapping[int, Weights]],
     records: ClusterRecords,
 ) -> dict[int, SteeredSet]:
     sets: dict[int, SteeredSet] = {}
-    with_shares = base_set
+    with_shares = template_set
     previous_key = None
     for rtype in FAMILIES:
         clusters = tuple(sorted([name for name, rdatas in records.items() if rtype in rdatas]))
         weights = [by_family[rtype] for by_family in family_weights_per_route]
         if (clusters, weights) != previous_key:
-            with_shares = _with_shares(base_set, clusters, routes, weights)
+            with_shares = _with_shares(template_set, clusters, routes, weights)
             previous_key = (clusters, weights)
         addresses = tuple([records[name][rtype] for name in clusters])
         sets[rtype] = msgspec.structs.replace(with_shares, addresses=addresses)
@@ -278,7 +278,7 @@ def _family_sets(
 
 
 def _cname_set(
-    base_set: SteeredSet, routes: _Routes, weights_by_locality: Sequence[Weights], records: ClusterRecords
+    template_set: SteeredSet, routes: _Routes, weights_by_locality: Sequence[Weights], records: ClusterRecords
 ) -> dict[int, SteeredSet]:
     """Return the CNAME set, with shares only for the localities where a CNAME target has one."""
     cname_weights: list[Weights] = []
@@ -291,7 +291,7 @@ def _cname_set(
     if not clusters:
         return {}
     targets = tuple([records[name].get(Type.CNAME, ()) for name in clusters])
-    cname_set = _with_shares(base_set, clusters, routes, cname_weights)
+    cname_set = _with_shares(template_set, clusters, routes, cname_weights)
     return {int(Type.CNAME): msgspec.structs.replace(cname_set, addresses=targets)}
 
 

@@ -44,16 +44,16 @@ class KeyDirectory:
         missing_keys = tuple(pair.key for stem, pair in self._pairs.items() if stem not in present_stems)
         return LoadedKeys(tuple(self._pairs.values()), tuple(self._errors.values()), missing_keys)
 
-    def _load(self, file: Path) -> None:
-        stem = file.name.removesuffix(PRIVATE)
+    def _load(self, private_key_file: Path) -> None:
+        stem = private_key_file.name.removesuffix(PRIVATE)
         self._errors.pop(stem, None)
         try:
-            require_private(file, 0o600)
-            self._pairs[stem] = read_pair(stem, file.read_text(encoding="utf-8"))
+            require_private(private_key_file, 0o600)
+            self._pairs[stem] = read_pair(stem, private_key_file.read_text(encoding="utf-8"))
         except (ConfigError, UnicodeDecodeError) as error:
             self._errors[stem] = str(error)
         except OSError as error:
-            self._errors[stem] = f"{file}: {error.strerror}; check the path and its permissions"
+            self._errors[stem] = f"{private_key_file}: {error.strerror}; check the path and its permissions"
 
 
 def write_keys(directory: Path, key_pairs: Iterable[KeyPair], ttl: int) -> None:

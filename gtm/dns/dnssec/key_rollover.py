@@ -19,11 +19,11 @@ from gtm.model.errors import ConfigError
 class RolloverDelays:
     """Rollover delays in seconds.
 
-    `distribution_s` is the time to distribute key files. The TTLs are those of the DNSKEY RRset, any record
+    `key_file_distribution_s` is the time to distribute key files. The TTLs are those of the DNSKEY RRset, any record
     in the zone and the parent's DS. `margin_s` covers secondary lag and clock skew.
     """
 
-    distribution_s: int = 3600
+    key_file_distribution_s: int = 3600
     dnskey_ttl: int = 3600
     longest_ttl: int = 86400
     ds_ttl: int = 86400
@@ -133,7 +133,7 @@ def start_rollover(
     old_keys = [key for key in keys if key.is_ksk == is_ksk and phase_of(key, now) is not KeyPhase.GONE]
     if is_ksk and not old_keys:
         old_keys = [max(ksks, key=lambda key: key.times.delete or 0)]
-    publish = now + delays.distribution_s
+    publish = now + delays.key_file_distribution_s
     ready_at = publish + delays.dnskey_ttl + delays.margin_s
     if is_ksk:
         new_times = KeyTimes(created=now, publish=publish, activate=publish, sync_publish=ready_at)

@@ -84,16 +84,16 @@ class ZoneKeyStore:
         self._report_status(signed_zones, keys, now)
         return self._signed_zones.sign(zones, keys, now)
 
-    def _report_status(self, zones: Sequence[Zone], keys: Sequence[ZoneKey], now: float) -> None:
+    def _report_status(self, signed_zones: Sequence[Zone], keys: Sequence[ZoneKey], now: float) -> None:
         self._created_gauge.clear()
         self._expiry_gauge.clear()
         warnings = [
             f"the file of key {name_to_text(key.zone)} {key.tag} is missing while the key is in use; "
             "restore it"
-            for key in self._loaded_keys.missing_keys
+            for key in self._loaded_keys.keys_with_deleted_files
             if phase_of(key, now) is not KeyPhase.GONE
         ]
-        for zone in zones:
+        for zone in signed_zones:
             zone_keys = [key for key in keys if key.zone == zone.key]
             name = name_to_text(zone.key).rstrip(".")
             warnings.append(key_expiry_warning(name, zone_keys, now))

@@ -120,8 +120,8 @@ def _read_times(private_file_fields: Mapping[str, str]) -> KeyTimes:
     return times if times.all() else replace(times, publish=times.created, activate=times.created)
 
 
-def _parse_time(text: str) -> int:
-    digits = next(iter(text.split()), "")
+def _parse_time(bind_timestamp: str) -> int:
+    digits = next(iter(bind_timestamp.split()), "")
     return int(datetime.strptime(digits, "%Y%m%d%H%M%S").replace(tzinfo=UTC).timestamp())
 
 

@@ -16,4 +16,4 @@ class LoadedKeys:
 
     key_pairs: "tuple[KeyPair, ...]" = ()
     errors: tuple[str, ...] = ()
-    missing_keys: tuple[ZoneKey, ...] = ()
+    keys_with_deleted_files: tuple[ZoneKey, ...] = ()

@@ -104,17 +104,17 @@ def _locality_names(spec: ClientMapSpec) -> tuple[str, ...]:
     return tuple(sorted(locality.name for locality in spec.localities))
 
 
-def compile_client_map(spec: ClientMapSpec | None, geography: Geography | None = None) -> ClientLocalities:
+def compile_client_map(spec: ClientMapSpec | None, geoip_locality_ranges: Geography | None = None) -> ClientLocalities:
     """Compile a client map. The longest prefix wins, then the geography, then `default`. Without a map, one
     unnamed locality covers all addresses.
     """
     if spec is None:
         return ClientLocalities()
-    return _compile(spec, geography)
+    return _compile(spec, geoip_locality_ranges)
 
 
 @lru_cache(maxsize=2)
-def _compile(spec: ClientMapSpec, geography: Geography | None) -> ClientLocalities:
+def _compile(spec: ClientMapSpec, geoip_locality_ranges: Geography | None) -> ClientLocalities:
     """Cached, because every new plan needs the map, and a large one takes seconds to compile."""
     names = _locality_names(spec)
     index = {name: position for position, name in enumerate(names)}
@@ -124,7 +124,7 @@ def _compile(spec: ClientMapSpec, geography: Geography | None) -> ClientLocaliti
             bits, start, length = parse_prefix(cidr)
             networks[bits].append((start, length, index[locality.name]))
     default_locality = index[spec.default]
-    base = geography or Geography()
+    base = geoip_locality_ranges or Geography()
     return ClientLocalities(
         names,
         _overlay_intervals(base.v4, _flatten_prefixes(32, networks[32]), default_locality),
@@ -156,19 +156,19 @@ def _flatten_prefixes(
 
 
 def _overlay_intervals(
-    base: AddressIntervals, start_locality_pairs: Sequence[tuple[int, int]], default_locality_index: int
+    base: AddressIntervals, start_locality_pairs: Sequence[tuple[int, int]], fallback_locality_index: int
 ) -> AddressIntervals:
-    """Overlay the prefix intervals on `base`, and assign unmatched addresses to `default_locality_index`."""
+    """Overlay the prefix intervals on `base`, and assign unmatched addresses to `fallback_locality_index`."""
     return merge_intervals(
         base.address_bits,
         _overlay_points(
-            base, merge_intervals(base.address_bits, start_locality_pairs), default_locality_index
+            base, merge_intervals(base.address_bits, start_locality_pairs), fallback_locality_index
         ),
     )
 
 
 def _overlay_points(
-    base: AddressIntervals, overlay: AddressIntervals, default_locality_index: int
+    base: AddressIntervals, overlay: AddressIntervals, fallback_locality_index: int
 ) -> Iterator[tuple[int, int]]:
     position = 0
     for index, (start, locality_index) in enumerate(
@@ -185,7 +185,7 @@ def _overlay_points(
             base_locality_index = base.locality_indices[base_index]
             yield (
                 max(start, base.starts[base_index]),
-                default_locality_index if base_locality_index == NO_LOCALITY else base_locality_index,
+                fallback_locality_index if base_locality_index == NO_LOCALITY else base_locality_index,
             )
             base_index += 1
 

@@ -64,6 +64,6 @@ def _two_letter_code(record: Mapping[str, object], key: str) -> str:
     return value.upper() if len(value) == 2 and value.isascii() and value.isalpha() else ""
 
 
-def _text(record: object, key: str) -> str:
-    value = record.get(key) if isinstance(record, dict) else None
+def _text(mmdb_record: object, key: str) -> str:
+    value = mmdb_record.get(key) if isinstance(mmdb_record, dict) else None
     return value if isinstance(value, str) else ""

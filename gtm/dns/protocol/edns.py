@@ -245,7 +245,7 @@ def opt_to_wire(
     nsid: bytes = b"",
     keepalive_s: float | None = None,
     server_cookie: bytes = b"",
-    is_dnssec_signed: bool = False,
+    echo_compact_ok: bool = False,
 ) -> bytes:
     """Build the response's OPT record, with version 0. It copies DO, and also CO for a signed zone. Other
     flags are 0, and unknown options are not echoed.
@@ -259,7 +259,7 @@ def opt_to_wire(
         options += option_to_wire(KEEPALIVE, min(65535, int(keepalive_s * 10)).to_bytes(2, "big"))
     if ede is not None:
         options += option_to_wire(EDE, ede.to_bytes(2, "big") + ede_text.encode())
-    flags = (_DO if query_edns.dnssec_ok else 0) | (_CO if is_dnssec_signed and query_edns.compact_ok else 0)
+    flags = (_DO if query_edns.dnssec_ok else 0) | (_CO if echo_compact_ok and query_edns.compact_ok else 0)
     ttl = (extended_rcode << 24) | flags
     return b"\0" + struct.pack("!HHIH", Type.OPT, UDP_SIZE, ttl, len(options)) + options
 

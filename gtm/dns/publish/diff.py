@@ -133,9 +133,9 @@ def compare(
     )
 
 
-def is_mass_deletion(removed_count: int, owned_count: int) -> bool:
+def is_mass_deletion(removed_name_count: int, owned_name_count: int) -> bool:
     """Return whether deleting this many names needs confirmation."""
-    return removed_count > MASS_DELETION_COUNT and removed_count > MASS_DELETION_FRACTION * owned_count
+    return removed_name_count > MASS_DELETION_COUNT and removed_name_count > MASS_DELETION_FRACTION * owned_name_count
 
 
 def apply(contents: Contents, changes: tuple[NameChange, ...]) -> Contents:
@@ -254,11 +254,11 @@ def _conflict_reason(
     return None
 
 
-def _same_rrsets(before: Mapping[int, Records], after: Mapping[int, Records]) -> bool:
-    return before.keys() == after.keys() and all(_same_set(before[rtype], after[rtype]) for rtype in after)
+def _same_rrsets(existing: Mapping[int, Records], desired: Mapping[int, Records]) -> bool:
+    return existing.keys() == desired.keys() and all(_same_set(existing[rtype], desired[rtype]) for rtype in desired)
 
 
-def _same_set(before: Records, after: Records) -> bool:
-    if isinstance(before, WeightedRecords) or isinstance(after, WeightedRecords):
-        return before == after
-    return before.ttl == after.ttl and set(before.rdatas) == set(after.rdatas)
+def _same_set(existing: Records, desired: Records) -> bool:
+    if isinstance(existing, WeightedRecords) or isinstance(desired, WeightedRecords):
+        return existing == desired
+    return existing.ttl == desired.ttl and set(existing.rdatas) == set(desired.rdatas)

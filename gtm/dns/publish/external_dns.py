@@ -330,18 +330,18 @@ def ownership_header(owner_id: str, publication_name: str) -> str:
     return f"# heritage=gtm,owner={owner_id},publication={publication_name}"
 
 
-def parse_object(text: str) -> Body:
+def parse_object(manifest_yaml: str) -> Body:
     """Return the object in a file, or {} if the file is damaged."""
     try:
-        body = yaml.load(text, Loader=_LOADER)  # noqa: S506 - a safe loader
+        body = yaml.load(manifest_yaml, Loader=_LOADER)  # noqa: S506 - a safe loader
     except (yaml.YAMLError, ValueError):
         return {}
     return body if isinstance(body, dict) else {}
 
 
-def lines_of(text: str) -> tuple[str, ...]:
+def lines_of(manifest_yaml: str) -> tuple[str, ...]:
     """Return one line for each endpoint in a file, or () if the file is damaged."""
-    return tuple(map(str, endpoints_of(parse_object(text))))
+    return tuple(map(str, endpoints_of(parse_object(manifest_yaml))))
 
 
 def metadata_of(body: Body) -> Body:

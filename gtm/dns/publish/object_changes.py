@@ -62,10 +62,10 @@ def _action(*, is_owned: bool, is_desired: bool) -> str:
     return "change" if is_desired else "withdraw"
 
 
-def _withdrawn_finding(dns_endpoints: Sequence[EndpointObject]) -> list[str]:
+def _withdrawn_finding(desired_objects: Sequence[EndpointObject]) -> list[str]:
     names = sorted(
         f"{endpoint_object.host} {rtype}"
-        for endpoint_object in dns_endpoints
+        for endpoint_object in desired_objects
         for rtype in endpoint_object.withdrawn_types
     )
     if not names:

@@ -44,9 +44,9 @@ def fields_of(record_set: RecordSet) -> RecordSetFields:
     return msgspec.convert(record_set, RecordSetFields)
 
 
-def parse_name(text: str) -> bytes:
+def parse_name(route53_name: str) -> bytes:
     r"""Convert a name to wire format. Route 53 escapes in octal, so a wildcard is `\052`."""
-    decimal = re.sub(r"\\([0-3][0-7]{2})", lambda match: f"\\{int(match[1], 8):03d}", text)
+    decimal = re.sub(r"\\([0-3][0-7]{2})", lambda match: f"\\{int(match[1], 8):03d}", route53_name)
     return name_from_text(decimal.removesuffix(".") + ".").lower()
 
 

@@ -145,11 +145,11 @@ def _apply_dname(
     """Add a DNAME and its synthesized CNAME (RFC 6672 section 3.1). A CNAME query ends there."""
     dname = node.sets[Type.DNAME]
     prefix = name[: len(name) - len(dname_owner)]
-    earlier_prefix = result.dname_prefixes.get(dname_owner)
+    earlier_prefix = result.prefix_by_dname_owner.get(dname_owner)
     if earlier_prefix is not None and prefix.lower().startswith(earlier_prefix):
         result.steps.append(LookupStep(LookupStepKind.LOOP, name))  # every pass would lengthen the name
         return None
-    result.dname_prefixes[dname_owner] = prefix.lower()
+    result.prefix_by_dname_owner[dname_owner] = prefix.lower()
     target = prefix + dname.rdatas[0]
     result.steps.append(LookupStep(LookupStepKind.DNAME, dname_owner, dname.rdatas[0]))
     result.used_wildcard_or_dname = True

@@ -90,7 +90,7 @@ class LookupResult:
     caveat: Caveat = Caveat.NONE
     is_signed: bool = False
     steps: list[LookupStep] = field(default_factory=list)
-    dname_prefixes: dict[bytes, bytes] = field(default_factory=dict)
+    prefix_by_dname_owner: dict[bytes, bytes] = field(default_factory=dict)
     """For each DNAME that was applied, the labels below its owner."""
 
     def cycle(self, table: AnswerTable) -> VariantCycle:

@@ -61,16 +61,16 @@ class ServedTable:
             self.table_error = str(error)
         return empty_table()
 
-    def load(self, table_fds: Sequence[int]) -> None:
+    def load(self, full_table_fds: Sequence[int]) -> None:
         """Install the tables that a supervisor sent, and close their descriptors."""
         try:
-            for table_fd in table_fds:
+            for table_fd in full_table_fds:
                 self.install(read_table(table_fd))
             self.table_error = ""
         except AnswerTableError as error:
             self.table_error = str(error)
         finally:
-            for table_fd in table_fds:
+            for table_fd in full_table_fds:
                 os.close(table_fd)
 
     def install(self, table: AnswerTable) -> None:

@@ -108,15 +108,15 @@ def zone_text(
     )
 
 
-def _records(snapshot_rrset: SnapshotRrset) -> Iterator[TextRecord]:
-    rrset = snapshot_rrset.rrset
+def _records(exported_rrset: SnapshotRrset) -> Iterator[TextRecord]:
+    rrset = exported_rrset.rrset
     for rdata in rrset.rdatas:
         yield TextRecord(
             name=name_to_text(rrset.owner),
             ttl_s=rrset.ttl,
             type=type_name(rrset.rtype),
             data=rdata_text(rrset.rtype, rdata),
-            steered=snapshot_rrset.routing_note,
+            steered=exported_rrset.routing_note,
         )
 
 

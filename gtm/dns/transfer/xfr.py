@@ -167,16 +167,16 @@ def _messages(
     rrsets: Iterable[Rrset],
     question: Question,
     message_id: bytes,
-    opt_record: bytes,
+    first_message_opt: bytes,
     tsig: TsigSigner | None,
     now: float,
 ) -> Iterator[bytes]:
     """Pack RRsets into messages. Only the first has the question and OPT (RFC 5936 section 2.2)."""
     writer, count, is_first = MessageWriter(question), 0, True
-    reserved_size = (tsig.signature_size if tsig is not None else 0) + len(opt_record)
+    reserved_size = (tsig.signature_size if tsig is not None else 0) + len(first_message_opt)
 
     def finished() -> bytes:
-        opt_wire = opt_record if is_first else b""
+        opt_wire = first_message_opt if is_first else b""
         HEADER.pack_into(
             writer.buffer, 0, int.from_bytes(message_id, "big"), QR | AA, is_first, count, 0, bool(opt_wire)
         )

@@ -49,7 +49,7 @@ class ZoneRecord:
     """One parsed record.
 
     `source_location` is "line 3", "FILE line 3" or empty, and `owner` is lowercase. `ttl` is the 32-bit value
-    as written, or None if neither the record nor an earlier line sets one. `inherits_ttl` means that it comes
+    as written, or None if neither the record nor an earlier line sets one. `inherits_previous_ttl` means that it comes
     from an earlier record. `comment` is the comment on its last line.
     """
 
@@ -58,7 +58,7 @@ class ZoneRecord:
     rtype: int
     ttl: int | None
     rdata: bytes
-    inherits_ttl: bool = False
+    inherits_previous_ttl: bool = False
     comment: str = ""
 
 

@@ -21,33 +21,33 @@ class ComparisonRow(msgspec.Struct, frozen=True):
     """Whether the change is a regression."""
 
 
-def compare(before: Report, after: Report) -> list[ComparisonRow]:
+def compare(earlier_drill: Report, later_drill: Report) -> list[ComparisonRow]:
     """Return a row for each measurement in either report.
 
     Regressions are longer times, more failed requests, a drill that stopped passing, and a missing
     measurement.
     """
-    stopped_passing = before.outcome is Outcome.PASSED and after.outcome is not Outcome.PASSED
+    stopped_passing = earlier_drill.outcome is Outcome.PASSED and later_drill.outcome is not Outcome.PASSED
     rows = [
-        ComparisonRow("drill", before.id, after.id),
-        ComparisonRow("title", before.title, after.title),
-        ComparisonRow("outcome", before.outcome.value, after.outcome.value, stopped_passing),
+        ComparisonRow("drill", earlier_drill.id, later_drill.id),
+        ComparisonRow("title", earlier_drill.title, later_drill.title),
+        ComparisonRow("outcome", earlier_drill.outcome.value, later_drill.outcome.value, stopped_passing),
     ]
     for name, label in TIME_LABELS.items():
-        before_s = getattr(before.times, name)
-        after_s = getattr(after.times, name)
+        before_s = getattr(earlier_drill.times, name)
+        after_s = getattr(later_drill.times, name)
         if before_s is not None or after_s is not None:
             is_slower = before_s is not None and (
                 after_s is None or after_s > before_s * (1 + _TOLERANCE) + _SLACK_S
             )
             rows.append(ComparisonRow(label, _format_seconds(before_s), _format_seconds(after_s), is_slower))
-    share_before = before.requests.failed_share
-    share_after = after.requests.failed_share
+    share_before = earlier_drill.requests.failed_share
+    share_after = later_drill.requests.failed_share
     rows.append(
         ComparisonRow(
             "failed requests",
-            _format_failed_share(before),
-            _format_failed_share(after),
+            _format_failed_share(earlier_drill),
+            _format_failed_share(later_drill),
             share_after > share_before + 0.0005,
         )
     )

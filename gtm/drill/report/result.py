@@ -123,17 +123,17 @@ def phase_marks(events: Iterable[Event]) -> list[Event]:
 
 def evaluate_expectations(
     expect: "ExpectPart",
-    times: Times,
+    measured_durations: Times,
     request_counts: Counts,
     forecast_error_points: float | None,
     counts_after_shift: Counts | None = None,
 ) -> tuple[Expectation, ...]:
     """Evaluate the scenario's expectations. A missing measurement fails its expectation."""
     expectations = [
-        _expect_within("new plan", expect.decided, times.decided),
-        _expect_within("99 % of the traffic moved", expect.moved, times.moved_99),
-        _expect_within("90 % of requests and DNS answers moved", expect.shifted, times.shifted),
-        _expect_within("restored", expect.restored, times.restored),
+        _expect_within("new plan", expect.decided, measured_durations.decided),
+        _expect_within("99 % of the traffic moved", expect.moved, measured_durations.moved_99),
+        _expect_within("90 % of requests and DNS answers moved", expect.shifted, measured_durations.shifted),
+        _expect_within("restored", expect.restored, measured_durations.restored),
         _expect_few_failures("failed requests", expect.failed_share, request_counts),
         _expect_few_failures(
             "failed requests after the shift", expect.failed_share_after_shift, counts_after_shift
@@ -151,11 +151,11 @@ def evaluate_expectations(
     return tuple(expectation for expectation in expectations if expectation is not None)
 
 
-def _expect_within(label: str, limit_s: float | None, measured_s: float | None) -> Expectation | None:
+def _expect_within(measurement_name: str, limit_s: float | None, measured_s: float | None) -> Expectation | None:
     if limit_s is None:
         return None
     return Expectation(
-        what=label,
+        what=measurement_name,
         wanted=f"within {limit_s:g} s",
         measured="not seen" if measured_s is None else f"after {measured_s:.1f} s",
         holds=measured_s is not None and measured_s <= limit_s,
@@ -163,15 +163,15 @@ def _expect_within(label: str, limit_s: float | None, measured_s: float | None) 
 
 
 def _expect_few_failures(
-    label: str, max_failed_share: float | None, request_counts: Counts | None
+    measurement_name: str, max_failed_share: float | None, request_counts: Counts | None
 ) -> Expectation | None:
     if max_failed_share is None:
         return None
     wanted = f"at most {100 * max_failed_share:g} %"
     if request_counts is None or not request_counts.total:
         measured = "no shift was seen" if request_counts is None else "none was sent"
-        return Expectation(what=label, wanted=wanted, measured=measured, holds=False)
+        return Expectation(what=measurement_name, wanted=wanted, measured=measured, holds=False)
     measured = f"{100 * request_counts.failed_share:.3g} % of {request_counts.total}"
     return Expectation(
-        what=label, wanted=wanted, measured=measured, holds=request_counts.failed_share <= max_failed_share
+        what=measurement_name, wanted=wanted, measured=measured, holds=request_counts.failed_share <= max_failed_share
     )

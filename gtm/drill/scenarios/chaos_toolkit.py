@@ -37,12 +37,12 @@ _CHAOS_TOOLKIT_KEYS = frozenset(
 )
 
 
-def is_experiment(document: Mapping[str, Raw]) -> bool:
-    """Return whether `document` is a Chaos Toolkit experiment and not a gtm scenario."""
-    if _CHAOS_TOOLKIT_KEYS & document.keys():
+def is_experiment(parsed_yaml: Mapping[str, Raw]) -> bool:
+    """Return whether `parsed_yaml` is a Chaos Toolkit experiment and not a gtm scenario."""
+    if _CHAOS_TOOLKIT_KEYS & parsed_yaml.keys():
         return True
     return any(
-        _provider(activity).get("type") in _CHAOS_TOOLKIT_PROVIDERS for activity in _activities(document)
+        _provider(activity).get("type") in _CHAOS_TOOLKIT_PROVIDERS for activity in _activities(parsed_yaml)
     )
 
 

@@ -71,7 +71,7 @@ def identity_request(
     identity_name: str,
     output_directory: Path,
     *,
-    dns_names: Sequence[str] = (),
+    extra_dns_names: Sequence[str] = (),
     ip_addresses: Sequence[str] = (),
     ttl_s: float = DEFAULT_TTL_S,
 ) -> IdentityRequest:
@@ -79,7 +79,7 @@ def identity_request(
 
     Control plane kinds are manager, dns, agent, operator, person, root and etcd. A cluster's trust domain has
     gateway, cluster-agent (the identity that the agent presents to its gateways) and workload, whose name is
-    `namespace/service-account`. Both can have bundle, for a bundle endpoint. `dns_names` and `ip_addresses`
+    `namespace/service-account`. Both can have bundle, for a bundle endpoint. `extra_dns_names` and `ip_addresses`
     extend the kind's defaults. Raises ConfigError for an unknown kind or an invalid name.
     """
     defaults = KINDS.get(identity_kind)
@@ -101,7 +101,7 @@ def identity_request(
         output_directory=output_directory,
         spiffe_id=spiffe_id,
         common_name=defaults.etcd_user_template.format(name=identity_name),
-        dns_names=tuple(dict.fromkeys((*defaults.dns_names, *dns_names))),
+        dns_names=tuple(dict.fromkeys((*defaults.dns_names, *extra_dns_names))),
         ip_addresses=tuple(ip_addresses),
         ttl_s=ttl_s,
     )
@@ -126,7 +126,7 @@ def issue_identity(
     identity_name: str,
     output_directory: Path,
     *,
-    dns_names: Sequence[str] = (),
+    extra_dns_names: Sequence[str] = (),
     ip_addresses: Sequence[str] = (),
     ttl_s: float = DEFAULT_TTL_S,
 ) -> IssuedSvid:
@@ -139,7 +139,7 @@ def issue_identity(
         identity_kind,
         identity_name,
         output_directory,
-        dns_names=dns_names,
+        extra_dns_names=extra_dns_names,
         ip_addresses=ip_addresses,
         ttl_s=ttl_s,
     )

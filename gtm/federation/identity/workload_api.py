@@ -148,12 +148,12 @@ class WorkloadSource:
             self._complete.set()
 
 
-def match_kinds(*kinds: str, identity_name_filter: str = "") -> SvidMatcher:
+def match_kinds(*kinds: str, required_identity_name: str = "") -> SvidMatcher:
     """Return a matcher for gtm SPIFFE IDs of these kinds, optionally limited to one name."""
 
     def matches(spiffe_id: SpiffeId) -> bool:
         role = spiffe_id.role()
-        return role is not None and role[0] in kinds and identity_name_filter in ("", role[1])
+        return role is not None and role[0] in kinds and required_identity_name in ("", role[1])
 
     return matches
 

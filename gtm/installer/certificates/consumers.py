@@ -37,13 +37,13 @@ class KubernetesConsumers:
     progress: Progress
     timeout_s: float
 
-    async def find_outdated(self, ca_by_secret: Mapping[SecretRef, CaSecret]) -> str:
-        problem_by_cluster = await in_parallel(self.clusters, partial(_find_outdated_pod, ca_by_secret))
+    async def find_outdated(self, expected_ca_by_secret: Mapping[SecretRef, CaSecret]) -> str:
+        problem_by_cluster = await in_parallel(self.clusters, partial(_find_outdated_pod, expected_ca_by_secret))
         if any(problem_by_cluster.values()):
             return "; ".join(filter(None, problem_by_cluster.values()))
         try:
             async with self.open_api() as api:
-                return await find_outdated_gateway(api, ca_by_secret.values())
+                return await find_outdated_gateway(api, expected_ca_by_secret.values())
         except GtmError as error:
             return str(error)
 
@@ -98,13 +98,13 @@ def is_mount_current(chain_and_bundle: bytes, ca: CaSecret) -> bool:
     return roots == ca.roots and chains_to_anchor(chain, ca.roots[:1])
 
 
-async def _find_outdated_pod(ca_by_secret: Mapping[SecretRef, CaSecret], cluster: ClusterClient) -> str:
+async def _find_outdated_pod(expected_ca_by_secret: Mapping[SecretRef, CaSecret], cluster: ClusterClient) -> str:
     """A kubelet updates a mounted Secret some time after the write, so this reads the pods' files."""
     flags = (f"--selector={_POD_SELECTOR}", "--field-selector=status.phase=Running")
     for pod in await cluster.list_objects("pods", *flags):
         name = pod["metadata"]["name"]
         for container, secret, path in _secret_mounts(pod):
-            ca = ca_by_secret.get(SecretRef(cluster.name, secret))
+            ca = expected_ca_by_secret.get(SecretRef(cluster.name, secret))
             if ca is None:
                 continue
             files = (f"{path}/{CHAIN}", f"{path}/{BUNDLE}")

@@ -42,7 +42,7 @@ class Secrets(Protocol):
 class CertificateConsumers(Protocol):
     """The processes that use the certificates."""
 
-    async def find_outdated(self, ca_by_secret: Mapping[SecretRef, CaSecret]) -> str:
+    async def find_outdated(self, expected_ca_by_secret: Mapping[SecretRef, CaSecret]) -> str:
         """Describe a process without its CA's bundle or a certificate from its first root, or return ''."""
 
     async def restart_etcd(self, ca: CaSecret) -> None:

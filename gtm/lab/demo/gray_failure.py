@@ -61,9 +61,9 @@ class GrayFailureResult:
 
 
 def summarize_caller_traffic(
-    records: Sequence[LoggedRequest], source_cluster: str, gateway_addresses: Collection[str]
+    records: Sequence[LoggedRequest], source_cluster: str, source_gateway_addresses: Collection[str]
 ) -> CallerTrafficSummary:
-    """Summarize the traffic from `source_cluster`, whose gateways have the addresses `gateway_addresses`."""
+    """Summarize the traffic from `source_cluster`, whose gateways have the addresses `source_gateway_addresses`."""
     cluster_records = [
         record for record in records if record.source == source_cluster and record.target.startswith("web.")
     ]
@@ -83,7 +83,7 @@ def summarize_caller_traffic(
         ),
         local_dns_answer_fraction=share(
             [
-                any(address in gateway_addresses for address in record.answers)
+                any(address in source_gateway_addresses for address in record.answers)
                 for record in cluster_records
                 if record.kind == "dns"
             ]

@@ -54,9 +54,9 @@ class Observations:
     worst_event_loop_lag_s: float = 0.0
     worst_etcd_commit_s: float = 0.0
 
-    def between(self, start_time: float, end_time: float) -> list[LoggedRequest]:
+    def between(self, start_monotonic_s: float, end_monotonic_s: float) -> list[LoggedRequest]:
         """Requests that began in [start, end)."""
-        return [request for request in self.requests if start_time <= request.at < end_time]
+        return [request for request in self.requests if start_monotonic_s <= request.at < end_monotonic_s]
 
     def reset_meters(self) -> None:
         """Reset the worst lag and commit latency for a new step."""

@@ -181,10 +181,10 @@ def _label(host_header: str, source_cluster: str) -> str:
     return f"{namespace}/{name} from {source_cluster}"
 
 
-def plan_shares(plan: dict[str, object]) -> Shares:
+def plan_shares(fleet_plan: dict[str, object]) -> Shares:
     """Return the plan's weights by `service from source`, for cluster sources only."""
     shares: Shares = {}
-    services = plan["services"]
+    services = fleet_plan["services"]
     assert isinstance(services, dict)
     for service, service_plan in services.items():
         for route in service_plan["routes"]:

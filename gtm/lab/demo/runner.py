@@ -84,11 +84,11 @@ class MeasuredStep:
 class DemoRunner:
     """Helpers that all steps share for measuring, waiting and querying the managers.
 
-    `time_limit_factor` multiplies the limits on how soon DNS and the gateways must follow a report.
+    `failover_time_limit_factor` multiplies the limits on how soon DNS and the gateways must follow a report.
     """
 
     def __init__(
-        self, lab: Lab, observations: Observations, on_progress: Progress, *, time_limit_factor: float = 1.0
+        self, lab: Lab, observations: Observations, on_progress: Progress, *, failover_time_limit_factor: float = 1.0
     ) -> None:
         self.lab = lab
         self.observations = observations
@@ -96,7 +96,7 @@ class DemoRunner:
         self.current_step: MeasuredStep | None = None
         self.lost_processes: list[str] = []
         """The processes that died with their cluster, for the step that restarts them."""
-        self._slack_factor = time_limit_factor
+        self._slack_factor = failover_time_limit_factor
         self._checked_count = 0
 
     def skip_start(self) -> None:
@@ -404,9 +404,9 @@ class DemoRunner:
             max_error_points <= SHARE_TOLERANCE, f"DNS shares are {max_error_points:.1f} points off the plan"
         )
 
-    async def _consecutive_answers(self, nameserver: str, cluster: ClusterLayout) -> list[list[str]]:
+    async def _consecutive_answers(self, nameserver: str, client_cluster: ClusterLayout) -> list[list[str]]:
         """Return consecutive answers of a DNS node. The load's queries take turns in the same rotation."""
-        resolver = StubResolver(cluster.client_address, [nameserver])
+        resolver = StubResolver(client_cluster.client_address, [nameserver])
         start = time.monotonic()
         answers = [(await resolver.query(CHECKOUT_HOST)).addresses for _ in range(DNS_CYCLE_QUERIES)]
         end = time.monotonic()
@@ -414,7 +414,7 @@ class DemoRunner:
         return answers + [
             query.answers
             for query in self.observations.between(start, end)
-            if (query.source, query.target, query.hops[-1:]) == (cluster.name, CHECKOUT_HOST, [nameserver])
+            if (query.source, query.target, query.hops[-1:]) == (client_cluster.name, CHECKOUT_HOST, [nameserver])
         ]
 
     def freeze(self, process_name: str) -> None:

@@ -46,12 +46,12 @@ class BuildQueue:
         """Whether a connected agent waits for a build."""
         return bool(self._updates or self._first_builds)
 
-    def add(self, clusters: Iterable[str], kind: BuildKind, now_s: float) -> None:
+    def add(self, clusters: Iterable[str], priority: BuildKind, now_s: float) -> None:
         """Queue the clusters. Those that are already queued as this kind keep their place."""
-        if kind is BuildKind.BACKGROUND and not self._background:
+        if priority is BuildKind.BACKGROUND and not self._background:
             self._background_at_s = max(self._background_at_s, now_s + BACKGROUND_BUILD_DELAY_S)
         added = dict.fromkeys(clusters)
-        target_queue = self._queue_of(kind)
+        target_queue = self._queue_of(priority)
         for queue in (self._updates, self._first_builds, self._background):
             if queue is not target_queue:
                 for cluster in queue.keys() & added.keys():
@@ -91,16 +91,16 @@ class BuildQueue:
         return self._background_at_s - now_s if self._background else None
 
     def record_build_time(
-        self, kind: BuildKind, duration_s: float, now_s: float, *, were_rebuilds: bool
+        self, priority: BuildKind, duration_s: float, now_s: float, *, were_rebuilds: bool
     ) -> None:
         """Account for finished builds, so that their kind stays within its share of the time."""
-        if kind is BuildKind.FIRST:
+        if priority is BuildKind.FIRST:
             self._first_builds_at_s = now_s + min(duration_s, BACKGROUND_MAX_PAUSE_S)
-        elif kind is BuildKind.BACKGROUND:
+        elif priority is BuildKind.BACKGROUND:
             share = BACKGROUND_REBUILD_SHARE if were_rebuilds else BACKGROUND_FIRST_BUILD_SHARE
             self._background_at_s = now_s + min(duration_s * (1 / share - 1), BACKGROUND_MAX_PAUSE_S)
 
-    def _queue_of(self, kind: BuildKind) -> dict[str, None]:
-        if kind is BuildKind.UPDATE:
+    def _queue_of(self, priority: BuildKind) -> dict[str, None]:
+        if priority is BuildKind.UPDATE:
             return self._updates
-        return self._first_builds if kind is BuildKind.FIRST else self._background
+        return self._first_builds if priority is BuildKind.FIRST else self._background

@@ -456,7 +456,7 @@ class _PublicationRunner:
             state=state,
             error=self.error,
             since_last_success_s=age_s,
-            proposal=self.proposal,
+            last_publish_result=self.proposal,
         )
 
 
@@ -473,12 +473,12 @@ class _Metrics:
             "gtm_publication_names", "Names in external DNS, by state", [*label, "state"], registry=registry
         )
 
-    def record(self, publication_name: str, proposal: Proposal) -> None:
+    def record(self, publication_name: str, publish_result: Proposal) -> None:
         counts = {
-            "owned": proposal.owned + sum(line.action == "claim" for line in proposal.changes)
-            - sum(line.action == "withdraw" for line in proposal.changes),
-            "held": len(proposal.held),
-            "foreign": len(proposal.foreign),
+            "owned": publish_result.owned + sum(line.action == "claim" for line in publish_result.changes)
+            - sum(line.action == "withdraw" for line in publish_result.changes),
+            "held": len(publish_result.held),
+            "foreign": len(publish_result.foreign),
         }  # fmt: skip
         for state, count in counts.items():
             self.names.labels(publication_name, state).set(count)

@@ -122,21 +122,21 @@ class QuorumOutage:
     """Tracks a time without a quorum.
 
     Witnesses need time to write their votes after an outage, and a dead address must not return meanwhile.
-    The outage therefore counts for as long again as it lasted, up to `max_extension_s`.
+    The outage therefore counts for as long again as it lasted, up to `max_recovery_grace_s`.
     """
 
-    max_extension_s: float
+    max_recovery_grace_s: float
     started_at: float | None = None
-    extended_until: float = float("-inf")
+    recovery_grace_until: float = float("-inf")
 
     def update(self, now: float, *, has_quorum: bool) -> bool:
         """Return whether the node's own results apply."""
         if has_quorum:
             self.started_at = None
-            return now < self.extended_until
+            return now < self.recovery_grace_until
         if self.started_at is None:
             self.started_at = now
-        self.extended_until = max(self.extended_until, now + min(now - self.started_at, self.max_extension_s))
+        self.recovery_grace_until = max(self.recovery_grace_until, now + min(now - self.started_at, self.max_recovery_grace_s))
         return True
 
 
@@ -165,7 +165,7 @@ class LocalAnswers:
         self._gateway_probes = LocalGatewayProbes(node_name, settings, self.results.gateways)
         self._store_outage = QuorumOutage(2 * settings.heartbeat_interval_s)
         self._outage_by_cluster = {
-            cluster: QuorumOutage(self._store_outage.max_extension_s) for cluster in self.results.gateways
+            cluster: QuorumOutage(self._store_outage.max_recovery_grace_s) for cluster in self.results.gateways
         }
         self._world: World | None = None
         self._quorum_inputs: object = None
@@ -259,7 +259,7 @@ class LocalAnswers:
                 without_quorum = clusters_without_quorum(world) if self._reaches_store() else active
                 outages = {
                     name: self._outage_by_cluster.get(name)
-                    or QuorumOutage(self._store_outage.max_extension_s)
+                    or QuorumOutage(self._store_outage.max_recovery_grace_s)
                     for name in active
                 }
                 self._outage_by_cluster = {
@@ -286,8 +286,8 @@ class LocalAnswers:
                 await asyncio.to_thread(_save, self._path, self._saved_results)
 
 
-def _has_failure(vote: TargetVotes) -> bool:
-    return any(not health.healthy for addresses in vote.targets.values() for health in addresses.values())
+def _has_failure(own_service_votes: TargetVotes) -> bool:
+    return any(not health.healthy for addresses in own_service_votes.targets.values() for health in addresses.values())
 
 
 def _load(path: Path) -> LocalCheckResults:

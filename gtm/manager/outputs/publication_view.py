@@ -14,7 +14,7 @@ def publication_view(
     state: str,
     error: str,
     since_last_success_s: float | None = None,
-    proposal: Proposal | None = None,
+    last_publish_result: Proposal | None = None,
 ) -> PublicationView:
     spec = publication.spec
     return PublicationView(
@@ -26,7 +26,7 @@ def publication_view(
         state=state,
         fault=error,
         age_s=since_last_success_s,
-        proposal=proposal or Proposal(),
+        proposal=last_publish_result or Proposal(),
         min_ttl_s=int(spec.ttl or (CLOUDFLARE_MIN_TTL_S if spec.cloudflare else 0)),
     )
 

@@ -40,10 +40,10 @@ async def publish_own_bundle(
         await asyncio.sleep(until_tick_s(check_interval_s))
 
 
-def must_publish(own_bundle: Bundle, stored_text: str | None, last_published_text: str | None) -> bool:
+def must_publish(own_bundle: Bundle, stored_text: str | None, last_synced_text: str | None) -> bool:
     """Return whether to replace `stored_text` with `own_bundle`.
 
-    `last_published_text` is this process's last published or seen copy.
+    `last_synced_text` is this process's last published or seen copy.
 
     During a CA rotation, managers briefly have different files. Each publishes a change to its own file once,
     and at start publishes only if the stored bundle lacks one of its CAs. So managers never keep overwriting
@@ -55,8 +55,8 @@ def must_publish(own_bundle: Bundle, stored_text: str | None, last_published_tex
         stored_bundle = parse_bundle(stored_text, own_bundle.trust_domain)
     except WireError:
         return True
-    if last_published_text is not None:
-        return last_published_text != render_bundle(own_bundle)
+    if last_synced_text is not None:
+        return last_synced_text != render_bundle(own_bundle)
     return not set(own_bundle.x509_authorities) <= set(stored_bundle.x509_authorities)
 
 

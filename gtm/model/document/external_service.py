@@ -24,15 +24,15 @@ class ExternalEndpoint(NamedTuple):
 class ExternalEndpoints(NamedTuple):
     """The endpoints of one port."""
 
-    found: tuple[ExternalEndpoint, ...]
+    endpoints: tuple[ExternalEndpoint, ...]
     """The endpoints."""
-    moving: bool = False
+    uses_logical_dns: bool = False
     """Whether connections survive changes to the name's addresses, as in Envoy's LOGICAL_DNS."""
 
     @property
     def forwarded_port(self) -> int:
         """The port to connect to if the only endpoint is a wildcard, which each caller fills in; else 0."""
-        return self.found[0].port if self.found and self.found[0].address.startswith("*") else 0
+        return self.endpoints[0].port if self.endpoints and self.endpoints[0].address.startswith("*") else 0
 
 
 class ExternalHostService(GlobalService):

@@ -38,21 +38,21 @@ _ALL_HEADERS = re.compile(r"\bheaders\b(?!\s*[.\[])|\b(?:request|response)\b(?!\
 _PART = re.compile(r"%%|%(CEL\(.*?\))%|%(START_TIME\(.*?\))%|%([^%]*)%?")
 
 
-def log_format_error(log_format: str, *, check_size: bool = False) -> str | None:
-    """Return why a gateway cannot use this format, or None. `check_size` applies to CEL expressions."""
+def log_format_error(log_format: str, *, check_cel_complexity: bool = False) -> str | None:
+    """Return why a gateway cannot use this format, or None. `check_cel_complexity` applies to CEL expressions."""
     for match in _PART.finditer(log_format):
         operator = match[1] or match[2] or match[3]
         if match[0] == "%%":
             continue
         if operator is None or not match[0].endswith("%") or len(match[0]) < 2:
             return "has a single %; write %% for a literal percent sign"
-        error = _operator_error(operator, check_size=check_size)
+        error = _operator_error(operator, check_cel_complexity=check_cel_complexity)
         if error is not None:
             return error
     return None
 
 
-def _operator_error(command_operator: str, *, check_size: bool) -> str | None:
+def _operator_error(command_operator: str, *, check_cel_complexity: bool) -> str | None:
     if "\n" in command_operator or _TIME_IN_LINES.match(command_operator):
         return "has a line break within an operator; write it in one line"
     if command_operator.startswith("CEL(") and command_operator.endswith(")"):
@@ -64,7 +64,7 @@ def _operator_error(command_operator: str, *, check_size: bool) -> str | None:
             return "has a % within an expression"
         if _ALL_HEADERS.search(inner):
             return "would log all headers, some of which carry secrets"
-        error = cel.cel_error(inner, check_size=check_size)
+        error = cel.cel_error(inner, check_complexity=check_cel_complexity)
         return f"has an expression that {error}" if error is not None else None
     if header := _HEADER.fullmatch(command_operator):
         secret = next((name for name in header.groups() if name and name.lower() in SECRET_HEADERS), None)

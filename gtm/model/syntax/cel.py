@@ -58,12 +58,12 @@ _BINARY = (("||",), ("&&",), ("<", "<=", ">=", ">", "==", "!=", "in"), ("+", "-"
 """Binary operators, from lowest to highest precedence."""
 
 
-def cel_error(expression: str, *, check_size: bool = False) -> str | None:
-    """Return why a gateway would reject the expression, or None. `check_size` adds estimated size limits."""
+def cel_error(expression: str, *, check_complexity: bool = False) -> str | None:
+    """Return why a gateway would reject the expression, or None. `check_complexity` adds estimated size limits."""
     if len(expression) > MAX_LENGTH:
         return f"has {len(expression)} characters, at most {MAX_LENGTH} are allowed"
     try:
-        _CelParser(expression, check_size=check_size).run()
+        _CelParser(expression, check_complexity=check_complexity).run()
     except ValueError as error:
         return str(error)
     return None
@@ -94,11 +94,11 @@ def _tokenize(expression: str) -> list[tuple[str, str]]:
 class _CelParser:
     """A recursive descent parser. Each method parses one grammar rule and returns the height of its tree."""
 
-    def __init__(self, expression: str, *, check_size: bool) -> None:
+    def __init__(self, expression: str, *, check_complexity: bool) -> None:
         self._tokens = _tokenize(expression)
         self._position = 0
         self._depth = 0
-        self._check_size = check_size
+        self._check_size = check_complexity
 
     def run(self) -> None:
         if self._expression() > _MAX_HEIGHT and self._check_size:

@@ -32,7 +32,7 @@ def _check_service(
     declared_hosts: tuple[str, ...],
     exposed_reports: Mapping[ClusterName, ServiceReport],
     zones: Sequence[DnsZone],
-    external_dns_zone_origins: Sequence[str],
+    publication_zone_origins: Sequence[str],
 ) -> Iterator[str]:
     reported_hosts = sorted({host for report in exposed_reports.values() for host in report.hosts})
     for host in declared_hosts or reported_hosts:
@@ -47,7 +47,7 @@ def _check_service(
             reason = "is not in the GlobalService, so DNS doesn't answer it; add it to spec.hosts"
             yield f"{key}: {host}: {reason}"
         elif zone_of(host, zones) is None and not any(
-            is_within(host, zone) for zone in external_dns_zone_origins
+            is_within(host, zone) for zone in publication_zone_origins
         ):
             origins = ", ".join(sorted(zone.spec.origin for zone in zones)) or "none"
             yield f"{key}: {host}: is in no DnsZone, so DNS doesn't answer it; zones: {origins}"

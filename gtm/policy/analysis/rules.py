@@ -227,7 +227,7 @@ def destination_rules_unread(resources: DocumentSet) -> Iterator[Finding]:
 def destination_rules_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports DestinationRule settings that gateways ignore or that weaken failover."""
     for rule, path, message, hint in check_traffic_policies(
-        resources.destination_rules, resources.proxied, has_workload_identity=bool(resources.identities)
+        resources.destination_rules, resources.proxied, has_workload_identity=bool(resources.workload_identities)
     ):
         yield finding_on(Severity.WARNING, rule, path, message, hint)
 
@@ -297,7 +297,7 @@ def security_unfit(resources: DocumentSet) -> Iterator[Finding]:
         ),
         *check_workload_identity(resources),
         *check_sidecar_ingress(
-            resources.proxied, resources.sidecars, has_workload_identity=bool(resources.identities)
+            resources.proxied, resources.sidecars, has_workload_identity=bool(resources.workload_identities)
         ),
         *check_wildcard_denies(resources.policies),
         *check_peer_authentications(resources.proxied, resources.peer_authentications, resources.policies),

@@ -28,7 +28,7 @@ def scoping(resources: DocumentSet) -> Iterator[Finding]:
     egress = read_egress_hosts(resources.sidecars)
     scopes = [cluster_scope(cluster, egress) for cluster in resources.clusters.values()]
     yield from _check_ineffective_scoping(
-        resources, any_cluster_lists_callers=any(scope.caller_namespaces is not None for scope in scopes)
+        resources, caller_namespaces_listed=any(scope.caller_namespaces is not None for scope in scopes)
     )
     if not (restricted := [scope for scope in scopes if scope.is_restricted]):
         return
@@ -64,7 +64,7 @@ def _hidden_services(
 
 
 def _check_ineffective_scoping(
-    resources: DocumentSet, *, any_cluster_lists_callers: bool
+    resources: DocumentSet, *, caller_namespaces_listed: bool
 ) -> Iterator[Finding]:
     documents: list[GlobalService | ServiceEntry | VirtualService | DestinationRule]
     documents = [
@@ -83,13 +83,13 @@ def _check_ineffective_scoping(
             yield _finding(
                 Severity.WARNING, document, "spec.exportTo", f"has no effect: {reason}", "remove it"
             )
-        elif exported_to and not any_cluster_lists_callers:
+        elif exported_to and not caller_namespaces_listed:
             yield _finding(Severity.WARNING, document, "spec.exportTo", _SHARED, _LIST_CALLERS)
     defaults = {sidecar.metadata.namespace for sidecar in resources.sidecars if not sidecar.spec.labels}
     for sidecar in resources.sidecars:
         if not sidecar.spec.egress or ROOT_NAMESPACE in defaults:
             continue
-        if not any_cluster_lists_callers:
+        if not caller_namespaces_listed:
             yield _finding(Severity.WARNING, sidecar, "spec.egress", _SHARED, _LIST_CALLERS)
         elif sidecar.metadata.namespace not in defaults:
             message = "has no effect, because the namespace's other workloads may call every host"

@@ -89,7 +89,7 @@ def _check_providers(document: Telemetry, providers: Providers) -> Iterator[Tele
         "accessLogging": (providers.log_by_provider.keys(), "doesn't accept access logs"),
         "tracing": (providers.tracer_by_provider.keys(), "doesn't accept spans"),
         "metrics": (
-            providers.metrics_provider_names | providers.istio_metrics_provider_names,
+            providers.prometheus_provider_names | providers.istio_metrics_provider_names,
             "doesn't accept metrics",
         ),
     }

@@ -182,12 +182,12 @@ def _check_route(
 
 
 def check_weights(
-    document: VirtualService, weights: Sequence[int], field_path: str
+    document: VirtualService, weights: Sequence[int], route_field_path: str
 ) -> Iterator[VirtualServiceFinding]:
-    """Report the route at `field_path` if its weights don't sum to 100."""
+    """Report the route at `route_field_path` if its weights don't sum to 100."""
     if len(weights) > 1 and sum(weights) != 100:
         message = f"weights sum to {sum(weights)}, so they are treated as proportions"
-        yield Severity.WARNING, document, f"{field_path}.route", message, "make them sum to 100"
+        yield Severity.WARNING, document, f"{route_field_path}.route", message, "make them sum to 100"
 
 
 def _check_fault_percentages(
@@ -237,10 +237,10 @@ _CATCH_ALLS = (
 
 
 def _check_shadowed_matches(
-    merged: MergedVirtualService, host_index: HostIndex, *, is_only_resource_for_host: bool
+    merged_with_delegates: MergedVirtualService, host_index: HostIndex, *, is_only_resource_for_host: bool
 ) -> Iterator[VirtualServiceFinding]:
     """Report shadowed matches. Also report a missing catch-all if no other resource shares the host."""
-    document = merged.document
+    document = merged_with_delegates.document
     seen = MatchIndex()
     expected_catch_alls: set[Match] = set()
     matched = matched_services(document, host_index)
@@ -258,7 +258,7 @@ def _check_shadowed_matches(
         hint = "add hosts to the GlobalService, or add mesh"
         yield Severity.WARNING, document, "spec.gateways", message, hint
         return
-    for match, origin, path in _matches(merged, port):
+    for match, origin, path in _matches(merged_with_delegates, port):
         earlier = seen.covers(match)
         if earlier:
             message = f"never matches: shadowed by {earlier}"
@@ -282,11 +282,11 @@ def _check_shadowed_matches(
 
 
 def _matches(
-    merged: MergedVirtualService, first_service_port: int
+    merged_with_delegates: MergedVirtualService, first_service_port: int
 ) -> Iterator[tuple[Match, VirtualService, str]]:
     """Yield each usable match with the VirtualService and field path that define it."""
-    document = merged.document
-    for route, (origin, index) in zip(document.spec.http, merged.route_origins, strict=True):
+    document = merged_with_delegates.document
+    for route, (origin, index) in zip(document.spec.http, merged_with_delegates.route_origins, strict=True):
         path = f"spec.http[{index}]"
         for number, match in enumerate(matches_of(route, document.spec.gateways, first_service_port)):
             if match is not None:

@@ -81,9 +81,9 @@ def unenforced_policy_alerts(world: World) -> list[str]:
 
 def check_workload_identity(resources: DocumentSet) -> Iterator[tuple[Document, str, str, str]]:
     """Report unused settings, policies that are not enforced yet, and TCP and TLS ports that they close."""
-    if not resources.identities:
+    if not resources.workload_identities:
         return
-    settings, *extras = resources.identities
+    settings, *extras = resources.workload_identities
     for extra in extras:
         yield extra, "spec", f"isn't used: {settings.key} comes first by name", "merge them into one"
     yield from _check_meshes(settings, resources.clusters)

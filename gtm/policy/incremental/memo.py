@@ -184,15 +184,15 @@ def _recompute(
     return _MapState(cached_state.input_items, results, lookups), changed
 
 
-def _apply_updates(table: Table, updates: Table) -> tuple[Table, set[Hashable]]:
+def _apply_updates(cached_results: Table, updates: Table) -> tuple[Table, set[Hashable]]:
     """Return the table with `updates` applied (None deletes) and the changed keys. Reuse equal objects."""
-    if not table:
+    if not cached_results:
         initial = {key: value for key, value in updates.items() if value is not None}
-        return initial or table, set(initial)
+        return initial or cached_results, set(initial)
     changed = set()
-    updated = _copy(table)
+    updated = _copy(cached_results)
     for key, value in updates.items():
-        old = table.get(key)
+        old = cached_results.get(key)
         if old is value or (old is not None and _is_same_argument(old, value)):
             continue
         changed.add(key)
@@ -200,7 +200,7 @@ def _apply_updates(table: Table, updates: Table) -> tuple[Table, set[Hashable]]:
             del updated[key]
         else:
             updated[key] = value
-    return updated if changed else table, changed
+    return updated if changed else cached_results, changed
 
 
 def _copy(table: Mapping[Key, Item]) -> dict[Key, Item]:

@@ -14,7 +14,7 @@ class _TableDependency(NamedTuple):
     """A dependency on a whole table: on all of its entries, or on whether it is empty."""
 
     table_number: int
-    all_or_any: str
+    contents_or_emptiness: str
 
 
 def flatten_arguments(arguments: Iterable[object]) -> Iterator[object]:

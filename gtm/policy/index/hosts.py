@@ -321,12 +321,12 @@ def _authority_flags_by_name(
     return dict.fromkeys(kubernetes_names(key), False) | dict.fromkeys(authorities[key], True)
 
 
-def _name_owner(is_authority_by_service: Mapping[ServiceKey, bool]) -> ServiceKey:
+def _name_owner(is_http_authority_by_service: Mapping[ServiceKey, bool]) -> ServiceKey:
     """Return the service that owns a name. An authority beats another service's Kubernetes DNS name."""
     return (
-        max(sorted(is_authority_by_service), key=is_authority_by_service.__getitem__)
-        if len(is_authority_by_service) > 1
-        else next(iter(is_authority_by_service))
+        max(sorted(is_http_authority_by_service), key=is_http_authority_by_service.__getitem__)
+        if len(is_http_authority_by_service) > 1
+        else next(iter(is_http_authority_by_service))
     )
 
 

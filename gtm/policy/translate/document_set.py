@@ -69,7 +69,7 @@ class DocumentSet:
     envoy_filters: Sequence[EnvoyFilter] = ()
     rollouts: Sequence[Rollout] = ()
     sidecars: Sequence[Sidecar] = ()
-    identities: Sequence[WorkloadIdentity] = ()
+    workload_identities: Sequence[WorkloadIdentity] = ()
     plugins: Sequence[WasmPlugin] = ()
 
     @property
@@ -101,7 +101,7 @@ class DocumentSet:
     @property
     def trust(self) -> WorkloadTrust | None:
         """The settings of the WorkloadIdentity that is in effect, if any."""
-        return read_workload_trust(next(iter(self.identities), None), self.clusters.values())
+        return read_workload_trust(next(iter(self.workload_identities), None), self.clusters.values())
 
     @property
     def proxied(self) -> list[GlobalService]:
@@ -138,7 +138,7 @@ def build_document_set(documents: Sequence[Document]) -> DocumentSet:
         telemetry_providers=sorted(
             (doc for doc in documents if isinstance(doc, TelemetryProviders)), key=lambda doc: doc.key
         ),
-        identities=sorted(
+        workload_identities=sorted(
             (doc for doc in documents if isinstance(doc, WorkloadIdentity)), key=lambda doc: doc.key
         ),
         plugins=[doc for doc in documents if isinstance(doc, WasmPlugin)],

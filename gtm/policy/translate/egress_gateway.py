@@ -63,9 +63,9 @@ def remove_egress_hop(document: VirtualService, egress_gateways: set[str]) -> Vi
             update["port"] = None
         return match.model_copy(update=update)
 
-    def rewrite_routes(routes: Sequence[_Route], catch_all: _Match) -> tuple[_Route, ...]:
+    def rewrite_routes(routes: Sequence[_Route], default_match: _Match) -> tuple[_Route, ...]:
         return tuple(
-            _disable_route(route, catch_all)
+            _disable_route(route, default_match)
             if route.route and all(is_egress_gateway(target.destination.host) for target in route.route)
             else route.model_copy(update={"match": tuple(map(rewrite_match, route.match))})
             for route in routes
@@ -79,10 +79,10 @@ def remove_egress_hop(document: VirtualService, egress_gateways: set[str]) -> Vi
     return document.model_copy(update={"spec": spec.model_copy(update=update)})
 
 
-def _disable_route(route: _Route, catch_all: _Match) -> _Route:
+def _disable_route(route: _Route, default_match: _Match) -> _Route:
     """Make a route unmatchable. It stays in the list so that other routes keep their indexes."""
     unmatchable_condition = {"source_namespace": "-"}
-    matches = tuple(match.model_copy(update=unmatchable_condition) for match in (route.match or (catch_all,)))
+    matches = tuple(match.model_copy(update=unmatchable_condition) for match in (route.match or (default_match,)))
     return route.model_copy(update={"match": matches, "route": ()})
 
 

@@ -89,15 +89,15 @@ _Attachment = tuple[RouteDocument, dict[str, RouteScope]]
 
 
 def route_rules(
-    documents: Ranked[RouteDocument],
+    routes_by_age: Ranked[RouteDocument],
     host_index: HostIndex,
     owners: HostOwners = NO_OWNERS,
     memo: Memo | None = None,
 ) -> Mapping[ServiceKey, tuple[HostRules, ...]]:
-    """Return the rules for each service. `documents` are ranked by age. Hosts in `owners` are skipped."""
+    """Return the rules for each service. `routes_by_age` are ranked by age. Hosts in `owners` are skipped."""
     memo = memo or Memo()
     return memo.map_items(
-        _service_rules, memo.map_grouped(_attachments, key_by_rank(documents), host_index, owners), host_index
+        _service_rules, memo.map_grouped(_attachments, key_by_rank(routes_by_age), host_index, owners), host_index
     )
 
 

@@ -107,12 +107,12 @@ def _bound_names(binding: QuotaSpecBinding) -> list[IndexKeys]:
 
 def _by_name(
     documents: Iterable[_Named],
-    get_names: Callable[[_Named], list[str]] = lambda document: [document.metadata.name],
+    get_lookup_names: Callable[[_Named], list[str]] = lambda document: [document.metadata.name],
 ) -> Index[Iterable[str], _Named]:
     """Index resources by the part of the name before the first dot. Callers check the kind and namespace."""
     return Index(
         documents,
-        alternative_key_sets=lambda document: [[name.partition(".")[0]] for name in get_names(document)],
+        alternative_key_sets=lambda document: [[name.partition(".")[0]] for name in get_lookup_names(document)],
         subject_keys=lambda texts: [text.partition(".")[0] for text in texts],
         is_match=lambda *_: True,
     )

@@ -78,18 +78,18 @@ def first_labels(entries: Iterable[ServiceEntry]) -> dict[str, bool]:
     return {host.partition(".")[0]: True for entry in entries for host in entry.spec.hosts}
 
 
-def service_if_related(service: GlobalService, first_host_labels: Mapping[str, bool]) -> GlobalService | None:
+def service_if_related(service: GlobalService, entry_first_label_set: Mapping[str, bool]) -> GlobalService | None:
     """Return the service if one of its hosts starts with a label from `first_labels`, else None."""
     return (
         service
-        if any(host.partition(".")[0] in first_host_labels for host in _service_by_name([service]))
+        if any(host.partition(".")[0] in entry_first_label_set for host in _service_by_name([service]))
         else None
     )
 
 
-def rule_if_related(rule: DestinationRule, first_host_labels: Mapping[str, bool]) -> DestinationRule | None:
-    """Return the rule if it could match a host that starts with one of `first_host_labels`, else None."""
-    return rule if "*" in rule.spec.host or rule.spec.host.partition(".")[0] in first_host_labels else None
+def rule_if_related(rule: DestinationRule, entry_first_label_set: Mapping[str, bool]) -> DestinationRule | None:
+    """Return the rule if it could match a host that starts with one of `entry_first_label_set`, else None."""
+    return rule if "*" in rule.spec.host or rule.spec.host.partition(".")[0] in entry_first_label_set else None
 
 
 def _tls_origination_ports(rule: DestinationRule) -> frozenset[int]:
@@ -123,7 +123,7 @@ def _external_endpoints(entry: ServiceEntry, host: str, port: EntryPortPart) -> 
         for endpoint in declared
         if endpoint.weight
     )
-    return ExternalEndpoints(endpoints, moving=entry.spec.resolution == "DNS_ROUND_ROBIN")
+    return ExternalEndpoints(endpoints, uses_logical_dns=entry.spec.resolution == "DNS_ROUND_ROBIN")
 
 
 def _service(

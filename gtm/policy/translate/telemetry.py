@@ -69,7 +69,7 @@ _DEFAULT_SAMPLING_PERCENT = 1.0
 class Providers:
     log_by_provider: Mapping[str, Log]
     tracer_by_provider: Mapping[str, Tracer]
-    metrics_provider_names: frozenset[str]
+    prometheus_provider_names: frozenset[str]
     all_provider_names: frozenset[str]
     default_log_providers: tuple[str, ...] = ("stdout-json",)
     default_tracing_providers: tuple[str, ...] = ()
@@ -98,7 +98,7 @@ def read_providers(documents: Iterable[TelemetryProviders]) -> Providers:
         tracer_by_provider={
             name: tracer for name, provider in providers.items() if (tracer := _tracer(provider))
         },
-        metrics_provider_names=frozenset(
+        prometheus_provider_names=frozenset(
             {_PROMETHEUS, *(name for name, provider in providers.items() if provider.prometheus)}
         ),
         all_provider_names=frozenset({*BUILT_IN, _PROMETHEUS, _ISTIO, *providers}),
@@ -218,7 +218,7 @@ def _settings_for(
         configured.add(log)
         if is_enabled:
             active.add(log)
-    metrics = _metrics(documents, providers, listener_mode, providers.metrics_provider_names)
+    metrics = _metrics(documents, providers, listener_mode, providers.prometheus_provider_names)
     if metrics is not None:
         configured.add(Metrics(metrics=metrics))
         if metrics:

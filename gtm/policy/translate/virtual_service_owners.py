@@ -30,7 +30,7 @@ class HostOwner(NamedTuple):
 class _HostClaim(NamedTuple):
     """A VirtualService's claim on an authority, through its most specific matching host.
 
-    It can be for internal callers, for public clients of `gateway_selectors`, or name no gateway.
+    It can be for internal callers, for public clients of `gateway_pod_selectors`, or name no gateway.
     """
 
     document: VirtualService
@@ -38,7 +38,7 @@ class _HostClaim(NamedTuple):
     for_internal_callers: bool
     for_public_clients: bool
     has_no_gateway: bool
-    gateway_selectors: frozenset[str]
+    gateway_pod_selectors: frozenset[str]
 
 
 @dataclass(frozen=True)
@@ -68,7 +68,7 @@ class HostOwners(TrackedTables):
         merged = (
             claim.document
             for claim in later
-            if claim.host_breadth == first.host_breadth and claim.gateway_selectors & first.gateway_selectors
+            if claim.host_breadth == first.host_breadth and claim.gateway_pod_selectors & first.gateway_pod_selectors
         )
         return HostOwner(first.document, first.host_breadth, tuple(merged))
 
@@ -186,7 +186,7 @@ def _host_claims(document: VirtualService, host_index: HostIndex) -> dict[str, _
             internal,
             for_public_clients=False,
             has_no_gateway=has_no_gateway,
-            gateway_selectors=gateway_selectors,
+            gateway_pod_selectors=gateway_selectors,
         )
         for names in host_index.match_hosts(document, host).values():
             for name in names:

@@ -32,12 +32,12 @@ _ROUTE_FIELDS = {"TCP": "tcp", "TLS": "tls"}
 
 
 def connection_rules(
-    documents: Sequence[VirtualService], host_index: HostIndex, services: Services
+    documents_oldest_first: Sequence[VirtualService], host_index: HostIndex, services: Services
 ) -> dict[ServicePortKey, tuple[ConnectionRule, ...]]:
-    """Return the ordered rules for each service port. `documents` must be sorted oldest first."""
+    """Return the ordered rules for each service port. `documents_oldest_first` must be sorted oldest first."""
     return {
         port_key: sort_by_sni_specificity(_translate(document, port, host_index, services))
-        for port_key, (document, port) in _owners(documents, host_index, services).items()
+        for port_key, (document, port) in _owners(documents_oldest_first, host_index, services).items()
     }
 
 
@@ -53,10 +53,10 @@ def sort_by_sni_specificity(rules: Iterable[ConnectionRule]) -> tuple[Connection
 
 
 def _owners(
-    documents: Sequence[VirtualService], host_index: HostIndex, services: Services
+    documents_oldest_first: Sequence[VirtualService], host_index: HostIndex, services: Services
 ) -> dict[ServicePortKey, tuple[VirtualService, ServicePortPart]]:
     owners: dict[ServicePortKey, tuple[VirtualService, ServicePortPart]] = {}
-    for document in documents:
+    for document in documents_oldest_first:
         if not document.spec.tcp and not document.spec.tls:
             continue
         for key in matched_services(document, host_index):
@@ -153,11 +153,11 @@ def _can_match(match: ConnectionMatchPart, port: ServicePortPart) -> bool:
 
 
 def check_connection_routes(
-    documents: Sequence[VirtualService], host_index: HostIndex, services: Services
+    documents_oldest_first: Sequence[VirtualService], host_index: HostIndex, services: Services
 ) -> Iterator[VirtualServiceFinding | Finding]:
     """Report routes that are unused, conflict with others or have undefined destinations."""
-    owners = _owners(documents, host_index, services)
-    for document in documents:
+    owners = _owners(documents_oldest_first, host_index, services)
+    for document in documents_oldest_first:
         matched = matched_services(document, host_index)
         protocols = {port.protocol for key in matched for port in services[key].spec.ports}
         for protocol, field in _ROUTE_FIELDS.items():

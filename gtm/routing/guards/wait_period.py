@@ -116,10 +116,10 @@ def _recent_overrides(world: World, service: str, within_s: float) -> dict[str, 
 
 
 def _remaining_wait(
-    world: World, changed_at_by_cluster: dict[str, float], period_s: float
+    world: World, overridden_at_by_cluster: dict[str, float], period_s: float
 ) -> tuple[float, str]:
-    cluster = max(changed_at_by_cluster, key=lambda name: (changed_at_by_cluster[name], name))
-    elapsed_s = max(0.0, world.clock - changed_at_by_cluster[cluster])
+    cluster = max(overridden_at_by_cluster, key=lambda name: (overridden_at_by_cluster[name], name))
+    elapsed_s = max(0.0, world.clock - overridden_at_by_cluster[cluster])
     reason = (
         f"{cluster} was switched {humanize_duration(elapsed_s)} ago, its waitPeriod is "
         f"{render_duration(period_s)}"

@@ -58,9 +58,9 @@ def cost_per_request(capacity: CapacityPart | None, meter: Meter) -> float:
     return (size or 0.0) * 8 / 1000
 
 
-def render_limit(meter: Meter, limit_per_second: float) -> str:
+def render_limit(meter: Meter, rps_or_mbps: float) -> str:
     """Format a ceiling with its unit."""
-    return f"{limit_per_second:.0f} {'Mbit/s' if meter is Meter.MEGABITS else 'requests/s'}"
+    return f"{rps_or_mbps:.0f} {'Mbit/s' if meter is Meter.MEGABITS else 'requests/s'}"
 
 
 def _gateways_in_use(view: ClusterView) -> tuple[Gateway, ...]:
@@ -69,11 +69,11 @@ def _gateways_in_use(view: ClusterView) -> tuple[Gateway, ...]:
 
 
 def _combined_limit(
-    gateways: Iterable[Gateway], get_limit: Callable[[GatewayLimits], float | None]
+    gateway_instances: Iterable[Gateway], get_limit: Callable[[GatewayLimits], float | None]
 ) -> float | None:
     """Return the gateways' combined limit, or None unless each reports a valid figure."""
     amounts = [
-        get_limit(gateway.limits) if gateway.limits is not msgspec.UNSET else None for gateway in gateways
+        get_limit(gateway.limits) if gateway.limits is not msgspec.UNSET else None for gateway in gateway_instances
     ]
     known = [amount for amount in amounts if amount is not None and 0 < amount < math.inf]
     return sum(known) if known and len(known) == len(amounts) else None

@@ -65,7 +65,7 @@ class ServiceInputs:
     """The overrides that are in force, by cluster."""
     overrides_by_id: Mapping[str, Override]
     """The overrides of those clusters and their targets by id, including expired ones."""
-    has_rotation_history: bool
+    has_recorded_disruption: bool
     """Whether the ledger records an absence, a return, a paused ramp, a drain or a shift."""
     destinations_by_cluster: Mapping[str, ClusterDestinations] = field(default_factory=dict)
     """The clusters that have targets, or external gateways to which the service's health check applies."""
@@ -196,7 +196,7 @@ def service_inputs_of(
             for override_id, override in overrides.get(name, ())
             if override.service in ("", service_name)
         },
-        has_rotation_history=bool(ledger.out or ledger.returned or ledger.held or ledger.drains)
+        has_recorded_disruption=bool(ledger.out or ledger.returned or ledger.held or ledger.drains)
         or any(impairment.percent < 100 for impairment in (ledger.impaired or {}).values()),
     )
 

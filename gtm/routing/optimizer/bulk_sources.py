@@ -96,7 +96,7 @@ class UniformSources:
         ]
 
     def _split_route(
-        self, source_index: int, units_per_cluster: Matrix, limit_reason_by_cluster: Mapping[str, Because]
+        self, source_index: int, source_flow_row: Matrix, limit_reason_by_cluster: Mapping[str, Because]
     ) -> tuple[tuple[Target, ...], tuple[Fallback, ...]]:
         """Return the targets and fallbacks of a source that several clusters serve."""
         traffic_source = self.traffic_sources[source_index]
@@ -108,7 +108,7 @@ class UniformSources:
         shares = shares_of(
             {
                 name: units
-                for name, units in zip(self.clusters_in_rotation, units_per_cluster.tolist(), strict=True)
+                for name, units in zip(self.clusters_in_rotation, source_flow_row.tolist(), strict=True)
                 if units
             }
         )
@@ -146,12 +146,12 @@ def group_uniform_sources(
     rps_by_source_row: Mapping[int, float],
     costs: Matrix,
     *,
-    all_eligible: bool,
+    all_fully_in_rotation: bool,
 ) -> UniformSources | None:
     """Group these sources for the fast path. Returns None if a cluster or source needs the general path.
 
     `rps_by_source_row` is by row. `costs` has a row per source and a column per cluster of the service.
-    `all_eligible` means that all clusters are fully in rotation. The caller must rule out overrides,
+    `all_fully_in_rotation` means that all clusters are fully in rotation. The caller must rule out overrides,
     residency and panic.
     """
     routing = service.spec.routing
@@ -161,7 +161,7 @@ def group_uniform_sources(
         return None
     in_rotation, local_only = (
         (service.cluster_names, dict[str, RoutingCandidate]())
-        if all_eligible
+        if all_fully_in_rotation
         else _clusters_in_rotation(service, candidates)
     )
     if len(in_rotation) == len(local_only):
@@ -169,7 +169,7 @@ def group_uniform_sources(
     rows = tuple(sorted(rps_by_source_row))
     origins = [fleet.traffic_sources[row] for row in rows]
     columns = [
-        index for index, name in enumerate(service.cluster_names) if all_eligible or name in in_rotation
+        index for index, name in enumerate(service.cluster_names) if all_fully_in_rotation or name in in_rotation
     ]
     group_costs = costs[np.ix_(rows, columns)]
     forbidden = np.zeros(group_costs.shape, dtype=bool)

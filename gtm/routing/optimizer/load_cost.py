@@ -31,7 +31,7 @@ class LoadLimits:
     """A cluster's limit, extra capacity from degraded endpoints, minimum and hard maximum, in requests/s."""
 
     soft_limit_rps: float
-    degraded_capacity_rps: float
+    degraded_endpoints_rps: float
     min_rps: float
     max_rps: float
 
@@ -41,23 +41,23 @@ def load_limits_of(
     capacity: CapacityPart,
     rps_per_endpoint: float,
     cluster_name: str,
-    ramp_percent: int,
+    ramp_or_drain_percent: int,
 ) -> LoadLimits:
     """Return a cluster's limits at this ramp or drain percentage."""
     counts = service.counts_by_cluster[cluster_name]
     target_rate = rps_per_endpoint * capacity.target_utilisation
     is_forced_up = service.active_overrides[cluster_name].force_up is not None
     bounds = capacity.limits.get(cluster_name)
-    limit = (counts.total if is_forced_up else counts.healthy) * target_rate * ramp_percent / 100
+    limit = (counts.total if is_forced_up else counts.healthy) * target_rate * ramp_or_drain_percent / 100
     max_rps = bounds.at_most if bounds is not None and bounds.at_most is not None else math.inf
     min_rps = bounds.at_least if bounds is not None and bounds.at_least is not None else 0.0
     limit = min(limit, max_rps)
     return LoadLimits(
         soft_limit_rps=limit,
-        degraded_capacity_rps=0.0
+        degraded_endpoints_rps=0.0
         if is_forced_up
-        else min(counts.degraded * target_rate * ramp_percent / 100, max_rps - limit),
-        min_rps=min(min_rps * ramp_percent / 100, limit),
+        else min(counts.degraded * target_rate * ramp_or_drain_percent / 100, max_rps - limit),
+        min_rps=min(min_rps * ramp_or_drain_percent / 100, limit),
         max_rps=max_rps,
     )
 
@@ -106,7 +106,7 @@ def cost_steps(
     max_rps = np.array([limits.max_rps for limits in cluster_limits])
     limit = np.minimum([limits.soft_limit_rps * limit_factor for limits in cluster_limits], max_rps)
     min_rps = np.minimum([limits.min_rps for limits in cluster_limits], limit)
-    degraded_capacity_rps = np.array([limits.degraded_capacity_rps for limits in cluster_limits])
+    degraded_capacity_rps = np.array([limits.degraded_endpoints_rps for limits in cluster_limits])
     steps: list[tuple[Matrix, int]] = []
     if min_rps.any():
         steps.append((_to_solver_units(min_rps * solver_units_per_rps), -OVER_CAP_COST // 2))

@@ -31,7 +31,7 @@ class _ServiceFlows:
     problem: FlowProblem
     flows: Matrix
     added_arc_costs: Matrix
-    soft_caps: Matrix
+    arc_soft_caps: Matrix
 
     def load(self, ceiling: Ceiling) -> float:
         flows = self.flows[self._rows(ceiling), self._column(ceiling)]
@@ -47,7 +47,7 @@ class _ServiceFlows:
         rows = self._rows(ceiling)
         column = self._column(ceiling)
         allowed = np.floor(self.flows[rows, column] * fraction_to_keep).astype(np.int64)
-        self.soft_caps[rows, column] = np.minimum(self.soft_caps[rows, column], allowed)
+        self.arc_soft_caps[rows, column] = np.minimum(self.arc_soft_caps[rows, column], allowed)
 
     def _column(self, ceiling: Ceiling) -> int:
         return self.problem.clusters.index(ceiling[0])
@@ -63,9 +63,9 @@ class _ServiceFlows:
             solver_input.arc_costs >= 0, solver_input.arc_costs + self.added_arc_costs, solver_input.arc_costs
         )
         soft_caps = (
-            self.soft_caps
+            self.arc_soft_caps
             if solver_input.soft_caps is None
-            else np.minimum(solver_input.soft_caps, self.soft_caps)
+            else np.minimum(solver_input.soft_caps, self.arc_soft_caps)
         )
         is_cut = bool((soft_caps < solver_input.supply_by_source[:, None]).any())
         self.flows = solve_flow(
@@ -116,7 +116,7 @@ def _price_and_cut(
             ceiling for ceiling in flows_by_ceiling if loads[ceiling] > ceilings[ceiling] * (1 + 1e-6)
         ]
         for ceiling in exceeded:
-            searches[ceiling].was_ceiling_exceeded = True
+            searches[ceiling].was_ever_exceeded = True
             for service_flows in flows_by_ceiling[ceiling]:
                 service_flows.cut(ceiling, ceilings[ceiling] / loads[ceiling])
         _solve([state for ceiling in exceeded for state in flows_by_ceiling[ceiling]])
@@ -124,7 +124,7 @@ def _price_and_cut(
             break
     descriptions: dict[str, str] = {}
     for (name, meter), search in searches.items():
-        if search.was_ceiling_exceeded:
+        if search.was_ever_exceeded:
             descriptions.setdefault(name, render_limit(meter, ceilings[name, meter]))
     return {
         key: ConstrainedFlows(flows=state.flows, ceiling_text_by_cluster=descriptions)
@@ -143,12 +143,12 @@ class _PriceSearch:
     next_price: int = 0
     too_low_price: int = 0
     sufficient_price: int | None = None
-    was_ceiling_exceeded: bool = False
+    was_ever_exceeded: bool = False
 
     def update(self, load: float, load_limit: float) -> bool:
         """Choose the next price after a round, and return whether it differs from the current one."""
         if load > load_limit * (1 + 1e-6):
-            self.was_ceiling_exceeded = True
+            self.was_ever_exceeded = True
             self.too_low_price = max(self.too_low_price, self.current_price)
             rise = int(STEP_MS * COST_PER_MS * min(4.0, load / load_limit)) + self.current_price
             self.next_price = (
@@ -207,5 +207,5 @@ def _initial_flows(problem: FlowProblem) -> _ServiceFlows:
         problem=problem,
         flows=solve_flow(problem.solver_input),
         added_arc_costs=np.zeros(cost.shape, dtype=np.int64),
-        soft_caps=np.full(cost.shape, UNLIMITED, dtype=np.int64),
+        arc_soft_caps=np.full(cost.shape, UNLIMITED, dtype=np.int64),
     )

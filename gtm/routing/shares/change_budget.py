@@ -41,10 +41,10 @@ BUDGET_EXEMPT_REASONS = frozenset(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BudgetedRoutes:
-    """Routes within the budget. `settled_shares` holds the shares to record, if any."""
+    """Routes within the budget. `shares_to_record` holds the shares to record, if any."""
 
     routes: tuple[Route, ...]
-    settled_shares: BudgetedShares | msgspec.UnsetType | None = None
+    shares_to_record: BudgetedShares | msgspec.UnsetType | None = None
     next_step_at: float | None = None
 
 
@@ -68,7 +68,7 @@ def within_budget(
     settled = service.ledger.settled
     if budget is None:
         return BudgetedRoutes(
-            routes=routes, settled_shares=None if settled is msgspec.UNSET else msgspec.UNSET
+            routes=routes, shares_to_record=None if settled is msgspec.UNSET else msgspec.UNSET
         )
     desired_shares = {
         str(route.source): _desired_shares(route) for route in routes if _has_healthy_target(route)
@@ -76,7 +76,7 @@ def within_budget(
     if isinstance(settled, msgspec.UnsetType):
         return BudgetedRoutes(
             routes=routes,
-            settled_shares=BudgetedShares(at=service.now, shares=desired_shares) if desired_shares else None,
+            shares_to_record=BudgetedShares(at=service.now, shares=desired_shares) if desired_shares else None,
         )
     settled_by_source = {
         str(route.source): settled.shares[str(route.source)]
@@ -107,14 +107,14 @@ def within_budget(
         return BudgetedRoutes(routes=published, next_step_at=due_at)
     return BudgetedRoutes(
         routes=published,
-        settled_shares=BudgetedShares(at=service.now, shares=settled_by_source | next_shares),
+        shares_to_record=BudgetedShares(at=service.now, shares=settled_by_source | next_shares),
     )
 
 
-def settled_shares(service: ServiceInputs, source_name: str) -> Mapping[str, int]:
+def settled_shares(service: ServiceInputs, source_key: str) -> Mapping[str, int]:
     """Return a source's settled shares, which may be empty."""
     settled = service.ledger.settled
-    return {} if isinstance(settled, msgspec.UnsetType) else settled.shares.get(source_name, {})
+    return {} if isinstance(settled, msgspec.UnsetType) else settled.shares.get(source_key, {})
 
 
 def _has_healthy_target(route: Route) -> bool:
@@ -126,7 +126,7 @@ def _desired_shares(route: Route) -> BasisPointsByCluster:
 
 
 def _route_shares(
-    service: ServiceInputs, route: Route, settled_basis_points: Mapping[str, int] | None
+    service: ServiceInputs, route: Route, recorded_basis_points: Mapping[str, int] | None
 ) -> _RouteShares | None:
     """Return a route's current and desired shares, or None if it has no healthy target."""
     if not _has_healthy_target(route):
@@ -134,7 +134,7 @@ def _route_shares(
     desired = _desired_shares(route)
     # A gray failure shift, its return and its undoing have their own pace.
     impaired = service.ledger.impaired or {}
-    if settled_basis_points is None or any(
+    if recorded_basis_points is None or any(
         impairment.penalty and name in desired for name, impairment in impaired.items()
     ):
         return _RouteShares(current=desired, desired=desired, basis_points_to_move=0)
@@ -143,8 +143,8 @@ def _route_shares(
         fallback.cluster for fallback in route.fallbacks if fallback.because.reason is Reason.FALLBACK
     }
     current: BasisPointsByCluster = {}
-    for name in sorted(usable & (settled_basis_points.keys() | exempt)):
-        share = max(0, min(FULL_SHARE, settled_basis_points.get(name, 0)))
+    for name in sorted(usable & (recorded_basis_points.keys() | exempt)):
+        share = max(0, min(FULL_SHARE, recorded_basis_points.get(name, 0)))
         goal = desired.get(name, 0)
         counts = service.counts_by_cluster.get(name)
         has_unhealthy = counts is not None and counts.healthy < counts.total

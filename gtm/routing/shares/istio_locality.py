@@ -38,13 +38,13 @@ class LabelledLocality:
 
 
 def labelled_locality(
-    cluster_name: str | None, locality: Locality, labels: Mapping[str, str]
+    cluster_name: str | None, locality: Locality, cluster_labels: Mapping[str, str]
 ) -> LabelledLocality:
     """Return the place of a cluster, or of a client locality if `cluster_name` is None.
 
     Unknowns get no label.
     """
-    return LabelledLocality(locality, topology_labels(locality, cluster_name or "") | dict(labels))
+    return LabelledLocality(locality, topology_labels(locality, cluster_name or "") | dict(cluster_labels))
 
 
 def locality_level(source: Locality, destination: Locality, failover_region: str | None = None) -> int:

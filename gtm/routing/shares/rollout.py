@@ -96,34 +96,34 @@ def move_between_clusters(
 
 
 def _desired_shares(
-    rollout: RolloutRecord, route_inputs: RouteInputs, percent_by_cluster: Mapping[str, float]
+    rollout: RolloutRecord, route_inputs: RouteInputs, current_percent_by_cluster: Mapping[str, float]
 ) -> Mapping[str, float]:
     """Return one route's shares, in percent, without regard to capacity."""
     involved = {*rollout.old_clusters, *rollout.new_clusters}
-    combined_share = sum(share for name, share in percent_by_cluster.items() if name in involved)
+    combined_share = sum(share for name, share in current_percent_by_cluster.items() if name in involved)
     old, new = (
         _candidates_in_rotation(route_inputs, names) for names in (rollout.old_clusters, rollout.new_clusters)
     )
     old_health, new_health = _availability(route_inputs, old), _availability(route_inputs, new)
     weight = rollout.weight / 100
     if rollout.keeps_shares:
-        new_clusters_share = sum(percent_by_cluster.get(name, 0.0) for name in rollout.new_clusters)
+        new_clusters_share = sum(current_percent_by_cluster.get(name, 0.0) for name in rollout.new_clusters)
         if not weight or new_clusters_share == combined_share:
-            return percent_by_cluster
+            return current_percent_by_cluster
         weight += (1 - weight) * new_clusters_share / combined_share
     # Each version takes its share as far as it is available, and then the share that the other one left.
     to_old = old_health * (1 - weight + weight * (1 - new_health))
     to_new = new_health * (weight + (1 - weight) * (1 - old_health))
     if not combined_share or not to_old + to_new:
-        return percent_by_cluster
-    result = {name: share for name, share in percent_by_cluster.items() if name not in involved}
+        return current_percent_by_cluster
+    result = {name: share for name, share in current_percent_by_cluster.items() if name not in involved}
     for members, amount in ((old, to_old), (new, to_new)):
         if not amount:
             continue
         member_shares = {
-            candidate.cluster: percent_by_cluster[candidate.cluster]
+            candidate.cluster: current_percent_by_cluster[candidate.cluster]
             for candidate in members
-            if candidate.cluster in percent_by_cluster
+            if candidate.cluster in current_percent_by_cluster
         }
         if sum(member_shares.values()) < combined_share:
             own_route = route_source(

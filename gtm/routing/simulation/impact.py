@@ -98,7 +98,7 @@ class ForecastBaseline:
     comparison: ComparisonBaseline
     demand: _ForecastDemand
     totals_by_service: Mapping[str, _TrafficTotals]
-    client_route_count: int
+    dns_route_count: int
     """The number of client localities, summed over all services."""
 
 
@@ -108,7 +108,7 @@ def forecast_baseline(world: World, plan: RoutingPlan) -> ForecastBaseline:
         comparison=comparison_baseline(world, plan),
         demand=demand,
         totals_by_service=_totals_by_service(world, plan, demand),
-        client_route_count=sum(route.source.kind is SourceKind.CLIENTS for _, route in _routes(plan)),
+        dns_route_count=sum(route.source.kind is SourceKind.CLIENTS for _, route in _routes(plan)),
     )
 
 
@@ -323,18 +323,18 @@ def _added_ms(old_totals: _TrafficTotals, new_totals: _TrafficTotals) -> float |
     )
 
 
-def _egress_cost(totals: _TrafficTotals, world: World, demand: _ForecastDemand) -> float | None:
+def _egress_cost(fleet_totals: _TrafficTotals, world: World, demand: _ForecastDemand) -> float | None:
     return (
-        round(totals.hourly_egress_cost, 2)
+        round(fleet_totals.hourly_egress_cost, 2)
         if demand.gigabytes_per_request and Regions(world.region_table()).has_prices
         else None
     )
 
 
-def _cross_cluster_percent(totals: _TrafficTotals) -> float:
+def _cross_cluster_percent(fleet_totals: _TrafficTotals) -> float:
     return (
-        round(100 * totals.cross_cluster_rps / totals.local_and_cross_cluster_rps, 1)
-        if totals.local_and_cross_cluster_rps
+        round(100 * fleet_totals.cross_cluster_rps / fleet_totals.local_and_cross_cluster_rps, 1)
+        if fleet_totals.local_and_cross_cluster_rps
         else 0.0
     )
 
@@ -393,7 +393,7 @@ def _stale_answers(baseline: ForecastBaseline, changes: Comparison) -> tuple[Sta
             after_s=(after_s := longest_ttl_s * quarter / 4),
             percent=round(
                 sum(share * max(0.0, 1 - after_s / ttl) for share, ttl in lost_shares_and_ttls)
-                / baseline.client_route_count,
+                / baseline.dns_route_count,
                 1,
             ),
         )

@@ -280,11 +280,11 @@ async def _points_to(store: Store, resource_key: str, chunk_prefix: str) -> bool
     return pointer is not None and pointer.prefix == chunk_prefix
 
 
-def _manifests_by_change(entries: Sequence[Entry]) -> dict[str, tuple[BulkChangeManifest, int]]:
+def _manifests_by_change(bulk_meta_entries: Sequence[Entry]) -> dict[str, tuple[BulkChangeManifest, int]]:
     """The manifests with their revisions, by change, the latest change first."""
     return {
         entry.key.removeprefix(MANIFESTS): (manifest, entry.mod_revision)
-        for entry in sorted(entries, key=lambda entry: -entry.create_revision)
+        for entry in sorted(bulk_meta_entries, key=lambda entry: -entry.create_revision)
         if entry.key.startswith(MANIFESTS)
         and (manifest := stored_format.read_json(entry.value, BulkChangeManifest))
     }

@@ -103,10 +103,10 @@ class EtcdChannel:
             "MemberList": etcdrpc.ClusterStub(self.channel).MemberList,
         }
 
-    async def call(self, method: str, request_message: object, metadata: tuple[tuple[str, str], ...]) -> Any:
+    async def call(self, rpc_name: str, request_message: object, metadata: tuple[tuple[str, str], ...]) -> Any:
         """Make one call without a deadline. Cancelling the task cancels the call."""
         try:
-            return await self.methods[method](request_message, metadata=metadata)
+            return await self.methods[rpc_name](request_message, metadata=metadata)
         except grpc.aio.UsageError as error:
             raise _AttemptFailed(
                 EtcdErrorClass.NOT_EXECUTED, f"{self.endpoint}: the channel was closed"
@@ -233,7 +233,7 @@ class EtcdChannelPool:
         self._token = None
         self._is_auth_disabled = not self.options.username  # etcd may have enabled authentication since
 
-    async def request(self, method: str, request_message: object, *, is_idempotent: bool) -> Any:
+    async def request(self, rpc_name: str, request_message: object, *, is_idempotent: bool) -> Any:
         """Send a request and return the response, failing over between endpoints until the request timeout.
 
         Raises OutcomeUnknown (only if not `is_idempotent`), Compacted, LeaseGone, RecordError (too large) or
@@ -247,7 +247,7 @@ class EtcdChannelPool:
         while True:
             endpoint_index = self.preferred_index("requests")
             try:
-                return await self._attempt(method, request_message, deadline - loop.time())
+                return await self._attempt(rpc_name, request_message, deadline - loop.time())
             except _AttemptFailed as error:
                 if error.error_class is EtcdErrorClass.TOKEN and may_renew_token and self.options.username:
                     self.drop_token()
@@ -261,16 +261,16 @@ class EtcdChannelPool:
             pause_s = 0.0 if attempts % len(self.options.endpoints) else backoff.next_s()
             if loop.time() + pause_s >= deadline:
                 self.set_reachable(is_reachable=False)
-                text = f"etcd: {method}: no endpoint responded; last error: {last_error}"
+                text = f"etcd: {rpc_name}: no endpoint responded; last error: {last_error}"
                 raise TimedOut(text, is_member_healthy=last_error.is_member_healthy) from last_error
             await asyncio.sleep(pause_s)
 
-    async def request_from_member(self, endpoint_index: int, method: str, request_message: object) -> Any:
+    async def request_from_member(self, endpoint_index: int, rpc_name: str, request_message: object) -> Any:
         """Send one request to one member without affecting `reachable`. Raises StoreUnavailable or Denied."""
         try:
             async with asyncio.timeout(self.options.request_timeout_s):
                 return await self.get_channel("health", endpoint_index).call(
-                    method, request_message, await self._metadata()
+                    rpc_name, request_message, await self._metadata()
                 )
         except TimeoutError:
             raise StoreUnavailable(
@@ -354,7 +354,7 @@ class EtcdChannelPool:
             await channel.channel.close()
         await cancel_and_wait(*self._close_tasks)
 
-    async def _attempt(self, method: str, request_message: object, timeout_s: float) -> Any:
+    async def _attempt(self, rpc_name: str, request_message: object, timeout_s: float) -> Any:
         clock = asyncio.get_running_loop().time
         index = self.preferred_index("requests")
         deadline = clock() + timeout_s
@@ -362,15 +362,15 @@ class EtcdChannelPool:
             channel = self.get_channel("requests", index)
         except StoreUnavailable as error:
             raise _AttemptFailed(EtcdErrorClass.REFUSED, str(error)) from error
-        with self.metrics.request_seconds.labels(method).time():
+        with self.metrics.request_seconds.labels(rpc_name).time():
             try:
                 await channel.connect(min(ATTEMPT_TIMEOUT_S, timeout_s))
             except StoreUnavailable as error:
-                self.metrics.requests.labels(method, "not-sent").inc()
+                self.metrics.requests.labels(rpc_name, "not-sent").inc()
                 raise _AttemptFailed(EtcdErrorClass.NOT_EXECUTED, str(error)) from error
-            metadata = await self._metadata() if method != "Authenticate" else ()
+            metadata = await self._metadata() if rpc_name != "Authenticate" else ()
             position_before = self.history.position
-            call = asyncio.create_task(channel.call(method, request_message, metadata))
+            call = asyncio.create_task(channel.call(rpc_name, request_message, metadata))
             try:
                 is_healthy = await self.wait_for_response(index, call, deadline - clock())
                 if not call.done():
@@ -384,14 +384,14 @@ class EtcdChannelPool:
                     )
                 response = call.result()
             except _AttemptFailed as error:
-                self.metrics.requests.labels(method, error.error_class.name.lower()).inc()
+                self.metrics.requests.labels(rpc_name, error.error_class.name.lower()).inc()
                 raise
             finally:
                 if not call.cancel() and not call.cancelled():
                     call.exception()  # a failure that coincides with a cancellation is not worth a log line
-        self.metrics.requests.labels(method, "answered").inc()
+        self.metrics.requests.labels(rpc_name, "answered").inc()
         self.set_reachable(is_reachable=True)
-        if method in _LINEARIZABLE:
+        if rpc_name in _LINEARIZABLE:
             self.history.observe(response.header, position_before)
         return response
 

@@ -62,7 +62,7 @@ class PageSize:
 
 
 async def read_pages(
-    pool: EtcdChannelPool, ranges: Sequence[KeyRange], *, max_keys: int, reverse: bool, keys_only: bool
+    pool: EtcdChannelPool, ranges: Sequence[KeyRange], *, max_total_keys: int, reverse: bool, keys_only: bool
 ) -> RangePages:
     """Read sorted, disjoint ranges; there must be at least one. Raises Compacted and StoreUnavailable."""
     history_number = pool.history.position.history_number
@@ -71,10 +71,10 @@ async def read_pages(
     regressed = False
     kvs: list[KeyValue] = []
     pending = list(ranges if reverse else reversed(ranges))
-    while pending and (max_keys <= 0 or len(kvs) < max_keys):
+    while pending and (max_total_keys <= 0 or len(kvs) < max_total_keys):
         key, end = pending[-1]
         page_size.key_count = (
-            min(page_size.key_count, max_keys - len(kvs)) if max_keys else page_size.key_count
+            min(page_size.key_count, max_total_keys - len(kvs)) if max_total_keys else page_size.key_count
         )
         request = etcdrpc.RangeRequest(
             key=key,

@@ -66,7 +66,7 @@ class EtcdStore:
         *,
         start: str = "",
         limit: int = 0,
-        reverse: bool = False,
+        limit_from_end: bool = False,
         keys_only: bool = False,
         skip_prefixes: Sequence[str] = (),
     ) -> Listing:
@@ -82,11 +82,11 @@ class EtcdStore:
         while True:
             try:
                 pages = await read_pages(
-                    self._pool, ranges, max_keys=limit, reverse=reverse, keys_only=keys_only
+                    self._pool, ranges, max_total_keys=limit, reverse=limit_from_end, keys_only=keys_only
                 )
             except Compacted:
                 continue  # compacted between two pages; restart at a later revision
-            entries = tuple(self._entry(kv) for kv in (reversed(pages.kvs) if reverse else pages.kvs))
+            entries = tuple(self._entry(kv) for kv in (reversed(pages.kvs) if limit_from_end else pages.kvs))
             return Listing(entries, pages.header.revision, pages.header.cluster_id, pages.history_regressed)
 
     async def follow(

@@ -161,7 +161,7 @@ class AssignmentClient:
         manager_address: str,
         on_assignment: Callable[[XdsSnapshot], None],
         get_min_position: Callable[[], Position | None],
-        accept_timeout_s: float,
+        stream_accept_timeout_s: float,
     ) -> tuple[str, str]:
         """Follow a manager and any better ones. Return the last target and the label for why it ended."""
         reason: object
@@ -172,13 +172,13 @@ class AssignmentClient:
             while connection is not None:
                 manager_address = connection.manager_address
                 connection = await self._follow_until_moved(
-                    connection, on_assignment, get_min_position, accept_timeout_s
+                    connection, on_assignment, get_min_position, stream_accept_timeout_s
                 )
             end_label, reason = "closed", "the manager closed the stream"
         except grpc.aio.AioRpcError as error:
             end_label, reason = error.code().name.lower(), error.details()
         except TimeoutError:
-            end_label, reason = "not_accepted", f"not served within {accept_timeout_s:g} s"
+            end_label, reason = "not_accepted", f"not served within {stream_accept_timeout_s:g} s"
         except _Stale as error:
             end_label, reason = "stale", error
         except ConfigError as error:
@@ -195,11 +195,11 @@ class AssignmentClient:
         connection: ManagerConnection,
         on_assignment: Callable[[XdsSnapshot], None],
         get_min_position: Callable[[], Position | None],
-        accept_timeout_s: float,
+        stream_accept_timeout_s: float,
     ) -> ManagerConnection | None:
         """Follow one stream and close its connection. Return a better one, or None if the stream ended."""
         follow_task = asyncio.create_task(
-            self._follow(connection, on_assignment, get_min_position, accept_timeout_s)
+            self._follow(connection, on_assignment, get_min_position, stream_accept_timeout_s)
         )
         search_task = asyncio.create_task(self._rebalancer.find_better(connection, get_min_position))
         try:
@@ -224,13 +224,13 @@ class AssignmentClient:
         connection: ManagerConnection,
         on_assignment: Callable[[XdsSnapshot], None],
         get_min_position: Callable[[], Position | None],
-        accept_timeout_s: float,
+        stream_accept_timeout_s: float,
     ) -> None:
         call = ads_pb2_grpc.AggregatedDiscoveryServiceStub(connection.channel).DeltaAggregatedResources()
         ack_write: asyncio.Future[None] | None = None
         try:
             accumulated = PartialAssignment.of(self._assignment)
-            async with asyncio.timeout(accept_timeout_s):
+            async with asyncio.timeout(stream_accept_timeout_s):
                 await self._subscribe(call, accumulated, get_min_position())
                 metadata = dict(await call.initial_metadata())
             if SERVING_KEY not in metadata:
@@ -280,20 +280,20 @@ class AssignmentClient:
     def _deliver_assignment(
         self,
         partial_assignment: PartialAssignment,
-        manager_position: Position,
+        position_at_connect: Position,
         on_assignment: Callable[[XdsSnapshot], None],
         min_position: Position | None,
     ) -> GtmError | None:
         """Deliver a complete assignment. Return the error if `on_assignment` rejects it.
 
-        The marker has the position of the last content change. `manager_position` dates from the start of the
+        The marker has the position of the last content change. `position_at_connect` dates from the start of the
         stream. Using the later one keeps reverted content (X, Y, X) from looking stale.
         """
         assignment = partial_assignment.complete()
         if assignment is None:
             self._assignment_results.labels("torn").inc()
             raise _DigestMismatch("the received resources do not match the marker's digest")
-        snapshot = replace(assignment, position=max(assignment.position, manager_position))
+        snapshot = replace(assignment, position=max(assignment.position, position_at_connect))
         if min_position is not None and snapshot.position < min_position:
             self._assignment_results.labels("stale").inc()
             raise _Stale(

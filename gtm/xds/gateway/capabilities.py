@@ -23,18 +23,18 @@ _LOGGERS = "envoy.access_loggers."
 
 
 def adapt_to_extensions(
-    snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str], hop_rewriter: InternalHops | None = None
+    snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str], hop_inserter: InternalHops | None = None
 ) -> XdsSnapshot:
     """Return the snapshot for an Envoy with these extensions; unchanged if the Envoy listed none.
 
-    Pass the same `hop_rewriter` for each snapshot of a gateway to avoid repeating work.
+    Pass the same `hop_inserter` for each snapshot of a gateway to avoid repeating work.
     """
     snapshot = _without_missing_loggers(snapshot, envoy_extensions)
     if can_count_attempts(envoy_extensions):
         listeners = {name: with_attempt_stats(listener) for name, listener in snapshot.of(LISTENER).items()}
         snapshot = replace(snapshot, resources={**snapshot.resources, LISTENER: listeners})
     return (
-        (hop_rewriter or InternalHops()).apply(snapshot)
+        (hop_inserter or InternalHops()).apply(snapshot)
         if INTERNAL_LISTENERS in envoy_extensions
         else snapshot
     )

@@ -31,9 +31,9 @@ def abort_settings(http_status: int, request_fraction: float) -> Settings:
     return {"abort.abort_percent": _percent(request_fraction), "abort.http_status": http_status}
 
 
-def partition_settings(caller_spiffe_ids: Iterable[str]) -> Settings:
+def partition_settings(blocked_spiffe_ids: Iterable[str]) -> Settings:
     """Return settings that abort all ingress requests from these SPIFFE IDs, including readiness checks."""
-    return {f"{caller}.abort.abort_percent": 100 for caller in caller_spiffe_ids}
+    return {f"{caller}.abort.abort_percent": 100 for caller in blocked_spiffe_ids}
 
 
 def with_faults(snapshot: XdsSnapshot, settings: Settings) -> XdsSnapshot:

@@ -383,8 +383,8 @@ def _served_port_listeners(assignment: XdsSnapshot, gateway: LocalGateway) -> It
 
 
 @lru_cache(maxsize=1 << 12)
-def _is_inbound(listener: Resource) -> bool:
-    return bool(listener_pb2.Listener.FromString(listener.body).traffic_direction == base_pb2.INBOUND)
+def _is_inbound(service_port_listener: Resource) -> bool:
+    return bool(listener_pb2.Listener.FromString(service_port_listener.body).traffic_direction == base_pb2.INBOUND)
 
 
 def _bind_ports(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str, Resource]:
@@ -447,17 +447,17 @@ def _fill_local_endpoints(load_assignment: Resource, endpoints: tuple[LocalEndpo
 
 
 def _fill_priority(
-    locality_groups: list[endpoint_components_pb2.LocalityLbEndpoints], zones: tuple[_Zone, ...]
+    locality_groups: list[endpoint_components_pb2.LocalityLbEndpoints], local_zones: tuple[_Zone, ...]
 ) -> list[endpoint_components_pb2.LocalityLbEndpoints]:
     """Fill one priority. All weights are scaled equally, so zones split the local share without rounding."""
-    splits_local_share = any(_is_placeholder(group) for group in locality_groups) and bool(zones)
-    factor = sum(zone.weight for zone in zones) if splits_local_share else 1
+    splits_local_share = any(_is_placeholder(group) for group in locality_groups) and bool(local_zones)
+    factor = sum(zone.weight for zone in local_zones) if splits_local_share else 1
     filled = []
     for group in locality_groups:
         share = group.load_balancing_weight.value
         if _is_placeholder(group):
             metadata = group.metadata if group.HasField("metadata") else None
-            filled += [_zone_group(zone, share, metadata) for zone in zones]
+            filled += [_zone_group(zone, share, metadata) for zone in local_zones]
         else:
             group.load_balancing_weight.value = share * factor
             filled.append(group)

@@ -82,10 +82,10 @@ def read_poll(message: bytes) -> LogLevelPoll:
     )
 
 
-def poll_reply(level_query_id: int, levels_by_logger: Mapping[str, str]) -> bytes:
-    """Build the reply to a poll. A `level_query_id` other than 0 makes the Envoy report its levels."""
-    pairs = ",".join(f"{name}:{level}" for name, level in levels_by_logger.items())
-    return f"{level_query_id or ''}\n{pairs}".encode()
+def poll_reply(new_query_id: int, level_overrides: Mapping[str, str]) -> bytes:
+    """Build the reply to a poll. A `new_query_id` other than 0 makes the Envoy report its levels."""
+    pairs = ",".join(f"{name}:{level}" for name, level in level_overrides.items())
+    return f"{new_query_id or ''}\n{pairs}".encode()
 
 
 def render_log_control(

@@ -88,11 +88,11 @@ def _metadata_values(load_assignment: Resource) -> frozenset[bytes]:
     )
 
 
-def _pin_assignment(serialised_metadata: Iterable[bytes]) -> Resource:
+def _pin_assignment(metadata_to_keep_alive: Iterable[bytes]) -> Resource:
     """Build the pinning endpoints. Each has a socket path that stands for its value, and is never used."""
     assignment = endpoint_pb2.ClusterLoadAssignment(cluster_name=CLUSTER_NAME)
     locality = assignment.endpoints.add()
-    for value in serialised_metadata:
+    for value in metadata_to_keep_alive:
         endpoint = locality.lb_endpoints.add()
         endpoint.endpoint.address.pipe.path = f"/dev/null/{hashlib.blake2b(value, digest_size=8).hexdigest()}"
         endpoint.metadata.ParseFromString(value)

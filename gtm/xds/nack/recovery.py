@@ -52,7 +52,7 @@ _MAX_CONFIRMED_HOSTS = 8
 class RevertSearch:
     """A search for the parts to fail closed in a resource whose previous content is unknown."""
 
-    patch_hashes: frozenset[tuple[str, str]]
+    initial_patch_hashes: frozenset[tuple[str, str]]
     """The (document, patch hash) pairs at the start of the search."""
     remaining_trials: tuple[Blames, ...]
 
@@ -205,9 +205,9 @@ def _next_trial(
     if search is None or not any(part for _, _, part in last_trial):
         # No part is reverted, so the resource contains all suspects.
         suspects = blame_parts(resource, None, nack_message)
-        if search is None or search.remaining_trials or search.patch_hashes != all_patch_hashes(resource):
+        if search is None or search.remaining_trials or search.initial_patch_hashes != all_patch_hashes(resource):
             trials = revert_trials(suspects, widely_applied_filters(published))
-            search = RevertSearch(patch_hashes=all_patch_hashes(resource), remaining_trials=tuple(trials))
+            search = RevertSearch(initial_patch_hashes=all_patch_hashes(resource), remaining_trials=tuple(trials))
         final_blames = blame_whole_resource(resource, None, nack_message, suspects)
     else:
         final_blames = {}

@@ -43,10 +43,10 @@ def diff_footprint(before: Listener, after: Listener) -> set[str]:
     return footprint
 
 
-def write_footprint(listener: Listener, envoy_filter_key: str, changed_field_paths: Iterable[str]) -> None:
+def write_footprint(listener: Listener, envoy_filter_key: str, patched_field_paths: Iterable[str]) -> None:
     """Store an EnvoyFilter's footprint in the listener, replacing any previous one."""
     metadata = listener.metadata.filter_metadata
-    if text := "\n".join(sorted(changed_field_paths)):
+    if text := "\n".join(sorted(patched_field_paths)):
         metadata[_METADATA_KEY].fields[envoy_filter_key].string_value = text
     elif _read_footprint(listener, envoy_filter_key):
         del metadata[_METADATA_KEY].fields[envoy_filter_key]
@@ -85,17 +85,17 @@ def revert_footprint(listener: Listener, envoy_filter_key: str, last_acked: List
 
 
 def _revert_list_items(
-    current_message: Message, acked_message: Message, field_name: str, changed_field_paths: AbstractSet[str]
+    current_message: Message, acked_message: Message, field_name: str, patched_field_paths: AbstractSet[str]
 ) -> None:
     items: MutableSequence[Message] = getattr(current_message, field_name)
     old_items = [
         (_footprint_key(acked_message, field_name, item), item) for item in getattr(acked_message, field_name)
     ]
     for index in reversed(range(len(items))):
-        if _is_within(_footprint_key(current_message, field_name, items[index]), changed_field_paths):
+        if _is_within(_footprint_key(current_message, field_name, items[index]), patched_field_paths):
             del items[index]
     for index, (key, item) in reversed(list(enumerate(old_items))):
-        if _is_within(key, changed_field_paths):
+        if _is_within(key, patched_field_paths):
             current_keys = [_footprint_key(current_message, field_name, current) for current in items]
             items.insert(
                 _index_before([follower for follower, _ in old_items[index + 1 :]], current_keys), item
@@ -186,8 +186,8 @@ def _item_key(list_item: Message) -> str:
     return f"{_escape_name(str(getattr(list_item, 'name', '')))}#{_hash(list_item)}"
 
 
-def _escape_name(name: str) -> str:
-    return name.replace("#", " ").replace("\n", " ")
+def _escape_name(list_item_name: str) -> str:
+    return list_item_name.replace("#", " ").replace("\n", " ")
 
 
 def _hash(message: Message) -> str:
@@ -198,5 +198,5 @@ def _without_hash(field_path: str) -> str:
     return field_path.partition("#")[0]
 
 
-def _is_within(field_path: str, changed_field_paths: AbstractSet[str]) -> bool:
-    return field_path in changed_field_paths or _without_hash(field_path) in changed_field_paths
+def _is_within(field_path: str, patched_field_paths: AbstractSet[str]) -> bool:
+    return field_path in patched_field_paths or _without_hash(field_path) in patched_field_paths

@@ -97,27 +97,27 @@ def _matching_patches(
     return patches_by_target.of(target_service) or None
 
 
-def _per_service_patches(matching_patches: tuple[Patch, ...]) -> tuple[Patch, ...] | None:
-    return tuple(patch for patch in matching_patches if patch.is_per_service) or None
+def _per_service_patches(patches_matching_service: tuple[Patch, ...]) -> tuple[Patch, ...] | None:
+    return tuple(patch for patch in patches_matching_service if patch.is_per_service) or None
 
 
-def _scoped_patch_ids(matching_patches: tuple[Patch, ...]) -> frozenset[PatchId] | None:
+def _scoped_patch_ids(patches_matching_service: tuple[Patch, ...]) -> frozenset[PatchId] | None:
     return (
         frozenset(
             (patch.envoy_filter_key, patch.index_in_document)
-            for patch in matching_patches
+            for patch in patches_matching_service
             if not patch.selects_all_services
         )
         or None
     )
 
 
-def _listener_patches(ordered_patches: Iterable[Patch], matched_ids: frozenset[PatchId]) -> tuple[Patch, ...]:
+def _listener_patches(ordered_patches: Iterable[Patch], ids_matching_a_service: frozenset[PatchId]) -> tuple[Patch, ...]:
     candidates = (patch for patch in ordered_patches if patch.apply_to in _LISTENER_PATCH_TYPES)
     return tuple(
         patch
         for patch in candidates
-        if patch.selects_all_services or (patch.envoy_filter_key, patch.index_in_document) in matched_ids
+        if patch.selects_all_services or (patch.envoy_filter_key, patch.index_in_document) in ids_matching_a_service
     )
 
 

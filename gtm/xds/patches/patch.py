@@ -49,8 +49,8 @@ class PatchTarget:
     labels: Mapping[str, str] = field(default_factory=dict)
     extra_ports: frozenset[int] = frozenset()
 
-    def for_port(self, port: int) -> "PatchTarget":
-        return replace(self, first_port=port, extra_ports=frozenset())
+    def for_port(self, service_port: int) -> "PatchTarget":
+        return replace(self, first_port=service_port, extra_ports=frozenset())
 
 
 def patch_target_of(document: GlobalService) -> PatchTarget:

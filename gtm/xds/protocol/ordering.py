@@ -179,7 +179,7 @@ def _may_remove(state: XdsStreamState, snapshot: IndexedSnapshot, type_url: str)
 
 
 def _resend_endpoints(
-    state: XdsStreamState, previous_subscription: XdsSubscription, response: XdsResponse
+    state: XdsStreamState, subscription_before_send: XdsSubscription, response: XdsResponse
 ) -> XdsStreamState:
     """Resend the endpoints of changed clusters. Envoy needs them to finish warming, even if unchanged."""
     endpoints = state.subscriptions_by_type.get(ENDPOINT)
@@ -188,8 +188,8 @@ def _resend_endpoints(
     changed = [
         cluster
         for cluster in response.resources
-        if cluster.name not in previous_subscription.sent_resources
-        or previous_subscription.sent_resources[cluster.name].version != cluster.version
+        if cluster.name not in subscription_before_send.sent_resources
+        or subscription_before_send.sent_resources[cluster.name].version != cluster.version
     ]
     names = [
         name

@@ -129,14 +129,14 @@ def _record_sent(
     subscription: XdsSubscription,
     index: TypeIndex,
     response: XdsResponse | None,
-    sent_resources: Mapping[str, Resource],
+    all_sent_resources: Mapping[str, Resource],
     deferred_names: frozenset[str],
 ) -> XdsSubscription:
     # Fully synced streams share the snapshot's mapping, so 500 streams need only one copy.
     shared = (
         index.resources
-        if len(sent_resources) == len(index.resources) and sent_resources == index.resources
-        else sent_resources
+        if len(all_sent_resources) == len(index.resources) and all_sent_resources == index.resources
+        else all_sent_resources
     )
     updated = replace(
         subscription,

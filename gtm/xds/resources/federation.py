@@ -115,15 +115,15 @@ def egress_hosts(
 
 
 def _host(
-    partner: Partner, domain: str, remote_service: RemoteServicePart
+    partner: Partner, local_hostname: str, remote_service: RemoteServicePart
 ) -> route_components_pb2.VirtualHost:
     routes = [
         _partner_route(partner, remote_service, port)
         for port in (*dict.fromkeys(remote_service.further_ports), 0)
     ]
     virtual_host = route_components_pb2.VirtualHost(
-        name=domain,
-        domains=[domain],
+        name=local_hostname,
+        domains=[local_hostname],
         routes=[virtual_hosts.loop_guard(), *routes],
         response_headers_to_remove=MARKERS,
         response_headers_to_add=[

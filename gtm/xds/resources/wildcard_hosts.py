@@ -35,8 +35,8 @@ MAX_NAMES = 1024
 _READ_FILTER, _SET_FILTER = "gtm.wildcard_host", "gtm.wildcard_target"
 
 
-def is_wildcard(service: ServiceKey | None) -> bool:
-    return service is not None and service.name.startswith("*")
+def is_wildcard(host_service_key: ServiceKey | None) -> bool:
+    return host_service_key is not None and host_service_key.name.startswith("*")
 
 
 def restrict_destination(
@@ -133,12 +133,12 @@ def configure_virtual_host(host: route_components_pb2.VirtualHost, context: Host
                 target.typed_per_filter_config[_SET_FILTER].CopyFrom(pack(_set_target()))
 
 
-def _read_target(host_regex: str, upstream_port: int) -> header_to_metadata_pb2.Config:
+def _read_target(allowed_host_regex: str, upstream_port: int) -> header_to_metadata_pb2.Config:
     """Copy the authority's name to metadata, with the port. Any other authority yields an invalid name."""
     config = header_to_metadata_pb2.Config()
     value = config.request_rules.add(header=":authority").on_header_present
     value.metadata_namespace, value.key = _READ_FILTER, "target"
-    value.regex_value_rewrite.pattern.regex = f"^(?:((?i:{host_regex}))(?::[0-9]+)?|.*)$"
+    value.regex_value_rewrite.pattern.regex = f"^(?:((?i:{allowed_host_regex}))(?::[0-9]+)?|.*)$"
     value.regex_value_rewrite.substitution = rf"\1:{upstream_port}"
     return config
 

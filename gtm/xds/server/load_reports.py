@@ -188,12 +188,12 @@ def _listener_stat_regex(stat_name: str) -> Json:
     return {"google_re2": {}, "regex": f"http[.]({'|'.join(ListenerName)})[.]{stat_name}"}
 
 
-def _conversion_rule(metric_name: str, **value_match: object) -> Json:
+def _conversion_rule(exported_metric_name: str, **value_match: object) -> Json:
     name = {"@type": f"{_TYPES}.extensions.matching.common_inputs.stats.v3.StatFullNameMatchInput"}
     predicate = {"input": {"name": "name", "typed_config": name}, "value_match": value_match}
     return {
         "predicate": {"single_predicate": predicate},
-        "on_match": _action("ConversionAction", metric_name=metric_name),
+        "on_match": _action("ConversionAction", metric_name=exported_metric_name),
     }
 
 

@@ -113,14 +113,14 @@ def _gateway_resources(local_cluster: LocalCluster) -> tuple[Resource, ...]:
     )
 
 
-def _gateway_cluster(cluster_name: ClusterName) -> cluster_pb2.Cluster:
+def _gateway_cluster(local_cluster_name: ClusterName) -> cluster_pb2.Cluster:
     cluster = cluster_pb2.Cluster(
         name=http.GATEWAYS,
         type=cluster_pb2.Cluster.EDS,
         eds_cluster_config=cluster_pb2.Cluster.EdsClusterConfig(eds_config=ads_config_source()),
         connect_timeout=seconds(2),
         circuit_breakers=default_circuit_breakers(),
-        transport_socket=tls.outbound_socket(cluster_name),
+        transport_socket=tls.outbound_socket(local_cluster_name),
     )
     cluster.per_connection_buffer_limit_bytes.value = http_limits.CONNECTION_BUFFER_BYTES
     # Eject only unreachable gateways. A 5xx response is about a service, not about the gateway.

@@ -67,7 +67,7 @@ def _assignment_names(translation: TranslationInput, keys: Iterable[ServiceKey])
         for parts in services
         for cluster in (
             parts.egress_cluster,
-            *parts.pinned_clusters,
+            *parts.sticky_session_clusters,
             *(variant.egress_cluster for variant in parts.subset_and_port_parts),
         )
     }

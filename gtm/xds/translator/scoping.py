@@ -99,14 +99,14 @@ class Scopes:
 class ScopedCatalog:
     """One cluster's `catalog`, with the rollouts' subset splits already applied.
 
-    `visible_services` has the services that its callers can see. `catalog_for_callers` is the whole catalog
+    `visible_services` has the services that its callers can see. `catalog_without_hidden_rules` is the whole catalog
     without the rules that they cannot see, and is valid for `reports`.
     """
 
     catalog: Catalog
     scope: ClusterScope
     visible_services: frozenset[ServiceKey]
-    catalog_for_callers: Catalog
+    catalog_without_hidden_rules: Catalog
     reports: Reports
     scopes: Scopes
     splits: SubsetSplits | None
@@ -114,9 +114,9 @@ class ScopedCatalog:
     def imports(self, all_imports: Imports, previous_imports: Imports | None) -> Imports:
         """Return the ServiceImports of the cluster. An exporter needs its own, which report conflicts."""
         resources = {
-            inputs.resource_name: all_imports.resources_by_name[inputs.resource_name]
+            inputs.xds_resource_name: all_imports.resources_by_name[inputs.xds_resource_name]
             for key, inputs in all_imports.inputs.items()
-            if inputs.resource_name in all_imports.resources_by_name
+            if inputs.xds_resource_name in all_imports.resources_by_name
             and (
                 key in self.visible_services
                 or self.scope.cluster_name in inputs.reports
@@ -178,11 +178,11 @@ def scope_catalog(
             hosts = _scoped_virtual_hosts(
                 split.get(key, parts.hosts),
                 caller_split.get(key, caller_parts.hosts) if key in visible else None,
-                is_public=key in public,
+                keep_public_routes=key in public,
             )
             tcp_listeners = tuple(
                 _scoped_tcp_listeners(
-                    listener, caller_listener if key in visible else None, is_public=key in public
+                    listener, caller_listener if key in visible else None, keep_public_routes=key in public
                 )
                 for listener, caller_listener in zip(
                     parts.tcp_listeners, caller_parts.tcp_listeners, strict=True
@@ -195,7 +195,7 @@ def scope_catalog(
         catalog=replace(_with_services(full_catalog, services), problem_messages=findings),
         scope=scope,
         visible_services=visible,
-        catalog_for_callers=for_callers,
+        catalog_without_hidden_rules=for_callers,
         reports=scopes.world.services,
         scopes=scopes,
         splits=splits,
@@ -252,21 +252,21 @@ def _destinations(service: Service) -> Iterator[ServiceKey]:
 
 
 def _scoped_virtual_hosts(
-    hosts: VirtualHosts, hosts_for_callers: VirtualHosts | None, *, is_public: bool
+    hosts: VirtualHosts, hosts_for_local_callers: VirtualHosts | None, *, keep_public_routes: bool
 ) -> VirtualHosts:
-    egress = hosts_for_callers.egress_route_config_fragment if hosts_for_callers else b""
+    egress = hosts_for_local_callers.egress_route_config_fragment if hosts_for_local_callers else b""
     return replace(
         hosts,
         egress_route_config_fragment=egress,
-        public_route_config_fragment=hosts.public_route_config_fragment if is_public else b"",
+        public_route_config_fragment=hosts.public_route_config_fragment if keep_public_routes else b"",
     )
 
 
 def _scoped_tcp_listeners(
-    listener: TcpListenerParts, listener_for_callers: TcpListenerParts | None, *, is_public: bool
+    listener: TcpListenerParts, listener_for_local_callers: TcpListenerParts | None, *, keep_public_routes: bool
 ) -> TcpListenerParts:
-    caller_parts = listener_for_callers or TcpListenerParts()
-    if is_public:
+    caller_parts = listener_for_local_callers or TcpListenerParts()
+    if keep_public_routes:
         return replace(listener, egress_listener_fragment=caller_parts.egress_listener_fragment)
     return replace(
         listener,
@@ -316,7 +316,7 @@ def _catalog_for_callers(
     if (keys := frozenset(hidden)) not in scopes.catalogs_by_hidden_rules:
         world = _without_rules(scopes.world, hidden)
         old, reports = (
-            (previous_scoped.catalog_for_callers, previous_scoped.reports)
+            (previous_scoped.catalog_without_hidden_rules, previous_scoped.reports)
             if previous_scoped
             else (scopes.catalog, world.services)
         )
@@ -326,14 +326,14 @@ def _catalog_for_callers(
     return scopes.catalogs_by_hidden_rules[keys]
 
 
-def _conflicting_service(full_catalog: Catalog, catalog_for_callers: Catalog) -> ServiceKey | None:
+def _conflicting_service(full_catalog: Catalog, catalog_without_hidden_rules: Catalog) -> ServiceKey | None:
     """Return a service that would need other listeners or pinned clusters without the hidden rules."""
-    if catalog_for_callers is full_catalog:
+    if catalog_without_hidden_rules is full_catalog:
         return None
     for key, parts in full_catalog.services.items():
-        caller_parts = catalog_for_callers.services[key]
+        caller_parts = catalog_without_hidden_rules.services[key]
         has_other_listeners = len(caller_parts.tcp_listeners) != len(parts.tcp_listeners)
-        if has_other_listeners or len(caller_parts.pinned_clusters) > len(parts.pinned_clusters):
+        if has_other_listeners or len(caller_parts.sticky_session_clusters) > len(parts.sticky_session_clusters):
             return key
     return None
 

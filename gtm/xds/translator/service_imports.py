@@ -33,7 +33,7 @@ _NO_SHARDS: Shards = Map()
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _ImportInputs:
-    resource_name: str
+    xds_resource_name: str
     reports: Map[ClusterName, ServiceReport]
     endpoint_shards: Shards
     service: Service | None
@@ -95,7 +95,7 @@ def next_imports(
         shards, service = world.endpoints.get(key, _NO_SHARDS), services.get(key)
         forbidden = frozenset(cluster for cluster in reports if is_cluster_forbidden(key, cluster))
         inputs = previous_imports.inputs.get(key)
-        resource = previous_imports.resources_by_name.get(inputs.resource_name) if inputs else None
+        resource = previous_imports.resources_by_name.get(inputs.xds_resource_name) if inputs else None
         if (
             not same_clusters
             or inputs is None
@@ -112,7 +112,7 @@ def next_imports(
         if resource is not None:
             resources[resource.name] = resource
         else:
-            resources.pop(inputs.resource_name, None)
+            resources.pop(inputs.xds_resource_name, None)
     unchanged = resources == previous_imports.resources_by_name
     return Imports(
         resources_by_name=previous_imports.resources_by_name if unchanged else resources,
@@ -131,7 +131,7 @@ def _build_import(
     inputs: _ImportInputs,
     declared_clusters: frozenset[ClusterName],
     lost_clusters: frozenset[ClusterName],
-    profiles: Mapping[ClusterName, ClusterProfile],
+    reported_profiles: Mapping[ClusterName, ClusterProfile],
 ) -> Resource | None:
     exports = {
         name: report.export
@@ -168,7 +168,7 @@ def _build_import(
         direct=dict(_direct_endpoints(inputs, exports, lost_clusters | inputs.forbidden_clusters))
         if oldest.headless
         else {},
-        public=dict(_public_gateways(exports.keys() - lost_clusters, profiles)) if public else {},
+        public=dict(_public_gateways(exports.keys() - lost_clusters, reported_profiles)) if public else {},
     )
     return make_import(key, service_import)
 
@@ -197,14 +197,14 @@ def _direct_endpoints(
 
 
 def _public_gateways(
-    exporting_clusters: Iterable[ClusterName], profiles: Mapping[ClusterName, ClusterProfile]
+    exporting_clusters: Iterable[ClusterName], reported_profiles: Mapping[ClusterName, ClusterProfile]
 ) -> Iterator[tuple[str, tuple[PublicGatewayPort, ...]]]:
     """Yield each cluster's public gateway addresses. Invalid ones are skipped to protect other clusters."""
     for cluster in sorted(exporting_clusters):
-        if cluster not in profiles:
+        if cluster not in reported_profiles:
             continue
         addresses_by_port: dict[int, set[str]] = {}
-        for gateway in profiles[cluster].gateways:
+        for gateway in reported_profiles[cluster].gateways:
             port = gateway.ports.public
             addresses = [
                 address

@@ -53,7 +53,7 @@ class ServiceParts:
       ports.
     - `jwt_policies`, `public_jwt_policies`: the JWT settings for its ports and for its public clients.
     - `applied_patches`: the patches already applied to these parts. `patch_results`: their results.
-    - `pinned_clusters`: the copies of the egress Envoy clusters that serve persistent sessions.
+    - `sticky_session_clusters`: the copies of the egress Envoy clusters that serve persistent sessions.
     """
 
     namespaced_name: str
@@ -70,7 +70,7 @@ class ServiceParts:
     subset_and_port_parts: tuple[SubsetOrPortParts, ...] = ()
     applied_patches: tuple[Patch, ...] = ()
     patch_results: PatchResults = field(default_factory=PatchResults)
-    pinned_clusters: tuple[Resource, ...] = ()
+    sticky_session_clusters: tuple[Resource, ...] = ()
 
 
 def has_several_ports(service: Service, reports: Mapping[ClusterName, ServiceReport]) -> bool:
@@ -150,7 +150,7 @@ def _with_pinned_clusters(parts: ServiceParts) -> ServiceParts:
         for cluster in originals
         for copy in session_persistence.pinned_clusters(cluster, session_clusters)
     )
-    return replace(parts, pinned_clusters=tuple(pinned))
+    return replace(parts, sticky_session_clusters=tuple(pinned))
 
 
 def _subset_and_port_parts(

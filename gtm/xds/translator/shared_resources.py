@@ -59,7 +59,7 @@ class Catalog:
     - `client_localities`: the client localities that public listeners distinguish.
     - `shared_patches`: the EnvoyFilter patches that apply to all services.
     - `patch_problems`: the skipped patches.
-    - `telemetry`: the listeners' telemetry settings. `routing`: each GlobalService's routing settings.
+    - `telemetry`: the listeners' telemetry settings. `routing_settings`: each GlobalService's routing settings.
     - `inputs`, `memo`: the inputs, and the cached results for the next build.
     """
 
@@ -77,14 +77,14 @@ class Catalog:
     telemetry: FleetTelemetry
     inputs: "CatalogInputs"
     memo: Memo
-    identity: WorkloadIdentity | None = None
+    mesh_identity_settings: WorkloadIdentity | None = None
     sidecars: FleetSidecars | None = None
     plugins: WasmPlugins = WasmPlugins()
-    routing: Mapping[ServiceKey, Routing] = field(default_factory=dict)
+    routing_settings: Mapping[ServiceKey, Routing] = field(default_factory=dict)
 
     def forbids(self, service: ServiceKey, cluster: ClusterName) -> bool:
         """Return whether a service's policy forbids a cluster for all callers."""
-        policy = self.routing[service].policy if service in self.routing else None
+        policy = self.routing_settings[service].policy if service in self.routing_settings else None
         return policy is not None and policy.forbids(
             cluster, self.locality_by_cluster.get(cluster, Locality()).region
         )
@@ -94,14 +94,14 @@ class Catalog:
 class CatalogInputs:
     """The inputs of a catalog. The maps from the state are compared by identity, and the rest by value.
 
-    `trust_bundle_by_domain` omits the time at which each bundle was last confirmed, which does not affect the
+    `bundle_json_by_domain` omits the time at which each bundle was last confirmed, which does not affect the
     catalog.
     """
 
     documents: Map[DocumentKey, Document]
     creation_revisions: Map[DocumentKey, int]
-    trust_bundle_by_cluster: Map[str, str]
-    trust_bundle_by_domain: Mapping[str, str]
+    bundle_json_by_cluster: Map[str, str]
+    bundle_json_by_domain: Mapping[str, str]
     gateway_count: int
     dns_only_clusters: frozenset[ClusterName] = frozenset()
 
@@ -122,8 +122,8 @@ def read_catalog(
     inputs = CatalogInputs(
         documents=world.documents,
         creation_revisions=world.created,
-        trust_bundle_by_cluster=world.bundles,
-        trust_bundle_by_domain={domain: strip_fetch_metadata(text) for domain, text in world.trust.items()},
+        bundle_json_by_cluster=world.bundles,
+        bundle_json_by_domain={domain: strip_fetch_metadata(text) for domain, text in world.trust.items()},
         gateway_count=gateways.gateway_count,
         dns_only_clusters=gateways.dns_only_clusters,
     )
@@ -210,10 +210,10 @@ def _rebuild_catalog(
         telemetry=_read_telemetry(world, ir_services),
         inputs=inputs,
         memo=memo,
-        identity=world.workload_identity(),
+        mesh_identity_settings=world.workload_identity(),
         sidecars=read_sidecars(world, memo),
         plugins=plugins,
-        routing={key: service.spec.routing for key, service in world.global_services().items()},
+        routing_settings={key: service.spec.routing for key, service in world.global_services().items()},
     )
 
 
@@ -274,11 +274,11 @@ def _same_inputs(
     )
     return (
         same
-        and old.trust_bundle_by_domain == current_inputs.trust_bundle_by_domain
+        and old.bundle_json_by_domain == current_inputs.bundle_json_by_domain
         and old.dns_only_clusters == current_inputs.dns_only_clusters
         and old.documents is current_inputs.documents
         and old.creation_revisions is current_inputs.creation_revisions
-        and old.trust_bundle_by_cluster is current_inputs.trust_bundle_by_cluster
+        and old.bundle_json_by_cluster is current_inputs.bundle_json_by_cluster
     )
 
 

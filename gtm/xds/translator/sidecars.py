@@ -33,8 +33,8 @@ class FleetSidecars:
     """The inbound ports of all services that have any, and the fleet's identity settings."""
 
     inbound_ports: Mapping[ServiceKey, tuple[InboundPort, ...]]
-    identity: WorkloadIdentity
-    trust: WorkloadTrust
+    mesh_identity_settings: WorkloadIdentity
+    trust_domain_settings: WorkloadTrust
     injected_ports: Mapping[ServiceKey, tuple[InjectedPort, ...]] = field(default_factory=dict)
 
     def resources(
@@ -49,9 +49,9 @@ class FleetSidecars:
             trust_domain=trust_domain,
             gateway_spiffe_id=gateway_id(trust_domain, cluster),
             local_mesh_trust_domains=tuple(
-                mesh.trust_domain for mesh in self.identity.spec.meshes if mesh.covers(cluster)
+                mesh.trust_domain for mesh in self.mesh_identity_settings.spec.meshes if mesh.covers(cluster)
             ),
-            fleet_trust=self.trust,
+            fleet_trust=self.trust_domain_settings,
         )
         resources = []
         for service, gateway_use in exported_services:

@@ -40,7 +40,7 @@ class TranslationInput:
     gateway_addresses: GatewaysByCluster
     service_peers: Mapping[ServiceKey, ServicePeers]
     drained_clusters: frozenset[ClusterName]
-    imports: Imports
+    import_resources: Imports
     splits: SubsetSplits | None = None
     scopes: Scopes | None = None
     gateway_summary: GatewaySummary | None = None
@@ -78,13 +78,13 @@ def _same_routes(before: ServicePeers, after: ServicePeers) -> bool:
 
 
 def _same_config(before: TranslationInput, after: TranslationInput) -> bool:
-    old, new = before.imports.inputs, after.imports.inputs
+    old, new = before.import_resources.inputs, after.import_resources.inputs
     return (
         before.catalog is after.catalog
         and before.scopes is after.scopes
         and before.splits is after.splits
         and before.drained_clusters == after.drained_clusters
-        and before.imports.resources_by_name is after.imports.resources_by_name
+        and before.import_resources.resources_by_name is after.import_resources.resources_by_name
         # A scoped cluster gets the imports of the services that it reports, even if they are hidden from it.
         and all(
             key in old and key in new and set(new[key].reports) == set(old[key].reports)
@@ -133,14 +133,14 @@ def prepare_translation(
         scopes=previous_input.scopes
         if previous_input and previous_input.catalog is catalog
         else Scopes(world, catalog),
-        imports=next_imports(
+        import_resources=next_imports(
             world,
-            previous_input.imports.services
+            previous_input.import_resources.services
             if previous_input and previous_input.catalog is catalog
             else {key: parts.service for key, parts in catalog.services.items()},
             frozenset(catalog.locality_by_cluster),
             frozenset(name for name, verdict in plan.clusters.items() if verdict.liveness is Liveness.LOST),
-            previous_input.imports if previous_input else Imports(),
+            previous_input.import_resources if previous_input else Imports(),
             catalog.forbids,
         ),
     )
@@ -181,7 +181,7 @@ def _resolve_peers(
         if parts is None or parts.service.is_external:
             continue
         service_plan, previous = plan.services.get(parts.namespaced_name), previous_peers.get(key)
-        routing = catalog.routing.get(key, DEFAULT_ROUTING)
+        routing = catalog.routing_settings.get(key, DEFAULT_ROUTING)
         if (
             previous is None
             or previous.service_plan is not service_plan

@@ -297,9 +297,9 @@ def test_a_service_that_is_scaled_to_zero_blocks_no_drill_but_a_new_failure_abor
     drain, empty, failing = scenario("drain, cluster: eu"), status(0), status(4)
     accepted = empty.accepted_incidents(drain, is_lab=True)
     assert empty.blocking_alerts(accepted) == []
-    assert unexplained_alerts(empty, drain, is_lab=True, accepted_incidents=accepted) == []
+    assert unexplained_alerts(empty, drain, is_lab=True, preexisting_incidents=accepted) == []
     assert unexplained_alerts(empty, drain, is_lab=True)
-    assert unexplained_alerts(failing, drain, is_lab=True, accepted_incidents=accepted)
+    assert unexplained_alerts(failing, drain, is_lab=True, preexisting_incidents=accepted)
     assert failing.accepted_incidents(drain, is_lab=True) == []
 
 

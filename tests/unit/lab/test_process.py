@@ -29,7 +29,7 @@ def shell(directory, name, script):
 
 async def test_only_exits_that_the_lab_did_not_cause_are_reported(tmp_path):
     exits = asyncio.Queue()
-    table = ProcessTable("test", pid_dir=tmp_path / "pids", on_exit=exits.put_nowait)
+    table = ProcessTable("test", pid_dir=tmp_path / "pids", on_unexpected_exit=exits.put_nowait)
     for name in ("killed", "stopped", "victim"):
         await table.start(shell(tmp_path, name, "exec sleep 60"))
     await table.kill("killed")
@@ -98,7 +98,7 @@ async def test_a_crash_is_reported_with_its_core_file(tmp_path, group_id):
     if group_id and os.geteuid():
         pytest.skip("only root can change a process's group")
     exits = asyncio.Queue()
-    table = ProcessTable("test", on_exit=exits.put_nowait)
+    table = ProcessTable("test", on_unexpected_exit=exits.put_nowait)
     spec = shell(tmp_path, "victim", "echo started; exec sleep 600")
     await table.start(dataclasses.replace(spec, unix_group_id=group_id))
     await until(spec.log.read_text)

@@ -203,7 +203,7 @@ async def test_a_root_rotation_keeps_every_pair_of_identities_compatible(fleet: 
 
 def test_an_identity_from_gtm_ca_is_adopted(tmp_path: Path) -> None:
     init_trust_domain(tmp_path, "control.test")
-    issued = issue_identity(tmp_path, "etcd", "eu", tmp_path / "out", dns_names=["etcd.example.com"])
+    issued = issue_identity(tmp_path, "etcd", "eu", tmp_path / "out", extra_dns_names=["etcd.example.com"])
     before = {"tls.crt": issued.chain_pem, "tls.key": issued.key_pem, "ca.crt": issued.bundle_pem}
     root = {"ca.crt": (tmp_path / "root.pem").read_bytes(), "ca.key": (tmp_path / "root.key").read_bytes()}
     later = datetime.now(UTC) + 400 * DAY  # The intermediate CA has expired by then.

@@ -54,7 +54,7 @@ _PROTOCOLS = {
 class ExportOptions:
     """The exported port, and the probe that applies in addition to readiness."""
 
-    port: PortSpec
+    primary_port: PortSpec
     probe: ProbeSpec | None = None
     signal_queries: SignalQueries | None = None
 
@@ -109,7 +109,7 @@ def _port(service: Service, last_valid: ExportOptions | None) -> tuple[PortSpec,
         if requested in {port.name, str(port.port)}:
             return port, ""
     known = ", ".join(port.name or str(port.port) for port in ports)
-    fallback = last_valid.port if last_valid and last_valid.port in ports else ports[0]
+    fallback = last_valid.primary_port if last_valid and last_valid.primary_port in ports else ports[0]
     error = f"annotation {PORT}: {requested[:70]!r} is not a TCP port of the Service; known: {known}"
     return fallback, f"{error}; {fallback.name or fallback.port} is used"
 
@@ -186,25 +186,25 @@ def _address_words(kube_object: Object) -> list[str]:
     return _annotation(kube_object, ADDRESS).replace(",", " ").split()
 
 
-def _canonical_address(address_text: str) -> str:
+def _canonical_address(ip_or_hostname: str) -> str:
     try:
-        return str(ip_address(address_text))
+        return str(ip_address(ip_or_hostname))
     except ValueError:
-        return address_text.lower().removesuffix(".")
+        return ip_or_hostname.lower().removesuffix(".")
 
 
-def _address_error(address_text: str) -> str:
+def _address_error(ip_or_hostname: str) -> str:
     try:
-        address = ip_address(address_text)
+        address = ip_address(ip_or_hostname)
     except ValueError:
-        name = _canonical_address(address_text)
+        name = _canonical_address(ip_or_hostname)
         # A numeric last label is a mistyped IPv4 address (RFC 1123, section 2.1).
         if len(name) <= 253 and re.match(HOST, name) and not name.rpartition(".")[2].isdigit():
             return ""
         return (
-            f"{address_text[:70]!r} is not an IP address or a host name "
+            f"{ip_or_hostname[:70]!r} is not an IP address or a host name "
             "(write no port, prefix length or scheme)"
         )
-    if address.is_unspecified or address.is_multicast or address.is_link_local or "%" in address_text:
-        return f"{address_text[:70]!r} is not an address that clients can connect to"
+    if address.is_unspecified or address.is_multicast or address.is_link_local or "%" in ip_or_hostname:
+        return f"{ip_or_hostname[:70]!r} is not an address that clients can connect to"
     return ""

@@ -54,7 +54,7 @@ class _RouteEntry:
     `export_label_value` is its own or its Gateway's; `is_own_export_label_true` reflects only its own.
     """
 
-    service: ServiceKey
+    global_service: ServiceKey
     object_uid: str
     creation_timestamp: str
     parsed_route: ParsedRoute
@@ -62,7 +62,7 @@ class _RouteEntry:
     export_label_value: bool | None
     is_own_export_label_true: bool
     errors: tuple[str, ...]
-    address_errors: tuple[ObjectError, ...] = ()
+    address_annotation_errors: tuple[ObjectError, ...] = ()
     signal_queries: SignalQueries | None = None
 
     def is_exported(self, has_service_export: bool) -> bool:
@@ -178,7 +178,7 @@ class RouteIndex:
             if entry.is_own_export_label_true:
                 errors += [(EventSubject(kind, name, entry.object_uid), message) for message in entry.errors]
             if entry.is_exported(has_service_export):
-                errors += entry.address_errors
+                errors += entry.address_annotation_errors
         return [
             (subject, f"{subject.kind} {subject.object_key}: {message}")
             for subject, message in dict.fromkeys(errors)
@@ -209,12 +209,12 @@ class RouteIndex:
         kube_object: Object | None,
         parsed_route: ParsedRoute | None,
         gateway_export_label: bool | None,
-        address_errors: tuple[ObjectError, ...] = (),
+        address_annotation_errors: tuple[ObjectError, ...] = (),
     ) -> None:
         before = self._entries.pop(object_key, None)
         if before is not None:
-            self._changed_services.add(before.service)
-            self._entries_by_service[before.service].pop(object_key)
+            self._changed_services.add(before.global_service)
+            self._entries_by_service[before.global_service].pop(object_key)
             for backend in before.parsed_route.backends:
                 self._services_by_backend[backend.service].pop(object_key, None)
         if kube_object is None or parsed_route is None:
@@ -222,11 +222,11 @@ class RouteIndex:
         own_label = _export_label(kube_object)
         export_label = gateway_export_label if own_label is None else own_label
         after = _build_entry(object_key, kube_object, parsed_route, before, export_label)
-        self._entries[object_key] = after = replace(after, address_errors=address_errors)
-        self._entries_by_service.setdefault(after.service, {})[object_key] = after
-        self._changed_services.add(after.service)
+        self._entries[object_key] = after = replace(after, address_annotation_errors=address_annotation_errors)
+        self._entries_by_service.setdefault(after.global_service, {})[object_key] = after
+        self._changed_services.add(after.global_service)
         for backend in parsed_route.backends:
-            self._services_by_backend.setdefault(backend.service, {})[object_key] = after.service
+            self._services_by_backend.setdefault(backend.service, {})[object_key] = after.global_service
 
 
 def _address_errors(object_kind: str, kube_object: Object) -> tuple[ObjectError, ...]:
@@ -267,7 +267,7 @@ def _build_entry(
         error = f"{name[:70]!r} isn't a DNS label (RFC 1123); name the GlobalService"
         errors.append(f"{error} by the annotation {SERVICE}")
         if previous_entry:
-            name = previous_entry.service.name
+            name = previous_entry.global_service.name
         else:
             parsed_route = replace(parsed_route, hosts=())
     if not parsed_route.load_balancers and previous_entry is not None:
@@ -277,7 +277,7 @@ def _build_entry(
         kube_object, previous_entry.signal_queries if previous_entry else None
     )
     return _RouteEntry(
-        service=ServiceKey(key.namespace, name),
+        global_service=ServiceKey(key.namespace, name),
         object_uid=kube_object.metadata.uid,
         creation_timestamp=kube_object.metadata.creation_timestamp,
         parsed_route=parsed_route,

@@ -148,7 +148,7 @@ class Inventory:
                 self._exports[key],
                 service_exists=exported or key in self._services,
                 is_exported=exported,
-                errors=self.errors.get(key, ()),
+                errors_for_message=self.errors.get(key, ()),
                 conflicts=self._conflicts.get(key),
                 now_timestamp=now_timestamp,
             )
@@ -315,8 +315,8 @@ class Inventory:
         slices = list(
             _slices_of_ip_family(service, self._slices.get(key, {}).values(), keep_all_ip_families=headless)
         )
-        others = [port for port in service.spec.ports if port.protocol == "TCP" and port != options.port]
-        ports = (options.port, *others)
+        others = [port for port in service.spec.ports if port.protocol == "TCP" and port != options.primary_port]
+        ports = (options.primary_port, *others)
         return DesiredService(
             key=key,
             ports=tuple(
@@ -336,7 +336,7 @@ class Inventory:
             signal_queries=options.signal_queries,
             headless=headless,
             export=_build_export(service, export, metadata),
-            load_balancers=_load_balancers(service, options.port.port) if self._publishes_addresses else None,
+            load_balancers=_load_balancers(service, options.primary_port.port) if self._publishes_addresses else None,
         )
 
     def _address_errors(self, service: Service) -> tuple[str, ...]:
@@ -348,12 +348,12 @@ class Inventory:
 def _cluster_service(service: Service, options: ExportOptions) -> ClusterService:
     spec = service.spec
     opts_out = (service.metadata.annotations or _NO_LABELS).get(INTERCEPT, "").strip().lower() == "false"
-    others = [port for port in spec.ports if port.protocol == "TCP" and port.port != options.port.port]
+    others = [port for port in spec.ports if port.protocol == "TCP" and port.port != options.primary_port.port]
     return ClusterService(
         key=service.metadata.key,
         intercepted_cluster_ips=() if opts_out or spec.cluster_ip == _HEADLESS else spec.cluster_ips,
         selector=frozenset((spec.selector or _NO_LABELS).items()),
-        target_ports=tuple((port.port, port.target_port or port.port) for port in (options.port, *others)),
+        target_ports=tuple((port.port, port.target_port or port.port) for port in (options.primary_port, *others)),
         http_ports=frozenset(
             port.port for port in spec.ports if protocol_of(port) in {"HTTP", "HTTP2", "GRPC"}
         ),

@@ -170,7 +170,7 @@ def roll(
     pairs = _read_key_pairs(keys, zone)
     now = int(time.time())
     delays = RolloverDelays(
-        distribution_s=int(duration_s("--lead", lead)),
+        key_file_distribution_s=int(duration_s("--lead", lead)),
         longest_ttl=int(duration_s("--longest-ttl", longest_ttl)),
     )
     times, changes = start_rollover([pair.key for pair in pairs], now, delays, is_ksk=not zone_key)
@@ -287,10 +287,10 @@ def _command_hint(subcommand: str, zone: str, key_dir: Path) -> str:
     return f"gtm dns {subcommand} {zone} --keys {shlex.quote(str(key_dir))}"
 
 
-def _parse_algorithm(text: str) -> Algorithm:
-    if text.upper() not in Algorithm.__members__:
-        raise ConfigError([f"--algorithm: {text!r} is not one of ecdsap256sha256, ed25519"])
-    return Algorithm[text.upper()]
+def _parse_algorithm(algorithm_name: str) -> Algorithm:
+    if algorithm_name.upper() not in Algorithm.__members__:
+        raise ConfigError([f"--algorithm: {algorithm_name!r} is not one of ecdsap256sha256, ed25519"])
+    return Algorithm[algorithm_name.upper()]
 
 
 def parse_origin(zone: str) -> bytes:

@@ -153,16 +153,16 @@ def _print_publications(rows: list[Row], console: Console) -> None:
         console.print(make_grid(*warnings))
 
 
-def _count_owned_names(proposal: Row) -> int:
+def _count_owned_names(dns_proposal: Row) -> int:
     """Return how many names the publication owns after the changes."""
-    actions = [change["action"] for change in proposal["changes"]]
-    return int(proposal["owned"]) + actions.count("claim") - actions.count("withdraw")
+    actions = [change["action"] for change in dns_proposal["changes"]]
+    return int(dns_proposal["owned"]) + actions.count("claim") - actions.count("withdraw")
 
 
-def _print_proposal(proposal: Row, console: Console) -> None:
-    if proposal["changes"]:
+def _print_proposal(dns_proposal: Row, console: Console) -> None:
+    if dns_proposal["changes"]:
         table = make_table("name", "action", "before", "after")
-        for change in proposal["changes"]:
+        for change in dns_proposal["changes"]:
             table.add_row(
                 change["name"],
                 change["action"],
@@ -171,19 +171,19 @@ def _print_proposal(proposal: Row, console: Console) -> None:
             )
         console.print(table)
     else:
-        console.print("the records are up to date" if not proposal["held"] else "nothing else changes")
-    warnings = [f"pending deletion: {_describe_deletion(change)}" for change in proposal["held"]]
-    warnings += [*proposal["foreign"], *proposal["findings"]]
+        console.print("the records are up to date" if not dns_proposal["held"] else "nothing else changes")
+    warnings = [f"pending deletion: {_describe_deletion(change)}" for change in dns_proposal["held"]]
+    warnings += [*dns_proposal["foreign"], *dns_proposal["findings"]]
     if warnings:
         console.print(make_grid(*((Text("!", style="yellow"), line) for line in warnings)))
-    if proposal["changes"]:
-        outcome = "changed" if proposal["written"] else "would be changed"
-        console.print(f"{len(proposal['changes'])} names {outcome}")
+    if dns_proposal["changes"]:
+        outcome = "changed" if dns_proposal["written"] else "would be changed"
+        console.print(f"{len(dns_proposal['changes'])} names {outcome}")
 
 
 def _format_records(texts: list[str]) -> str:
     return "\n".join(texts) or "-"
 
 
-def _describe_deletion(change: Row) -> str:
-    return f"{change['name']} would lose {', '.join(change['before'])}"
+def _describe_deletion(held_dns_change: Row) -> str:
+    return f"{held_dns_change['name']} would lose {', '.join(held_dns_change['before'])}"

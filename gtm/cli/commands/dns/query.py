@@ -243,30 +243,30 @@ def _print_reply(server: DialAddress, reply: DnsReply, console: Console) -> None
             console.print(table)
 
 
-def _print_trace(answer_trace: "QueryTrace", reply: DnsReply, console: Console) -> None:
+def _print_trace(recomputed_trace: "QueryTrace", reply: DnsReply, console: Console) -> None:
     console.print()
-    console.print(make_grid(*(("-", step) for step in answer_trace.steps)))
-    facts = [("zone", answer_trace.zone or "-"), ("client subnet scope", f"/{answer_trace.scope}")]
-    if answer_trace.ttl_s is not None:
-        facts.append(("TTL", f"{answer_trace.ttl_s} s, {answer_trace.ttl_reason}"))
-    if answer_trace.caveat:
-        facts.append(("note", answer_trace.caveat))
+    console.print(make_grid(*(("-", step) for step in recomputed_trace.steps)))
+    facts = [("zone", recomputed_trace.zone or "-"), ("client subnet scope", f"/{recomputed_trace.scope}")]
+    if recomputed_trace.ttl_s is not None:
+        facts.append(("TTL", f"{recomputed_trace.ttl_s} s, {recomputed_trace.ttl_reason}"))
+    if recomputed_trace.caveat:
+        facts.append(("note", recomputed_trace.caveat))
     console.print(make_grid(*facts))
-    if answer_trace.shares:
-        _print_shares(answer_trace, reply, console)
+    if recomputed_trace.shares:
+        _print_shares(recomputed_trace, reply, console)
 
 
-def _print_shares(answer_trace: "QueryTrace", reply: DnsReply, console: Console) -> None:
+def _print_shares(recomputed_trace: "QueryTrace", reply: DnsReply, console: Console) -> None:
     """Print the clusters that an answer can contain, and mark those in this reply."""
     answered_addresses = {record.data for record in reply.answer if record.type in ("A", "AAAA")}
     if reply.answer and not answered_addresses:
         answered_addresses = set([record.data for record in reply.answer if record.type == "CNAME"][-1:])
     in_answer_label = (
-        "yes, always" if answer_trace.variants == 1 else f"yes, one of {answer_trace.variants} variants"
+        "yes, always" if recomputed_trace.variants == 1 else f"yes, one of {recomputed_trace.variants} variants"
     )
-    total = sum(share.weight for share in answer_trace.shares)
+    total = sum(share.weight for share in recomputed_trace.shares)
     table = make_table("cluster", "weight", "addresses", "reason", "in this answer")
-    for share in answer_trace.shares:
+    for share in recomputed_trace.shares:
         is_in_answer = not answered_addresses.isdisjoint(share.addresses)
         table.add_row(
             share.cluster,
@@ -276,9 +276,9 @@ def _print_shares(answer_trace: "QueryTrace", reply: DnsReply, console: Console)
             in_answer_label if is_in_answer else "",
         )
     console.print(table)
-    source = f"clients:{answer_trace.locality}" if answer_trace.locality else ""
-    console.print(f"why: gtm explain {answer_trace.service}" + (f" --from {source}" if source else ""))
-    planned_addresses = {address for share in answer_trace.shares for address in share.addresses}
+    source = f"clients:{recomputed_trace.locality}" if recomputed_trace.locality else ""
+    console.print(f"why: gtm explain {recomputed_trace.service}" + (f" --from {source}" if source else ""))
+    planned_addresses = {address for share in recomputed_trace.shares for address in share.addresses}
     if answered_addresses - planned_addresses:
         unplanned = ", ".join(sorted(answered_addresses - planned_addresses))
         console.print(f"{unplanned}: not in the manager's current plan; the DNS node has a different plan")

@@ -85,14 +85,14 @@ async def issue(
     """
     ttl_s = duration_s("--ttl", ttl)
     issued = issue_identity(
-        directory, kind, name, out, dns_names=dns or (), ip_addresses=ip or (), ttl_s=ttl_s
+        directory, kind, name, out, extra_dns_names=dns or (), ip_addresses=ip or (), ttl_s=ttl_s
     )
     emit(f"{out}: {issued.spiffe_id} until {issued.not_after:%Y-%m-%d %H:%M:%S} UTC\n")
     if keep:
         configure_logging()
         domain = IdentityFiles(out).load().spiffe_id.trust_domain
         request = identity_request(
-            domain, kind, name, out, dns_names=dns or (), ip_addresses=ip or (), ttl_s=ttl_s
+            domain, kind, name, out, extra_dns_names=dns or (), ip_addresses=ip or (), ttl_s=ttl_s
         )
         await renew_identities(directory, [request])
 

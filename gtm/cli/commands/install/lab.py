@@ -58,7 +58,7 @@ async def demo(
     """
     from gtm.cli.commands.install.lab_demo import run_demo
 
-    await run_demo(json_file, only, is_tour=tour, html_file=html_file)
+    await run_demo(json_file, only, is_short_tour=tour, html_file=html_file)
 
 
 @app.command()

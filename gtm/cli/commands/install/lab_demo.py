@@ -38,11 +38,11 @@ async def run_demo(
     json_file: Path | None,
     chapter_names: list[str] | None,
     *,
-    is_tour: bool = False,
+    is_short_tour: bool = False,
     html_file: Path | None = None,
 ) -> None:
     """Play the chosen chapters in a new lab. Exits with 1 if a step fails."""
-    chapters = _select_chapters(TOUR if is_tour else CHAPTERS, chapter_names)
+    chapters = _select_chapters(TOUR if is_short_tour else CHAPTERS, chapter_names)
     for flag, path in (("--json", json_file), ("--html", html_file)):
         if path and not may_write(path):
             fail(EXIT_USAGE, f"{flag} {path}: is not writable")
@@ -52,7 +52,7 @@ async def run_demo(
     lab = Lab(Path(tempfile.gettempdir()) / f"gtm-demo-{os.getpid()}", on_progress)
     try:
         async with lab:
-            steps, timeline = await _play_all(lab, chapters, on_progress, TOUR_SLACK if is_tour else 1.0)
+            steps, timeline = await _play_all(lab, chapters, on_progress, TOUR_SLACK if is_short_tour else 1.0)
             passed = all(step.ok for step in steps)
             logs = None if passed else await lab.keep_logs()
             on_progress("stopping the lab")
@@ -115,7 +115,7 @@ async def _play_all(
     _print(lambda console: console.print(f"\nDashboard: {dashboard_url}", soft_wrap=True))
     observer = Observer(lab.paths, lab.topology)
     observer_task = asyncio.create_task(observer.run())
-    runner = DemoRunner(lab, observer.observations, on_progress, time_limit_factor=time_limit_factor)
+    runner = DemoRunner(lab, observer.observations, on_progress, failover_time_limit_factor=time_limit_factor)
     steps = []
     step_start_times = []
     try:
@@ -182,7 +182,7 @@ def _draw_step(step: StepResult, console: Console) -> None:
         print_line(failure, "red")
 
 
-def print_summary(result: DemoResult, timeline: report.Timeline) -> None:
+def print_summary(result: DemoResult, request_timeline: report.Timeline) -> None:
     """Print the table of steps and the chart of traffic by cluster."""
 
     def draw(console: Console) -> None:
@@ -194,7 +194,7 @@ def print_summary(result: DemoResult, timeline: report.Timeline) -> None:
         console.print(*report.TABLE_LEGEND, "", sep="\n")
         narrowest, widest = _CHART_WIDTHS
         blocks = report.ASCII_BLOCKS if console.options.ascii_only else report.BLOCKS
-        for line in report.text_chart(timeline, max(narrowest, min(widest, console.width)), blocks):
+        for line in report.text_chart(request_timeline, max(narrowest, min(widest, console.width)), blocks):
             console.print(line, soft_wrap=True)
         console.print()
 

@@ -124,25 +124,25 @@ def _print_audit_records(rows: list[Row], console: Console) -> None:
     console.print(table if rows else "no changes are recorded")
 
 
-def _describe_action(row: Row) -> str:
+def _describe_action(audit_record: Row) -> str:
     """Describe a record's action and its first target."""
-    if resources := row["documents"]:
-        return f"{row['action']} {_summarize_names(resources)}"
+    if resources := audit_record["documents"]:
+        return f"{audit_record['action']} {_summarize_names(resources)}"
     details = (
         f"{name} {_summarize_names(value) if isinstance(value, list) else value}"
-        for name, value in row["details"].items()
+        for name, value in audit_record["details"].items()
         if value
     )
-    return ", ".join([row["action"], *details])
+    return ", ".join([audit_record["action"], *details])
 
 
 def _summarize_names(names: list[str]) -> str:
     return f"{names[0]} and {len(names) - 1} more" if len(names) > 1 else str(names[0])
 
 
-def _print_changes(response: Row, known_findings: set[str], console: Console, *, dry_run: bool) -> None:
+def _print_changes(response: Row, preexisting_findings: set[str], console: Console, *, dry_run: bool) -> None:
     changed = {word.rstrip(":") for change in response["changes"] for word in change.split()}
-    show_changes(response, known_findings, changed, "restored", console, dry_run=dry_run)
+    show_changes(response, preexisting_findings, changed, "restored", console, dry_run=dry_run)
 
 
 @break_glass_command

@@ -171,7 +171,7 @@ async def _send_manifests(
 
 def show_changes(
     response: Row,
-    known_findings: set[str],
+    preexisting_findings: set[str],
     changed_resource_keys: set[str],
     past_tense_verb: str,
     console: Console,
@@ -184,7 +184,7 @@ def show_changes(
     else:
         for change in response["changes"]:
             console.print(shorten_change(change))
-    show_related_findings(response["findings"], known_findings, changed_resource_keys, console)
+    show_related_findings(response["findings"], preexisting_findings, changed_resource_keys, console)
     if dry_run:
         show_failed_checks(response["refused"], console)
         console.print(describe_dry_run(response, past_tense_verb))
@@ -261,7 +261,7 @@ async def existing_findings(client: ApiClient, output: Output, timeout_s: float)
 
 def show_related_findings(
     findings: Sequence[str],
-    known_findings: Collection[str],
+    preexisting_findings: Collection[str],
     changed_resource_keys: Collection[str],
     console: Console,
 ) -> None:
@@ -272,7 +272,7 @@ def show_related_findings(
     shown = [
         finding
         for finding in findings
-        if finding not in known_findings
+        if finding not in preexisting_findings
         or finding.startswith(Severity.ERROR)
         or finding.split(": ")[1] in changed_resource_keys
     ]

@@ -275,7 +275,7 @@ def bootstrap(
             trust_domain=trust_domain,
             agent_address=agent,
             admin_address=admin,
-            secrets_dir=secrets,
+            sds_output_dir=secrets,
             bundle_file=bundle,
             token_file=workload_token,
             sidecar_options=sidecar_options,
@@ -283,7 +283,7 @@ def bootstrap(
         )
         return
     _reject_sidecar_options(bundle, workload_token, sidecar_options)
-    source = _identity_source(identity, spire, has_identity_file_flags=mounted or secrets is not None)
+    source = _identity_source(identity, spire, needs_identity_dir=mounted or secrets is not None)
     trust_domain = trust_domain or _trust_domain(source, cluster)
     with invalid_value("--agent, --admin, --metrics"):
         text = render_bootstrap(
@@ -368,12 +368,12 @@ def _trust_domain(identity_source: Path | SpireAgent, cluster: str) -> str:
 
 
 def _identity_source(
-    identity_dir: Path | None, spire_socket: Path | None, *, has_identity_file_flags: bool
+    identity_dir: Path | None, spire_socket: Path | None, *, needs_identity_dir: bool
 ) -> Path | SpireAgent:
     """Return the source of the identity, given whether other options refer to identity files."""
     if spire_socket is None:
         note = "Envoy reloads a renewed identity only with --secrets"
         return identity_dir or Path(_announce_default("--identity", _DEFAULT_IDENTITY, note))
-    if identity_dir is not None or has_identity_file_flags:
+    if identity_dir is not None or needs_identity_dir:
         raise ConfigError(["--spire: cannot be combined with --identity, --secrets or --mounted-secret"])
     return SpireAgent(spire_socket)

@@ -68,17 +68,17 @@ def emit_sidecar_bootstrap(
     trust_domain: str,
     agent_address: str,
     admin_address: str,
-    secrets_dir: Path | None,
+    sds_output_dir: Path | None,
     bundle_file: Path | None,
     token_file: Path | None,
     sidecar_options: dict[str, str],
     memory_limit_bytes: int = 0,
 ) -> None:
     """Print the bootstrap and write its SDS files. `sidecar_options` has the options of `SidecarOptions`."""
-    required = {"--agent": agent_address, "--trust-domain": trust_domain, "--secrets": secrets_dir}
+    required = {"--agent": agent_address, "--trust-domain": trust_domain, "--secrets": sds_output_dir}
     required |= {"--bundle": bundle_file, "--workload-token": token_file}
     reject_options("is required with --sidecar", {name: not value for name, value in required.items()})
-    assert secrets_dir is not None
+    assert sds_output_dir is not None
     assert bundle_file is not None
     assert token_file is not None
     try:
@@ -93,7 +93,7 @@ def emit_sidecar_bootstrap(
             cluster=cluster,
             agent_address=agent_address,
             admin_address=admin_address,
-            sds_files_directory=secrets_dir,
+            sds_files_directory=sds_output_dir,
             options=options,
             memory_limit_bytes=memory_limit_bytes,
         )
@@ -103,7 +103,7 @@ def emit_sidecar_bootstrap(
         bundle_path=bundle_file.absolute(),
         token_path=token_file.absolute(),
     )
-    secrets_dir.mkdir(parents=True, exist_ok=True)
+    sds_output_dir.mkdir(parents=True, exist_ok=True)
     for name, content in files.items():
-        (secrets_dir / name).write_text(content)
+        (sds_output_dir / name).write_text(content)
     emit(text)

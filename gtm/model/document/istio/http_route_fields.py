@@ -309,11 +309,11 @@ _GRPC = (
 """gRPC status names, indexed by code."""
 
 
-def grpc_code(status: str) -> int | None:
+def grpc_code(name_or_number: str) -> int | None:
     """Return the code of a gRPC status given by name or number, or None if it is unknown."""
-    if status.isdigit():
-        return int(status) if int(status) < len(_GRPC) else None
-    return _GRPC.index(status) if status in _GRPC else None
+    if name_or_number.isdigit():
+        return int(name_or_number) if int(name_or_number) < len(_GRPC) else None
+    return _GRPC.index(name_or_number) if name_or_number in _GRPC else None
 
 
 class FaultPart(Part):

@@ -31,7 +31,7 @@ TagName = Annotated[str, Field(pattern=r"^[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}$")]
 
 
 def _check_cel_expression(value: str, info: ValidationInfo) -> str:
-    error = cel.cel_error(value, check_size=info.context == APPLY_CONTEXT)
+    error = cel.cel_error(value, check_complexity=info.context == APPLY_CONTEXT)
     if error is not None:
         raise ValueError(f"the expression {error}")
     return value
@@ -43,7 +43,7 @@ def _check_label_expression(value: str, info: ValidationInfo) -> str:
 
 
 def _check_log_format(value: str, info: ValidationInfo) -> str:
-    error = access_log_format.log_format_error(value, check_size=info.context == APPLY_CONTEXT)
+    error = access_log_format.log_format_error(value, check_cel_complexity=info.context == APPLY_CONTEXT)
     if error is not None:
         raise ValueError(f"the format {error}")
     return value

@@ -215,14 +215,14 @@ def endpoint_selector_of(serialised_cluster: bytes) -> EndpointSelector:
 
 
 @cache
-def _default_cluster(*, fail_open: bool) -> bytes:
+def _default_cluster(*, enable_panic_mode: bool) -> bytes:
     """Serialise the default settings that every service's cluster starts from."""
     cluster = cluster_pb2.Cluster(
         type=cluster_pb2.Cluster.EDS,
         eds_cluster_config=cluster_pb2.Cluster.EdsClusterConfig(eds_config=ads_config_source()),
         connect_timeout=seconds(CONNECT_TIMEOUT_S),
         common_lb_config=cluster_pb2.Cluster.CommonLbConfig(
-            healthy_panic_threshold=percent_pb2.Percent(value=_PANIC_FAIL_OPEN if fail_open else 0.0),
+            healthy_panic_threshold=percent_pb2.Percent(value=_PANIC_FAIL_OPEN if enable_panic_mode else 0.0),
             locality_weighted_lb_config=cluster_pb2.Cluster.CommonLbConfig.LocalityWeightedLbConfig(),
             # Apply health and weight changes at once. By default Envoy batches them for a second.
             update_merge_window=seconds(0),
@@ -236,7 +236,7 @@ def _default_cluster(*, fail_open: bool) -> bytes:
 
 
 def _build_base_cluster(service: Service, port: Port, subset: str) -> cluster_pb2.Cluster:
-    cluster = cluster_pb2.Cluster.FromString(_default_cluster(fail_open=port.backend.fail_open))
+    cluster = cluster_pb2.Cluster.FromString(_default_cluster(enable_panic_mode=port.backend.fail_open))
     traffic_policy, http2 = port.backend.endpoint_policy(subset), _uses_http2(port, subset)
     is_external = port.backend.external_endpoints is not None
     if is_external:
@@ -256,7 +256,7 @@ def _build_base_cluster(service: Service, port: Port, subset: str) -> cluster_pb
         options.common_http_protocol_options.max_headers_count.value = http_limits.MAX_HEADERS
         destination_rule.apply_http_options(options, traffic_policy)
         if http2:
-            _isolate_streams(options, traffic_policy, has_external_endpoints=is_external)
+            _isolate_streams(options, traffic_policy, is_external_service=is_external)
         configure_error_responses(cluster.outlier_detection, options, traffic_policy.outlier_detection)
         if port.backend.adaptive_concurrency is not None:
             settings = cluster.metadata.filter_metadata[names.CONCURRENCY_METADATA].fields["settings"]
@@ -287,15 +287,15 @@ def _isolate_streams(
     options: http_protocol_options_pb2.HttpProtocolOptions,
     traffic_policy: EndpointPolicyPart,
     *,
-    has_external_endpoints: bool,
+    is_external_service: bool,
 ) -> None:
     """Keep a caller that stalls or cancels from harming the others on a service's HTTP/2 connections."""
-    window = http_limits.RESPONSE_WINDOW if has_external_endpoints else http_limits.LOCAL_WINDOW
+    window = http_limits.RESPONSE_WINDOW if is_external_service else http_limits.LOCAL_WINDOW
     http_limits.set_flow_control_windows(options.explicit_http_config.http2_protocol_options, window)
     tcp = traffic_policy.connection_pool.tcp if traffic_policy.connection_pool is not None else None
     # A replaced connection stays open for its last stream, so long streams would use up maxConnections.
     # An external server is no gateway or sidecar, and each new connection to it costs several round trips.
-    if not has_external_endpoints and not (tcp is not None and tcp.max_connections):
+    if not is_external_service and not (tcp is not None and tcp.max_connections):
         http_limits.cap_connection_requests(options)
 
 

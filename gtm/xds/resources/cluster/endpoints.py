@@ -209,7 +209,7 @@ def local_endpoint(
     address: str,
     port: int,
     health: EndpointHealth,
-    reason_metadata: base_pb2.Metadata | None = None,
+    share_reason_metadata: base_pb2.Metadata | None = None,
     *,
     has_sidecar: bool = False,
 ) -> endpoint_components_pb2.LbEndpoint:
@@ -217,8 +217,8 @@ def local_endpoint(
     metadata = _socket_match_metadata(LOCAL_ZONE)
     if has_sidecar:
         metadata.filter_metadata[SOCKET_MATCH].fields[SIDECAR_LABEL].bool_value = True
-    if reason_metadata is not None:
-        metadata.MergeFrom(reason_metadata)
+    if share_reason_metadata is not None:
+        metadata.MergeFrom(share_reason_metadata)
     return endpoint_components_pb2.LbEndpoint(
         endpoint=endpoint_components_pb2.Endpoint(
             address=socket_address(address, port),

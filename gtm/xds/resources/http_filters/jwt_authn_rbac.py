@@ -69,29 +69,29 @@ _CALLER_KEYS = {RequestAttribute.WORKLOAD: names.WORKLOAD_KEY, RequestAttribute.
 _ALLOW, _DENY = action_pb2.RBAC.ALLOW, action_pb2.RBAC.DENY
 
 
-def build_auth_filters(policies: Iterable[ServiceSecurity], *, is_last_hop: bool) -> list[hcm_pb2.HttpFilter]:
+def build_auth_filters(jwt_policies: Iterable[ServiceSecurity], *, is_last_hop: bool) -> list[hcm_pb2.HttpFilter]:
     """Build the JWT and RBAC filters. The last hop may remove the token, as no later gateway needs it."""
     # Envoy takes the stat prefix from the listener's config, not from the virtual host's.
     access = rbac_pb2.RBAC(shadow_rules_stat_prefix=_AUDIT)
     return [
-        *_jwt_filters(policies, is_last_hop=is_last_hop),
+        *_jwt_filters(jwt_policies, is_last_hop=is_last_hop),
         *([] if is_last_hop else rbac_rewrites.build_rewrite_filters()),
         hcm_pb2.HttpFilter(name=ACCESS_FILTER, typed_config=pack(access)),
     ]
 
 
-def build_plaintext_auth_filters(policies: Iterable[ServiceSecurity]) -> list[hcm_pb2.HttpFilter]:
+def build_plaintext_auth_filters(jwt_policies: Iterable[ServiceSecurity]) -> list[hcm_pb2.HttpFilter]:
     """Build the JWT and default-deny RBAC filters for plaintext callers of the ingress listener."""
     access = rbac_pb2.RBAC(shadow_rules_stat_prefix=_AUDIT, **peer_rbac.allow_only_identities(()))
     return [
-        *_jwt_filters(policies, is_last_hop=True),
+        *_jwt_filters(jwt_policies, is_last_hop=True),
         hcm_pb2.HttpFilter(name=PLAINTEXT_FILTER, typed_config=pack(access)),
     ]
 
 
-def _jwt_filters(policies: Iterable[ServiceSecurity], *, is_last_hop: bool) -> list[hcm_pb2.HttpFilter]:
+def _jwt_filters(jwt_policies: Iterable[ServiceSecurity], *, is_last_hop: bool) -> list[hcm_pb2.HttpFilter]:
     issuer_sets = sorted(
-        {service.jwt_issuers for service in policies if service.jwt_issuers}, key=_jwt_filter_name
+        {service.jwt_issuers for service in jwt_policies if service.jwt_issuers}, key=_jwt_filter_name
     )
     filters = []
     for issuers in issuer_sets:
@@ -213,9 +213,9 @@ def build_network_rbac(security: ServiceSecurity) -> network_rbac_pb2.RBAC:
     return access
 
 
-def build_jwks_clusters(policies: Iterable[ServiceSecurity]) -> list[Resource]:
+def build_jwks_clusters(jwt_policies: Iterable[ServiceSecurity]) -> list[Resource]:
     """Build the Envoy clusters that fetch JWKS over HTTPS, verified against the gateway's system CAs."""
-    urls = {source.jwks_url for service in policies for source in service.jwt_issuers if source.jwks_url}
+    urls = {source.jwks_url for service in jwt_policies for source in service.jwt_issuers if source.jwks_url}
     return [
         _jwks_cluster(name, url)
         for name, url in sorted({_jwks_cluster_name(url): url for url in urls}.items())
@@ -382,7 +382,7 @@ def _single_predicate(attribute_match: AttributeMatch) -> bytes:
 
 
 @lru_cache(maxsize=1 << 8)
-def _predicate_input(attribute: RequestAttribute, attribute_path: tuple[str, ...]) -> bytes:
+def _predicate_input(attribute: RequestAttribute, header_or_claim_path: tuple[str, ...]) -> bytes:
     """Serialise a partial predicate that holds only its input."""
     predicate = _Predicate()
     match_input = predicate.single_predicate.input
@@ -391,7 +391,7 @@ def _predicate_input(attribute: RequestAttribute, attribute_path: tuple[str, ...
     elif attribute is RequestAttribute.CLIENT_ADDRESS:
         _set_extension_config(match_input, "address", network_inputs_pb2.SourceIPInput())
     elif attribute is RequestAttribute.CLAIM:
-        _set_extension_config(match_input, "claim", _metadata_input(_METADATA, _PAYLOAD, *attribute_path))
+        _set_extension_config(match_input, "claim", _metadata_input(_METADATA, _PAYLOAD, *header_or_claim_path))
     elif attribute is RequestAttribute.NEW_PATH:
         _set_extension_config(
             match_input, "path", _metadata_input(rbac_rewrites.REWRITTEN_PATH_FILTER, rbac_rewrites.PATH_KEY)
@@ -408,7 +408,7 @@ def _predicate_input(attribute: RequestAttribute, attribute_path: tuple[str, ...
         )
     else:
         _set_extension_config(
-            match_input, "header", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=attribute_path[0])
+            match_input, "header", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=header_or_claim_path[0])
         )
     return bytes(predicate.SerializeToString())
 

@@ -102,7 +102,7 @@ def move_providers_to_ecds(
 
 
 def _replace_filters(
-    connection_manager: HttpConnectionManager, fixed_filter_names: Sequence[str]
+    connection_manager: HttpConnectionManager, ecds_filter_names: Sequence[str]
 ) -> dict[str, list[JwtAuthentication]]:
     """Put the fixed filters in place of the JWT filters, and return the configs of those."""
     filter_names = [http_filter.name for http_filter in connection_manager.http_filters]
@@ -123,8 +123,8 @@ def _replace_filters(
     connection_manager.http_filters.insert(
         position, HttpFilter(name=_HEADERS_FILTER, disabled=True, typed_config=empty_config)
     )
-    for name in reversed(fixed_filter_names):
-        reference = HttpFilter(name=name, disabled=name != fixed_filter_names[0])
+    for name in reversed(ecds_filter_names):
+        reference = HttpFilter(name=name, disabled=name != ecds_filter_names[0])
         source = reference.config_discovery
         source.config_source.CopyFrom(ads_config_source())
         # Without requirements, the filter rejects the routes that name one and lets the others pass.
@@ -208,14 +208,14 @@ def _output_headers(provider: JwtProvider) -> list[str]:
     return [name.lower() for name in names if name]
 
 
-def _internal_header(header_name: str) -> str:
-    return f"x-gtm-jwt-{sha256(header_name.lower().encode()).hexdigest()[:16]}"
+def _internal_header(claim_header_name: str) -> str:
+    return f"x-gtm-jwt-{sha256(claim_header_name.lower().encode()).hexdigest()[:16]}"
 
 
-def _move_headers(header_names: Sequence[str]) -> header_mutation_pb2.HeaderMutationPerRoute:
+def _move_headers(claim_header_names: Sequence[str]) -> header_mutation_pb2.HeaderMutationPerRoute:
     config = header_mutation_pb2.HeaderMutationPerRoute()
     steps = config.mutations.request_mutations
-    for name in header_names:
+    for name in claim_header_names:
         steps.add(remove=name)
         option = steps.add().append
         option.header.key, option.header.value = name, f"%REQ({_internal_header(name)})%"

@@ -7,14 +7,14 @@ from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.listener.drain import undrained_name
 
 
-def reuse_chain_names(listener: Resource, held: Resource, *, begins: bool) -> Resource:
-    """Reuse the chain names of `held`, a gateway's current listener. Change them if a drain `begins`."""
+def reuse_chain_names(listener: Resource, held: Resource, *, drain_begins: bool) -> Resource:
+    """Reuse the chain names of `held`, a gateway's current listener. Change them if a drain `drain_begins`."""
     chains = listener_pb2.Listener.FromString(held.body).filter_chains
     current_names = {undrained_name(chain.name): chain.name for chain in chains}
     message = listener_pb2.Listener.FromString(listener.body)
     for chain in message.filter_chains:
         base_name = undrained_name(chain.name)
-        if base_name in current_names and begins:
+        if base_name in current_names and drain_begins:
             chain.name = f"drained {base_name}" if current_names[base_name] == base_name else base_name
         elif base_name in current_names:
             chain.name = current_names[base_name]

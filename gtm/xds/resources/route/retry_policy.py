@@ -168,20 +168,20 @@ def _hedged_route(retry: Retry | None, hedge_delay_s: float) -> Route:
     return route
 
 
-def _cross_cluster_retry_route(policy: RetryPolicy, *, retry_after_reset: bool) -> Route:
+def _cross_cluster_retry_route(envoy_retry_policy: RetryPolicy, *, retry_after_reset: bool) -> Route:
     """Build a route whose retries go to the next priority and follow the other gateways' failure headers."""
-    policy.retry_priority.name = "envoy.retry_priorities.previous_priorities"
-    policy.retry_priority.typed_config.CopyFrom(
+    envoy_retry_policy.retry_priority.name = "envoy.retry_priorities.previous_priorities"
+    envoy_retry_policy.retry_priority.typed_config.CopyFrom(
         pack(previous_priorities_config_pb2.PreviousPrioritiesConfig(update_frequency=1))
     )
-    _retry_on_headers(policy, [UNSERVED_HEADER, *([RESET_HEADER] if retry_after_reset else [])])
-    return Route(route=RouteAction(retry_policy=policy))
+    _retry_on_headers(envoy_retry_policy, [UNSERVED_HEADER, *([RESET_HEADER] if retry_after_reset else [])])
+    return Route(route=RouteAction(retry_policy=envoy_retry_policy))
 
 
-def _retry_on_headers(policy: RetryPolicy, header_names: Iterable[str]) -> None:
-    policy.retry_on = ",".join(dict.fromkeys([*policy.retry_on.split(","), "retriable-headers"]))
+def _retry_on_headers(envoy_retry_policy: RetryPolicy, header_names: Iterable[str]) -> None:
+    envoy_retry_policy.retry_on = ",".join(dict.fromkeys([*envoy_retry_policy.retry_on.split(","), "retriable-headers"]))
     for name in header_names:
-        policy.retriable_headers.add(name=name, present_match=True)
+        envoy_retry_policy.retriable_headers.add(name=name, present_match=True)
 
 
 def _for_methods(route: Route, methods: Iterable[str]) -> Route:

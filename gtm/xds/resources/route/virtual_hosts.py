@@ -352,26 +352,26 @@ def _outbound_routes(context: HostContext, rule_groups: _RuleGroups) -> bytes:
     return bytes(host.SerializeToString())
 
 
-def _applies_on_listener(match: Match, listener: ListenerName, service_port: int) -> bool:
+def _applies_on_listener(route_match: Match, listener: ListenerName, service_port: int) -> bool:
     if listener is ListenerName.PUBLIC:
-        return match.on_public_listener
-    return match.on_egress_listener and (
-        not match.called_service_ports or service_port in match.called_service_ports
+        return route_match.on_public_listener
+    return route_match.on_egress_listener and (
+        not route_match.called_service_ports or service_port in route_match.called_service_ports
     )
 
 
 def _select_domains(
-    domains_to_match: list[str], all_host_domains: tuple[str, ...]
+    rule_domains: list[str], all_host_domains: tuple[str, ...]
 ) -> list[_AuthorityMatchers]:
     """Return alternative lists of matchers for the authorities whose most specific domain is selected.
 
     A wildcard excludes the domains below it that are not selected, as it would between virtual hosts.
     """
-    unselected = [domain for domain in all_host_domains if domain not in domains_to_match]
+    unselected = [domain for domain in all_host_domains if domain not in rule_domains]
     if not unselected:
         return [[]]
     selected_by_exclusions: dict[tuple[str, ...], list[str]] = {}
-    for domain in domains_to_match:
+    for domain in rule_domains:
         below = [other for other in unselected if other.endswith(domain[1:])] if domain[0] == "*" else []
         selected_by_exclusions.setdefault(tuple(below), []).append(domain)
     alternatives = []

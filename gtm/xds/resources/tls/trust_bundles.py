@@ -85,10 +85,10 @@ def read_gateway_trust_bundles(world: World) -> GatewayTrustBundles:
     )
 
 
-def _federated_domains(bundle_json_by_trust_domain: Mapping[str, str]) -> frozenset[str]:
+def _federated_domains(all_bundle_json_by_domain: Mapping[str, str]) -> frozenset[str]:
     """Return the trust domains whose stored bundle is federated. Unreadable ones are reported elsewhere."""
     domains = set()
-    for domain, text in bundle_json_by_trust_domain.items():
+    for domain, text in all_bundle_json_by_domain.items():
         with suppress(WireError):
             if parse_stored_bundle(text, domain) is not None:
                 domains.add(domain)

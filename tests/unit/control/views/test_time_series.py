@@ -29,7 +29,7 @@ def test_a_short_spike_of_errors_shows_in_the_longest_range():
 
 
 def test_at_the_limit_the_oldest_period_goes_and_steady_series_stay():
-    store = SeriesStore(["rate"], max_points=100)
+    store = SeriesStore(["rate"], max_total_points=100)
     for at_s in range(1000):
         store.record(at_s, "web", {"eu": [at_s], "us": [7]})
         assert store.point_count <= 100
@@ -38,7 +38,7 @@ def test_at_the_limit_the_oldest_period_goes_and_steady_series_stay():
 
 
 def test_more_series_than_the_limit_are_ignored_until_old_ones_expire():
-    store = SeriesStore(["rate"], max_points=100)
+    store = SeriesStore(["rate"], max_total_points=100)
     for value in range(5):
         store.record(0, "web", {str(number): [value] for number in range(500)})
     assert (len(store.names("web")), store.point_count <= 100) == (50, True)

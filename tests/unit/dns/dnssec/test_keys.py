@@ -103,7 +103,7 @@ def test_a_folder_keeps_what_it_read_and_tells_what_it_can_not(tmp_path: Path) -
     (tmp_path / f"{pairs[1].stem}.private").write_text("damaged")
     found = folder.read()
     assert len(found.key_pairs) == 2
-    assert [key.tag for key in found.missing_keys] == [pairs[0].key.tag]
+    assert [key.tag for key in found.keys_with_deleted_files] == [pairs[0].key.tag]
     assert "unsupported algorithm" in found.errors[0]
 
 

@@ -131,7 +131,7 @@ def test_the_ceremony_gives_every_kind_its_names(tmp_path: Path) -> None:
     for kind in KINDS:
         issue_identity(tmp_path / "a", kind, "shop/web" if kind == "workload" else "eu", tmp_path / kind)
         assert IdentityFiles(tmp_path / kind).load().spiffe_id.trust_domain == DOMAIN
-    agent = identity_request(DOMAIN, "agent", "eu", tmp_path, dns_names=["x.test"])
+    agent = identity_request(DOMAIN, "agent", "eu", tmp_path, extra_dns_names=["x.test"])
     assert (str(agent.spiffe_id), agent.common_name) == ("spiffe://a.test/gtm/agent/eu", "agent-eu")
     assert agent.dns_names == ("agent.gtm.internal", "x.test")
     gateway = identity_request(DOMAIN, "gateway", "eu", tmp_path)

@@ -101,8 +101,8 @@ async def test_folders_are_filled_followed_and_kept(authority: Authority, tmp_pa
     api, socket = WorkloadApi(), tmp_path / "api.sock"
     agent, gateway = tmp_path / "cluster", tmp_path / "gateway"
     folders = {
-        agent: match_kinds(AGENT, identity_name_filter="eu"),
-        gateway: match_kinds(GATEWAY, identity_name_filter="eu"),
+        agent: match_kinds(AGENT, required_identity_name="eu"),
+        gateway: match_kinds(GATEWAY, required_identity_name="eu"),
     }
     api.give(*(issue(authority, *who) for who in ((AGENT, "us"), (AGENT, "eu"), (GATEWAY, "eu"))))
     async with serving(api, socket):

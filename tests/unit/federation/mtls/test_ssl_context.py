@@ -326,7 +326,7 @@ async def test_grpc_rotates_without_restart(pki: LabPki, tmp_path: Path) -> None
         assert await grpc_call(port, old) is grpc.StatusCode.OK
         moved = tmp_path / "moved"
         Authority.create(moved, CONTROL)
-        issue_identity(moved, "manager", "m1", manager.directory, dns_names=["manager.gtm.internal"])
+        issue_identity(moved, "manager", "m1", manager.directory, extra_dns_names=["manager.gtm.internal"])
         assert await grpc_call(port, old) is grpc.StatusCode.UNAVAILABLE
         issue_identity(moved, "agent", "eu", agent.directory)
         assert await grpc_call(port, grpc_channel_credentials(agent)) is grpc.StatusCode.OK

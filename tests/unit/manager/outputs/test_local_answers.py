@@ -106,7 +106,7 @@ def test_one_lost_probe_overrules_the_plan_only_for_a_load_balancer_that_never_r
 
 @pytest.mark.parametrize(("lasted_s", "ends_at"), [(1, 2), (100, 110)])
 def test_own_results_apply_until_the_witnesses_had_time_to_vote(lasted_s, ends_at):
-    outage = QuorumOutage(max_extension_s=10)
+    outage = QuorumOutage(max_recovery_grace_s=10)
     assert not outage.update(0, has_quorum=True)
     assert outage.update(0, has_quorum=False)
     assert outage.update(lasted_s, has_quorum=False)
