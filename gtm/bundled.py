@@ -22,7 +22,7 @@ EXAMPLES = {
 """The directories that `gtm examples` writes, and their sources."""
 
 
-def locate(source_path: str) -> Path:
+def bundled_file_path(source_path: str) -> Path:
     """Return a bundled path in the installed package, or else in the checkout."""
     package = Path(__file__).parent
     return (package / DIRECTORY if (package / DIRECTORY).is_dir() else package.parent) / source_path

@@ -166,7 +166,7 @@ class TaskSupervisor:
         while True:
             has_returned = False
             with _catching(report):
-                await _run_to_end(
+                await _await_or_cancel(
                     asyncio.create_task(attempt(is_restart=backoff.failures > 0), name=task_name)
                 )
                 has_returned = True
@@ -207,7 +207,7 @@ class TaskSupervisor:
         return {name: failure for name, failure in sorted(self._failures.items()) if failure.at_s > since_s}
 
 
-async def _run_to_end(attempt: asyncio.Task[None]) -> None:
+async def _await_or_cancel(attempt: asyncio.Task[None]) -> None:
     """Await an attempt that has its own asyncio task.
 
     This tells the supervisor's cancellation from one that leaked out of the attempt. It also stops an error

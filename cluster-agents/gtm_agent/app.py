@@ -104,7 +104,7 @@ def _listen_setting(settings: AgentSettings, error: OSError) -> str:
     return ", ".join(f"{name}.listen" for name in names or ["api"])
 
 
-async def _run_until_stopped(agent: Agent, settings: AgentSettings, config_path_for_errors: Path) -> int:
+async def _run_until_stopped(agent: Agent, settings: AgentSettings, config_path: Path) -> int:
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for signal_number in (signal.SIGTERM, signal.SIGINT):
@@ -121,7 +121,7 @@ async def _run_until_stopped(agent: Agent, settings: AgentSettings, config_path_
         _log.error("taken_over", reason=str(error))
     except OSError as error:
         sys.stderr.write(
-            f"{config_path_for_errors}: {_listen_setting(settings, error)}: {error}; use a local address and a free "
+            f"{config_path}: {_listen_setting(settings, error)}: {error}; use a local address and a free "
             "port, or stop the process that uses the port\n"
         )
         return EXIT_CONFIG

@@ -38,10 +38,10 @@ def readiness_middleware(manager: Manager) -> Middleware:
         if route is None or not route.needs_state:
             return await handler(request)
         if not (manager.ready or await _becomes_ready(manager)):
-            return _not_processed(f"{manager.name} has not loaded any state yet")
+            return _not_ready_response(f"{manager.name} has not loaded any state yet")
         if await _is_change(request, route):
             if problem := await _catch_up(manager, route.wait_for_earlier_changes_s):
-                return _not_processed(f"{problem}. Nothing was changed")
+                return _not_ready_response(f"{problem}. Nothing was changed")
         elif manager.connected:
             await _catch_up(manager, _READ_WAIT_S)
         return await handler(request)
@@ -73,7 +73,7 @@ async def _is_change(request: web.Request, route: ApiRoute) -> bool:
         return False  # the handler rejects this body
 
 
-def _not_processed(problem: str) -> web.Response:
+def _not_ready_response(problem: str) -> web.Response:
     """Return a 503 whose `Retry-After` tells a client that it can safely repeat the request."""
     response = error_response(503, "unavailable", [f"{problem}. Try again, or check `gtm status` and etcd"])
     response.headers["Retry-After"] = "1"

@@ -11,7 +11,7 @@ _METADATA = ip_network("fd00:ec2::/32")
 """The IPv6 counterpart of 169.254.0.0/16 on EC2, which holds the instance metadata service."""
 
 
-def why_forbidden(address: str, allowed_networks: Iterable[str]) -> str | None:
+def why_outside_allow_list(address: str, allowed_networks: Iterable[str]) -> str | None:
     """Return why a check must not connect to an IP address, or None if it may."""
     try:
         ip = ip_address(address)

@@ -7,7 +7,7 @@ import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 
-from gtm.checks.allow_list import why_forbidden
+from gtm.checks.allow_list import why_outside_allow_list
 from gtm.checks.connection import Connection
 from gtm.checks.deadline import StallMeter
 from gtm.checks.http import check_http
@@ -55,7 +55,7 @@ class AddressCheck:
         self._check = target.check
         self._address = address
         self._port = target.port
-        self._forbidden_reason = why_forbidden(address, checker.settings.allowed_networks)
+        self._forbidden_reason = why_outside_allow_list(address, checker.settings.allowed_networks)
         self._authority = _authority(target)
         host = _host_of(self._authority)
         self._tls = TlsClient(target.check, host, checker.secrets) if target.check.uses_tls else None

@@ -12,7 +12,7 @@ import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
 from yarl import URL
 
-from gtm.checks.allow_list import why_forbidden
+from gtm.checks.allow_list import why_outside_allow_list
 from gtm.checks.resolver import Lookup, Resolver, system_lookup
 from gtm.model.errors import GtmError
 
@@ -66,7 +66,11 @@ class AllowListClient:
         addresses = await self._resolver.lookup(host)
         if not addresses:
             raise HostNotFound(f"{host} does not resolve")
-        allowed = [address for address in addresses if why_forbidden(address, self._allowed_networks) is None]
+        allowed = [
+            address
+            for address in addresses
+            if why_outside_allow_list(address, self._allowed_networks) is None
+        ]
         if not allowed:
             raise HostForbidden(f"{host} is link-local or outside checks.allowed_networks")
         return allowed

@@ -62,7 +62,10 @@ def system_resolve(hostname: str, known_addresses: tuple[str, ...]) -> HostResol
 
 def _getaddrinfo(hostname: str, socket_family: int = socket.AF_UNSPEC) -> list[str]:
     try:
-        return [str(entry[4][0]) for entry in socket.getaddrinfo(hostname, None, socket_family, socket.SOCK_STREAM)]
+        return [
+            str(entry[4][0])
+            for entry in socket.getaddrinfo(hostname, None, socket_family, socket.SOCK_STREAM)
+        ]
     except UnicodeError:
         return []
     except socket.gaierror as error:

@@ -25,7 +25,7 @@ def _write_dl(
     _FORMATTER.write_dl(self, rows, min(col_max, self.width // 4), col_spacing)
 
 
-def _write_text(self: _TyperObject, text: str) -> None:
+def _write_help_text(self: _TyperObject, text: str) -> None:
     """Write paragraphs. Example commands are not wrapped, so they can be copied."""
     for number, paragraph in enumerate(text.split("\n\n")):
         self.write("\n" if number else "")
@@ -36,7 +36,7 @@ def _write_text(self: _TyperObject, text: str) -> None:
 
 
 _FORMATTER = typer.Context.formatter_class
-_HELP = type("Help", (_FORMATTER,), {"write_dl": _write_dl, "write_text": _write_text})
+_HELP = type("Help", (_FORMATTER,), {"write_dl": _write_dl, "write_text": _write_help_text})
 
 
 class _Context(typer.Context):

@@ -27,13 +27,13 @@ from gtm.model.syntax.printable import escape_controls
 from gtm.model.syntax.quantity import parse_duration
 from gtm.settings.address import DialAddress
 from gtm.standalone.discovery import (
-    RunningInstance,
+    StandaloneInstance,
     instance_at,
     nearby_instances,
     running_instances,
     single_instance,
 )
-from gtm.standalone.orphans import describe_orphans
+from gtm.standalone.orphans import describe_orphaned_workers
 
 if TYPE_CHECKING:
     from gtm.api.client import ApiClient
@@ -62,7 +62,7 @@ class Output(StrEnum):
 OutputOption = Annotated[
     Output, typer.Option("--output", "-o", envvar="GTM_OUTPUT", help="The output format.")
 ]
-ApiOption = Annotated[
+ApiAddressesOption = Annotated[
     list[str] | None,
     typer.Option(
         "--api",
@@ -132,7 +132,7 @@ def api_client(
     errors = []
     if not addresses:
         state_dir = os.environ.get("GTM_STATE_DIR")
-        if orphans := describe_orphans(Path(state_dir).resolve() if state_dir else None):
+        if orphans := describe_orphaned_workers(Path(state_dir).resolve() if state_dir else None):
             raise ConfigError(orphans)
         if not state_dir and (fleet_client := _saved_fleet_client(identity_dir, token_file)):
             return fleet_client
@@ -161,7 +161,7 @@ def _saved_fleet_client(identity_dir: Path | None, token_file: Path | None) -> "
     return FleetClient(fleet, identity_dir, token_file)
 
 
-def local_instance(api_addresses: Sequence[str] = ()) -> RunningInstance | None:
+def local_instance(api_addresses: Sequence[str] = ()) -> StandaloneInstance | None:
     """Return the `gtm up` that a command is meant for, or None. Raises ConfigError if that is ambiguous.
 
     `api_addresses` from --api decide first, then GTM_STATE_DIR, then the current directory, then a running
@@ -370,7 +370,7 @@ def command(function: Callable[P, Coroutine[Any, Any, R]]) -> Callable[P, R]:
 class ApiAccess:
     """The options of every command that talks to a manager."""
 
-    api: ApiOption = None
+    api: ApiAddressesOption = None
     identity: IdentityOption = None
     token_file: TokenOption = None
     break_glass: BreakGlassOption = False

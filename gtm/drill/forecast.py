@@ -30,7 +30,7 @@ from gtm.routing.simulation.impact import ForecastBaseline, compute_impact, fore
 from gtm.routing.simulation.plan_diff import Comparison, compare_with_baseline
 from gtm.routing.simulation.scenarios import mark_cluster_lost, mark_links_down, settle_and_plan
 
-Shares = dict[str, dict[str, int]]
+PercentSharesBySource = dict[str, dict[str, int]]
 """Percent by `service from source` and cluster."""
 MAX_STORED_ROWS = 500
 """The maximum number of forecast rows in the drill's state record, which is written every second."""
@@ -41,7 +41,7 @@ class Forecast(Impact, frozen=True, kw_only=True):
 
     changes: Comparison
     """What differs between the plans."""
-    shares: Shares
+    shares: PercentSharesBySource
     """Percent by `service from source` and cluster."""
     returning: float = 0.0
     """The percentage of all traffic that has yet to fail back, or that of the calls if it is higher."""
@@ -50,7 +50,7 @@ class Forecast(Impact, frozen=True, kw_only=True):
 def overrides_of(
     spec: DrillPlanSpec, fraction_to_move: float, *, owner: str, plan_time: float, duration_s: float
 ) -> list[Override]:
-    """Return the overrides for the scenario's drains and withdrawals, moving `fraction_to_move` of traffic."""
+    """Return the overrides for the scenario's drains and withdrawals, at `fraction_to_move`."""
     overrides = []
     for action in spec.method:
         fault = action.provider
@@ -179,7 +179,7 @@ def _after_ramps(ledger: ServiceLedger) -> ServiceLedger:
     return replace(ledger, returned=waiting, drains={})
 
 
-def shares_of(plan: RoutingPlan) -> Shares:
+def shares_of(plan: RoutingPlan) -> PercentSharesBySource:
     """Return the traffic split of every source."""
     return {f"{service} from {route.source}": route.weights for service, route in _routes(plan)}
 
@@ -236,7 +236,9 @@ def _cut_link_clusters(spec: DrillPlanSpec) -> frozenset[str]:
     return frozenset(name for name in names if name)
 
 
-def _without_callers(all_shares: Shares, caller_clusters: frozenset[str]) -> Shares:
+def _without_callers(
+    all_shares: PercentSharesBySource, caller_clusters: frozenset[str]
+) -> PercentSharesBySource:
     suffixes = tuple(f" from {SourceKind.CLUSTER.value}:{name}" for name in caller_clusters)
     return {label: shares for label, shares in all_shares.items() if not label.endswith(suffixes)}
 

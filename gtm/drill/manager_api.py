@@ -146,7 +146,11 @@ def unserved_sources(routes: Iterable[Mapping[str, object]]) -> list[str]:
 
 
 def unexplained_alerts(
-    status: ManagerStatus, spec: DrillPlanSpec, *, is_lab: bool, preexisting_incidents: Sequence[Incident] = ()
+    status: ManagerStatus,
+    spec: DrillPlanSpec,
+    *,
+    is_lab: bool,
+    preexisting_incidents: Sequence[Incident] = (),
 ) -> list[str]:
     """Return the active alerts that the drill cannot have caused.
 

@@ -84,7 +84,7 @@ class NoLabFaultInjector:
         return {}
 
 
-class Probes:
+class SteadyStateProbes:
     """Runs a scenario's probes and records each HTTP probe as a sample."""
 
     def __init__(

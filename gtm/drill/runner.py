@@ -25,7 +25,7 @@ from gtm.drill.manager_api import (
     unexplained_alerts,
     unrestored_shares,
 )
-from gtm.drill.probes import FaultInjector, GetUnservedSources, Probes, TrafficGenerator
+from gtm.drill.probes import FaultInjector, GetUnservedSources, SteadyStateProbes, TrafficGenerator
 from gtm.drill.records import Event, State
 from gtm.drill.report import measurements
 from gtm.drill.report.build import DrillRunObservations, build_drill_report
@@ -104,7 +104,9 @@ class Runner:
         if self._traffic is None:
             self._traffic = HttpProbeTraffic.of(spec)
         async with aiohttp.ClientSession() as session:
-            probes = Probes(spec.steady_state_hypothesis.probes, session, self._service_probe(spec))
+            probes = SteadyStateProbes(
+                spec.steady_state_hypothesis.probes, session, self._service_probe(spec)
+            )
             tasks = [asyncio.create_task(self._detection_timer.run())]
             self._traffic_task = asyncio.create_task(self._traffic.run()) if self._traffic else None
             if self._traffic_task:
@@ -172,7 +174,7 @@ class Runner:
             reasons = await self._steady_state_violations(drill)
             if not reasons:
                 self._record_event("the steady state holds")
-                await self._hold(drill, 0 if self._traffic is None else 3)
+                await self._wait_and_monitor(drill, 0 if self._traffic is None else 3)
                 return await self._control.targets()
             await self._send_heartbeat(drill)
             await asyncio.sleep(TICK_S)
@@ -206,7 +208,7 @@ class Runner:
 
     async def _run_phases(self, drill: "_Drill") -> None:
         spec = drill.spec
-        await self._hold(drill, sum(action.pauses.before for action in spec.method))
+        await self._wait_and_monitor(drill, sum(action.pauses.before for action in spec.method))
         for number, phase in enumerate(spec.phases, start=1):
             self.phase = str(number)
             entered_at = self._detection_timer.mark_fault_start()
@@ -224,7 +226,7 @@ class Runner:
                 self._record_event(description)
             if number == 1:
                 await self._inject(drill)
-            await self._hold(drill, phase.hold)
+            await self._wait_and_monitor(drill, phase.hold)
 
     async def _enter_phase(self, drill: "_Drill", phase_number: int) -> Sequence[str]:
         """Enter a phase. If another override is written at the same moment, run the safety checks again."""
@@ -239,9 +241,9 @@ class Runner:
             if not is_agent_fault and not isinstance(fault, DrainFault | WithdrawFault):
                 self._record_event(await self._fault_injector.inject(fault))
                 await self._send_heartbeat(drill)  # it may have taken a while
-            await self._hold(drill, action.pauses.after)
+            await self._wait_and_monitor(drill, action.pauses.after)
 
-    async def _hold(self, drill: "_Drill", duration_s: float) -> None:
+    async def _wait_and_monitor(self, drill: "_Drill", duration_s: float) -> None:
         """Wait for `duration_s`, checking probes and alerts every second. Raise DrillEnded to abort."""
         deadline = time.monotonic() + duration_s
         while (remaining_s := deadline - time.monotonic()) > 0:
@@ -435,7 +437,7 @@ class _Drill:
     """State shared by all steps of one drill."""
 
     def __init__(
-        self, state: State, spec: DrillPlanSpec, probes: Probes, session: aiohttp.ClientSession
+        self, state: State, spec: DrillPlanSpec, probes: SteadyStateProbes, session: aiohttp.ClientSession
     ) -> None:
         self.state = state
         self.spec = spec

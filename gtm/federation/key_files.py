@@ -58,12 +58,12 @@ def lock_directory(directory: Path) -> Iterator[None]:
 
 def resolve_data_directory(directory: Path, file_names: Sequence[str]) -> Path:
     """Return the directory for a consistent read: the target of `..data` if all files link through it."""
-    if all(os.path.dirname(_target(directory / name)) == DATA for name in file_names):
+    if all(os.path.dirname(_read_symlink(directory / name)) == DATA for name in file_names):
         return Path(os.path.realpath(directory / DATA))
     return directory
 
 
-def _target(path: Path) -> str:
+def _read_symlink(path: Path) -> str:
     try:
         return os.readlink(path)
     except OSError:

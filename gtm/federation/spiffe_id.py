@@ -42,7 +42,7 @@ def check_trust_domain(name: str) -> str:
     return name
 
 
-def _check_path(path: str) -> None:
+def _check_spiffe_path(path: str) -> None:
     if not path:
         return
     for segment in path.removeprefix("/").split("/"):
@@ -68,7 +68,7 @@ class SpiffeId:
         check_trust_domain(self.trust_domain)
         if self.path and not self.path.startswith("/"):
             raise WireError(f"SPIFFE path {self.path[:80]!r}: must start with '/'")
-        _check_path(self.path)
+        _check_spiffe_path(self.path)
         if len(SCHEME) + len(self.trust_domain) + len(self.path) > MAX_URI_BYTES:
             raise WireError(f"SPIFFE ID of {self.trust_domain}: longer than {MAX_URI_BYTES} bytes")
 

@@ -46,7 +46,7 @@ def read_samples(
     for line, cells in rows:
         if any(cells[width:]):
             raise ConfigError([f"line {line}: has more than {width} cells; quote numbers that have a comma"])
-    rate_column = _rate_column(titles, rows, time_column, _ascii_digits(rate_column_title))
+    rate_column = _rate_column(titles, rows, time_column, _to_ascii_digits(rate_column_title))
     rows = [(line, [*cells, *[""] * width]) for line, cells in rows]
     rows = [(line, cells) for line, cells in rows if cells[rate_column].lower() not in _MISSING]
     if not rows:
@@ -67,10 +67,10 @@ def _decode(csv_bytes: bytes) -> str:
         raise ConfigError(["this is a workbook or an archive; save it as CSV"])
     is_wide = csv_bytes.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     text = csv_bytes.decode("utf-16" if is_wide else "utf-8", errors="replace")
-    return _ascii_digits(re.sub("[\u00a0\u202f]", " ", re.sub("[\ufeff\u200b\0\x1a]", "", text)))
+    return _to_ascii_digits(re.sub("[\u00a0\u202f]", " ", re.sub("[\ufeff\u200b\0\x1a]", "", text)))
 
 
-def _ascii_digits(text: str) -> str:
+def _to_ascii_digits(text: str) -> str:
     """Replace the digits of other scripts, such as Arabic and full-width digits."""
     return re.sub(r"[^\D0-9]", lambda digit: str(int(digit[0])), text)
 

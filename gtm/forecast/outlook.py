@@ -4,7 +4,7 @@
 import math
 from collections.abc import Mapping
 
-from gtm.forecast.headroom import Headroom
+from gtm.forecast.headroom import ServiceHeadroom
 from gtm.forecast.models import INTERVAL_PERCENT, Prediction, predict
 from gtm.forecast.results import DemandForecast, ForecastPoint, PredictedOverload
 from gtm.forecast.series import Series, Steps, Values
@@ -18,7 +18,7 @@ def steps_between(start_unix_s: float, end_unix_s: float) -> Steps:
 
 
 def source_fractions(
-    headroom: Headroom, source_histories: Mapping[str, Series], steps: Steps
+    headroom: ServiceHeadroom, source_histories: Mapping[str, Series], steps: Steps
 ) -> dict[str, Values]:
     """Return each source's fraction of the demand in these steps, because regions peak at different times.
 
@@ -43,7 +43,9 @@ def source_fractions(
     }
 
 
-def fleet_overloads(headroom: Headroom, prediction: Prediction, now_s: float) -> list[PredictedOverload]:
+def fleet_overloads(
+    headroom: ServiceHeadroom, prediction: Prediction, now_s: float
+) -> list[PredictedOverload]:
     """Return when all clusters in rotation are overloaded, and when all but the largest are."""
     if not headroom.soft_limit_rps_by_cluster:
         return []
@@ -68,7 +70,7 @@ def fleet_overloads(headroom: Headroom, prediction: Prediction, now_s: float) ->
 
 
 def forecast_demand(
-    headroom: Headroom,
+    headroom: ServiceHeadroom,
     total_demand_history: Series,
     source_histories: Mapping[str, Series],
     now_s: float,
@@ -106,7 +108,7 @@ def forecast_demand(
 
 
 def drain_warning(
-    headroom: Headroom, prediction: Prediction, drained_cluster: str, now_s: float
+    headroom: ServiceHeadroom, prediction: Prediction, drained_cluster: str, now_s: float
 ) -> str | None:
     """Return a warning if the predicted demand may exceed the limit of the clusters other than this one."""
     remaining_limit = sum(
@@ -128,7 +130,7 @@ def drain_warning(
     return None
 
 
-def overload_alert(headroom: Headroom, overloads: list[PredictedOverload]) -> str | None:
+def overload_alert(headroom: ServiceHeadroom, overloads: list[PredictedOverload]) -> str | None:
     """Return the alert for a service's most severe predicted overload.
 
     A fleet may run without a spare cluster on purpose, so that limit alerts only until demand reaches it.

@@ -72,11 +72,13 @@ def view_fleet(world: World) -> dict[str, ClusterView]:
     declared, agentless = world.clusters(), world.agentless_clusters()
     views = {name: _cluster_view(world, name, cluster) for name, cluster in declared.items()}
     for name in agentless:
-        views[name] = without_agent(views[name]) if name in views else _undeclared_cluster_view(name)
+        views[name] = (
+            view_for_agentless_targets(views[name]) if name in views else _undeclared_cluster_view(name)
+        )
     return dict(sorted(views.items())) if agentless else views
 
 
-def without_agent(cluster_view: ClusterView) -> ClusterView:
+def view_for_agentless_targets(cluster_view: ClusterView) -> ClusterView:
     """Return the view that applies to a cluster's targets. They depend on no agent, so they need not join."""
     if cluster_view.is_agentless:
         return cluster_view
@@ -181,7 +183,9 @@ def _usable_gateways(
     """
     names = gateways_with_listener(profile.gateways, side)
     not_withdrawn = tuple(name for name in names if f"{name}/{side.value}" not in ledger.gateways) or names
-    return tuple(name for name in not_withdrawn if reachable(cluster_agent_vantage, (name,), side) is not False)
+    return tuple(
+        name for name in not_withdrawn if reachable(cluster_agent_vantage, (name,), side) is not False
+    )
 
 
 def _ramps_paused_at(world: World, ledger: ClusterLedger, state: Liveness) -> float | None:

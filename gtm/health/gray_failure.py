@@ -73,7 +73,7 @@ def evidence_of(signal: Signal, peer_signal: Signal, symptom: Symptom) -> Impair
 
 @dataclass(frozen=True, slots=True)
 class GrayFailureDetector:
-    """The tests of one service, with its thresholds. `cluster_baseline_p90_ms` is the tested cluster's usual p90."""
+    """The tests of one service, with its thresholds and the tested cluster's usual latency."""
 
     settings: GrayFailurePart
     cluster_baseline_p90_ms: float | None = None

@@ -127,7 +127,7 @@ class ClockAdvance:
     store_key: str = keys.CLOCK
 
 
-class ClockWatch:
+class PlanTimeAdvancer:
     """Advances plan time by the elapsed time, at most 5 s per write, once it has been unchanged for 1 s.
 
     Plan time never goes back. At startup or after an outage it jumps to wall time, but only if most planners'

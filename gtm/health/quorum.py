@@ -24,7 +24,7 @@ ROUNDS_AFTER_SILENCE = 2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Electorate:
+class WitnessRoster:
     """The witnesses of the fleet.
 
     `surviving_witness_by_name` omits those at LOST sites, and `witnesses_by_region` groups their names by
@@ -57,7 +57,7 @@ class VoteTally:
         )
 
 
-def electorate(world: World) -> Electorate:
+def electorate(world: World) -> WitnessRoster:
     """Return the witnesses that may be counted and those that may vote."""
     lost = lost_sites(world, world.clusters())
     registered = tuple(witness for witness in world.witnesses().values() if witness.site not in lost)
@@ -77,7 +77,7 @@ def electorate(world: World) -> Electorate:
     regions: dict[str, list[str]] = {}
     for witness in registered:
         regions.setdefault(witness.region, []).append(witness.name)
-    return Electorate(
+    return WitnessRoster(
         surviving_witness_by_name={witness.name: witness for witness in registered},
         witnesses_by_region={region: frozenset(names) for region, names in regions.items()},
         silent_witnesses=silent,
@@ -116,7 +116,7 @@ def witnesses_isolated_by(world: World, assumed_lost_sites: Collection[str]) -> 
 
 
 def probers(
-    electorate: Electorate, cluster_or_service: str, excluded_site: str
+    electorate: WitnessRoster, cluster_or_service: str, excluded_site: str
 ) -> tuple[RegisteredWitness, ...]:
     """Return up to 15 witnesses at other sites to probe a cluster, by rendezvous hash across regions."""
     registered = electorate.surviving_witness_by_name
@@ -144,7 +144,7 @@ def clusters_probed_by(world: World, witness: str) -> tuple[str, ...]:
 
 
 def counted_witnesses(
-    electorate: Electorate, cluster: str, cluster_site: str, cluster_region: str
+    electorate: WitnessRoster, cluster: str, cluster_site: str, cluster_region: str
 ) -> tuple[RegisteredWitness, ...]:
     """Return the witnesses whose votes on a cluster are counted."""
     chosen = probers(electorate, cluster, cluster_site)
@@ -158,7 +158,7 @@ def counted_witnesses(
 
 
 def tally(
-    electorate: Electorate,
+    electorate: WitnessRoster,
     witnesses: Sequence[RegisteredWitness],
     probe_result_of: Callable[[str], bool | None],
     *,
@@ -190,7 +190,9 @@ def tally(
     )
 
 
-def _spans_failure_domains(electorate: Electorate, agreeing_witnesses: Sequence[RegisteredWitness]) -> bool:
+def _spans_failure_domains(
+    electorate: WitnessRoster, agreeing_witnesses: Sequence[RegisteredWitness]
+) -> bool:
     if len(electorate.witnesses_by_region) > 1:
         return len({witness.region for witness in agreeing_witnesses}) > 1
     return len({witness.site for witness in agreeing_witnesses}) > 1

@@ -209,4 +209,6 @@ def _no_usable_gateway_reason(cluster_view: ClusterView, report: ServiceReport, 
 
 
 def _override_reason(forced_state_reason: Reason, cluster_view: ClusterView, override: Override) -> Because:
-    return Because(forced_state_reason, {"cluster": cluster_view.name, "owner": override.owner, "why": override.reason})
+    return Because(
+        forced_state_reason, {"cluster": cluster_view.name, "owner": override.owner, "why": override.reason}
+    )

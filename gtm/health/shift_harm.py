@@ -140,7 +140,7 @@ def is_no_faster(detector: GrayFailureDetector, receiver_signal: Signal, shift_s
 
 def for_moved_traffic(receiver_signal: Signal) -> Signal:
     """Return a sample with the error ratio that moved requests get. They never count as local callers."""
-    attempts, errors = _remote_counts([receiver_signal])
+    attempts, errors = _remote_caller_counts([receiver_signal])
     if attempts < MIN_SAMPLE:
         return receiver_signal
     return replace(receiver_signal, errors=round(receiver_signal.attempts * errors / attempts))
@@ -150,11 +150,11 @@ def local_callers_fail_too(shift_receiver_signals: Collection[Signal]) -> bool:
     """Return whether the receivers' own callers share their errors, which then did not come with a shift."""
     local = [signal.callers.get(CallerClass.LOCAL, (0, 0)) for signal in shift_receiver_signals]
     attempts, errors = sum(counts[0] for counts in local), sum(counts[1] for counts in local)
-    remote_attempts, remote_errors = _remote_counts(shift_receiver_signals)
+    remote_attempts, remote_errors = _remote_caller_counts(shift_receiver_signals)
     return attempts >= MIN_SAMPLE and 3 * errors * remote_attempts >= remote_errors * attempts
 
 
-def _remote_counts(shift_receiver_signals: Collection[Signal]) -> tuple[int, int]:
+def _remote_caller_counts(shift_receiver_signals: Collection[Signal]) -> tuple[int, int]:
     """Return the attempts and the errors of east-west and public callers."""
     remote = [
         counts

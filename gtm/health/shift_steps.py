@@ -154,7 +154,9 @@ class _ImpairmentTransitions:
         detector = self._detector
         if detector.cluster_baseline_p90_ms is not None:
             slowdown = shared_slowdown(self._context.signal_by_cluster, self._peer_impairments)
-            detector = dataclasses.replace(detector, cluster_baseline_p90_ms=detector.cluster_baseline_p90_ms * slowdown)
+            detector = dataclasses.replace(
+                detector, cluster_baseline_p90_ms=detector.cluster_baseline_p90_ms * slowdown
+            )
         return detector.compare(signal, self._peer_signal)
 
     def advance(self) -> Impairment | None:
@@ -290,7 +292,9 @@ class _ImpairmentTransitions:
     def _correct_trickle(self, impairment: Impairment, *, is_still_impaired: bool) -> Impairment:
         if impairment.state is not _State.IMPAIRED or impairment.percent != impairment.trickle:
             return impairment
-        trickle = corrected_trickle(self._context, self._cluster, impairment, is_still_impaired=is_still_impaired)
+        trickle = corrected_trickle(
+            self._context, self._cluster, impairment, is_still_impaired=is_still_impaired
+        )
         return replace(impairment, percent=trickle, trickle=trickle)
 
     def _are_peers_idle(self, signal: Signal) -> bool:

@@ -50,7 +50,7 @@ def awaits_first_check(world: World) -> bool:
     voters = target_voters(world)
     for key, service in world.global_services().items():
         votes = ServiceVotes(service.spec, voters, world.target_votes.get(key, {}))
-        addresses = (address for cluster in votes.of_targets().values() for address in cluster.all)
+        addresses = (address for cluster in votes.target_destinations().values() for address in cluster.all)
         if any(
             address.is_health_provisional and (address.healthy or not address.address_or_cname)
             for address in addresses
@@ -200,7 +200,7 @@ class ServiceVotes:
     failed_destination_ids: Collection[str] = ()
     drain_by_address: Mapping[str, Override] = field(default_factory=dict)
 
-    def of_targets(self) -> dict[str, ClusterDestinations]:
+    def target_destinations(self) -> dict[str, ClusterDestinations]:
         by_cluster: dict[str, list[DnsDestination]] = {}
         weighted = {target.cluster for target in self.spec.targets or () if target.weight is not None}
         for target in self.spec.targets or ():
@@ -215,7 +215,7 @@ class ServiceVotes:
                 )
         return {cluster: ClusterDestinations(tuple(addresses)) for cluster, addresses in by_cluster.items()}
 
-    def of_gateways(self, gateways: Iterable[Gateway]) -> ClusterDestinations:
+    def gateway_destinations(self, gateways: Iterable[Gateway]) -> ClusterDestinations:
         """Return the addresses of these gateways. `healthCheck` applies to the external ones."""
         has_check = self.spec.health_check is not None
         addresses = [

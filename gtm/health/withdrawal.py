@@ -12,7 +12,7 @@ from immutables import Map
 from msgspec.structs import replace
 
 from gtm.health.fleet import ClusterView, gateways_with_listener, reachable
-from gtm.health.quorum import Electorate, VoteTally, counted_witnesses, electorate, tally
+from gtm.health.quorum import VoteTally, WitnessRoster, counted_witnesses, electorate, tally
 from gtm.model.ids import Side
 from gtm.model.ledger import LedgerWrite, Withdrawal
 from gtm.model.plan import Liveness
@@ -25,11 +25,13 @@ MAX_LINKS_PER_WRITE = 40
 """The most links changed in one write, to stay within etcd's 128 operations per transaction."""
 
 
-UnreachableReports = Mapping[str, tuple[Map[str, Vantage], frozenset[str]]]
+UnreachableClustersByWitness = Mapping[str, tuple[Map[str, Vantage], frozenset[str]]]
 """Each witness's probe results, and the clusters in which it cannot reach some gateway."""
 
 
-def unreachable_reports(world: World, previous: UnreachableReports | None = None) -> UnreachableReports:
+def unreachable_reports(
+    world: World, previous: UnreachableClustersByWitness | None = None
+) -> UnreachableClustersByWitness:
     """Return the clusters that each witness reports unreachable, reusing unchanged entries of `previous`."""
     known = previous or {}
     reports = {}
@@ -42,7 +44,9 @@ def unreachable_reports(world: World, previous: UnreachableReports | None = None
 
 
 def cluster_ledger_writes(
-    world: World, view_by_cluster: Mapping[str, ClusterView], reports: UnreachableReports | None = None
+    world: World,
+    view_by_cluster: Mapping[str, ClusterView],
+    reports: UnreachableClustersByWitness | None = None,
 ) -> tuple[LedgerWrite, ...]:
     """Return one write for each active cluster whose ledger needs to change.
 
@@ -87,7 +91,7 @@ class _ClusterVoteCounter:
 
     world: World
     cluster_view: ClusterView
-    electorate: Electorate
+    electorate: WitnessRoster
     counted_witnesses: tuple[RegisteredWitness, ...]
     profile: ClusterProfile
     change_reasons: list[str] = field(default_factory=list)
@@ -132,7 +136,7 @@ def _cluster_ledger_write(
     world: World,
     view_by_cluster: Mapping[str, ClusterView],
     cluster_view: ClusterView,
-    fleet_electorate: Electorate,
+    fleet_electorate: WitnessRoster,
     witnesses_with_failed_probe: Collection[str],
 ) -> LedgerWrite | None:
     vote_counter = _ClusterVoteCounter(

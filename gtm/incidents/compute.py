@@ -71,7 +71,7 @@ def compute_incidents(
         *process_incidents(world, process_facts),
     ]
     unique = {incident.id: incident for incident in incidents}
-    ordered = sorted(_with_start_times(unique.values(), world, process_facts), key=_urgency)
+    ordered = sorted(_with_unix_start_times(unique.values(), world, process_facts), key=_urgency)
     return sorted(_fold_excess(ordered), key=_urgency)
 
 
@@ -128,7 +128,7 @@ def _unix_offset_s(world: World, process_facts: ProcessFacts) -> float:
     return offset_s if abs(offset_s) > _PLAN_TIME_TOLERANCE_S else 0.0
 
 
-def _with_start_times(
+def _with_unix_start_times(
     incidents: Iterable[Incident], world: World, process_facts: ProcessFacts
 ) -> Iterator[Incident]:
     """Convert recorded plan times to Unix times. Other incidents start when the process first sees them."""

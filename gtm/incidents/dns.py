@@ -8,7 +8,7 @@ from difflib import get_close_matches
 from gtm.incidents.facts import ProcessFacts
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Incident, IncidentSeverity
-from gtm.model.vote import LocalAnswer
+from gtm.model.vote import DroppedDnsAddresses
 from gtm.model.world import World
 
 _MAX_TYPO_LENGTH = 2
@@ -16,9 +16,9 @@ _MAX_TYPO_LENGTH = 2
 
 def local_answers_by_node(
     world: World, process_facts: ProcessFacts
-) -> dict[str, tuple[Sequence[LocalAnswer], int]]:
+) -> dict[str, tuple[Sequence[DroppedDnsAddresses], int]]:
     """Return each node's known deviations and their total number. Other nodes' count only with etcd."""
-    nodes: dict[str, tuple[Sequence[LocalAnswer], int]] = {
+    nodes: dict[str, tuple[Sequence[DroppedDnsAddresses], int]] = {
         name: (heartbeat.local_answers, heartbeat.local_answer_count or 0)
         for name, heartbeat in world.heartbeats.items()
         if process_facts.is_etcd_connected and heartbeat.local_answers
@@ -31,7 +31,7 @@ def local_answers_by_node(
     return dict(sorted(nodes.items()))
 
 
-def local_answer_incident(dns_node_name: str, plan_deviations: Sequence[LocalAnswer]) -> Incident:
+def local_answer_incident(dns_node_name: str, plan_deviations: Sequence[DroppedDnsAddresses]) -> Incident:
     """Describe one node's deviations for one cluster."""
     cluster, services = plan_deviations[0].cluster, sorted({answer.service for answer in plan_deviations})
     addresses = list(dict.fromkeys(address for answer in plan_deviations for address in answer.addresses))

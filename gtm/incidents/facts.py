@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from gtm.model.incident import Incident
-from gtm.model.vote import LocalAnswer
+from gtm.model.vote import DroppedDnsAddresses
 from gtm.policy.finding import Finding
 
 
@@ -35,7 +35,7 @@ class ProcessFacts:
     errors: Sequence[str] = ()
     """The process's failures to load, plan, build or publish."""
     forecast_alerts: Sequence[str] = ()
-    answers_differing_from_plan: Sequence[LocalAnswer] | None = None
+    answers_differing_from_plan: Sequence[DroppedDnsAddresses] | None = None
     """How the process's DNS answers differ from the plan. None means that its heartbeat applies."""
     resource_findings: Sequence[Finding] = ()
     """The result of `gtm.incidents.resources.routing_findings`, which is too slow for every call."""

@@ -14,7 +14,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.plan import Liveness, Route, RoutingPlan, ServicePlan, SourceKind
 from gtm.model.signals import Signal
 from gtm.model.world import World
-from gtm.routing.inputs.demand import Demand, demand_of, offered_load
+from gtm.routing.inputs.demand import DemandByCluster, demand_of, offered_load
 from gtm.routing.shares.rounding import largest_remainder
 
 
@@ -38,14 +38,18 @@ class SilentClusters(NamedTuple):
         return cluster in self.stale or cluster in self.lost_by_quorum
 
 
-def current_demand(demand: Demand, silent_clusters: SilentClusters) -> Demand:
+def current_demand(demand: DemandByCluster, silent_clusters: SilentClusters) -> DemandByCluster:
     """Return the demand that counts in totals."""
     return {cluster: reports for cluster, reports in demand.items() if not silent_clusters.includes(cluster)}
 
 
-def demand_in_effect(demand: Demand, silent_clusters: SilentClusters) -> Demand:
+def demand_in_effect(demand: DemandByCluster, silent_clusters: SilentClusters) -> DemandByCluster:
     """Return the demand that weights planned shares."""
-    return {cluster: reports for cluster, reports in demand.items() if cluster not in silent_clusters.lost_by_quorum}
+    return {
+        cluster: reports
+        for cluster, reports in demand.items()
+        if cluster not in silent_clusters.lost_by_quorum
+    }
 
 
 def current_signals(world: World, service: ServiceKey, silent_clusters: SilentClusters) -> dict[str, Signal]:
@@ -93,7 +97,7 @@ class TrafficSplit:
         self._world, self._plan, self._silent_clusters = world, plan, SilentClusters.of(plan)
 
     @cached_property
-    def _demand(self) -> Demand:
+    def _demand(self) -> DemandByCluster:
         return demand_in_effect(demand_of(self._world), self._silent_clusters)
 
     def shares(self, service: str) -> Mapping[str, float]:
@@ -114,7 +118,7 @@ class TrafficSplit:
 
 
 def client_arrivals(
-    demand: Demand, silent_clusters: SilentClusters
+    demand: DemandByCluster, silent_clusters: SilentClusters
 ) -> dict[tuple[str, str], dict[str, float]]:
     """Return the smoothed client request rates by service and source, and then by the receiving cluster."""
     arrivals = defaultdict[tuple[str, str], dict[str, float]](dict)

@@ -63,7 +63,7 @@ def fails_health_checks(world: World, plan: RoutingPlan, service_name: str, clus
     if resource is None or ledger is None or not ledger.failed:
         return False
     votes = ServiceVotes(resource.spec, target_voters(world), world.target_votes.get(key, {}), ledger.failed)
-    destinations = votes.of_targets().get(cluster) or votes.of_gateways(
+    destinations = votes.target_destinations().get(cluster) or votes.gateway_destinations(
         gateway for gateway in plan.clusters[cluster].gateways if gateway.name in counts.public_gateways
     )
     return bool(destinations.all) and not destinations.healthy

@@ -67,7 +67,7 @@ class _Dumper(yaml.SafeDumper):
         return super().represent_data(data)
 
 
-def load_resources(text: str) -> list[Any]:
+def load_kubernetes_objects(text: str) -> list[Any]:
     """Return the documents of a YAML or JSON stream. Raises YAMLError, ValueError or RecursionError."""
     with suppress(json.JSONDecodeError):
         return list(_json_documents(text))
@@ -79,7 +79,7 @@ def load_resources(text: str) -> list[Any]:
     return documents
 
 
-def dump_resources(resources: Sequence[Any]) -> str:
+def dump_kubernetes_objects(resources: Sequence[Any]) -> str:
     return yaml.dump_all(resources, Dumper=_Dumper, sort_keys=False, allow_unicode=True)
 
 

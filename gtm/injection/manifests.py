@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import yaml
 
 from gtm.injection.config import Manifest, SidecarTemplate
-from gtm.injection.kubernetes_yaml import dump_resources, load_resources
+from gtm.injection.kubernetes_yaml import dump_kubernetes_objects, load_kubernetes_objects
 from gtm.injection.pod import inject_sidecar
 from gtm.injection.selection import INJECT_LABEL, skip_reason
 from gtm.model.errors import ConfigError
@@ -23,7 +23,7 @@ _API_VERSIONS = ("v1", "apps/v1", "batch/v1")
 def inject_manifests(text: str, template: SidecarTemplate) -> tuple[str, list[str]]:
     """Return the new YAML, and a note for each skipped workload. Raises ConfigError."""
     try:
-        resources = [resource for resource in load_resources(text) if resource not in (None, {})]
+        resources = [resource for resource in load_kubernetes_objects(text) if resource not in (None, {})]
     except (yaml.YAMLError, ValueError, RecursionError) as error:
         raise ConfigError([f"invalid YAML: {error}"]) from error
     if not resources:
@@ -37,7 +37,7 @@ def inject_manifests(text: str, template: SidecarTemplate) -> tuple[str, list[st
         except (TypeError, AttributeError, ValueError, RecursionError) as error:
             advice = "check it with `kubectl apply --dry-run=server`"
             raise ConfigError([f"resource {number} is not a valid Kubernetes object; {advice}"]) from error
-    return dump_resources(resources), notes
+    return dump_kubernetes_objects(resources), notes
 
 
 def _inject_resource(resource: Manifest, template: SidecarTemplate) -> Iterator[str]:

@@ -40,7 +40,7 @@ class ProbeRewriter:
         if port is None or port in self._excluded_ports or annotations.get("prometheus.io/scheme") == "https":
             return
         if annotations.get("prometheus.io/scrape") == "true":
-            path = _request_path(annotations.get("prometheus.io/path") or "/metrics")
+            path = _encode_request_path(annotations.get("prometheus.io/path") or "/metrics")
             annotations[_SCRAPE_PORT] = str(self._listener_port(ProbeTarget("metrics", port, path)))
 
     def _rewrite_handler(self, probe_or_hook: Manifest, port_by_name: dict[str, int]) -> None:
@@ -52,7 +52,7 @@ class ProbeRewriter:
             return
         if probe_or_hook.get("httpGet"):
             kind: ProbeKind = "https" if action.get("scheme") == "HTTPS" else "http"
-            path = _request_path(action.get("path") or "/")
+            path = _encode_request_path(action.get("path") or "/")
             action.update(port=self._listener_port(ProbeTarget(kind, port, path)), path=path, scheme="HTTP")
         elif probe_or_hook.get("grpc"):
             action["port"] = self._listener_port(ProbeTarget("grpc", port, "/grpc.health.v1.Health/Check"))
@@ -65,6 +65,6 @@ class ProbeRewriter:
         return self.listener_ports.setdefault(target, FIRST_PROBE_PORT + len(self.listener_ports))
 
 
-def _request_path(path: str) -> str:
+def _encode_request_path(path: str) -> str:
     """Return the path and query in a form that the kubelet sends unchanged."""
     return quote("/" + path.partition("#")[0].removeprefix("/"), safe="/?&=%:@!$'()*+,;[]")

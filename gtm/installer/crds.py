@@ -10,7 +10,7 @@ from gtm.installer.releases import merge_values
 
 def crd_manifests(*, with_gtm_kinds: bool = False) -> list[Manifest]:
     """Return the CRDs of ServiceExport and ServiceImport. Only `documents.enabled` needs gtm's own kinds."""
-    paths = sorted(bundled.locate(bundled.CRDS).glob("**/*.yaml" if with_gtm_kinds else "*.yaml"))
+    paths = sorted(bundled.bundled_file_path(bundled.CRDS).glob("**/*.yaml" if with_gtm_kinds else "*.yaml"))
     return [manifest for path in paths for manifest in yaml.safe_load_all(path.read_bytes()) if manifest]
 
 

@@ -25,13 +25,13 @@ from gtm.installer.incident_baseline import (
 from gtm.installer.polling import wait_until_clear
 from gtm.installer.resources import (
     cluster_resource,
-    find_resource,
+    find_gtm_resource,
     fleet_resources,
     name_servers,
     obsolete_witnesses,
     zone_resource,
 )
-from gtm.installer.state import FleetMember
+from gtm.installer.state import RecordedCluster
 from gtm.model.errors import GuardRefused, StaleWrite, StoreUnavailable
 from gtm.retry import Backoff
 
@@ -68,9 +68,11 @@ class FleetApi:
             stored = await client.get("documents", kind="Cluster")
             state = "joining" if stored else "active"
             missing = [
-                spec for spec in self.fleet.clusters if not find_resource(stored, "Cluster", spec.name)
+                spec for spec in self.fleet.clusters if not find_gtm_resource(stored, "Cluster", spec.name)
             ]
-            await _apply(client, [cluster_resource(self.fleet, spec, state) for spec in missing])
+            await _apply_gtm_resources(
+                client, [cluster_resource(self.fleet, spec, state) for spec in missing]
+            )
 
         await self._call(register)
 
@@ -80,7 +82,7 @@ class FleetApi:
 
         async def activate(client: ApiClient) -> None:
             stored = await _stored_resources(client)
-            await _apply(client, fleet_resources(self.fleet, addresses, stored))
+            await _apply_gtm_resources(client, fleet_resources(self.fleet, addresses, stored))
             await _delete(client, "Witness", obsolete_witnesses(self.fleet, stored, names))
             await _end_drains(client, names)
 
@@ -155,16 +157,16 @@ class FleetApi:
                 ) from None
             self.progress(f"warning: {message}")
 
-    async def deregister(self, member: FleetMember, addresses: FleetAddresses) -> None:
+    async def deregister(self, member: RecordedCluster, addresses: FleetAddresses) -> None:
         """Delete a cluster's name server, Witnesses, drain and Cluster resource."""
 
         async def deregister(client: ApiClient) -> None:
             stored = await _stored_resources(client)
             if name_servers(self.fleet, addresses):
                 removed = {member.name: member.addresses}
-                await _apply(client, [zone_resource(self.fleet, addresses, stored, removed)])
+                await _apply_gtm_resources(client, [zone_resource(self.fleet, addresses, stored, removed)])
             await _delete(client, "Witness", obsolete_witnesses(self.fleet, stored, [member.name]))
-            if find_resource(stored, "Cluster", member.name):
+            if find_gtm_resource(stored, "Cluster", member.name):
                 await _delete(client, "Cluster", [member.name])
             await _end_drains(client, [member.name])
 
@@ -202,7 +204,7 @@ async def _stored_resources(client: ApiClient) -> list[Manifest]:
     return resources
 
 
-async def _apply(client: ApiClient, resources: Sequence[Manifest]) -> None:
+async def _apply_gtm_resources(client: ApiClient, resources: Sequence[Manifest]) -> None:
     if resources:
         await client.post("documents", {"text": yaml.safe_dump_all(resources), "reason": _REASON})
 

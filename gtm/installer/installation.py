@@ -14,13 +14,13 @@ from gtm.installer.identities import check_identities
 from gtm.installer.incident_baseline import (
     IncidentBaseline,
 )
-from gtm.installer.plan import FleetState, InstallPlan, check_helm_ownership, desired_values, plan_changes
+from gtm.installer.plan import FleetState, MembershipPlan, check_helm_ownership, desired_values, plan_changes
 from gtm.installer.preflight import check_clusters
 from gtm.installer.releases import InstalledRelease, Release, install_release
 from gtm.installer.state import (
     ClusterState,
-    FleetMember,
     FleetRecord,
+    RecordedCluster,
     UnverifiedUpgrade,
     read_state,
     write_record,
@@ -64,9 +64,9 @@ class Installation:
     options: ApplyOptions
     api: FleetApi
     progress: Progress
-    plan: InstallPlan
+    plan: MembershipPlan
     state_by_cluster: FleetState
-    pending_removals: list[FleetMember]
+    pending_removals: list[RecordedCluster]
     """The clusters that are still to be removed."""
     state_by_removed_cluster: Mapping[str, ClusterState] = field(default_factory=dict)
     known_incidents: IncidentBaseline | None = None
@@ -146,9 +146,9 @@ class Installation:
             await write_record(cluster, record)
             self.state_by_cluster[cluster.name].fleet_record = record
 
-    def _members(self) -> list[FleetMember]:
+    def _members(self) -> list[RecordedCluster]:
         return [
-            FleetMember(
+            RecordedCluster(
                 name=spec.name,
                 region=spec.region,
                 uid=self.state_by_cluster[spec.name].kube_system_uid,
@@ -215,7 +215,7 @@ async def plan_warnings(installation: Installation) -> list[str]:
 
 
 async def _read_removed_cluster(
-    fleet: FleetFile, removed_member: FleetMember, state_by_cluster: FleetState
+    fleet: FleetFile, removed_member: RecordedCluster, state_by_cluster: FleetState
 ) -> ClusterState:
     try:
         state = await read_state(removed_member.client(fleet.namespace))

@@ -13,7 +13,7 @@ from gtm.installer.etcd_members import EtcdMembers, connect_to_member, peer_url
 from gtm.installer.installation import Installation
 from gtm.installer.polling import wait_until_clear
 from gtm.installer.releases import MANAGER
-from gtm.installer.state import FleetMember
+from gtm.installer.state import RecordedCluster
 from gtm.installer.tunnel import port_forward
 from gtm.installer.uninstall import uninstall_cluster
 from gtm.installer.values import ETCD_CLIENT_PORT, with_initial_cluster
@@ -43,7 +43,7 @@ async def join_etcd(installation: Installation, cluster: ClusterClient) -> None:
     await _change_members(installation, [*voters, cluster], lambda members: members.promote(url))
 
 
-async def remove_cluster(installation: Installation, member: FleetMember) -> None:
+async def remove_cluster(installation: Installation, member: RecordedCluster) -> None:
     """Drain and uninstall a cluster. It stays in the records until the end, so the next run can continue."""
     options, progress = installation.options, installation.progress
     is_reachable = member.name not in options.forgotten_clusters
@@ -70,7 +70,7 @@ async def remove_cluster(installation: Installation, member: FleetMember) -> Non
         )
 
 
-async def remove_etcd_member(installation: Installation, member: FleetMember) -> None:
+async def remove_etcd_member(installation: Installation, member: RecordedCluster) -> None:
     if member.addresses.etcd:
         voters = [voter for voter in installation.etcd_clusters() if voter.name != member.name]
         await _change_members(

@@ -58,7 +58,7 @@ class Permission(NamedTuple):
 async def install_permission_errors(cluster: ClusterClient, manifests: Sequence[Manifest]) -> list[str]:
     if await _is_cluster_admin(cluster):
         return []
-    chart_verbs = [(_resource_name(manifest), "get create patch delete") for manifest in manifests]
+    chart_verbs = [(_rbac_resource_type(manifest), "get create patch delete") for manifest in manifests]
     errors = await _permission_errors(cluster, [*chart_verbs, *_INSTALL_VERBS.items()])
     return errors or await _escalation_errors(cluster, manifests)
 
@@ -66,7 +66,7 @@ async def install_permission_errors(cluster: ClusterClient, manifests: Sequence[
 async def uninstall_permission_errors(cluster: ClusterClient, manifests: Sequence[Manifest]) -> list[str]:
     if await _is_cluster_admin(cluster):
         return []
-    chart_verbs = [(_resource_name(manifest), "delete") for manifest in manifests]
+    chart_verbs = [(_rbac_resource_type(manifest), "delete") for manifest in manifests]
     return await _permission_errors(cluster, [*chart_verbs, *_UNINSTALL_VERBS.items()])
 
 
@@ -132,7 +132,7 @@ def _access_review(permission: Permission, namespace: str) -> Manifest:
     }
 
 
-def _resource_name(manifest: Manifest) -> str:
+def _rbac_resource_type(manifest: Manifest) -> str:
     kind = manifest["kind"].lower()
     plural = f"{kind[:-1]}ies" if kind.endswith("y") else f"{kind}s"
     group = manifest["apiVersion"].rpartition("/")[0]

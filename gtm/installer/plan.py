@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from gtm.installer.addresses import FleetAddresses
 from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
 from gtm.installer.releases import AGENT, MANAGER, Release
-from gtm.installer.state import ClusterState, FleetMember
+from gtm.installer.state import ClusterState, RecordedCluster
 from gtm.installer.values import override_errors, release_values, with_initial_cluster
 from gtm.model.errors import ConfigError, GuardRefused
 
@@ -16,7 +16,7 @@ FleetState = Mapping[str, ClusterState]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class InstallPlan:
+class MembershipPlan:
     """The membership changes that make the fleet match its file."""
 
     is_fleet_live: bool
@@ -25,12 +25,12 @@ class InstallPlan:
     """The clusters whose installation is missing or incomplete."""
     clusters_joining_etcd: tuple[str, ...]
     """The clusters whose member joins a running etcd, instead of founding one."""
-    removed_members: tuple[FleetMember, ...]
+    removed_members: tuple[RecordedCluster, ...]
 
 
 def plan_changes(
     fleet: FleetFile, state_by_cluster: FleetState, forgotten_clusters: Collection[str] = ()
-) -> InstallPlan:
+) -> MembershipPlan:
     """Return the plan. `forgotten_clusters` names removed clusters that no longer exist.
 
     Raises ConfigError if the file contradicts the installation, and GuardRefused if it endangers etcd.
@@ -80,7 +80,7 @@ def plan_changes(
         if spec.name in added
         and not _is_initial_etcd_member(spec.name, state_by_cluster, is_fleet_live=is_live)
     )
-    return InstallPlan(
+    return MembershipPlan(
         is_fleet_live=is_live,
         clusters_to_install=added,
         clusters_joining_etcd=joining_etcd,
@@ -111,7 +111,7 @@ def desired_values(
     return values
 
 
-def describe_plan(fleet: FleetFile, state_by_cluster: FleetState, plan: InstallPlan) -> Iterator[str]:
+def describe_plan(fleet: FleetFile, state_by_cluster: FleetState, plan: MembershipPlan) -> Iterator[str]:
     """Yield the action for each cluster, and its warnings."""
     addresses = {name: state.addresses for name, state in state_by_cluster.items()}
     for spec in fleet.clusters:
@@ -167,7 +167,7 @@ def _dropped_paths(installed: HelmValues, desired: HelmValues) -> Iterator[str]:
 
 
 def _identity_errors(
-    fleet: FleetFile, spec: FleetCluster, state: ClusterState, recorded_member: FleetMember | None
+    fleet: FleetFile, spec: FleetCluster, state: ClusterState, recorded_member: RecordedCluster | None
 ) -> Iterator[str]:
     installed_trust_domain = state.workload_values(AGENT).get("trustDomain")
     if state.fleet_record:
@@ -226,7 +226,7 @@ def _endpoint_errors(fleet: FleetFile, state_by_cluster: FleetState) -> Iterator
 
 def _check_quorum(
     state_by_cluster: FleetState,
-    removed_clusters: Collection[FleetMember],
+    removed_clusters: Collection[RecordedCluster],
     forgotten_clusters: Collection[str],
 ) -> None:
     if not any(state.workload_values(MANAGER) for state in state_by_cluster.values()):

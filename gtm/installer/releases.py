@@ -31,7 +31,7 @@ class Release:
 
     @property
     def chart_path(self) -> Path:
-        return bundled.locate(bundled.CHARTS) / self.chart
+        return bundled.bundled_file_path(bundled.CHARTS) / self.chart
 
     def with_defaults(self, values: HelmValues) -> HelmValues:
         return merge_values(_default_values(self.chart_path), values)

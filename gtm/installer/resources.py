@@ -28,7 +28,7 @@ def fleet_resources(
     for spec in fleet.control_plane_clusters:
         resources += [
             merge_values(
-                find_resource(stored_resources, "Witness", witness["metadata"]["name"]) or {}, witness
+                find_gtm_resource(stored_resources, "Witness", witness["metadata"]["name"]) or {}, witness
             )
             for witness in _witnesses(fleet, spec, addresses)
         ]
@@ -37,7 +37,7 @@ def fleet_resources(
     return resources
 
 
-def find_resource(resources: Sequence[Manifest], kind: str, name: str) -> Manifest | None:
+def find_gtm_resource(resources: Sequence[Manifest], kind: str, name: str) -> Manifest | None:
     for resource in resources:
         if (resource["kind"], resource["metadata"]["name"]) == (kind, name):
             return resource
@@ -62,7 +62,7 @@ def _installed_cluster(
     fleet: FleetFile, spec: FleetCluster, stored_resources: Sequence[Manifest]
 ) -> Manifest:
     """Return an active Cluster, unless an operator has set another state."""
-    previous = find_resource(stored_resources, "Cluster", spec.name)
+    previous = find_gtm_resource(stored_resources, "Cluster", spec.name)
     resource = merge_values(previous or {}, cluster_resource(fleet, spec, "active"))
     is_pending = resource["metadata"].get("annotations", {}).pop(_PENDING_ANNOTATION, None)
     if previous:
@@ -94,7 +94,7 @@ def zone_resource(
     }
     replaced = {*servers, *retired}
     zone = _resource("DnsZone", origin.partition(".")[0], {"origin": origin})
-    if find_resource(stored_resources, "DnsZone", zone["metadata"]["name"]):
+    if find_gtm_resource(stored_resources, "DnsZone", zone["metadata"]["name"]):
         zone["metadata"]["name"] = origin.replace(".", "-")
     for resource in stored_resources:
         if resource["kind"] == "DnsZone" and resource["spec"]["origin"].rstrip(".") == origin:
@@ -154,7 +154,11 @@ def _witnesses(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddresses) 
 
 def _name_server(fleet: FleetFile, cluster_name: str, dns_load_balancer_host: str) -> str:
     """An NS record must not point to an alias (RFC 2181, section 10.3), so a host name is used directly."""
-    return f"ns-{cluster_name}.{fleet.zone_origin}" if is_address(dns_load_balancer_host) else dns_load_balancer_host
+    return (
+        f"ns-{cluster_name}.{fleet.zone_origin}"
+        if is_address(dns_load_balancer_host)
+        else dns_load_balancer_host
+    )
 
 
 def _resource(kind: str, name: str, spec: Manifest) -> Manifest:

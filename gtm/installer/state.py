@@ -18,7 +18,7 @@ RECORD_NAME = "gtm-fleet"
 _RECORD_KEY = "record.json"
 
 
-class FleetMember(msgspec.Struct, frozen=True, kw_only=True):
+class RecordedCluster(msgspec.Struct, frozen=True, kw_only=True):
     """The facts that are needed to remove a cluster after it has left the fleet file."""
 
     name: str
@@ -57,7 +57,7 @@ class FleetRecord(msgspec.Struct, frozen=True, kw_only=True):
     domain: str
     cluster: str
     """The name of the cluster that stores this record."""
-    members: tuple[FleetMember, ...] = ()
+    members: tuple[RecordedCluster, ...] = ()
     """All clusters of the fleet. Only control plane clusters have this list."""
     unverified_upgrade: UnverifiedUpgrade | None = None
 

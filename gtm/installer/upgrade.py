@@ -46,9 +46,15 @@ def etcd_peers_to_await(
 ) -> list[ClusterClient]:
     """An upgrade may restart the cluster's etcd member, so the quorum needs the others, even with --force."""
     states = installation.state_by_cluster
-    if not installation.options.wait_for_ready or release != MANAGER or not states[cluster_to_upgrade.name].etcd_member:
+    if (
+        not installation.options.wait_for_ready
+        or release != MANAGER
+        or not states[cluster_to_upgrade.name].etcd_member
+    ):
         return []
-    return [peer for peer in installation.etcd_clusters() if peer != cluster_to_upgrade and peer.name in states]
+    return [
+        peer for peer in installation.etcd_clusters() if peer != cluster_to_upgrade and peer.name in states
+    ]
 
 
 async def _record_unverified_upgrade(

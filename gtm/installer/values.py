@@ -110,7 +110,9 @@ def with_initial_cluster(
 
 def process_names(fleet: FleetFile, spec: FleetCluster, control_plane_role: str) -> list[str]:
     """Return the names of a control plane cluster's processes with the role `manager` or `dns`."""
-    return release_process_names(spec.name, merge_values(fleet.values.manager, spec.values.manager), control_plane_role)
+    return release_process_names(
+        spec.name, merge_values(fleet.values.manager, spec.values.manager), control_plane_role
+    )
 
 
 def release_process_names(cluster_name: str, values: HelmValues, control_plane_role: str) -> list[str]:

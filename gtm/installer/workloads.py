@@ -20,7 +20,7 @@ async def wait_for_workloads(
         ]
         if not pending:
             return ""
-        if stuck := [name for workload in pending for name in superseded_pods(workload, pods)]:
+        if stuck := [name for workload in pending for name in superseded_stateful_set_pods(workload, pods)]:
             await cluster.kubectl("delete", "pods", *stuck, "--ignore-not-found", "--wait=false")
         names = ", ".join(workload["metadata"]["name"] for workload in pending)
         return "; ".join([f"cluster {cluster.name}: not ready: {names}", *pod_problems(pods)])
@@ -38,7 +38,7 @@ def is_rolled_out(workload: Manifest) -> bool:
     return counts == {workload["spec"]["replicas"]}
 
 
-def superseded_pods(workload: Manifest, pods: Sequence[Manifest]) -> Iterator[str]:
+def superseded_stateful_set_pods(workload: Manifest, pods: Sequence[Manifest]) -> Iterator[str]:
     """Yield the unready pods of a failed upgrade that was corrected. A StatefulSet waits for them forever."""
     status = workload.get("status", {})
     if (

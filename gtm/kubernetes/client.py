@@ -213,7 +213,12 @@ def watch_path(collection_path: str, label_selector: str, resource_version: str,
 
 
 async def _call(
-    kubernetes_client: "ApiClient", method: str, path: str, headers: dict[str, str], body: object, timeout_s: float
+    kubernetes_client: "ApiClient",
+    method: str,
+    path: str,
+    headers: dict[str, str],
+    body: object,
+    timeout_s: float,
 ) -> aiohttp.ClientResponse:
     method, url, headers, body, _ = await kubernetes_client.param_serialize(
         method, path, header_params=headers, body=body, auth_settings=["BearerToken"]

@@ -28,7 +28,7 @@ _log = structlog.get_logger()
 RELOAD_S = 10.0
 """A request reads the kubeconfig and its files again if they were last read longer ago than this."""
 
-Access = tuple[Server, Credential]
+KubernetesApiAccess = tuple[Server, Credential]
 
 
 class Connections:
@@ -66,7 +66,7 @@ class Connections:
         self._last_error = ""
         return config
 
-    async def access(self) -> Access:
+    async def access(self) -> KubernetesApiAccess:
         """Return the server and the credential for the next request. Raises CredentialsError."""
         config = self._config
         if config is None or asyncio.get_running_loop().time() - self._read_at > RELOAD_S:
@@ -89,7 +89,7 @@ class Connections:
         certificate = plugin_credential.certificate_and_key or static_credential.certificate_and_key
         return config.server, Credential(plugin_credential.authorization_header, certificate)
 
-    async def renew(self, failed_access: Access, *, was_unauthorized: bool) -> bool:
+    async def renew(self, failed_access: KubernetesApiAccess, *, was_unauthorized: bool) -> bool:
         """Reload after a 401 or a TLS error.
 
         Return whether another attempt would differ from `failed_access`.
@@ -105,7 +105,7 @@ class Connections:
             self._plugin.record_accepted()
 
     @asynccontextmanager
-    async def pool(self, access: Access) -> AsyncIterator["ApiClient"]:
+    async def pool(self, access: KubernetesApiAccess) -> AsyncIterator["ApiClient"]:
         """Lend the pool for `access`. The last user of a replaced pool closes it."""
         server, credential = access
         key = (server, credential.certificate_and_key)

@@ -42,5 +42,5 @@ def agent_environment() -> dict[str, str]:
     """Return the environment that selects the bundled agent, unless `gtm-cluster-agent` is installed."""
     if importlib.util.find_spec("gtm_agent"):
         return {}
-    paths = (str(bundled.locate(bundled.AGENT).parent), os.environ.get("PYTHONPATH"))
+    paths = (str(bundled.bundled_file_path(bundled.AGENT).parent), os.environ.get("PYTHONPATH"))
     return {"PYTHONPATH": os.pathsep.join(filter(None, paths))}

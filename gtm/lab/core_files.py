@@ -30,11 +30,11 @@ _CORE_SIGNALS = {
 
 def allow_core(pid: int) -> None:
     """Raise the process's core size limit as far as its hard limit allows."""
-    with suppress(OSError):  # It has ended already, or needs `with_core_limit`.
+    with suppress(OSError):  # It has ended already, or needs `with_core_dumps_enabled`.
         resource.prlimit(pid, resource.RLIMIT_CORE, _core_limits())
 
 
-def with_core_limit(command: Sequence[str]) -> tuple[str, ...]:
+def with_core_dumps_enabled(command: Sequence[str]) -> tuple[str, ...]:
     """Return a command that raises its own core size limit first.
 
     Once a process has changed its group, its parent needs CAP_SYS_RESOURCE for that, which containers lack.

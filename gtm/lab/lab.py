@@ -84,7 +84,9 @@ class Lab:
         self.topology: Topology = make_topology(ports)
         if enable_sidecars:
             self.topology = with_sidecars(self.topology, ports)
-        self.processes = ProcessTable(self._token, pid_dir=directory / "pids", on_unexpected_exit=self._report_exit)
+        self.processes = ProcessTable(
+            self._token, pid_dir=directory / "pids", on_unexpected_exit=self._report_exit
+        )
         self.explanation: list[dict[str, str]] = []
         """The lines of `gtm explain shop/web` at the last successful call of `explain`."""
         self.links = ClusterLinks(self.topology, self._token)
@@ -340,7 +342,7 @@ class Lab:
 
     def pause_callers(self, site: str, *, paused: bool) -> None:
         """Pause or resume a cluster's callers, to simulate that they fail with the cluster."""
-        marker_file = self.paths.pause_marker(site)
+        marker_file = self.paths.caller_pause_marker(site)
         if paused:
             marker_file.touch()
         else:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from gtm.lab.core_files import allow_core, keep_core, with_core_limit
+from gtm.lab.core_files import allow_core, keep_core, with_core_dumps_enabled
 from gtm.model.errors import GtmError
 
 LAB_ID_VARIABLE = "GTM_LAB"
@@ -70,7 +70,8 @@ class ProcessExit:
 class ProcessTable:
     """All processes of one lab, by name.
 
-    While a process runs, `pid_dir` holds its PID in NAME.pid. `on_unexpected_exit` is called for each unexpected exit.
+    While a process runs, `pid_dir` holds its PID in NAME.pid. `on_unexpected_exit` is called for each
+    unexpected exit.
     """
 
     def __init__(
@@ -109,7 +110,7 @@ class ProcessTable:
         if spec.unix_group_id is not None:
             # subprocess's `group` argument would fork this process, and gRPC doesn't survive that.
             command = ("setpriv", f"--regid={spec.unix_group_id}", "--keep-groups", "--", *command)
-            command = with_core_limit(command)
+            command = with_core_dumps_enabled(command)
         with spec.log.open("ab") as log:
             try:
                 process = await asyncio.create_subprocess_exec(

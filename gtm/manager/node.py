@@ -38,7 +38,7 @@ from gtm.manager.tasks.rollouts import drive_rollouts
 from gtm.manager.tasks.timeline import record_timeline
 from gtm.manager.tracing.changes import make_traces
 from gtm.model.plan import RoutingPlan
-from gtm.model.vote import LocalAnswer
+from gtm.model.vote import DroppedDnsAddresses
 from gtm.model.world import World
 from gtm.notify.notifier import Notifier
 from gtm.policy.analysis.ingress_hosts import check_ingress_hosts
@@ -192,7 +192,7 @@ class PlanningNode(ABC, Generic[Settings]):
         """Return the services' metrics. A DNS node has none, because they would repeat the managers'."""
         return await self._service_metrics.text(self.world, self.plan) if self._is_manager else b""
 
-    def local_answers(self) -> tuple[LocalAnswer, ...]:
+    def local_answers(self) -> tuple[DroppedDnsAddresses, ...]:
         """Return how this node's DNS answers differ from the plan."""
         return self._dns.local_answers.differences if self._dns else ()
 

@@ -90,7 +90,7 @@ class RequestSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
         return 1 - self.errors / self.requests if self.requests > 0 else None
 
 
-class EndpointFailures(msgspec.Struct, frozen=True, kw_only=True):
+class EndpointOutages(msgspec.Struct, frozen=True, kw_only=True):
     """How the new version's endpoints in one cluster have failed while the old version's were healthy."""
 
     count: int
@@ -172,7 +172,7 @@ class RolloutRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The old version's requests that `new` is compared with."""
     baselines: dict[str, RequestSample] = {}
     """The old version's last requests by cluster, for when it has no traffic."""
-    endpoint_failures: dict[str, EndpointFailures] | msgspec.UnsetType = msgspec.UNSET
+    endpoint_failures: dict[str, EndpointOutages] | msgspec.UnsetType = msgspec.UNSET
     """Recent failures of the new version's endpoints, by cluster."""
     events: tuple[RolloutEvent, ...] = ()
     """The last 50 events, oldest first."""

@@ -178,7 +178,7 @@ class JwtIssuer:
     from_cookies: tuple[str, ...] = ()
     forward_token: bool = False
     payload_header: str = ""
-    claim_to_headers: tuple[tuple[str, str], ...] = ()
+    header_claim_pairs: tuple[tuple[str, str], ...] = ()
     """The (header, claim) pairs that are forwarded to endpoints."""
     space_delimited_claims: tuple[str, ...] = ()
     is_required: bool = False

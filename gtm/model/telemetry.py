@@ -140,7 +140,7 @@ class Sampling:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ListenerTelemetry:
+class ServiceListenerTelemetry:
     """Telemetry of one service in one workload mode."""
 
     declared_logs_and_metrics: frozenset[LogOrMetrics] = frozenset()
@@ -153,10 +153,10 @@ class ListenerTelemetry:
 class ServiceTelemetry:
     """Telemetry of one service in both workload modes."""
 
-    client: ListenerTelemetry = ListenerTelemetry()
-    server: ListenerTelemetry = ListenerTelemetry()
+    client: ServiceListenerTelemetry = ServiceListenerTelemetry()
+    server: ServiceListenerTelemetry = ServiceListenerTelemetry()
 
-    def of(self, mode: WorkloadMode) -> ListenerTelemetry:
+    def of(self, mode: WorkloadMode) -> ServiceListenerTelemetry:
         return self.client if mode is WorkloadMode.CLIENT else self.server
 
 

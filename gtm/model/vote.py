@@ -6,7 +6,7 @@ import msgspec
 from gtm.model.ids import Side
 
 
-class LocalAnswer(msgspec.Struct, frozen=True, kw_only=True):
+class DroppedDnsAddresses(msgspec.Struct, frozen=True, kw_only=True):
     """Addresses of one cluster that a DNS node drops from its answers for a service, by its own checks."""
 
     service: str
@@ -38,7 +38,7 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """Why changed identity files are unusable. The previous ones stay in use."""
     unserved_since_s: float | msgspec.UnsetType = msgspec.UNSET
     """The Unix time since which no manager has served the agent."""
-    local_answers: tuple[LocalAnswer, ...] | msgspec.UnsetType = msgspec.UNSET
+    local_answers: tuple[DroppedDnsAddresses, ...] | msgspec.UnsetType = msgspec.UNSET
     """The first 50 of a DNS node's deviations from the plan."""
     local_answer_count: int | msgspec.UnsetType = msgspec.UNSET
     """The total number of those deviations."""

@@ -68,7 +68,7 @@ class IncidentAnnouncer:
         """
         self._note_announcements(stored_incidents, monotonic_s)
         self._note_sightings(stored_incidents, current_incidents, monotonic_s)
-        pending_incidents = _PendingIncidents(stored_incidents, current_incidents, self._name, heartbeats)
+        pending_incidents = _OpenIncidentTable(stored_incidents, current_incidents, self._name, heartbeats)
         # Without a heartbeat, the other managers would ignore this one's sighting and end its incidents.
         if self._name in heartbeats:
             for incident in current_incidents:
@@ -94,7 +94,7 @@ class IncidentAnnouncer:
 
     def _due_messages(
         self,
-        open_incidents: "_PendingIncidents",
+        open_incidents: "_OpenIncidentTable",
         must_wait: Callable[[Incident], bool],
         monotonic_s: float,
     ) -> Iterator[Message]:
@@ -145,7 +145,7 @@ class IncidentAnnouncer:
         self._announced_ids = announced
 
 
-class _PendingIncidents:
+class _OpenIncidentTable:
     """The stored incidents during one step, with this manager's sightings brought up to date."""
 
     def __init__(

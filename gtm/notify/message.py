@@ -87,7 +87,7 @@ def slack_body(notification: Notification) -> bytes:
     return msgspec.json.encode({"text": text, "mrkdwn": False, "unfurl_links": False, "unfurl_media": False})
 
 
-def parse_secrets(text: str) -> list[bytes]:
+def parse_webhook_secrets(text: str) -> list[bytes]:
     """Return the keys in a secret file. Raises ValueError, whose message never contains the text."""
     try:
         encoded = [word.removeprefix("whsec_").rstrip("=") for word in text.split()]

@@ -33,9 +33,9 @@ from gtm.notify.records import (
     OpenIncidents,
     decode,
     log_key,
-    pack,
+    pack_condition_changes,
     sequence_of,
-    unpack,
+    unpack_condition_changes,
 )
 from gtm.notify.rollouts import last_events, rollout_results
 from gtm.notify.secondaries import secondary_changes
@@ -170,7 +170,7 @@ class Recorder:
         for number, message in enumerate(messages, head.sequence + 1):
             entry = Notification(id=f"msg_{uuid.uuid4().hex}", at_s=round(time.time(), 3), message=message)
             operations.append(Put(log_key(number), msgspec.json.encode(entry)))
-        stored = await asyncio.to_thread(pack, changes)
+        stored = await asyncio.to_thread(pack_condition_changes, changes)
         head = replace(head, sequence=head.sequence + len(messages), changes=stored)
         if messages and (last_expired_sequence := head.sequence - self._settings.max_messages) > 0:
             oldest = (await self._store.list(LOG, limit=_DELETES_PER_WRITE, keys_only=True)).entries
@@ -211,7 +211,7 @@ class Recorder:
             head = LogHead(
                 sequence=max([0, *map(sequence_of, logged), *delivered]),
                 position=Position(world.position.epoch, world.position.revision - 1),
-                changes=pack(ConditionChanges(plan_time=world.clock)),
+                changes=pack_condition_changes(ConditionChanges(plan_time=world.clock)),
                 rollouts=last_events(world),
                 drills_revision=listing.revision,
             )
@@ -226,7 +226,7 @@ class Recorder:
             compares = [Compare(HEAD, revision), *(Compare(put.key, 0) for put in new_cursors)]
             committed = await self._store.commit(compares, [*puts, *new_cursors])
             revision = committed.revision if puts else revision
-        changes = await asyncio.to_thread(unpack, head.changes)
+        changes = await asyncio.to_thread(unpack_condition_changes, head.changes)
         record = decode(await read_entry(self._store, INCIDENTS), OpenIncidents) or OpenIncidents()
         self._incidents = {entry.incident.id: entry for entry in record.entries}
         self._head = head

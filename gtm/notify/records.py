@@ -20,7 +20,7 @@ _T = TypeVar("_T")
 _Rows = tuple[tuple[AlertCondition, Annotated[str, msgspec.Meta(pattern="^[0-9a-f]+$")]], ...]
 
 
-class StoredChanges(msgspec.Struct, frozen=True, kw_only=True):
+class StoredConditionChanges(msgspec.Struct, frozen=True, kw_only=True):
     """`ConditionChanges`, with each set of services as a hexadecimal bit mask over `services`.
 
     Lists of names would exceed etcd's request size when many clusters fail together.
@@ -42,7 +42,7 @@ class LogHead(msgspec.Struct, frozen=True, kw_only=True):
     """The number of the newest log entry."""
     position: Position
     """The state that `changes` and `rollouts` come from. A manager with an older state records nothing."""
-    changes: StoredChanges
+    changes: StoredConditionChanges
     rollouts: dict[str, tuple[str, int]] = {}
     """By service, the run and the number of its last recorded event."""
     drills_revision: int = 0
@@ -72,7 +72,7 @@ class OpenIncidents(msgspec.Struct, frozen=True, kw_only=True):
     entries: tuple[OpenIncident, ...] = ()
 
 
-class SetAside(msgspec.Struct, frozen=True, kw_only=True):
+class SkippedNotifications(msgspec.Struct, frozen=True, kw_only=True):
     """The last messages that a destination rejected while it accepted a later one."""
 
     count: int
@@ -88,7 +88,7 @@ class DeliveryCursor(msgspec.Struct, frozen=True, kw_only=True):
     sequence: int
     """The number of the last log entry that was delivered or skipped."""
     error: str = ""
-    set_aside: SetAside | msgspec.UnsetType = msgspec.UNSET
+    set_aside: SkippedNotifications | msgspec.UnsetType = msgspec.UNSET
 
 
 def log_key(sequence: int) -> str:
@@ -109,7 +109,7 @@ def decode(entry: Entry | None, record_type: type[_T]) -> _T | None:
         return None
 
 
-def pack(changes: ConditionChanges) -> StoredChanges:
+def pack_condition_changes(changes: ConditionChanges) -> StoredConditionChanges:
     affected = (
         *changes.active.values(),
         *changes.unreported_began.values(),
@@ -121,7 +121,7 @@ def pack(changes: ConditionChanges) -> StoredChanges:
     def rows(conditions: Conditions) -> _Rows:
         return tuple((key, f"{sum(map(bits.__getitem__, conditions[key])):x}") for key in sorted(conditions))
 
-    return StoredChanges(
+    return StoredConditionChanges(
         clock=changes.plan_time,
         services=tuple(services),
         active=rows(changes.active),
@@ -131,7 +131,7 @@ def pack(changes: ConditionChanges) -> StoredChanges:
     )
 
 
-def unpack(stored: StoredChanges) -> ConditionChanges:
+def unpack_condition_changes(stored: StoredConditionChanges) -> ConditionChanges:
     def sets(rows: _Rows) -> Mapping[AlertCondition, frozenset[str]]:
         digits = ((key, reversed(f"{int(mask, 16):b}")) for key, mask in rows)
         return {

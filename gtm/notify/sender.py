@@ -16,7 +16,15 @@ from prometheus_client import Counter
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.notify.message import Message, Notification
-from gtm.notify.records import CURSORS, LOG, DeliveryCursor, SetAside, decode, log_key, sequence_of
+from gtm.notify.records import (
+    CURSORS,
+    LOG,
+    DeliveryCursor,
+    SkippedNotifications,
+    decode,
+    log_key,
+    sequence_of,
+)
 from gtm.notify.webhook import NotDelivered, Rejected, Webhook
 from gtm.retry import Backoff
 from gtm.store.leader_election import Election
@@ -195,7 +203,9 @@ class Sender:
                 summary=message.summary,
             )
         first = rejected[0].message
-        set_aside = SetAside(count=len(rejected), type=first.type, error=str(error), at_s=round(time.time()))
+        set_aside = SkippedNotifications(
+            count=len(rejected), type=first.type, error=str(error), at_s=round(time.time())
+        )
         return DeliveryCursor(sequence=accepted_sequence, set_aside=set_aside)
 
     async def _deliver(self, log_sequence: int, notification: Notification) -> None:

@@ -14,7 +14,7 @@ from yarl import URL
 from gtm.checks.http_client import AllowListClient, HostForbidden, HostNotFound, describe_client_error
 from gtm.checks.resolver import Lookup, system_lookup
 from gtm.model.errors import GtmError
-from gtm.notify.message import Notification, parse_secrets, signed_headers, slack_body, webhook_body
+from gtm.notify.message import Notification, parse_webhook_secrets, signed_headers, slack_body, webhook_body
 from gtm.notify.settings import DestinationSettings, url_host
 from gtm.retry import parse_retry_after
 
@@ -62,7 +62,7 @@ class Webhook:
             else settings.url or ""
         )
         secrets = (
-            _read_setting_file("secret_file", settings.secret_file, parse_secrets)
+            _read_setting_file("secret_file", settings.secret_file, parse_webhook_secrets)
             if settings.secret_file
             else []
         )

@@ -16,7 +16,11 @@ from gtm.model.document import KINDS, DestinationRule, Document, EnvoyFilter
 from gtm.model.document_base import API_VERSION, APPLY_CONTEXT, OwnDocumentBase
 from gtm.policy.envoy_filter.validate import find_ineffective_patches, validate_envoy_filter
 from gtm.policy.finding import Finding, Severity
-from gtm.policy.loader.generated_manifests import with_current_spelling, without_nulls, without_server_fields
+from gtm.policy.loader.generated_manifests import (
+    with_lowercase_memquota,
+    without_nulls,
+    without_server_fields,
+)
 from gtm.policy.loader.locality_rules import strip_unsupported_rule_fields
 from gtm.policy.loader.other_products import other_product_notice
 from gtm.policy.loader.unsupported_fields import strip_unsupported_fields
@@ -175,7 +179,7 @@ def _load_document(
         message = f"is {'a list' if isinstance(value, list) else 'a plain value'}, not a mapping"
         hint = "a resource needs apiVersion, kind, metadata and spec"
         return None, [_error(f"document {document_number}", message, hint, yaml_document.first_line)]
-    value = _with_default_namespace(with_current_spelling(value))
+    value = _with_default_namespace(with_lowercase_memquota(value))
     name = _document_name(value, document_number)
     skip_warning = _skip_warning(str(value.get("apiVersion")).partition("/")[0], str(value.get("kind")))
     if skip_warning is not None:

@@ -34,7 +34,7 @@ def exchange_key(cluster: str) -> str:
     return f"witnesses/{cluster}/certificate"
 
 
-def agent_cluster(identity_secret: IdentitySecret) -> str:
+def cluster_of_agent_identity(identity_secret: IdentitySecret) -> str:
     """Return the name of the agent's cluster. Raises WireError if the identity is not an agent's."""
     role = identity_secret.spiffe_id.role()
     if role is None or role[0] != AGENT:
@@ -87,7 +87,10 @@ def sign_request(
 
 
 def accept_response(
-    identity_secret: IdentitySecret, encoded_exchange: bytes, control_plane_trust_bundle: CaSecret, now: datetime
+    identity_secret: IdentitySecret,
+    encoded_exchange: bytes,
+    control_plane_trust_bundle: CaSecret,
+    now: datetime,
 ) -> IdentitySecret:
     """Return the renewed identity, or the old one unless the value is a valid certificate for its request."""
     if identity_secret.pending_key is None:
@@ -97,7 +100,9 @@ def accept_response(
         spiffe_id = check_leaf(certificate, now)
     except WireError:
         return identity_secret
-    if spiffe_id != identity_secret.spiffe_id or not chains_to_anchor([certificate], control_plane_trust_bundle.roots):
+    if spiffe_id != identity_secret.spiffe_id or not chains_to_anchor(
+        [certificate], control_plane_trust_bundle.roots
+    ):
         return identity_secret
     if certificate.public_key() != identity_secret.pending_key.public_key():
         return identity_secret

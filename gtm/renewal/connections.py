@@ -20,12 +20,12 @@ from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Store
 
 
-class _Metadata(msgspec.Struct, rename="camel"):
+class _SecretVersionMetadata(msgspec.Struct, rename="camel"):
     resource_version: str
 
 
 class _Secret(msgspec.Struct):
-    metadata: _Metadata
+    metadata: _SecretVersionMetadata
     data: dict[str, bytes] = {}
 
 

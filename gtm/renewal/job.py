@@ -136,7 +136,7 @@ class _RenewalRun:
     async def renew_agent(self, control_plane_trust_bundle: CaSecret) -> None:
         name = self._settings.agent_secret_name
         stored = await self._read(name)
-        cluster = agent_request.agent_cluster(stored)
+        cluster = agent_request.cluster_of_agent_identity(stored)
         identity = await self._save(name, stored, stored.with_bundle(control_plane_trust_bundle))
         if not identity.is_due(control_plane_trust_bundle, self._now):
             return

@@ -12,7 +12,7 @@ from gtm.health.overrides import is_unexpired
 from gtm.model.ids import ServiceKey
 from gtm.model.override import Action
 from gtm.model.report import ServiceReport
-from gtm.model.rollout import EndpointFailures, RolloutRecord
+from gtm.model.rollout import EndpointOutages, RolloutRecord
 from gtm.model.world import World
 
 MAX_FAILURES = 3
@@ -23,22 +23,22 @@ DEADLINE_S = 600.0
 
 def track_failures(
     world: World, service: ServiceKey, record: RolloutRecord, new_version_clusters: Iterable[str]
-) -> dict[str, EndpointFailures]:
+) -> dict[str, EndpointOutages]:
     """Return the updated `endpoint_failures` of the waves so far, and of `new_version_clusters`."""
     now = world.clock
     updated = {}
     previous = {} if record.endpoint_failures is UNSET else record.endpoint_failures
     for cluster, is_failing in _comparable_clusters(world, service, record, new_version_clusters):
-        failures = previous.get(cluster) or EndpointFailures(count=0, is_failing=False, changed_at=now)
+        failures = previous.get(cluster) or EndpointOutages(count=0, is_failing=False, changed_at=now)
         if is_failing != failures.is_failing:
             count = failures.count + 1 if is_failing else failures.count
-            failures = EndpointFailures(count=count, is_failing=is_failing, changed_at=now)
+            failures = EndpointOutages(count=count, is_failing=is_failing, changed_at=now)
         if is_failing or (failures.count and now - failures.changed_at < DEADLINE_S):
             updated[cluster] = failures
     return updated
 
 
-def describe_failures(outage_history: EndpointFailures, now: float) -> str:
+def describe_failures(outage_history: EndpointOutages, now: float) -> str:
     """Return why these failures end the rollout, or an empty string if they do not."""
     if outage_history.count >= MAX_FAILURES:
         return f"had no healthy endpoint {outage_history.count} times"

@@ -11,7 +11,7 @@ from itertools import filterfalse, islice
 from operator import attrgetter
 
 from gtm.health.shift_steps import may_be_due
-from gtm.health.withdrawal import UnreachableReports, cluster_ledger_writes, unreachable_reports
+from gtm.health.withdrawal import UnreachableClustersByWitness, cluster_ledger_writes, unreachable_reports
 from gtm.model.changes import changed_keys
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
@@ -65,7 +65,7 @@ class PlanCache:
 
     fleet: FleetInputs
     planned_services: Mapping[ServiceKey, PlannedService]
-    unreachable_reports: UnreachableReports
+    unreachable_reports: UnreachableClustersByWitness
     plan: RoutingPlan
     were_ceilings_checked: bool = True
     """Whether shared ceilings have been applied."""

@@ -192,7 +192,9 @@ def build_candidate(
     )
 
 
-def _was_last_in_rotation(service: ServiceInputs, cluster_access_key: str, overrides: ActiveOverrides) -> bool:
+def _was_last_in_rotation(
+    service: ServiceInputs, cluster_access_key: str, overrides: ActiveOverrides
+) -> bool:
     absence = service.ledger.out.get(cluster_access_key)
     is_recent = absence is None or is_in_shared_outage(absence, service.spec, service.now)
     return is_recent and drain_percent(overrides, service.now) > 0
@@ -235,7 +237,9 @@ def rotation_status(
     return status
 
 
-def _apply_policy(service: ServiceInputs, cluster_view: ClusterView, status: RotationStatus) -> RotationStatus:
+def _apply_policy(
+    service: ServiceInputs, cluster_view: ClusterView, status: RotationStatus
+) -> RotationStatus:
     """Apply the service's placement policy. Even force-up cannot enable a forbidden cluster."""
     policy = service.spec.routing.policy
     if policy is None or not policy.forbids(cluster_view.name, cluster_view.region):
@@ -305,7 +309,9 @@ def ramp_percent(service: ServiceInputs, cluster_view: ClusterView, cluster_acce
     if ramp is None:
         return 100
     return ramp.percent(
-        service.now if cluster_view.ramps_paused_at is None else min(service.now, cluster_view.ramps_paused_at)
+        service.now
+        if cluster_view.ramps_paused_at is None
+        else min(service.now, cluster_view.ramps_paused_at)
     )
 
 
@@ -354,7 +360,11 @@ def failback_at(service: ServiceInputs, cluster_access_key: str) -> float | None
     """Return when a delayed failback is due, or None if there is none or the recovery is not yet recorded."""
     failback = service.spec.routing.failback
     since = service.ledger.returned.get(cluster_access_key)
-    if not isinstance(failback, DelayedFailback) or since is None or cluster_access_key not in service.ledger.out:
+    if (
+        not isinstance(failback, DelayedFailback)
+        or since is None
+        or cluster_access_key not in service.ledger.out
+    ):
         return None
     return since + failback.after
 

@@ -122,7 +122,7 @@ def explain_service(
         ExplanationLine(step=step, subject=subject, text=text)
         for step, subject, text in describe_traffic(inputs, world.current_signals(inputs.key))
     ]
-    lines += _load_lines(inputs, plan, world) + _deviation_lines(inputs, world)
+    lines += _load_lines(inputs, plan, world) + _gateway_deviation_lines(inputs, world)
     scope_lines_by_source = _scope_lines(inputs, world)
     for route in service_plan.routes:
         if source is None or route.source == source:
@@ -152,7 +152,7 @@ def _scope_lines(service: ServiceInputs, world: World) -> dict[Source, list[Expl
     return lines
 
 
-def _deviation_lines(service: ServiceInputs, world: World) -> list[ExplanationLine]:
+def _gateway_deviation_lines(service: ServiceInputs, world: World) -> list[ExplanationLine]:
     """Describe the gateway reports that make real traffic differ from the plan or the service's settings."""
     lines = []
     for cluster, gateways in sorted(world.gateways.items()):

@@ -193,7 +193,9 @@ def _record_removal(
     now = ledger_builder.service.now
     absence = ledger_builder.absence_by_cluster_access.get(cluster_access_key)
     if absence is None:
-        ledger_builder.absence_by_cluster_access[cluster_access_key] = OutOfRotation(at=now, reason=reason.value)
+        ledger_builder.absence_by_cluster_access[cluster_access_key] = OutOfRotation(
+            at=now, reason=reason.value
+        )
         if reason.value not in DELIBERATE_ABSENCES:
             ledger_builder.flap_penalty_by_cluster_access[cluster_access_key] = penalty_after_failure(
                 ledger_builder.flap_penalty_by_cluster_access.get(cluster_access_key), now
@@ -211,7 +213,10 @@ def _record_removal(
         ledger_builder.flap_penalty_by_cluster_access[cluster_access_key] = penalty_after_failure(
             ledger_builder.flap_penalty_by_cluster_access.get(cluster_access_key), now
         )  # it flapped before failback
-    if ledger_builder.paused_percent_by_cluster_access.pop(cluster_access_key, None) is not None or had_recovered:
+    if (
+        ledger_builder.paused_percent_by_cluster_access.pop(cluster_access_key, None) is not None
+        or had_recovered
+    ):
         ledger_builder.record_change(candidate.cluster, f"{cluster_access_key} stopped recovering")
 
 
@@ -235,7 +240,10 @@ def _record_recovery(
         ledger_builder.record_change(
             candidate.cluster, f"{cluster_access_key} recovered and takes traffic at once: {reason}"
         )
-    elif failback_blocker(service, view, cluster_access_key, service.active_overrides[candidate.cluster]) is None:
+    elif (
+        failback_blocker(service, view, cluster_access_key, service.active_overrides[candidate.cluster])
+        is None
+    ):
         del ledger_builder.absence_by_cluster_access[cluster_access_key]
         ledger_builder.recovered_at_by_cluster_access[cluster_access_key] = service.now
         ledger_builder.record_change(candidate.cluster, f"{cluster_access_key} recovered and is ramping up")
@@ -313,24 +321,20 @@ def _record_ramp_progress(
     ramp = recovery_ramp(service, cluster_access_key)
     if _record_drain(ledger_builder, candidate, cluster_access_key):
         return
+    paused_percents = ledger_builder.paused_percent_by_cluster_access
     if (
         view.ramps_paused_at is not None
         and ramp is not None
-        and ramp_percent(service, view, cluster_access_key) < 100
+        and (percent := ramp_percent(service, view, cluster_access_key)) < 100
     ):
         del ledger_builder.recovered_at_by_cluster_access[cluster_access_key]
-        ledger_builder.paused_percent_by_cluster_access[cluster_access_key] = ramp_percent(
-            service, view, cluster_access_key
-        )
-        ledger_builder.record_change(
-            candidate.cluster,
-            f"{cluster_access_key} paused at {ledger_builder.paused_percent_by_cluster_access[cluster_access_key]} % "
-            f"while {candidate.cluster} is silent",
-        )
-    elif view.ramps_paused_at is None and cluster_access_key in ledger_builder.paused_percent_by_cluster_access:
+        paused_percents[cluster_access_key] = percent
+        change = f"{cluster_access_key} paused at {percent} % while {candidate.cluster} is silent"
+        ledger_builder.record_change(candidate.cluster, change)
+    elif view.ramps_paused_at is None and cluster_access_key in paused_percents:
         ramp_settings = service.spec.routing.ramp
         ledger_builder.recovered_at_by_cluster_access[cluster_access_key] = resume_ramp(
-            ledger_builder.paused_percent_by_cluster_access.pop(cluster_access_key),
+            paused_percents.pop(cluster_access_key),
             service.now,
             ramp_settings.step,
             ramp_settings.every,
@@ -341,7 +345,9 @@ def _record_ramp_progress(
         ledger_builder.record_change(candidate.cluster, f"{cluster_access_key} has ramped up")
 
 
-def _record_drain(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, cluster_access_key: str) -> bool:
+def _record_drain(
+    ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, cluster_access_key: str
+) -> bool:
     """Record a drain that starts or ends. Returns True if one ended early and now ramps back up."""
     service = ledger_builder.service
     overrides = ledger_builder.service.overrides_for(candidate.cluster, candidate.access)
@@ -368,7 +374,8 @@ def _record_drain(ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, c
         ).started_at
         ledger_builder.paused_percent_by_cluster_access.pop(cluster_access_key, None)
     ledger_builder.record_change(
-        candidate.cluster, f"{cluster_access_key} is no longer drained and ramps up from {cancelled_percent} %"
+        candidate.cluster,
+        f"{cluster_access_key} is no longer drained and ramps up from {cancelled_percent} %",
     )
     return True
 

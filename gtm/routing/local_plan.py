@@ -107,7 +107,7 @@ def _own_results(service: ServiceInputs, cluster_name: str, local_results: Local
         view = service.cluster_views[cluster_name]
         usable = usable_gateways(view, service.report_by_cluster[cluster_name], Side.PUBLIC)
         gateways = [gateway for gateway in view.verdict.gateways if gateway.name in usable]
-        destinations = destinations or ServiceVotes(service.spec).of_gateways(gateways)
+        destinations = destinations or ServiceVotes(service.spec).gateway_destinations(gateways)
         for passed, names in (
             (True, local_results.passed_gateways_by_cluster),
             (False, local_results.failed_gateways_by_cluster),

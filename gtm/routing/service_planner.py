@@ -36,7 +36,7 @@ from gtm.routing.optimizer.problem import (
     optimizer_source_of,
 )
 from gtm.routing.service_clusters import client_routes, service_cluster, unreachable_last_resorts
-from gtm.routing.shares.change_budget import BudgetedRoutes, within_budget
+from gtm.routing.shares.change_budget import BudgetedRoutes, apply_change_budget
 from gtm.routing.shares.fast_failover import remove_failed_clusters
 from gtm.routing.shares.panic import is_in_panic
 from gtm.routing.shares.ranking import RankedCandidates, costs_of, demand_rows, rank_candidates
@@ -250,7 +250,7 @@ def _routes(
     ordered = tuple([routes[row] for row in range(len(fleet.traffic_sources))])
     if service.spec.routing.change_budget is None and service.ledger.settled is msgspec.UNSET:
         return BudgetedRoutes(routes=ordered)
-    return within_budget(service, ordered, partition.context.rps_by_source_row)
+    return apply_change_budget(service, ordered, partition.context.rps_by_source_row)
 
 
 def _partition_sources(
@@ -267,7 +267,12 @@ def _partition_sources(
     costs = costs_of(service, fleet)
     uniform_sources = (
         group_uniform_sources(
-            service, candidates, fleet, context.rps_by_source_row, costs, all_fully_in_rotation=context.all_fully_in_rotation
+            service,
+            candidates,
+            fleet,
+            context.rps_by_source_row,
+            costs,
+            all_fully_in_rotation=context.all_fully_in_rotation,
         )
         if context.has_no_special_cases
         else None
@@ -305,7 +310,8 @@ def _route_each_source(
         traffic_source = fleet.traffic_sources[row]
         caller = traffic_source.caller_cluster
         all_eligible = (
-            context.all_fully_in_rotation and traffic_source.caller_cluster not in fleet.unreachable_by_caller_cluster
+            context.all_fully_in_rotation
+            and traffic_source.caller_cluster not in fleet.unreachable_by_caller_cluster
         )
         if row in context.rps_by_source_row:
             route_inputs = _route_inputs(

@@ -28,7 +28,7 @@ from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import IMPLIED_BY_ANNOTATION
 from gtm.retry import Backoff
 from gtm.standalone import ports
-from gtm.standalone.discovery import RunningInstance, announce
+from gtm.standalone.discovery import StandaloneInstance, announce
 from gtm.standalone.file_sync import FileSync
 from gtm.standalone.removed_names import RemovedNamesSaver
 from gtm.standalone.saved_state import (
@@ -50,7 +50,7 @@ _FIRST_ANSWER_S = 30.0
 
 _log = structlog.get_logger()
 
-OnReady = Callable[[RunningInstance, World], None]
+OnReady = Callable[[StandaloneInstance, World], None]
 
 
 async def run_standalone(settings: StandaloneSettings, resource_file: Path, on_ready: OnReady) -> None:
@@ -145,7 +145,7 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         yield Task("file", self._sync.run, is_essential=True)
         yield Task("saving removed names", self._removed_names.run)
 
-    async def _start_http(self, stack: AsyncExitStack) -> RunningInstance:
+    async def _start_http(self, stack: AsyncExitStack) -> StandaloneInstance:
         settings = self._settings
         address = ports.http_address("--api-listen", settings.api.listen, settings.state_dir)
         token = load_token(settings.state_dir)
@@ -155,7 +155,7 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         await serve_http(stack, api, address, None)
         if settings.health:
             await serve_http(stack, health_application(self, self._registry), settings.health.listen, None)
-        return RunningInstance(
+        return StandaloneInstance(
             file=str(self._file),
             state_dir=str(settings.state_dir),
             api=str(address),

@@ -27,7 +27,7 @@ _LOGIN_USERS = range(1000, 60_001)
 """The user IDs of people (UID_MIN to UID_MAX in login.defs). Services run as the others."""
 
 
-class RunningInstance(msgspec.Struct, frozen=True, kw_only=True):
+class StandaloneInstance(msgspec.Struct, frozen=True, kw_only=True):
     """A running `gtm up`. Paths are absolute, and addresses are ready to connect to."""
 
     file: str
@@ -41,7 +41,7 @@ class RunningInstance(msgspec.Struct, frozen=True, kw_only=True):
     """The token that authenticates API requests."""
 
 
-async def announce(instance: RunningInstance) -> asyncio.Server:
+async def announce(instance: StandaloneInstance) -> asyncio.Server:
     """Describe `instance` to commands until the returned server is closed."""
 
     def respond(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -54,7 +54,7 @@ async def announce(instance: RunningInstance) -> asyncio.Server:
     return await asyncio.start_unix_server(respond, sock=listener)
 
 
-def instance_at(state_dir: Path) -> RunningInstance | None:
+def instance_at(state_dir: Path) -> StandaloneInstance | None:
     try:
         owner = state_dir.stat().st_uid
         resolved_path = str(state_dir.resolve())
@@ -64,7 +64,7 @@ def instance_at(state_dir: Path) -> RunningInstance | None:
     return next((instance for instance in instances if instance.state_dir == resolved_path), None)
 
 
-def running_instances() -> list[RunningInstance]:
+def running_instances() -> list[StandaloneInstance]:
     """Return this user's instances. Root also gets those of system services, but not those of people."""
     own_uid = os.geteuid()
     return list(
@@ -74,7 +74,7 @@ def running_instances() -> list[RunningInstance]:
     )
 
 
-def nearby_instances(instances: Sequence[RunningInstance]) -> list[RunningInstance]:
+def nearby_instances(instances: Sequence[StandaloneInstance]) -> list[StandaloneInstance]:
     """Return the instances whose file or state directory is in the current directory."""
     with suppress(FileNotFoundError):
         current_dir = Path.cwd()
@@ -87,7 +87,7 @@ def nearby_instances(instances: Sequence[RunningInstance]) -> list[RunningInstan
     return []
 
 
-def single_instance(instances: Sequence[RunningInstance]) -> RunningInstance | None:
+def single_instance(instances: Sequence[StandaloneInstance]) -> StandaloneInstance | None:
     """Return the one instance, or None. Raises ConfigError for several: a guess could drain the wrong one."""
     if len(instances) > 1:
         choices = sorted(
@@ -101,7 +101,9 @@ def _socket_name_prefix() -> str:
     return f"{_PREFIX}{zlib.crc32(os.environb.get(b'TMPDIR', b'').rstrip(b'/') or b'/tmp'):08x}/"
 
 
-def _instances(socket_name_prefix: str, is_trusted_user: Callable[[int], bool]) -> Iterator[RunningInstance]:
+def _instances(
+    socket_name_prefix: str, is_trusted_user: Callable[[int], bool]
+) -> Iterator[StandaloneInstance]:
     try:
         lines = Path("/proc/net/unix").read_text(errors="replace").splitlines()
     except OSError:
@@ -113,7 +115,7 @@ def _instances(socket_name_prefix: str, is_trusted_user: Callable[[int], bool]) 
             connection.connect(f"\0{name}")
             if is_trusted_user(_peer_uid(connection)):
                 with connection.makefile("rb") as response:
-                    yield msgspec.json.decode(response.read(_MAX_BYTES), type=RunningInstance)
+                    yield msgspec.json.decode(response.read(_MAX_BYTES), type=StandaloneInstance)
 
 
 def _peer_uid(connection: socket.socket) -> int:

@@ -89,13 +89,17 @@ def plan_file_change(
 
 
 class FileSync:
-    """Applies the file at `resource_file` to `store`, as `audit_user`. `get_world` returns that store's state."""
+    """Applies `resource_file` to `store`, as `audit_user`. `get_world` returns that store's state."""
 
-    def __init__(self, resource_file: Path, store: Store, get_world: Callable[[], World], audit_user: str) -> None:
+    def __init__(
+        self, resource_file: Path, store: Store, get_world: Callable[[], World], audit_user: str
+    ) -> None:
         self._path = resource_file
         self._store = store
         self._get_world = get_world
-        self._actor = transactions.Actor(name=audit_user, reason=f"loaded {resource_file}", auth_method="file")
+        self._actor = transactions.Actor(
+            name=audit_user, reason=f"loaded {resource_file}", auth_method="file"
+        )
         self._applied = _AppliedFile()
         self._applied_text = ""
         self.watcher = FileWatcher(resource_file)

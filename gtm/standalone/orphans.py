@@ -20,7 +20,7 @@ class _Worker:
     temporary_dir: bytes
 
 
-def describe_orphans(state_dir_filter: Path | None) -> list[str]:
+def describe_orphaned_workers(state_dir_filter: Path | None) -> list[str]:
     """Return a message for each killed `gtm up` whose workers still run.
 
     Without `state_dir_filter`, only the instances that share this command's TMPDIR count, as for running

@@ -23,7 +23,7 @@ from gtm.store.bulk.stored_format import UNDO
 from gtm.store.bulk.view import BulkView
 from gtm.store.codec import Epoch
 from gtm.store.fold import changed_keys, fold_batch, fold_listing, listed_epoch
-from gtm.store.protocol import Batch, Change, Compare, Entry, Listing, Put, Store
+from gtm.store.protocol import Change, Compare, Entry, Listing, Put, RevisionBatch, Store
 
 OnWorld = Callable[[World, frozenset[str]], None]
 
@@ -84,7 +84,7 @@ class Follower:
         Calls `on_world(world, changed_keys)` after every listing, and after every batch that changes a known
         key. Batches that are already queued are combined into one call.
         """
-        queue: asyncio.Queue[Listing | Batch | None] = asyncio.Queue(_QUEUE_SIZE)
+        queue: asyncio.Queue[Listing | RevisionBatch | None] = asyncio.Queue(_QUEUE_SIZE)
         async with asyncio.TaskGroup() as group:
             group.create_task(self._enqueue_updates(queue))
             while (item := await queue.get()) is not None:
@@ -103,13 +103,13 @@ class Follower:
                     for callback in self.change_callbacks:
                         callback()
 
-    async def _enqueue_updates(self, queue: "asyncio.Queue[Listing | Batch | None]") -> None:
+    async def _enqueue_updates(self, queue: "asyncio.Queue[Listing | RevisionBatch | None]") -> None:
         async with aclosing(self._store.follow(skip_prefixes=_SKIPPED_PREFIXES)) as items:
             async for item in items:
                 await queue.put(item)
         await queue.put(None)
 
-    async def _fold_item(self, item: Listing | Batch) -> tuple[frozenset[str], bool]:
+    async def _fold_item(self, item: Listing | RevisionBatch) -> tuple[frozenset[str], bool]:
         """Fold one item. Returns the changed keys and whether to notify the caller."""
         before = self._world
         if isinstance(item, Listing):

@@ -12,7 +12,6 @@ from itertools import count
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.store.protocol import (
-    Batch,
     Change,
     Committed,
     Compare,
@@ -23,7 +22,8 @@ from gtm.store.protocol import (
     Member,
     Operation,
     Put,
-    check_operations,
+    RevisionBatch,
+    reject_conflicting_operations,
 )
 
 
@@ -35,7 +35,7 @@ class MemoryStore:
         self._entries: dict[str, Entry] = {}
         self._keys: list[str] = []  # sorted, so that a listing costs only what it covers
         self._revision = 1
-        self._history: list[Batch] = []
+        self._history: list[RevisionBatch] = []
         self._compacted_revision = 0
         self._restore_count = 0
         self._leases: dict[int, tuple[int, asyncio.TimerHandle]] = {}
@@ -68,7 +68,7 @@ class MemoryStore:
 
     async def follow(
         self, prefix: str = "", after_revision: int | None = None, *, skip_prefixes: Sequence[str] = ()
-    ) -> AsyncGenerator[Listing | Batch, None]:
+    ) -> AsyncGenerator[Listing | RevisionBatch, None]:
         last_revision = after_revision
         restore_count = self._restore_count
         while not self._closed:
@@ -98,7 +98,7 @@ class MemoryStore:
             yield batch
 
     async def commit(self, compares: Sequence[Compare], operations: Sequence[Operation]) -> Committed:
-        check_operations(operations)
+        reject_conflicting_operations(operations)
         self._require_reachable()
         for compare in compares:
             entry = self._entries.get(compare.key)
@@ -187,11 +187,11 @@ class MemoryStore:
         skipped = tuple(skip_prefixes)
         return [key for key in keys if not key.startswith(skipped)] if skipped else keys
 
-    def _next_batch(self, after_revision: int, prefix: str) -> Batch | None:
+    def _next_batch(self, after_revision: int, prefix: str) -> RevisionBatch | None:
         for batch in self._history[max(0, len(self._history) - (self._revision - after_revision)) :]:
             changes = tuple(change for change in batch.changes if change.key.startswith(prefix))
             if batch.revision > after_revision and changes:
-                return Batch(changes, batch.revision)
+                return RevisionBatch(changes, batch.revision)
         return None
 
     def _apply(self, operations: Sequence[Operation]) -> None:
@@ -213,14 +213,14 @@ class MemoryStore:
                     changes += [self._remove(key, revision) for key in self._range(prefix)]
         if changes:
             self._revision = revision
-            self._record(Batch(tuple(changes), revision))
+            self._record(RevisionBatch(tuple(changes), revision))
             self._notify()
 
     def _remove(self, key: str, revision: int) -> Change:
         del self._entries[key], self._keys[bisect_left(self._keys, key)]
         return Change(key, None, revision)
 
-    def _record(self, batch: Batch) -> None:
+    def _record(self, batch: RevisionBatch) -> None:
         self._history.append(batch)
 
     def _timer(self, lease_id: int, ttl_s: int) -> asyncio.TimerHandle:

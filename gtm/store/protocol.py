@@ -46,7 +46,7 @@ class Listing:
 
 
 @dataclass(frozen=True, slots=True)
-class Batch:
+class RevisionBatch:
     """All changes of one revision. An empty batch reports progress up to `revision`."""
 
     changes: tuple[Change, ...]
@@ -119,8 +119,9 @@ class Store(Protocol):
         """Return the keys under `prefix` at one revision that includes every acknowledged write.
 
         `start` omits the keys below it, and `skip_prefixes` the keys with one of its prefixes. `limit` keeps
-        only the first N keys, or with `limit_from_end` the last N; the entries are in ascending order either way.
-        `keys_only` leaves the values empty. For `limit_from_end`, etcd reads the whole range from its disk.
+        only the first N keys, or with `limit_from_end` the last N; the entries are in ascending order either
+        way. `keys_only` leaves the values empty. For `limit_from_end`, etcd reads the whole range from its
+        disk.
 
         Raises StoreUnavailable.
         """
@@ -128,7 +129,7 @@ class Store(Protocol):
 
     def follow(
         self, prefix: str = "", after_revision: int | None = None, *, skip_prefixes: Sequence[str] = ()
-    ) -> AsyncGenerator[Listing | Batch, None]:
+    ) -> AsyncGenerator[Listing | RevisionBatch, None]:
         """Yield every change under `prefix` once and in order, as one Batch per revision.
 
         The first item is a Listing. With `after_revision`, the stream starts at the next revision instead, if
@@ -179,7 +180,7 @@ class Store(Protocol):
         ...
 
 
-def check_operations(operations: Sequence[Operation]) -> None:
+def reject_conflicting_operations(operations: Sequence[Operation]) -> None:
     """Raise ValueError if the operations touch a key twice or delete an empty prefix."""
     touched = [operation.key for operation in operations if not isinstance(operation, DeletePrefix)]
     prefixes = [operation.prefix for operation in operations if isinstance(operation, DeletePrefix)]

@@ -17,7 +17,7 @@ import structlog
 
 from gtm.model.errors import NotSaved, StoreUnavailable
 from gtm.store.memory import MemoryStore
-from gtm.store.protocol import Batch, Committed, Compare, DeletePrefix, Operation
+from gtm.store.protocol import Committed, Compare, DeletePrefix, Operation, RevisionBatch
 from gtm.store.sqlite_file import SqliteFile
 from gtm.waiting import wait_for_event
 
@@ -98,7 +98,7 @@ class SqliteStore(MemoryStore):
         self._save_needed.set()
         await asyncio.shield(self._save_task)
 
-    def _record(self, batch: Batch) -> None:
+    def _record(self, batch: RevisionBatch) -> None:
         super()._record(batch)
         self._unsaved_keys.update(change.key for change in batch.changes)
         if self._is_save_due():
@@ -152,5 +152,5 @@ class SqliteStore(MemoryStore):
                 waiter.set_result(save_error)
 
 
-def _size(batch: Batch) -> int:
+def _size(batch: RevisionBatch) -> int:
     return sum(len(change.key) + len(change.value or b"") for change in batch.changes)

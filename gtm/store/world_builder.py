@@ -113,7 +113,7 @@ class WorldBuilder:
         self._edit("held")[key] = revision
 
     def apply_confirmation(self, confirm_json: bytes, mod_revision: int) -> None:
-        """Carry out the pending deletions that a `apply_confirmation` covers.
+        """Carry out the pending deletions that a confirmation covers.
 
         `put` reports an unreadable one.
         """

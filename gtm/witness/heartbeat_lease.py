@@ -16,7 +16,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm import __version__
 from gtm.model.errors import FatalError, StaleWrite
-from gtm.model.vote import LocalAnswer, WitnessHeartbeat
+from gtm.model.vote import DroppedDnsAddresses, WitnessHeartbeat
 from gtm.store import keys
 from gtm.store.codec import decode_if_valid, encode
 from gtm.store.protocol import Committed, Compare, Operation, Put, Store
@@ -66,7 +66,7 @@ class HeartbeatLease:
         """Why some health checks of targets cannot run."""
         self.secondary_alerts: dict[str, str] = {}
         """The alert for each failing secondary DNS server, by address."""
-        self.local_answers: tuple[LocalAnswer, ...] = ()
+        self.local_answers: tuple[DroppedDnsAddresses, ...] = ()
         """How this process's DNS answers differ from the plan."""
         self.previous: WitnessHeartbeat | None = None
         """The heartbeat that was stored when this process claimed the name."""

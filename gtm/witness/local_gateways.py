@@ -9,7 +9,7 @@ from gtm.health.quorum import counted_witnesses, electorate, tally
 from gtm.model.ids import Side
 from gtm.model.vote import AddressVote
 from gtm.model.world import World
-from gtm.witness.prober import Prober, WitnessTarget
+from gtm.witness.prober import ListenerOrPeerTarget, Prober
 from gtm.witness.settings import WitnessTiming
 from gtm.witness.targets import ListenerTarget
 from gtm.witness.votes import WitnessProbeResult
@@ -84,7 +84,7 @@ class LocalGatewayProbes:
                 ]
         self.apply_round(world, await self._prober.probe(targets))
 
-    def apply_round(self, world: World, outcomes: Mapping[WitnessTarget, WitnessProbeResult]) -> None:
+    def apply_round(self, world: World, outcomes: Mapping[ListenerOrPeerTarget, WitnessProbeResult]) -> None:
         """Update `results`. A gateway passes if any of its addresses does. A local error changes nothing."""
         best = {
             (target.cluster, target.gateway): outcome

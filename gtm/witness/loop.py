@@ -27,7 +27,7 @@ from gtm.store.codec import decode, encode
 from gtm.store.protocol import Delete, Operation, Put, Store
 from gtm.waiting import until_tick_s
 from gtm.witness.heartbeat_lease import HeartbeatLease, TakenOver
-from gtm.witness.prober import Prober, WitnessTarget
+from gtm.witness.prober import ListenerOrPeerTarget, Prober
 from gtm.witness.registry import target_votes_prefix
 from gtm.witness.settings import WitnessTiming
 from gtm.witness.target_checker import TargetChecker
@@ -172,7 +172,7 @@ class WitnessLoop:
         return self._cached_targets[1]
 
     def _finish_round(
-        self, targets: WitnessTargets, outcomes: Mapping[WitnessTarget, WitnessProbeResult]
+        self, targets: WitnessTargets, outcomes: Mapping[ListenerOrPeerTarget, WitnessProbeResult]
     ) -> None:
         self._round += 1
         self._tally_round(targets, outcomes)
@@ -201,7 +201,7 @@ class WitnessLoop:
         )
 
     def _tally_round(
-        self, targets: WitnessTargets, outcomes: Mapping[WitnessTarget, WitnessProbeResult]
+        self, targets: WitnessTargets, outcomes: Mapping[ListenerOrPeerTarget, WitnessProbeResult]
     ) -> None:
         results = _by_cluster(targets, outcomes)
         errors = (
@@ -377,7 +377,7 @@ def _first_transaction(operations: list[Operation]) -> list[Operation]:
 
 
 def _by_cluster(
-    targets: WitnessTargets, outcomes: Mapping[WitnessTarget, WitnessProbeResult]
+    targets: WitnessTargets, outcomes: Mapping[ListenerOrPeerTarget, WitnessProbeResult]
 ) -> dict[str, ClusterProbeResults]:
     """Group results by cluster. A listener is reachable if at least one of its addresses responds."""
     merged: dict[str, dict[tuple[str, Side], WitnessProbeResult]] = defaultdict(dict)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 _log = structlog.get_logger()
 
-WitnessTarget = ListenerTarget | PeerTarget
+ListenerOrPeerTarget = ListenerTarget | PeerTarget
 WitnessProbe = ReadyConnection | PublicProbe | PortProbe
 
 PEER_SERVER_NAME = "witness.gtm.internal"
@@ -43,14 +43,16 @@ class Prober:
         self._stagger_s = stagger_s
         self._identity = identity
         self._timeout_s = timeout_s
-        self._probes: dict[WitnessTarget, WitnessProbe] = {}
-        self.local_errors: dict[WitnessTarget, str] = {}
+        self._probes: dict[ListenerOrPeerTarget, WitnessProbe] = {}
+        self.local_errors: dict[ListenerOrPeerTarget, str] = {}
         """The probes of the last round that this process could not run, with the reason."""
 
-    async def probe(self, targets: Iterable[WitnessTarget]) -> Mapping[WitnessTarget, WitnessProbeResult]:
+    async def probe(
+        self, targets: Iterable[ListenerOrPeerTarget]
+    ) -> Mapping[ListenerOrPeerTarget, WitnessProbeResult]:
         """Probe each verifiable target once. Each probe's timeout runs from its own start."""
         self._sync_probes(targets)
-        tasks: dict[WitnessTarget, asyncio.Task[WitnessProbeResult]] = {}
+        tasks: dict[ListenerOrPeerTarget, asyncio.Task[WitnessProbeResult]] = {}
         async with asyncio.TaskGroup() as group:
             for target, probe in list(self._probes.items()):
                 tasks[target] = group.create_task(probe.probe(self._timeout_s))
@@ -69,7 +71,7 @@ class Prober:
             probe.close()
         self._probes.clear()
 
-    def _sync_probes(self, targets: Iterable[WitnessTarget]) -> None:
+    def _sync_probes(self, targets: Iterable[ListenerOrPeerTarget]) -> None:
         desired = dict.fromkeys(targets)
         for target in self._probes.keys() - desired.keys():
             self._probes.pop(target).close()
@@ -77,7 +79,7 @@ class Prober:
             if target not in self._probes and (probe := self._create_probe(target)):
                 self._probes[target] = probe
 
-    def _create_probe(self, target: WitnessTarget) -> WitnessProbe | None:
+    def _create_probe(self, target: ListenerOrPeerTarget) -> WitnessProbe | None:
         try:
             if isinstance(target, PeerTarget):
                 return ReadyConnection(target.address, target.port, PEER_SERVER_NAME, self._peer_context())

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from gtm.checks.allow_list import why_forbidden
+from gtm.checks.allow_list import why_outside_allow_list
 from gtm.checks.resolver import HostResolution, Lookup, Resolver
 from gtm.checks.scheduler import CheckScheduler
 from gtm.checks.settings import CheckSettings
@@ -30,7 +30,7 @@ _log = structlog.get_logger()
 
 _MIN_UPDATE_INTERVAL_S = 0.1
 _ServiceAndTarget = tuple[ServiceKey, str]
-_Results = dict[str, AddressVote]
+_VotesByAddress = dict[str, AddressVote]
 
 
 class _Inputs(NamedTuple):
@@ -66,7 +66,7 @@ class TargetChecker:
         self._exporters: dict[ServiceKey, set[ClusterName]] = {}
         self._has_new_inputs = asyncio.Event()
         self._checked_services: list[ServiceKey] = []
-        self._results: dict[ServiceKey, dict[str, _Results]] = {}
+        self._results: dict[ServiceKey, dict[str, _VotesByAddress]] = {}
         self._votes: dict[ServiceKey, TargetVotes] = {}
         self._changed_services: set[ServiceKey] = set()
         self._errors: dict[_ServiceAndTarget, str] = {}
@@ -158,7 +158,7 @@ class TargetChecker:
             for service, checks in wanted_checks(world, self._name).items()
             for check in checks
         }
-        results: dict[ServiceKey, dict[str, _Results]] = {}
+        results: dict[ServiceKey, dict[str, _VotesByAddress]] = {}
         for (service, target), check in checks_by_key.items():
             results.setdefault(service, {})[target] = self._last_known_results(world, service, check)
         self._changed_services |= results.keys() | self._results.keys()
@@ -187,11 +187,11 @@ class TargetChecker:
         self._scheduler.update(checked, known)
         self._notify()
 
-    def _last_known_results(self, world: World, service: ServiceKey, check: WantedCheck) -> _Results:
+    def _last_known_results(self, world: World, service: ServiceKey, check: WantedCheck) -> _VotesByAddress:
         target = check.target_key
         if target in self._results.get(service, ()):
             return self._results[service][target]
-        if is_address(check.address_or_host_name) and why_forbidden(
+        if is_address(check.address_or_host_name) and why_outside_allow_list(
             check.address_or_host_name, self._allowed_networks
         ):
             return {}  # no check would ever correct the old result
@@ -240,7 +240,7 @@ class TargetChecker:
         else:
             self._errors.pop(key, None)
 
-    def _set_results(self, key: _ServiceAndTarget, results: _Results) -> None:
+    def _set_results(self, key: _ServiceAndTarget, results: _VotesByAddress) -> None:
         service, target = key
         before = self._results[service][target]
         if results == before:
@@ -284,5 +284,5 @@ def _check_target(check: WantedCheck) -> CheckTarget | None:
     return CheckTarget(check.check, check.address_or_host_name, check.port)
 
 
-def _health_of(results: _Results) -> dict[str, tuple[bool, bool]]:
+def _health_of(results: _VotesByAddress) -> dict[str, tuple[bool, bool]]:
     return {address: (health.healthy, health.provisional) for address, health in results.items()}

@@ -92,8 +92,8 @@ def apply_probe_round(
 ) -> ClusterProbeTally:
     """Return the tally after one more round.
 
-    An offered listener that could not be probed keeps its state. Listeners not in `gateway_listener_pairs` are
-    dropped.
+    An offered listener that could not be probed keeps its state. Listeners not in `gateway_listener_pairs`
+    are dropped.
     """
     results = {
         key: result

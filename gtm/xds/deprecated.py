@@ -28,7 +28,7 @@ from gtm.model.workload_identity import WorkloadTrust
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 from gtm.xds.ir.port import Backend, Port, PortProtocol, Security, ServiceTimeouts
-from gtm.xds.ir.service import Callers, Destinations, Hosts, PortKey, Service, SessionPersistence
+from gtm.xds.ir.service import Callers, Hosts, PortKey, RouteDestinationSettings, Service, SessionPersistence
 from gtm.xds.resource import Resource
 from gtm.xds.resources import wildcard_hosts
 from gtm.xds.resources.cluster.clusters import build_egress_and_local_clusters, local_cluster_name
@@ -93,7 +93,7 @@ _PORT_FIELDS = {
 _NESTED_TYPES: Mapping[str, Callable[..., object]] = {
     "hosts": Hosts,
     "callers": Callers,
-    "destinations": Destinations,
+    "destinations": RouteDestinationSettings,
     "session_persistence": SessionPersistence,
     "backend": Backend,
     "security": Security,
@@ -211,7 +211,9 @@ class ServicePolicy:
         return session_affinity.consistent_hash_of(*_unpack(self), cluster)
 
 
-def _to_ir(ir_type: Callable[..., _Ir], policy: ServicePolicy, ir_path_by_policy_field: Mapping[str, str]) -> _Ir:
+def _to_ir(
+    ir_type: Callable[..., _Ir], policy: ServicePolicy, ir_path_by_policy_field: Mapping[str, str]
+) -> _Ir:
     arguments: dict[str, object] = {}
     nested_arguments: dict[str, dict[str, object]] = {}
     for old_name, path in ir_path_by_policy_field.items():

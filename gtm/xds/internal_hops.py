@@ -38,7 +38,7 @@ _HASHING = (cluster_pb2.Cluster.RING_HASH, cluster_pb2.Cluster.MAGLEV)
 
 
 @dataclass(frozen=True, slots=True)
-class _RedirectSettings:
+class _InternalHopSettings:
     """How one cluster's endpoints are redirected. Without a limiter, local endpoints are unchanged."""
 
     limiter_listener: str
@@ -51,7 +51,7 @@ class _RewrittenResource:
 
     original: Resource
     rewritten: Resource
-    redirect_settings: _RedirectSettings | None = None
+    redirect_settings: _InternalHopSettings | None = None
     required_resources: tuple[Resource, ...] = ()
 
 
@@ -158,13 +158,13 @@ def _rewrite_cluster(resource: Resource, *, has_concurrency_limiter: bool) -> _R
     internal.allow_redirected(cluster)
     choose_pool(cluster, pool_suffix_for_timeout(timeout_s))
     limiter = names.limiter_listener(cluster.name) if has_concurrency_limiter else ""
-    redirect_settings = _RedirectSettings(limiter, uses_consistent_hash=cluster.lb_policy in _HASHING)
+    redirect_settings = _InternalHopSettings(limiter, uses_consistent_hash=cluster.lb_policy in _HASHING)
     return _RewrittenResource(
         resource, make_resource(CLUSTER, cluster.name, cluster), redirect_settings, tuple(dependencies)
     )
 
 
-def _rewrite_assignment(resource: Resource, redirect_settings: _RedirectSettings) -> Resource:
+def _rewrite_assignment(resource: Resource, redirect_settings: _InternalHopSettings) -> Resource:
     message = endpoint_pb2.ClusterLoadAssignment.FromString(resource.body)
     groups = [
         _rewrite_locality(group.SerializeToString(deterministic=True), redirect_settings)
@@ -177,7 +177,7 @@ def _rewrite_assignment(resource: Resource, redirect_settings: _RedirectSettings
 
 
 @lru_cache(maxsize=1 << 12)
-def _rewrite_locality(serialised_locality_endpoints: bytes, redirect_settings: _RedirectSettings) -> bytes:
+def _rewrite_locality(serialised_locality_endpoints: bytes, redirect_settings: _InternalHopSettings) -> bytes:
     """Rewrite one locality. Most services list the same peers, so the result is cached."""
     group = endpoint_components_pb2.LocalityLbEndpoints.FromString(serialised_locality_endpoints)
     for endpoint in group.lb_endpoints:

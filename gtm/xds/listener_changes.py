@@ -28,7 +28,7 @@ LISTENER_KINDS = _FLEET_KINDS | _SELECTING_KINDS
 _SERVICE_KINDS = frozenset({"GlobalService", "ServiceEntry"})
 
 
-def drain_warnings(stored_world: World, new_world: World) -> list[Finding]:
+def listener_replacement_warnings(stored_world: World, new_world: World) -> list[Finding]:
     """Warn if the change to `new_world` closes the connections of all services."""
     old, new = stored_world.documents, new_world.documents
     changed = sorted(

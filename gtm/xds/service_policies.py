@@ -16,16 +16,11 @@ from gtm.model.document import (
     Federation,
     Gateway,
     GlobalService,
-    GRPCRoute,
-    HTTPRoute,
     PeerAuthentication,
     ReferenceGrant,
     RequestAuthentication,
     ServiceEntry,
-    TCPRoute,
     Telemetry,
-    TLSRoute,
-    VirtualService,
 )
 from gtm.model.document.external_service import ExternalHostService
 from gtm.model.document.index import Index, Rank, TrackedTables, sort_by_rank
@@ -39,13 +34,12 @@ from gtm.model.document.resilience import SAFE_METHODS
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.rate_limit import RateLimitRule
 from gtm.model.security import ServiceSecurity
-from gtm.model.traffic import ConnectionRule, HostRules
 from gtm.model.workload_identity import WorkloadTrust, read_workload_trust
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.by_kind import DocumentsByKind
-from gtm.policy.index.hosts import HostIndex, add_unowned_hosts, index_service_hosts
-from gtm.policy.index.port_owners import conflicting_ports, listeners_without_sni, port_owners
+from gtm.policy.index.hosts import index_service_hosts
+from gtm.policy.index.port_owners import conflicting_ports, listeners_with_shadowed_sni, port_owners
 from gtm.policy.translate.authorization import (
     Targeting,
     by_target,
@@ -55,8 +49,6 @@ from gtm.policy.translate.authorization import (
     selects_ingress_gateway,
 )
 from gtm.policy.translate.authorization_tcp import connection_security
-from gtm.policy.translate.egress_gateway import egress_gateway_names, remove_egress_hop
-from gtm.policy.translate.http_route import RouteDocument, route_rules
 from gtm.policy.translate.mixer_quota import MixerResources, quota_limits, read_mixer
 from gtm.policy.translate.peer_authentication import is_strict, plaintext_ports
 from gtm.policy.translate.rate_limit import translate_rate_limits
@@ -66,16 +58,12 @@ from gtm.policy.translate.service_entry import (
     service_if_related,
     translate_service_entries,
 )
-from gtm.policy.translate.tcp_route import translate_connection_routes
 from gtm.policy.translate.telemetry import Providers, read_providers, telemetry_of
-from gtm.policy.translate.virtual_service import host_rules, longest_timeouts
-from gtm.policy.translate.virtual_service_delegate import index_delegates, merge_delegates
-from gtm.policy.translate.virtual_service_owners import assign_host_owners
-from gtm.policy.translate.virtual_service_tcp import connection_rules
 from gtm.xds.ir.port import Backend, Port, PortProtocol, Security, ServiceTimeouts
 from gtm.xds.ir.service import Callers, Hosts, Service
 from gtm.xds.resources.route_destinations import add_destination_settings
 from gtm.xds.resources.session_policies import add_session_persistence
+from gtm.xds.service_routes import TranslatedRoutes, translate_routes
 
 _NO_SECURITY = ServiceSecurity()
 PORT_PROTOCOLS: Mapping[str, PortProtocol] = {"TCP": "tcp", "TLS": "tls"}
@@ -129,19 +117,6 @@ class _FleetSettings(NamedTuple):
     workload_trust: WorkloadTrust | None
 
 
-@dataclass(frozen=True, eq=False)
-class _TranslatedRoutes(TrackedTables):
-    """The translated routes by service; `tcp_routes` also by port.
-
-    `lacks_backend_by_attached_host` maps each host to whether it has no backend.
-    """
-
-    http_routes: Mapping[ServiceKey, tuple[HostRules, ...]]
-    lacks_backend_by_attached_host: Mapping[ServiceKey, Mapping[str, bool]]
-    tcp_routes: Mapping[tuple[ServiceKey, int], tuple[ConnectionRule, ...]]
-    longest_route_timeout_s: Mapping[ServiceKey, float]
-
-
 class _HostAndPortClaims(NamedTuple):
     """Each service's public hosts, the gateway ports that it lost to others, and the conflict messages."""
 
@@ -167,7 +142,7 @@ def translate_services(
         by_kind.of(ReferenceGrant),
     )
     host_index = index_service_hosts(documents, public_hosts, subsets, gateways, grants, memo)
-    routes = _read_routes(by_kind, documents, host_index, memo)
+    routes = translate_routes(by_kind, documents, host_index, memo)
     services = memo.map_items(
         _build_service, documents, resources, routes, fleet_settings, public_hosts, claims.lost_gateway_ports
     )
@@ -286,7 +261,9 @@ def _select_resources(document: GlobalService, indexes: _PolicyIndexes) -> _Appl
 
 def _subsets(applied_policies: _AppliedPolicies) -> frozenset[str] | None:
     return (
-        frozenset(subset.name for rule in applied_policies.destination_rules for subset in rule.spec.subsets or ())
+        frozenset(
+            subset.name for rule in applied_policies.destination_rules for subset in rule.spec.subsets or ()
+        )
         or None
     )
 
@@ -294,7 +271,7 @@ def _subsets(applied_policies: _AppliedPolicies) -> frozenset[str] | None:
 def _build_service(
     document: GlobalService,
     resources_by_service: Mapping[ServiceKey, _AppliedPolicies],
-    routes: _TranslatedRoutes,
+    routes: TranslatedRoutes,
     fleet_settings: _FleetSettings,
     public_hosts: Mapping[ServiceKey, tuple[str, ...]],
     lost_gateway_ports: Mapping[ServiceKey, tuple[int, ...]],
@@ -314,7 +291,7 @@ def _build_service(
             gateway_port=0
             if spec.dedicated_gateway_port in lost_gateway_ports.get(key, ())
             else spec.dedicated_gateway_port,
-            listeners_without_sni=listeners_without_sni(document, spec),
+            listeners_without_sni=listeners_with_shadowed_sni(document, spec),
             tls_passthrough=bool(document.spec.passthrough),
             http_routes=routes.http_routes.get(key, ()),
             tcp_routes=routes.tcp_routes.get((key, spec.port), ()),
@@ -391,7 +368,9 @@ def _build_security(
     if not isinstance(document, ExternalHostService):
         if port.is_http:
             requests = security_of(
-                single_port_service, applied_policies.authorization_policies, applied_policies.request_authentications
+                single_port_service,
+                applied_policies.authorization_policies,
+                applied_policies.request_authentications,
             )
         if not port.is_http or document.spec.passthrough:
             connections = connection_security(single_port_service, applied_policies.authorization_policies)
@@ -437,62 +416,3 @@ def _by_service(
         for rank in sorted(services_by_rank)
         if services_by_rank[rank].spec.ports
     }
-
-
-def _read_routes(
-    by_kind: DocumentsByKind, services: Mapping[ServiceKey, GlobalService], host_index: HostIndex, memo: Memo
-) -> _TranslatedRoutes:
-    """Translate all VirtualServices and Gateway API routes into rules for each service."""
-    declared = memo.map_items(
-        remove_egress_hop, by_kind.by_age(VirtualService), egress_gateway_names(by_kind.of(Gateway))
-    )
-    virtual_services = memo.map_items(
-        _merged_root_virtual_service,
-        declared,
-        index_delegates(memo.map_items(_if_delegate, declared).values()),
-    )
-    route_documents: Mapping[Rank, RouteDocument] = by_kind.by_age(HTTPRoute, GRPCRoute)
-    host_index = add_unowned_hosts(host_index, [virtual_services, route_documents], memo)
-    http_routes = _translate_http_routes(virtual_services, route_documents, host_index, memo)
-    tcp_routes = translate_connection_routes(by_kind.of(TCPRoute, TLSRoute), host_index, services)
-    tcp_routes |= connection_rules(
-        sort_by_rank(memo.map_items(_if_tcp_or_tls, declared)), host_index, services
-    )
-    attached_hosts: dict[ServiceKey, dict[str, bool]] = {}
-    for host, service_key in sorted(host_index.backend_by_unowned_host.items()):
-        attached_hosts.setdefault(service_key, {})[host] = host in host_index.hosts_without_backend
-    return _TranslatedRoutes(http_routes, attached_hosts, tcp_routes, longest_timeouts(http_routes, memo))
-
-
-def _merged_root_virtual_service(
-    document: VirtualService, delegates_by_name: Mapping[tuple[str, str], VirtualService]
-) -> VirtualService | None:
-    return merge_delegates(document, delegates_by_name).document if document.spec.hosts else None
-
-
-def _if_delegate(document: VirtualService) -> VirtualService | None:
-    return None if document.spec.hosts else document
-
-
-def _if_tcp_or_tls(document: VirtualService) -> VirtualService | None:
-    return document if document.spec.tcp or document.spec.tls else None
-
-
-def _translate_http_routes(
-    virtual_services: Mapping[Rank, VirtualService],
-    route_documents: Mapping[Rank, RouteDocument],
-    host_index: HostIndex,
-    memo: Memo,
-) -> Mapping[ServiceKey, tuple[HostRules, ...]]:
-    owners = assign_host_owners(virtual_services, host_index, memo)
-    istio_rules, gateway_api_rules = (
-        host_rules(virtual_services, host_index, owners, memo),
-        route_rules(route_documents, host_index, owners, memo),
-    )
-    if not (istio_rules and gateway_api_rules):
-        return istio_rules or gateway_api_rules
-    # Clients arrive through Gateways, so routes attached to one precede a VirtualService that names none.
-    combined_rules = {**istio_rules, **gateway_api_rules}
-    for key in gateway_api_rules.keys() & istio_rules.keys():
-        combined_rules[key] = gateway_api_rules[key] + istio_rules[key]
-    return combined_rules

@@ -205,7 +205,9 @@ def _scope_translation(
         for key in scoped.catalog.services
         if key in translation.service_peers
     }
-    imports = scoped.imports(translation.import_resources, previous.translation.import_resources if previous else None)
+    imports = scoped.imports(
+        translation.import_resources, previous.translation.import_resources if previous else None
+    )
     return replace(
         translation, catalog=scoped.catalog, service_peers=peers, import_resources=imports, splits=None
     ), scoped
@@ -240,7 +242,7 @@ def _finish_snapshot(
 def _subset_split_hosts(
     translation: TranslationInput, cluster: ClusterName
 ) -> Mapping[ServiceKey, VirtualHosts]:
-    return translation.splits.hosts_in(cluster) if translation.splits else {}
+    return translation.splits.virtual_hosts_in(cluster) if translation.splits else {}
 
 
 def _services_served_by(catalog: Catalog, cluster: ClusterName) -> list[ServiceParts]:
@@ -292,7 +294,9 @@ def _resources_without_endpoints(
         domain = catalog.trust_bundles.trust_domains.get(cluster)
         secrets = {
             **secrets,
-            names.WORKLOAD_TRUST: workload_validator(catalog.mesh_identity_settings, catalog.trust_bundles, cluster),
+            names.WORKLOAD_TRUST: workload_validator(
+                catalog.mesh_identity_settings, catalog.trust_bundles, cluster
+            ),
         }
         route_configs = [workload_identity.forward_caller(routes, cluster) for routes in route_configs]
         all_listeners = [

@@ -35,7 +35,7 @@ from gtm.policy.load import load_documents
 from gtm.routing.compute import PlanCache, replan
 from gtm.telemetry.responsive import tune_interpreter_for_latency
 from gtm.xds.gateway.localize import (
-    GatewayKeys,
+    GatewayTlsKeyPairs,
     LocalEndpoint,
     LocalGateway,
     add_local_endpoints,
@@ -206,7 +206,7 @@ def merge(cluster: str, before: AssembledAssignment, after: AssembledAssignment)
     gateway = LocalGateway(
         name=cluster, bind_address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3
     )
-    keys = GatewayKeys(certificate_chain=b"", private_key=b"")
+    keys = GatewayTlsKeyPairs(certificate_chain=b"", private_key=b"")
     start = time.process_time()
     filled = add_local_endpoints(before.snapshot, services)
     held = build_gateway_snapshot(filled, gateway, keys)

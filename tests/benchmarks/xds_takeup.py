@@ -16,7 +16,7 @@ from pathlib import Path
 
 from gtm.routing.compute import replan
 from gtm.xds.gateway.localize import (
-    GatewayKeys,
+    GatewayTlsKeyPairs,
     LocalEndpoint,
     LocalGateway,
     add_local_endpoints,
@@ -49,7 +49,7 @@ def large_target(size: Size, folder: Path) -> XdsSnapshot:
         LocalGateway(
             name=cluster, bind_address="127.0.88.1", egress_port=15001, ingress_port=15443, public_port=15080
         ),
-        GatewayKeys(certificate_chain=own.chain_pem, private_key=own.key_pem),
+        GatewayTlsKeyPairs(certificate_chain=own.chain_pem, private_key=own.key_pem),
     )
 
 

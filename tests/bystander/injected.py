@@ -17,7 +17,7 @@ from gtm.xds.sidecar.node import SidecarOptions
 from gtm_agent.gateways.assignment_cache import AssignmentCache
 from gtm_agent.identities import Identities
 from gtm_agent.settings import AgentSettings
-from gtm_agent.sidecars.packet_rules import install_rules
+from gtm_agent.sidecars.packet_rules import install_nftables_rules
 from gtm_agent.sidecars.server import SidecarXdsServer
 from tests.bystander.clients import TrafficPath
 from tests.bystander.manifests import GRPC_PORT, LOCAL
@@ -39,7 +39,7 @@ def intercepted_network():
     """Enter a network namespace that captures the cluster IP. Enter it before gRPC starts its threads."""
     with own_network():
         run_ip(f"route add {_CLUSTER_IP} dev lo src 127.0.0.1")
-        install_rules(CaptureRules(included_outbound_networks=(_CLUSTER_IP,)))
+        install_nftables_rules(CaptureRules(included_outbound_networks=(_CLUSTER_IP,)))
         yield
 
 

@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.store.etcd.store import EtcdOptions, EtcdStore
 from gtm.store.memory import MemoryStore
-from gtm.store.protocol import Batch, Change, Compare, Delete, DeletePrefix, Listing, Put, Store
+from gtm.store.protocol import Change, Compare, Delete, DeletePrefix, Listing, Put, RevisionBatch, Store
 from gtm.store.sqlite import SqliteStore
 from tests.support.etcd import EtcdCluster
 
@@ -150,9 +150,9 @@ async def test_following_starts_with_a_listing_and_then_gives_every_revision_who
         second = await store.commit([], [DeletePrefix("b")])
         got = [await anext(items), await anext(items)]
     changes = {Change("a", None, first.revision), Change("b", b"1", first.revision)}
-    assert isinstance(got[0], Batch)
+    assert isinstance(got[0], RevisionBatch)
     assert set(got[0].changes) == changes | {Change("c", b"2", first.revision)}
-    assert got[1] == Batch((Change("b", None, second.revision),), second.revision)
+    assert got[1] == RevisionBatch((Change("b", None, second.revision),), second.revision)
 
 
 async def test_following_from_a_revision_gives_the_history_after_it(store: Store) -> None:
@@ -160,7 +160,7 @@ async def test_following_from_a_revision_gives_the_history_after_it(store: Store
     async with asyncio.timeout(90), aclosing(store.follow(after_revision=made[1].revision)) as items:
         got = [await anext(items) for _ in range(3)]
     assert [item.revision for item in got] == [commit.revision for commit in made[2:]]
-    assert all(isinstance(item, Batch) for item in got)
+    assert all(isinstance(item, RevisionBatch) for item in got)
 
 
 async def test_following_a_prefix_skips_the_rest(store: Store) -> None:
@@ -168,7 +168,7 @@ async def test_following_a_prefix_skips_the_rest(store: Store) -> None:
         assert isinstance(await anext(items), Listing)
         await store.commit([], [Put("y", b"")])
         made = await store.commit([], [Put("x/1", b"1"), Put("z", b"")])
-        assert await anext(items) == Batch((Change("x/1", b"1", made.revision),), made.revision)
+        assert await anext(items) == RevisionBatch((Change("x/1", b"1", made.revision),), made.revision)
 
 
 async def test_history_that_was_compacted_means_a_new_listing(
@@ -183,7 +183,7 @@ async def test_history_that_was_compacted_means_a_new_listing(
         assert not listing.history_regressed
         assert [entry.value for entry in listing.entries] == [b"4"]
         last = await store.commit([], [Put("k", b"5")])
-        assert await anext(items) == Batch((Change("k", b"5", last.revision),), last.revision)
+        assert await anext(items) == RevisionBatch((Change("k", b"5", last.revision),), last.revision)
 
 
 async def test_a_revision_that_is_not_there_yet_counts_as_a_regression(store: Store) -> None:
@@ -195,7 +195,9 @@ async def test_a_revision_that_is_not_there_yet_counts_as_a_regression(store: St
 
 
 async def test_two_followers_see_the_same(store: Store) -> None:
-    async def take(items: AsyncIterator[Listing | Batch], count: int) -> list[Listing | Batch]:
+    async def take(
+        items: AsyncIterator[Listing | RevisionBatch], count: int
+    ) -> list[Listing | RevisionBatch]:
         return [await anext(items) for _ in range(count)]
 
     async with asyncio.timeout(90), aclosing(store.follow()) as one, aclosing(store.follow()) as two:
@@ -221,9 +223,9 @@ async def test_a_lease_that_nobody_keeps_alive_ends(store: Store) -> None:
         assert isinstance(await anext(items), Listing)
         lease = await store.grant(1)
         await store.commit([], [Put("leased", b"1", lease)])
-        assert isinstance(await anext(items), Batch)
+        assert isinstance(await anext(items), RevisionBatch)
         gone = await anext(items)
-    assert isinstance(gone, Batch)
+    assert isinstance(gone, RevisionBatch)
     assert [(change.key, change.value) for change in gone.changes] == [("leased", None)]
 
 

@@ -15,7 +15,7 @@ from gtm.retry import Backoff
 from gtm.store.etcd.channel import EtcdChannelPool, EtcdOptions
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.follower import Follower
-from gtm.store.protocol import Batch, Compare, Listing, Put
+from gtm.store.protocol import Compare, Listing, Put, RevisionBatch
 from tests.support.etcd import EtcdCluster, EtcdMember
 from tests.support.following import Seen
 from tests.support.waiting import until
@@ -67,7 +67,7 @@ async def test_leader_kills_while_writing_lose_and_repeat_nothing() -> None:
                 await leader.kill()
                 while len(writer.acknowledged) < target:
                     item = await anext(items)
-                    assert isinstance(item, Batch)
+                    assert isinstance(item, RevisionBatch)
                     seen += ((change.mod_revision, change.value) for change in item.changes)
                 await leader.start()
             done.set()
@@ -75,7 +75,7 @@ async def test_leader_kills_while_writing_lose_and_repeat_nothing() -> None:
             last = max(writer.acknowledged)
             while not seen or seen[-1][0] < last:
                 item = await anext(items)
-                assert isinstance(item, Batch)
+                assert isinstance(item, RevisionBatch)
                 seen += ((change.mod_revision, change.value) for change in item.changes)
         revisions = [revision for revision, _ in seen]
         assert revisions == sorted(set(revisions))

@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry
 from gtm.model.errors import StoreUnavailable
 from gtm.store.etcd.compaction import Maintenance
 from gtm.store.etcd.store import EtcdOptions, EtcdStore
-from gtm.store.protocol import Batch, Put
+from gtm.store.protocol import Put, RevisionBatch
 from tests.integration.identity.conftest import TlsEtcd
 from tests.integration.identity.test_rights import store_as
 from tests.support.etcd import EtcdCluster, EtcdTls
@@ -89,7 +89,7 @@ async def test_managers_with_different_clocks_keep_one_hour_and_a_watcher_never_
                 revisions.append(await _write(store))
                 await asyncio.gather(*(manager.step() for manager in managers))
                 item = await anext(items)
-                assert isinstance(item, Batch)
+                assert isinstance(item, RevisionBatch)
                 assert item.revision == revisions[-1]
                 for clock in clocks:
                     clock.now_s += HOUR / 4

@@ -9,7 +9,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.store.etcd.store import EtcdOptions, EtcdStore
-from gtm.store.protocol import Batch, Listing, Put, Store
+from gtm.store.protocol import Listing, Put, RevisionBatch, Store
 from tests.support.etcd import EtcdCluster
 from tests.support.tcp_proxy import TcpProxy
 from tests.support.waiting import until
@@ -29,12 +29,12 @@ async def _write(store: Store, revisions: int, keys: int = 1, size: int = 8) -> 
     ]
 
 
-async def _batches(items: AsyncIterator[Listing | Batch], last: int) -> list[Batch]:
+async def _batches(items: AsyncIterator[Listing | RevisionBatch], last: int) -> list[RevisionBatch]:
     """All batches up to a revision; a listing in between fails the test."""
-    found: list[Batch] = []
+    found: list[RevisionBatch] = []
     while not found or found[-1].revision < last:
         item = await anext(items)
-        assert isinstance(item, Batch), "history was listed anew"
+        assert isinstance(item, RevisionBatch), "history was listed anew"
         if item.changes:
             found.append(item)
     return found
@@ -61,7 +61,7 @@ async def test_cuts_while_events_arrive_lose_and_repeat_nothing() -> None:
         async with asyncio.timeout(40), aclosing(cut.follow()) as items:
             assert isinstance(await anext(items), Listing)
             revisions: list[int] = []
-            got: list[Batch] = []
+            got: list[RevisionBatch] = []
             for _ in range(8):
                 revisions += await _write(direct, 20, keys=2)
                 proxy.cut()
@@ -78,7 +78,7 @@ async def test_kill_and_restart_lose_and_repeat_nothing() -> None:
         async with asyncio.timeout(40), aclosing(store.follow()) as items:
             assert isinstance(await anext(items), Listing)
             revisions: list[int] = []
-            got: list[Batch] = []
+            got: list[RevisionBatch] = []
             for _ in range(3):
                 revisions += await _write(store, 50)
                 await etcd.members[0].kill()

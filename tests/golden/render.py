@@ -35,7 +35,7 @@ from gtm.store import codec, keys
 from gtm.store.fold import restore_world
 from gtm.xds.gateway.capabilities import adapt_to_extensions
 from gtm.xds.gateway.localize import (
-    GatewayKeys,
+    GatewayTlsKeyPairs,
     LocalEndpoint,
     LocalGateway,
     add_local_endpoints,
@@ -144,7 +144,7 @@ def localize(assignment, section):
         )
         for name, endpoints in section["endpoints"].items()
     }
-    placeholders = GatewayKeys(certificate_chain=b"certificate", private_key=b"key")
+    placeholders = GatewayTlsKeyPairs(certificate_chain=b"certificate", private_key=b"key")
     field_by_key = {
         "address": "bind_address",
         "egress": "egress_port",

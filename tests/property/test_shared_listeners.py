@@ -18,7 +18,7 @@ from gtm.policy.load import load_documents
 from gtm.routing.compute import compute_plan
 from gtm.store import keys
 from gtm.store.fold import restore_world
-from gtm.xds.listener_changes import LISTENER_KINDS, drain_warnings
+from gtm.xds.listener_changes import LISTENER_KINDS, listener_replacement_warnings
 from gtm.xds.resource import CLUSTER, LISTENER, SIDECAR
 from gtm.xds.resources.names import INTERNAL_LISTENERS, ListenerName
 from gtm.xds.snapshot import build_snapshot
@@ -145,8 +145,11 @@ def test_a_service_changes_nothing_shared_unless_apply_warns(case):
         stored[key] = document
         previous, world = world, world_of(stored)
         parts = shared_parts(world)
-        changed, warnings = changed_parts(shared, parts), drain_warnings(previous, world)
-        assert bool(changed) == bool(warnings) == bool(drain_warnings(world, previous)), (key, changed)
+        changed, warnings = changed_parts(shared, parts), listener_replacement_warnings(previous, world)
+        assert bool(changed) == bool(warnings) == bool(listener_replacement_warnings(world, previous)), (
+            key,
+            changed,
+        )
         if changed:
             assert document.key.kind in LISTENER_KINDS, (key, changed)
             shared = parts
@@ -168,7 +171,7 @@ def test_filters_drain_listeners_only_when_they_come_or_go(before, after, drains
         world_of(base | (records_of("---".join(texts)) if texts else {})) for texts in (before, after)
     )
     assert bool(changed_parts(shared_parts(old), shared_parts(new))) == drains
-    assert bool(drain_warnings(old, new)) == drains
+    assert bool(listener_replacement_warnings(old, new)) == drains
 
 
 @pytest.mark.parametrize("case", case_names())
@@ -182,7 +185,7 @@ def test_a_cluster_that_joins_or_leaves_changes_no_listener(case):
     )
     assert changed_parts(left, joined) == []
     assert set(joined) - set(left) == {"ap|peer"}
-    assert drain_warnings(*worlds) == []
+    assert listener_replacement_warnings(*worlds) == []
 
 
 def test_apply_warns_about_a_drained_listener():

@@ -7,7 +7,7 @@
 
 import random
 
-from gtm.health.liveness import ClockWatch, HeartbeatLossWatch
+from gtm.health.liveness import HeartbeatLossWatch, PlanTimeAdvancer
 from gtm.health.target_quorum import with_provisional_passes
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import ProcessFacts
@@ -45,7 +45,7 @@ class ControlPlane:
         self._kinds = dict.fromkeys(scenario.names if scenario.has_agents else (), Agent)
         self._kinds |= dict.fromkeys(self._checkers, Checker)
         self._sites = {name: resources.site_of(scenario, name) for name in self._kinds}
-        self._silences, self._clock = HeartbeatLossWatch(), ClockWatch()
+        self._silences, self._clock = HeartbeatLossWatch(), PlanTimeAdvancer()
         self._connected_s = {}
         self.store.put(keys.CLOCK, EPOCH_S + self.now_s)
         self.store.commit({keys.document(item.key): codec.encode(item) for item in documents})

@@ -179,7 +179,8 @@ class Traffic:
 
     def _serve(self, site, arrivals, load, conditions):
         capacity = site.capacity * self._scenario.rate
-        backlog = max(0.0, self._backlog[site.name] + load - capacity)
+        is_down = all(conditions.backends[site.name, subset].is_down for subset in conditions.subsets)
+        backlog = 0.0 if is_down else max(0.0, self._backlog[site.name] + load - capacity)
         self._backlog[site.name] = min(backlog, QUEUE_S * capacity)
         overflow = (backlog - self._backlog[site.name]) / load if load else 0.0
         wait_ms = round(1000 * self._backlog[site.name] / capacity, -1)

@@ -19,7 +19,7 @@ from gtm.model.errors import ConfigError
 from gtm.model.ids import Position, ServiceKey
 from gtm.xds.assignment.client import AssignmentClient
 from gtm.xds.gateway.localize import (
-    GatewayKeys,
+    GatewayTlsKeyPairs,
     LocalEndpoint,
     LocalGateway,
     LocalizedAssignment,
@@ -268,10 +268,12 @@ def _local_gateway(gateway: GatewaySettings, *, allows_drill_faults: bool = Fals
     )
 
 
-def read_keys(gateway_identity: IdentityFiles, public_key_pair: PemKeyPair | None = None) -> GatewayKeys:
+def read_keys(
+    gateway_identity: IdentityFiles, public_key_pair: PemKeyPair | None = None
+) -> GatewayTlsKeyPairs:
     """Return a gateway's key pairs, with the identity currently on disk. Raises ConfigError."""
     current = gateway_identity.current()
-    return GatewayKeys(
+    return GatewayTlsKeyPairs(
         certificate_chain=current.chain_pem,
         private_key=current.key_pem,
         public_certificate_chain=public_key_pair[0] if public_key_pair else None,

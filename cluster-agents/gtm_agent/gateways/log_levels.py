@@ -78,7 +78,7 @@ class LogLevelService:
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, methods),))
 
     async def run(self, store: Store, publish_levels_report: _Publish) -> None:
-        """Follow the requests in etcd until cancelled. `publish_levels_report` stores a response under its key."""
+        """Follow the requests in etcd until cancelled, and store each response under its key."""
         async with asyncio.TaskGroup() as group:
             for name in self._gateways:
                 group.create_task(self._respond(name, publish_levels_report))

@@ -81,7 +81,7 @@ class GatewayReplicas:
         ejected = reduce(operator.or_, (Counter(status.ejected) for status in statuses))
         return msgspec.structs.replace(
             worst,
-            remaining=_sum_traffic([status.remaining for status in statuses]),
+            remaining=_sum_traffic_by_listener([status.remaining for status in statuses]),
             ejected=dict(sorted(ejected.items())),
             old_bootstrap=any(status.old_bootstrap for status in statuses),
         )
@@ -207,7 +207,7 @@ class GatewayReplicas:
             self._on_change()
 
 
-def _sum_traffic(replica_traffic: Sequence[Mapping[str, SideTraffic]]) -> dict[str, SideTraffic]:
+def _sum_traffic_by_listener(replica_traffic: Sequence[Mapping[str, SideTraffic]]) -> dict[str, SideTraffic]:
     """Sum the traffic by listener. The result is empty if a replica has not reported."""
     if not all(replica_traffic):
         return {}

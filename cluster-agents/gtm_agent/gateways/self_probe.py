@@ -108,6 +108,8 @@ class SelfProbe:
         ]
 
 
-def _is_listener_up(self_probe_tally: ClusterProbeTally, gateway_and_listener: tuple[str, Side]) -> bool | None:
+def _is_listener_up(
+    self_probe_tally: ClusterProbeTally, gateway_and_listener: tuple[str, Side]
+) -> bool | None:
     state = self_probe_tally.listener_states.get(gateway_and_listener)
     return state.up if state else None

@@ -18,14 +18,14 @@ from gtm.model.errors import ConfigError
 from gtm.model.interception import CaptureRules
 from gtm.xds.sidecar.bootstrap import render_sidecar_bootstrap, render_sidecar_secrets
 from gtm.xds.sidecar.node import SidecarOptions
-from gtm_agent.sidecars.packet_rules import install_rules, ip_families
+from gtm_agent.sidecars.packet_rules import install_nftables_rules, ip_families
 
 
 def main() -> None:
     try:
         config = msgspec.json.decode(os.environ["GTM_POD_CONFIG"], type=PodConfig)
         write_bootstrap(config, os.environ, Path(CONFIG_DIRECTORY), Path(POD_INFO_DIRECTORY))
-        install_rules(capture_rules(config, os.environ))
+        install_nftables_rules(capture_rules(config, os.environ))
     except (ConfigError, OSError, msgspec.DecodeError) as error:
         sys.exit(f"cannot set up the gtm sidecar: {error}")
 

@@ -70,10 +70,10 @@ def exported_metadata(export: ServiceExport | None) -> ValidatedExportMetadata:
     valid_labels = {
         name: text
         for name, text in labels.items()
-        if _is_valid_metadata_key(name) and _is_valid_label_value(text)
+        if _is_label_or_annotation_key(name) and _is_valid_label_value(text)
     }
     valid_annotations = {
-        name: text for name, text in annotations.items() if _is_valid_metadata_key(name.lower())
+        name: text for name, text in annotations.items() if _is_label_or_annotation_key(name.lower())
     }
     errors = (
         *_describe_invalid("exportedLabels", labels, valid_labels),
@@ -82,7 +82,7 @@ def exported_metadata(export: ServiceExport | None) -> ValidatedExportMetadata:
     return ValidatedExportMetadata(valid_labels, valid_annotations, errors)
 
 
-def _is_valid_metadata_key(text: str) -> bool:
+def _is_label_or_annotation_key(text: str) -> bool:
     prefix, slash, name = text.rpartition("/")
     is_valid_prefix = len(prefix) <= _MAX_PREFIX_LENGTH and re.fullmatch(OBJECT, prefix) is not None
     return _WORD.fullmatch(name) is not None and (is_valid_prefix or not slash)

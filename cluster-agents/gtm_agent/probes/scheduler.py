@@ -145,10 +145,10 @@ class ProbeScheduler:
         for key, spec in query_specs.items():
             query = self._queries.get(key)
             if query is None:
-                self._queries[key] = _QueryProbe(spec, self._start(key, spec))
+                self._queries[key] = _QueryProbe(spec, self._start_query_probe(key, spec))
             elif query.spec != spec:
                 query.task.cancel()
-                query.spec, query.task = spec, self._start(key, spec)
+                query.spec, query.task = spec, self._start_query_probe(key, spec)
 
     def status(self, key: EndpointKey) -> EndpointProbeStatus | None:
         """Return the result for an endpoint or its whole service, or None if it is not probed."""
@@ -186,12 +186,12 @@ class ProbeScheduler:
         _log_transition(key, before.up, status)
         self._on_change(key.service)
 
-    def _start(self, key: EndpointKey, spec: ProbeSpec) -> "asyncio.Task[None]":
+    def _start_query_probe(self, key: EndpointKey, spec: ProbeSpec) -> "asyncio.Task[None]":
         return self._group.create_task(
-            self._probe(key, spec), name=f"probe {key.service} {key.address}:{key.port}"
+            self._run_query_probe(key, spec), name=f"probe {key.service} {key.address}:{key.port}"
         )
 
-    async def _probe(self, key: EndpointKey, spec: ProbeSpec) -> None:
+    async def _run_query_probe(self, key: EndpointKey, spec: ProbeSpec) -> None:
         loop = asyncio.get_running_loop()
         due = loop.time() + random.uniform(0, min(INITIAL_SPREAD_S, spec.interval_s))  # noqa: S311
         while True:
@@ -200,13 +200,17 @@ class ProbeScheduler:
                 with unexpected_errors_are_local(ProbeInconclusive):
                     failure = await check_query(self._prometheus, spec)
             except (ProbeInconclusive, LocalCheckError) as error:
-                self._record_inconclusive(key, spec, str(error), is_query_unanswered=not isinstance(error, NoData))
+                self._record_inconclusive(
+                    key, spec, str(error), is_query_unanswered=not isinstance(error, NoData)
+                )
             else:
                 self._record_result(key, spec, failure)
             # Keep the phase so that probes stay spread out. An overrun skips the missed intervals.
             due = max(due + spec.interval_s, loop.time())
 
-    def _record_inconclusive(self, key: EndpointKey, spec: ProbeSpec, reason: str, *, is_query_unanswered: bool) -> None:
+    def _record_inconclusive(
+        self, key: EndpointKey, spec: ProbeSpec, reason: str, *, is_query_unanswered: bool
+    ) -> None:
         """Record an inconclusive probe and keep the previous result."""
         self._results.labels("unanswered").inc()
         query = self._queries.get(key)

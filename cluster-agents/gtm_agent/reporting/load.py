@@ -28,7 +28,7 @@ _DIGITS = 3
 
 DemandKey = tuple[ServiceKey, str]
 """A service and a traffic source (the cluster or a client locality) in string form."""
-Rates = Mapping[DemandKey, float]
+RatesByServiceAndSource = Mapping[DemandKey, float]
 
 
 def smooth_rate(previous_rate: float | None, sampled_rate: float, elapsed_s: float) -> float:
@@ -44,7 +44,7 @@ def smooth_rate(previous_rate: float | None, sampled_rate: float, elapsed_s: flo
     return previous_rate + (sampled_rate - previous_rate) * -math.expm1(-max(0.0, elapsed_s) / constant_s)
 
 
-def rates_by_source(load: GatewayLoad, source_of_unlocated_traffic: str) -> Rates:
+def rates_by_source(load: GatewayLoad, source_of_unlocated_traffic: str) -> RatesByServiceAndSource:
     """Split a report into rates by client locality. The rest goes to `source_of_unlocated_traffic`."""
     rates = {
         (service, str(Source(SourceKind.CLIENTS, locality))): rate
@@ -58,7 +58,9 @@ def rates_by_source(load: GatewayLoad, source_of_unlocated_traffic: str) -> Rate
     return rates
 
 
-def update_rates(previous_rates: Rates | None, sampled_rates: Rates, interval_s: float) -> Rates:
+def update_rates(
+    previous_rates: RatesByServiceAndSource | None, sampled_rates: RatesByServiceAndSource, interval_s: float
+) -> RatesByServiceAndSource:
     """Return a gateway's rates after a report, without withdrawn rows. The first has no `previous_rates`.
 
     A row that appears later starts at zero, because its first interval may be a burst.
@@ -69,7 +71,9 @@ def update_rates(previous_rates: Rates | None, sampled_rates: Rates, interval_s:
     }
 
 
-def sum_rates(gateway_rates: Iterable[Rates], minimum_rates: Rates) -> dict[DemandKey, float]:
+def sum_rates(
+    gateway_rates: Iterable[RatesByServiceAndSource], minimum_rates: RatesByServiceAndSource
+) -> dict[DemandKey, float]:
     """Sum the gateways' rates, with `minimum_rates` as a floor. Omit rates that round to zero."""
     sums: dict[DemandKey, float] = {}
     for rates in gateway_rates:
@@ -81,7 +85,7 @@ def sum_rates(gateway_rates: Iterable[Rates], minimum_rates: Rates) -> dict[Dema
     return {row: rounded[row] for row in sorted(rounded) if rounded[row] > 0}
 
 
-def rates_changed(reported_rates: Rates, current_rates: Rates) -> bool:
+def rates_changed(reported_rates: RatesByServiceAndSource, current_rates: RatesByServiceAndSource) -> bool:
     """Return whether a rate differs from the reported rate by over 10% and 0.1 requests/s."""
     return any(
         abs(current_rates.get(row, 0.0) - reported_rates.get(row, 0.0))
@@ -90,7 +94,9 @@ def rates_changed(reported_rates: Rates, current_rates: Rates) -> bool:
     )
 
 
-def with_changed_shards(reported_rates: Rates, current_rates: Rates) -> Rates:
+def with_changed_shards(
+    reported_rates: RatesByServiceAndSource, current_rates: RatesByServiceAndSource
+) -> RatesByServiceAndSource:
     """Update the shards of `reported_rates` that have a changed rate.
 
     The others need not be written again.
@@ -105,14 +111,16 @@ def with_changed_shards(reported_rates: Rates, current_rates: Rates) -> Rates:
     return updated
 
 
-def _removed_and_added(reported_rates: Rates, current_rates: Rates) -> tuple[Rates, Rates]:
+def _removed_and_added(
+    reported_rates: RatesByServiceAndSource, current_rates: RatesByServiceAndSource
+) -> tuple[RatesByServiceAndSource, RatesByServiceAndSource]:
     """Return the rows that have left and those that are new. Either shifts the rows of all later shards."""
     removed = {row: reported_rates[row] for row in reported_rates.keys() - current_rates.keys()}
     added = {row: current_rates[row] for row in current_rates.keys() - reported_rates.keys()}
     return removed, added
 
 
-def shard_load_reports(rates: Rates) -> dict[str, LoadReport]:
+def shard_load_reports(rates: RatesByServiceAndSource) -> dict[str, LoadReport]:
     """Split the rates into ordered load reports of 100 rows, keyed by shard name."""
     loads = [
         ServiceLoad(service=str(service), source=source, requests_per_second=rate)
@@ -136,9 +144,9 @@ class LoadTracker:
         self._cluster = cluster
         self._gateways = frozenset(gateway_names)
         self._cluster_source = str(Source(SourceKind.CLUSTER, cluster))
-        self._rates_by_node: dict[str, Rates] = {}
-        self._previous_run_rates: Rates = {}
-        self._reported_rates: Rates = {}
+        self._rates_by_node: dict[str, RatesByServiceAndSource] = {}
+        self._previous_run_rates: RatesByServiceAndSource = {}
+        self._reported_rates: RatesByServiceAndSource = {}
         self._reported_at_s = -math.inf
         self._publisher: ReportPublisher | None = None
 
@@ -164,7 +172,7 @@ class LoadTracker:
         self._reported_at_s = -math.inf
         self._publish(now_s)
 
-    def rates(self) -> Rates:
+    def rates(self) -> RatesByServiceAndSource:
         """Return the offered requests per second by service and source."""
         return sum_rates(self._rates_by_node.values(), self._previous_run_rates)
 
@@ -185,14 +193,14 @@ class LoadTracker:
         self._write(self._publisher, rates)
         self._reported_rates = rates
 
-    def _write(self, publisher: ReportPublisher, rates: Rates) -> None:
+    def _write(self, publisher: ReportPublisher, rates: RatesByServiceAndSource) -> None:
         wanted = shard_load_reports(rates)
         for shard, report in wanted.items():
             publisher.want(keys.load(self._cluster, shard), encode(report))
         for shard in shard_load_reports(self._reported_rates).keys() - wanted.keys():
             publisher.drop(keys.load(self._cluster, shard))
 
-    def _read(self, stored_by_etcd_key: Mapping[str, bytes]) -> Rates:
+    def _read(self, stored_by_etcd_key: Mapping[str, bytes]) -> RatesByServiceAndSource:
         rates: dict[DemandKey, float] = {}
         for key, value in stored_by_etcd_key.items():
             if not key.startswith(keys.load(self._cluster, "")):

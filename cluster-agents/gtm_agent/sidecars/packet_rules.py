@@ -15,9 +15,9 @@ from gtm.model.interception import INBOUND_CAPTURE_PORT, OUTBOUND_CAPTURE_PORT, 
 _MAX_PORT = 65535
 
 
-def install_rules(rules: CaptureRules) -> None:
+def install_nftables_rules(rules: CaptureRules) -> None:
     """Install the rules in the current network namespace. Raises ConfigError if that fails."""
-    script = render_rules(rules)
+    script = render_nftables_rules(rules)
     try:
         subprocess.run(["/usr/sbin/nft", "-f", "-"], input=script, text=True, capture_output=True, check=True)
     except OSError as error:
@@ -37,7 +37,7 @@ def ip_families() -> str:
     return "ipv4,ipv6"
 
 
-def render_rules(rules: CaptureRules) -> str:
+def render_nftables_rules(rules: CaptureRules) -> str:
     """Return the script for `nft -f`. Raises ConfigError for an invalid port or network."""
     redirect = f"meta l4proto tcp redirect to :{OUTBOUND_CAPTURE_PORT}"
     capture_ports = f"{OUTBOUND_CAPTURE_PORT}, {INBOUND_CAPTURE_PORT}"

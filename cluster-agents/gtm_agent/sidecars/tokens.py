@@ -47,7 +47,8 @@ class TokenVerifier:
         self, static_token_hashes: Iterable[WorkloadTokenSettings], kubernetes: KubernetesApi | None
     ) -> None:
         self._static = {
-            entry.token_sha256: Workload(entry.namespace, entry.service_account) for entry in static_token_hashes
+            entry.token_sha256: Workload(entry.namespace, entry.service_account)
+            for entry in static_token_hashes
         }
         self._kubernetes = kubernetes
         self._reviews = asyncio.Semaphore(_CONCURRENT_REVIEWS)

@@ -41,7 +41,9 @@ def rate_change_score(
 
 
 def latency_change_score(
-    window_histogram: Sequence[int], other_window_histogram: Sequence[int], min_fraction_changing_latency: float
+    window_histogram: Sequence[int],
+    other_window_histogram: Sequence[int],
+    min_fraction_changing_latency: float,
 ) -> float:
     """Score two histograms. The given fraction of the attempts must move by more than one bucket.
 
@@ -54,7 +56,9 @@ def latency_change_score(
 
 
 def _slowdown_score(
-    slower_window_histogram: Sequence[int], faster_window_histogram: Sequence[int], min_fraction_changing_latency: float
+    slower_window_histogram: Sequence[int],
+    faster_window_histogram: Sequence[int],
+    min_fraction_changing_latency: float,
 ) -> float:
     slow_total, fast_total = sum(slower_window_histogram), sum(faster_window_histogram)
     slow_tail, fast_tail = slow_total, fast_total

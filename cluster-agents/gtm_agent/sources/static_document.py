@@ -50,7 +50,11 @@ def _with_generation(old: DesiredService | None, new: DesiredService) -> Desired
     if old is None:
         return new
     renumbered = replace(new, static_source_generation=old.static_source_generation)
-    return renumbered if renumbered == old else replace(new, static_source_generation=old.static_source_generation + 1)
+    return (
+        renumbered
+        if renumbered == old
+        else replace(new, static_source_generation=old.static_source_generation + 1)
+    )
 
 
 def _service(key: ServiceKey, service: StaticService) -> DesiredService:

@@ -6,7 +6,7 @@ import pytest
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.report import SideTraffic
 from gtm.xds.gateway.localize import (
-    GatewayKeys,
+    GatewayTlsKeyPairs,
     LocalEndpoint,
     LocalGateway,
     add_local_endpoints,
@@ -44,7 +44,7 @@ def target_with(pki: LabPki, *services: ServiceKey, drained: bool = False) -> Xd
     )
     local = {key: (LocalEndpoint(address="10.0.0.1", port=80),) for key in services}
     bound = LocalGateway(name="eu-gw", bind_address="0.0.0.0", egress_port=1, ingress_port=2, public_port=3)
-    keys = GatewayKeys(certificate_chain=b"chain", private_key=b"key")
+    keys = GatewayTlsKeyPairs(certificate_chain=b"chain", private_key=b"key")
     return build_gateway_snapshot(
         add_local_endpoints(build_snapshot(fleet.world(), fleet.plan(), "eu"), local), bound, keys
     )

@@ -11,7 +11,7 @@ from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.ids import ServiceKey
 from gtm.xds.assignment.receiver import PartialAssignment
 from gtm.xds.gateway.localize import (
-    GatewayKeys,
+    GatewayTlsKeyPairs,
     LocalEndpoint,
     LocalGateway,
     add_local_endpoints,
@@ -32,7 +32,7 @@ from tests.support.operations import lines_run
 
 SERVICE = ServiceKey("bench", "s0000")
 GATEWAY = LocalGateway(name="gw", bind_address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3)
-KEYS = GatewayKeys(certificate_chain=b"chain", private_key=b"key")
+KEYS = GatewayTlsKeyPairs(certificate_chain=b"chain", private_key=b"key")
 
 
 class UpdatePath:

@@ -22,7 +22,7 @@ from gtm_agent.reporting.etcd_writer import ReportPublisher
 from gtm_agent.reporting.load import (
     REPORT_INTERVAL_S,
     LoadTracker,
-    Rates,
+    RatesByServiceAndSource,
     rates_by_source,
     rates_changed,
     shard_load_reports,
@@ -108,7 +108,7 @@ def test_ten_percent_is_worth_a_write() -> None:
 
 
 def test_shards_hold_a_hundred_rows_each() -> None:
-    many: Rates = {(ServiceKey("shop", f"s{number:03}"), EU): 1.0 for number in range(250)}
+    many: RatesByServiceAndSource = {(ServiceKey("shop", f"s{number:03}"), EU): 1.0 for number in range(250)}
     found = shard_load_reports(many)
     assert [len(report.loads) for report in found.values()] == [100, 100, 50]
     assert found["2"].loads[-1] == ServiceLoad(

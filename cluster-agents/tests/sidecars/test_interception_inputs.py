@@ -20,7 +20,7 @@ from gtm_agent.kubernetes.core_types import EndpointSlice, Service
 from gtm_agent.probes.prometheus import Prometheus
 from gtm_agent.probes.scheduler import ProbeScheduler, can_probe
 from gtm_agent.services import DesiredEndpoint, DesiredService, ProbeKind, ProbeSpec
-from gtm_agent.sidecars.packet_rules import render_rules
+from gtm_agent.sidecars.packet_rules import render_nftables_rules
 from gtm_agent.sources.kubernetes.services import SERVICE_NAME, Inventory
 
 WEB = ServiceKey("shop", "web")
@@ -107,4 +107,4 @@ def test_a_check_that_reaches_no_sidecar_still_runs(probe, labels):
 @pytest.mark.parametrize("network", ["example.com", "10.0.0.0/33", "fe80::1%eth0", ""])
 def test_an_invalid_network_never_reaches_nft(network):
     with pytest.raises(ConfigError, match="must be an IP address or a network"):
-        render_rules(CaptureRules(excluded_outbound_networks=(network,)))
+        render_nftables_rules(CaptureRules(excluded_outbound_networks=(network,)))

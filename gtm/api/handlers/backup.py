@@ -306,8 +306,8 @@ def _interrupted_restore_error(
 ) -> GtmError:
     """Return an error that also says how far the restore got."""
     text = (
-        f"{restored_record_count} of {total_record_count} records are restored, {total_record_count - restored_record_count} aren't; "
-        "repeat the restore to continue"
+        f"{restored_record_count} of {total_record_count} records are restored, "
+        f"{total_record_count - restored_record_count} aren't; repeat the restore to continue"
     )
     if isinstance(error, StaleWrite):
         error_type = GuardRefused if restored_record_count else _ConflictBeforeWriting
@@ -315,7 +315,7 @@ def _interrupted_restore_error(
     return StoreUnavailable(f"{text}: {error}")
 
 
-_Change = Document | Put | DocumentKey
+_RestoreChange = Document | Put | DocumentKey
 
 
 def _transaction_batches(
@@ -324,7 +324,7 @@ def _transaction_batches(
     keys_to_delete: Sequence[DocumentKey],
 ) -> Iterator[tuple[list[Document], list[Put], list[DocumentKey]]]:
     """Split the changes into batches of one transaction each."""
-    batch: list[_Change] = []
+    batch: list[_RestoreChange] = []
     batch_bytes = 0
     for change in (*documents_to_write, *missing_records, *keys_to_delete):
         change_bytes = _size(change)
@@ -338,13 +338,13 @@ def _transaction_batches(
         yield _split_by_type(batch)
 
 
-def _size(change: _Change) -> int:
+def _size(change: _RestoreChange) -> int:
     if isinstance(change, Put):
         return len(change.value)
     return len(codec.encode(change)) if isinstance(change, Document) else 0
 
 
-def _split_by_type(batch: Sequence[_Change]) -> tuple[list[Document], list[Put], list[DocumentKey]]:
+def _split_by_type(batch: Sequence[_RestoreChange]) -> tuple[list[Document], list[Put], list[DocumentKey]]:
     return (
         [change for change in batch if isinstance(change, Document)],
         [change for change in batch if isinstance(change, Put)],

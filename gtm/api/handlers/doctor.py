@@ -9,7 +9,7 @@ from aiohttp import web
 from gtm.api.handlers.federations import Federator
 from gtm.api.http.responses import json_response
 from gtm.control.diagnostics.doctor import RULES, DoctorInput, find_risks
-from gtm.control.diagnostics.etcd_space import database_of
+from gtm.control.diagnostics.etcd_space import etcd_database_of
 from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.model.errors import StoreUnavailable
 from gtm.store.protocol import Member
@@ -51,7 +51,7 @@ class Doctor:
             if self._federator
             else [],
             etcd_members=await self._members(),
-            database=database_of(manager),
+            database=etcd_database_of(manager),
             etcd_connected=manager.connected,
             is_client_waiting=lambda: request.transport is not None,
         )

@@ -104,7 +104,12 @@ class Events:
 
 def _encode_event(decision_log_entry: Entry) -> bytes:
     name = "decision" if decision_log_entry.kind == "shares" else decision_log_entry.kind
-    return f"event: {name}\nid: {decision_log_entry.id}\n".encode() + b"data: " + msgspec.json.encode(decision_log_entry) + b"\n\n"
+    return (
+        f"event: {name}\nid: {decision_log_entry.id}\n".encode()
+        + b"data: "
+        + msgspec.json.encode(decision_log_entry)
+        + b"\n\n"
+    )
 
 
 async def _write(response: web.StreamResponse, data: bytes) -> None:

@@ -140,7 +140,7 @@ class FleetHandlers:
     async def services(self, request: web.Request) -> web.Response:
         """List the services, with one row for each traffic source."""
         search = request.query.get("find", "")
-        kind = _kind_of(request.query.get("from", ""))
+        kind = _parse_traffic_source_kind(request.query.get("from", ""))
         rows = await asyncio.to_thread(fleet.service_views, self._manager.plan, search, kind)
         return json_response(*paginate(request, rows, lambda row: f"{row['service']} {row['source']}"))
 
@@ -278,7 +278,7 @@ def _source_of(text: str | None, service_plan: ServicePlan) -> Source | None:
     return source
 
 
-def _kind_of(source_kind_text: str) -> SourceKind | None:
+def _parse_traffic_source_kind(source_kind_text: str) -> SourceKind | None:
     try:
         return SourceKind(source_kind_text) if source_kind_text else None
     except ValueError:

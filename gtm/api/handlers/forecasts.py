@@ -16,7 +16,7 @@ from gtm.control.demand.seeds import Seed
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
-from gtm.forecast.headroom import Headroom, headrooms
+from gtm.forecast.headroom import ServiceHeadroom, headrooms
 from gtm.forecast.models import predict
 from gtm.forecast.outlook import drain_warning, forecast_demand, steps_between
 from gtm.forecast.results import DemandForecast, DrainAdvice
@@ -127,7 +127,10 @@ def _query_duration_s(request: web.Request, default: str) -> float:
 
 
 def _drain_advice(
-    forecaster: DemandForecaster, service_headrooms: list[Headroom], cluster: str, drain_duration_s: float
+    forecaster: DemandForecaster,
+    service_headrooms: list[ServiceHeadroom],
+    cluster: str,
+    drain_duration_s: float,
 ) -> DrainAdvice:
     now_s = forecaster.clock()
     deadline = time.thread_time() + _DRAIN_ADVICE_S

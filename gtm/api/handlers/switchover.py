@@ -59,7 +59,7 @@ class Switches:
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
         world = self._manager.world
         store = self._manager.store
-        _validate_switch(body, world)
+        _validate_cluster_switchover(body, world)
         removed_ids = [
             name
             for name, override in sorted(world.overrides.items())
@@ -122,7 +122,7 @@ def _drain_override(cluster: str, body: Switch, owner: str, plan_time: float) ->
     )
 
 
-def _validate_switch(switchover_request: Switch, world: World) -> None:
+def _validate_cluster_switchover(switchover_request: Switch, world: World) -> None:
     if not switchover_request.dry_run:
         require_reason(switchover_request.reason)
     named = [*switchover_request.on, *switchover_request.off]

@@ -20,7 +20,7 @@ from gtm.control.demand.history_file import SEEDED, TOTAL, HistoryFile, SeriesNa
 from gtm.control.demand.seeds import copy_seeds, remove_expired_seeds
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
-from gtm.forecast.headroom import Headroom, headrooms
+from gtm.forecast.headroom import ServiceHeadroom, headrooms
 from gtm.forecast.models import Prediction, predict
 from gtm.forecast.outlook import fleet_overloads, overload_alert, source_fractions, steps_between
 from gtm.forecast.series import Series
@@ -224,7 +224,7 @@ class DemandForecaster:
         reported = {service for service in plan.services if offered_load(demand, service)}
         return reported | self._predictions.keys() | self._current_step[1].keys()
 
-    def _record(self, service_headrooms: list[Headroom], *, is_demand_reported: bool) -> None:
+    def _record(self, service_headrooms: list[ServiceHeadroom], *, is_demand_reported: bool) -> None:
         """Add one sample to the current step. Agents omit zero rates, so a missing known series is 0."""
         step, earlier_means = self._current_step
         current_step = step_at(self.clock())
@@ -262,7 +262,7 @@ class DemandForecaster:
             return step_at(now_s), None
         return step_at(now_s), predict(history, steps_between(now_s, now_s + ALERT_AHEAD_S))
 
-    def _assess(self, service_headrooms: list[Headroom]) -> _DemandAssessment:
+    def _assess(self, service_headrooms: list[ServiceHeadroom]) -> _DemandAssessment:
         assessment = _DemandAssessment()
         now_s = self.clock()
         predictions = self._predictions

@@ -22,7 +22,7 @@ from gtm.control.diagnostics.service_health import (
     impairment_problems,
     unhealthy_target_problems,
 )
-from gtm.health.quorum import Electorate, counted_witnesses, electorate, tally, witnesses_isolated_by
+from gtm.health.quorum import WitnessRoster, counted_witnesses, electorate, tally, witnesses_isolated_by
 from gtm.health.target_checks import undetected_live_loss_reason
 from gtm.health.target_quorum import target_voters
 from gtm.model.document import Cluster
@@ -268,7 +268,7 @@ def health(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     yield from unhealthy_target_problems(plan)
 
 
-def _has_failover_quorum(voters: Electorate, cluster_name: str, cluster: Cluster) -> bool:
+def _has_failover_quorum(voters: WitnessRoster, cluster_name: str, cluster: Cluster) -> bool:
     """Return whether the witnesses that can vote now would form a quorum if none reached the cluster."""
     counted = counted_witnesses(voters, cluster_name, cluster.site, cluster.spec.locality.region)
     return tally(

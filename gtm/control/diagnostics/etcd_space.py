@@ -22,7 +22,7 @@ class MonitorsDatabase(Protocol):
         ...
 
 
-def database_of(manager: object) -> Database | None:
+def etcd_database_of(manager: object) -> Database | None:
     """The process's latest measurement, if it has one."""
     return manager.database() if isinstance(manager, MonitorsDatabase) else None
 

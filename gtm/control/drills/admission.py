@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from gtm.control.drills.agent_orders import AllowedFaults, disallowed_faults
+from gtm.control.drills.agent_orders import AllowedFaultsByCluster, disallowed_faults
 from gtm.control.views.fleet import View
 from gtm.drill import safety_checks
 from gtm.drill.forecast import Forecast, drill_baseline, forecast_from, serving_clusters
@@ -36,7 +36,7 @@ def assess_drill(
     world: World,
     plan: RoutingPlan,
     spec: DrillPlanSpec,
-    allowed_faults: AllowedFaults,
+    allowed_faults: AllowedFaultsByCluster,
     *,
     etcd_connected: bool,
     is_lab: bool,
@@ -50,7 +50,7 @@ def assess_drill(
         staleness_errors.append("etcd is unreachable, so the state may be out of date")
     baseline = drill_baseline(world)
     assessment = None
-    for candidate in _random_candidates(world, spec):
+    for candidate in _random_cluster_candidates(world, spec):
         forecast = forecast_from(baseline, candidate, is_lab=is_lab)
         disallowed = disallowed_faults(world, candidate, allowed_faults, is_lab=is_lab)
         fleet_wide_errors = (*staleness_errors, *safety_checks.check_failback_done(forecast))
@@ -71,7 +71,7 @@ def assess_drill(
     return assessment
 
 
-def _random_candidates(world: World, spec: DrillPlanSpec) -> Sequence[DrillPlanSpec]:
+def _random_cluster_candidates(world: World, spec: DrillPlanSpec) -> Sequence[DrillPlanSpec]:
     """Return one copy of the scenario for each candidate cluster, in random order."""
     if RANDOM not in spec.clusters:
         return [spec]

@@ -33,7 +33,7 @@ _REPLY_TIMEOUT_S = 10.0
 _POLL_S = 0.1
 _MAX_AGENTS = 100
 """The maximum number of agents for one fault, because etcd allows 128 changes per transaction."""
-AllowedFaults = Mapping[str, Sequence[str]]
+AllowedFaultsByCluster = Mapping[str, Sequence[str]]
 """The faults that each cluster's agent allows."""
 
 
@@ -43,7 +43,7 @@ class DrillOrders:
     def __init__(self, manager: Manager) -> None:
         self._manager = manager
 
-    async def allowed_faults(self, spec: DrillPlanSpec, *, is_lab: bool) -> AllowedFaults:
+    async def allowed_faults(self, spec: DrillPlanSpec, *, is_lab: bool) -> AllowedFaultsByCluster:
         """Return the faults that each agent allows, or nothing if the scenario needs no agent."""
         if not any(agent_fault_name(action.provider, in_lab=is_lab) for action in spec.method):
             return {}
@@ -107,7 +107,7 @@ class DrillOrders:
 
 
 def disallowed_faults(
-    world: World, spec: DrillPlanSpec, allowed_faults: AllowedFaults, *, is_lab: bool
+    world: World, spec: DrillPlanSpec, allowed_faults: AllowedFaultsByCluster, *, is_lab: bool
 ) -> list[str]:
     """Return an error for each fault that neither a lab nor an agent would inject."""
     errors: list[str] = []

@@ -86,10 +86,10 @@ class RolloutRepository:
             plan = manager.plan
             rollout = self._resource(world)
             # The checks read `world`, so it must include every change that the caller has already made.
-            compares = [await self._require_loaded(world, keys.document(self._key))]
+            compares = [await self._require_up_to_date(world, keys.document(self._key))]
             if rollout is None:
                 raise self._not_found()
-            compares.append(await self._require_loaded(world, keys.rollout(rollout.service)))
+            compares.append(await self._require_up_to_date(world, keys.rollout(rollout.service)))
             if errors := start_errors(world, rollout):
                 raise ConfigError([f"{self._key}: {error}" for error in errors])
             record = commands.start(
@@ -223,7 +223,7 @@ class RolloutRepository:
         no_drill_compare = await require_no_drill(store, self._manager.world.clock)
         return [no_drill_compare, *await transactions.require_unlocked(store, actor)]
 
-    async def _require_loaded(self, world: World, store_key: str) -> Compare:
+    async def _require_up_to_date(self, world: World, store_key: str) -> Compare:
         """Return the compare that keeps `store_key` unchanged.
 
         Raises StaleWrite if `world` is behind on it.

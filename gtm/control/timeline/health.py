@@ -174,7 +174,7 @@ def _continued_event(draft: TimelineUpdate, notification: Message, at_s: float) 
     earlier = _latest_event(draft, notification.type, notification.cluster, notification.services)
     opposite_topic = _UNDONE_BY.get(notification.type) or _TOPICS[notification.type].undoes_topic
     opposite_event = _latest_event(draft, opposite_topic, notification.cluster, notification.services)
-    if earlier and _covers(earlier, notification.services):
+    if earlier and _includes_all_services(earlier, notification.services):
         if opposite_event is None or opposite_event.started_s < earlier.started_s:
             if at_s < earlier.updated_s + RELAPSE_S:
                 return earlier
@@ -194,7 +194,7 @@ def _is_relapse(notification: Message, earlier_event: StoredEvent) -> bool:
     return notification.type in _UNDONE_BY and 2 * len(notification.services) >= len(earlier_event.services)
 
 
-def _covers(event: StoredEvent, services: Collection[str]) -> bool:
+def _includes_all_services(event: StoredEvent, services: Collection[str]) -> bool:
     return len(event.services) > MAX_SERVICES or set(services) <= set(event.services)
 
 

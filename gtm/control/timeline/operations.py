@@ -68,7 +68,7 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
     outcome: str = ""
     """How the drill ended."""
 
-    def with_reason(self, sentence: str) -> str:
+    def append_reason_to(self, sentence: str) -> str:
         return f"{sentence}: {self.why}" if self.why else sentence
 
 
@@ -96,7 +96,7 @@ def record_audit(
             _record_override(draft, record, override_id, world.overrides.get(override_id))
             active_override_ids.add(override_id)
         elif override_id in active_override_ids:
-            text = record.with_reason(f"{record.who} removed the override")
+            text = record.append_reason_to(f"{record.who} removed the override")
             _end_override(draft, override_id, record.wall_time_s, text, "removed")
             active_override_ids.remove(override_id)
     return True
@@ -168,7 +168,7 @@ def _record_apply(draft: TimelineUpdate, record: AuditRecord) -> None:
     event = draft.event(source_id, EventKind.APPLY, record.wall_time_s, names if kinds == {"Cluster"} else ())
     event = event.with_added_services(names if kinds == {"GlobalService"} else ())
     subject = record.documents[0] if count == 1 else f"{count} resources"
-    summary = record.with_reason(f"{record.who} {_APPLY_VERBS.get(record.action, 'changed')} {subject}")
+    summary = record.append_reason_to(f"{record.who} {_APPLY_VERBS.get(record.action, 'changed')} {subject}")
     written_count = len(record.documents) - len(record.deleted) if count == len(resources) else count
     steps = [
         f"{name} was {'written' if index < written_count else 'deleted'}"
@@ -202,7 +202,7 @@ def _record_override(
     if override and override.service:
         event = event.with_added_services([override.service])
         sentence = f"{sentence} for {override.service}"
-    steps = [record.with_reason(sentence)]
+    steps = [record.append_reason_to(sentence)]
     if override and override.expires_at is not None:
         lifetime_s = round(override.expires_at - override.created_at, 3)
         steps.append(f"It was set to expire after {render_duration(lifetime_s)}")
@@ -224,8 +224,6 @@ def _record_drill(draft: TimelineUpdate, record: AuditRecord, drill_run: State) 
     if record.action == "refuse-drill":
         summary = f'The scheduled drill "{drill_run.title}" was rejected'
     elif record.outcome:
-        summary = (
-            f'The drill "{drill_run.title}" by {drill_run.owner} ended with the result {record.outcome}'
-        )
+        summary = f'The drill "{drill_run.title}" by {drill_run.owner} ended with the result {record.outcome}'
     is_automatic = record.action in ("drill-phase", "end-drill")
-    draft.save(event, record.wall_time_s, [text if is_automatic else record.with_reason(text)], summary)
+    draft.save(event, record.wall_time_s, [text if is_automatic else record.append_reason_to(text)], summary)

@@ -18,7 +18,7 @@ from gtm.drill.records import State, state_key
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.notify.conditions import ConditionChanges
-from gtm.notify.records import decode, pack, unpack
+from gtm.notify.records import decode, pack_condition_changes, unpack_condition_changes
 from gtm.store.protocol import Compare, Delete, Put, Store
 from gtm.store.ranges import read_entry
 
@@ -61,7 +61,7 @@ class TimelineRecorder:
         head = stored.head or TimelineHead(
             position=world.position,
             audit_sequence=max(0, last_sequence - _AUDIT_BACKFILL),
-            changes=pack(ConditionChanges(plan_time=world.clock)),
+            changes=pack_condition_changes(ConditionChanges(plan_time=world.clock)),
         )
         if head.audit_sequence > last_sequence:  # the audit log was deleted, and its numbers start again
             head = replace(head, audit_sequence=0)
@@ -117,7 +117,7 @@ def _operations(
     """Return the next transaction, which is empty if nothing is new. Pure."""
     draft = TimelineUpdate(stored_timeline.events_by_id, now_s, world.clock)
     changes = record_changes(
-        draft, unpack(head.changes), world, plan, is_backfill=stored_timeline.head is None
+        draft, unpack_condition_changes(head.changes), world, plan, is_backfill=stored_timeline.head is None
     )
     stages = record_stages(draft, head.stages, world)
     rollouts = record_rollouts(draft, head.rollouts, world)
@@ -132,7 +132,7 @@ def _operations(
     head = replace(
         head,
         audit_sequence=sequence,
-        changes=pack(changes),
+        changes=pack_condition_changes(changes),
         stages=stages,
         overrides=tuple(sorted(overrides)),
         rollouts=rollouts,

@@ -8,7 +8,7 @@ import msgspec
 
 from gtm.control.timeline.events import StoredEvent
 from gtm.model.ids import Position
-from gtm.notify.records import StoredChanges, decode
+from gtm.notify.records import StoredConditionChanges, decode
 from gtm.store import keys
 from gtm.store.protocol import Entry, Store
 from gtm.store.ranges import read_values
@@ -24,7 +24,7 @@ class TimelineHead(msgspec.Struct, frozen=True, kw_only=True):
     """The state that was last recorded. A manager with an older state records nothing."""
     audit_sequence: int
     """The number of the last audit record that the timeline has processed."""
-    changes: StoredChanges
+    changes: StoredConditionChanges
     """The packed state of the condition changes that have been recorded so far."""
     stages: dict[str, str] = {}
     """The last recorded sentence of each stage that a cluster is in, by `<stage> <cluster>`."""

@@ -16,7 +16,7 @@ from typing import Protocol, runtime_checkable
 from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
 from gtm.control.demand.forecaster import forecaster_of
-from gtm.control.diagnostics.etcd_space import database_of, etcd_shortage
+from gtm.control.diagnostics.etcd_space import etcd_database_of, etcd_shortage
 from gtm.control.diagnostics.service_health import services_failing_open
 from gtm.control.manager_protocol import Manager
 from gtm.control.views.local_answers import local_answers_of
@@ -110,7 +110,7 @@ class IncidentTracker:
             state_age_s=round(manager.state_age_s()),
             is_etcd_connected=manager.connected,
             has_loaded_state=manager.ready,
-            etcd_shortage=etcd_shortage(database or database_of(manager)),
+            etcd_shortage=etcd_shortage(database or etcd_database_of(manager)),
             errors=manager.faults(),
             forecast_alerts=forecaster.alerts if forecaster else (),
             answers_differing_from_plan=local_answers_of(manager),

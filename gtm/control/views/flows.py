@@ -12,7 +12,7 @@ import msgspec
 from gtm.incidents import figures
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.routing.inputs.demand import Demand, demand_of, offered_load
+from gtm.routing.inputs.demand import DemandByCluster, demand_of, offered_load
 
 
 class Flow(msgspec.Struct, frozen=True, kw_only=True):
@@ -96,7 +96,7 @@ class _PlannedFlow(msgspec.Struct):
 
 
 def _arrivals_by_source(
-    demand: Demand, services: set[str], silent_clusters: figures.SilentClusters
+    demand: DemandByCluster, services: set[str], silent_clusters: figures.SilentClusters
 ) -> dict[str, dict[str, float]]:
     """Return each client locality's percentages by the cluster whose public listener received them."""
     by_source = defaultdict[str, list[dict[str, float]]](list)

@@ -7,19 +7,19 @@ from gtm.control.manager_protocol import Manager
 from gtm.incidents.dns import local_answer_incident, local_answers_by_node
 from gtm.incidents.facts import ProcessFacts
 from gtm.incidents.wording import alert_text
-from gtm.model.vote import LocalAnswer
+from gtm.model.vote import DroppedDnsAddresses
 
 
 @runtime_checkable
 class AnswersLocally(Protocol):
     """A process that may narrow its DNS answers."""
 
-    def local_answers(self) -> tuple[LocalAnswer, ...]:
+    def local_answers(self) -> tuple[DroppedDnsAddresses, ...]:
         """Return how its answers differ from the plan."""
         ...
 
 
-def local_answers_of(manager: object) -> tuple[LocalAnswer, ...] | None:
+def local_answers_of(manager: object) -> tuple[DroppedDnsAddresses, ...] | None:
     """Return the process's own deviations, or None if it does not answer DNS queries."""
     return manager.local_answers() if isinstance(manager, AnswersLocally) else None
 

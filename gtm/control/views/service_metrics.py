@@ -16,7 +16,7 @@ from gtm.incidents import figures
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.world import World
-from gtm.routing.inputs.demand import Demand, changed_services, demand_of, offered_load
+from gtm.routing.inputs.demand import DemandByCluster, changed_services, demand_of, offered_load
 
 MAX_PAIRS = 5000
 """The most (service, cluster) pairs with series of their own. Every service gets an equal part."""
@@ -52,7 +52,7 @@ class ServiceMetrics:
     def __init__(self, max_service_cluster_pairs: int = MAX_PAIRS) -> None:
         self._max_pairs = max_service_cluster_pairs
         self._lock = asyncio.Lock()
-        self._demand: Demand = {}
+        self._demand: DemandByCluster = {}
         self._fleet_cache_key: object = None
         self._rendered_by_service: dict[str, _RenderedMetrics] = {}
         self.render_count = 0
@@ -99,7 +99,7 @@ def _samples(
     world: World,
     key: ServiceKey,
     service: ServicePlan,
-    demand: Demand,
+    demand: DemandByCluster,
     silent_clusters: figures.SilentClusters,
     max_clusters: int,
 ) -> Iterator[tuple[GaugeMetricFamily, str, float]]:

@@ -16,7 +16,7 @@ from gtm.control.views.sampling import sampling
 from gtm.incidents import figures
 from gtm.model.plan import RoutingPlan, SourceKind
 from gtm.model.world import World
-from gtm.routing.inputs.demand import Demand, demand_of
+from gtm.routing.inputs.demand import DemandByCluster, demand_of
 
 EVERY_S = 30.0
 MAX_SAMPLES = 120
@@ -59,7 +59,7 @@ class Samples:
         self._count = 0
         self._rings: dict[_Key, bytearray] = {}
 
-    def add(self, at_s: float, plan: RoutingPlan, demand: Demand) -> None:
+    def add(self, at_s: float, plan: RoutingPlan, demand: DemandByCluster) -> None:
         slot = self._count % MAX_SAMPLES
         for ring in self._rings.values():
             ring[slot] = 0
@@ -120,7 +120,7 @@ class ShareHistory:
     def __init__(self, manager: Manager) -> None:
         self._manager = manager
         self._samples = Samples()
-        self._demand: Demand = {}
+        self._demand: DemandByCluster = {}
 
     def of(self, service: str, traffic_source: str = "") -> Past:
         return self._samples.of(service, traffic_source)

@@ -16,7 +16,7 @@ RETENTION_S = 86_400
 MAX_POINTS = 500_000
 STEPS = 180
 """The number of steps into which a time range is divided."""
-Values = Sequence[float | None]
+MetricValues = Sequence[float | None]
 
 
 class NamedSeries(msgspec.Struct, frozen=True, kw_only=True):
@@ -41,7 +41,11 @@ class SeriesStore:
     """Groups of named series that have the same `metric_names`. Reads keep the spikes of the peak metrics."""
 
     def __init__(
-        self, metric_names: Sequence[str], *, peak_metrics: Collection[str] = (), max_total_points: int = MAX_POINTS
+        self,
+        metric_names: Sequence[str],
+        *,
+        peak_metrics: Collection[str] = (),
+        max_total_points: int = MAX_POINTS,
     ) -> None:
         self._metrics = metric_names
         self._peak_metrics = peak_metrics
@@ -53,7 +57,7 @@ class SeriesStore:
         self._series_count = 0
         self.point_count = 0
 
-    def record(self, at_s: float, series_group: str, values_by_series: Mapping[str, Values]) -> None:
+    def record(self, at_s: float, series_group: str, values_by_series: Mapping[str, MetricValues]) -> None:
         """Set the current values of a group. Its other series have no data from now on."""
         self._latest = at_s = max(at_s, self._latest)  # the wall clock can be set back
         if self._since == -math.inf:
@@ -98,9 +102,11 @@ class SeriesStore:
         ]
         return TimeSeries(at_s=times, series=[series for series in resampled if _has_data(series)])
 
-    def _pack(self, at_s: float, metric_values: Values) -> bytes:
+    def _pack(self, at_s: float, metric_values: MetricValues) -> bytes:
         numbers = (math.nan if value is None else min(value, 1e30) for value in metric_values)
-        return self._point_struct.pack(at_s, *numbers, *[math.nan] * (len(self._metrics) - len(metric_values)))
+        return self._point_struct.pack(
+            at_s, *numbers, *[math.nan] * (len(self._metrics) - len(metric_values))
+        )
 
     def _resample(
         self, packed_points: bytearray, sample_times_s: Sequence[float], step_s: float

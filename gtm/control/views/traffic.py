@@ -19,7 +19,7 @@ from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.report import LocalityHealth
 from gtm.model.signals import Signal, latency_quantile_ms, merge_latency
 from gtm.model.world import World
-from gtm.routing.inputs.demand import Demand, changed_services, demand_of, offered_load
+from gtm.routing.inputs.demand import DemandByCluster, changed_services, demand_of, offered_load
 
 Health = Literal["down", "impaired", "failing", "recovering", "degraded", "healthy"]
 FAILING_RATIO = 0.05
@@ -143,8 +143,8 @@ class TrafficTable:
     def __init__(self) -> None:
         self._world = World()
         self._plans = dict[str, ServicePlan]()
-        self._demand: Demand = {}
-        self._demand_in_effect: Demand = {}
+        self._demand: DemandByCluster = {}
+        self._demand_in_effect: DemandByCluster = {}
         self._silent_clusters = figures.SilentClusters()
         self._reporting_agents = self._unreachable_clusters = frozenset[str]()
         self._summaries: dict[str, ServiceSummary] = {}
@@ -248,7 +248,11 @@ class TrafficTable:
         silent = self._silent_clusters
         healthy, total = figures.endpoint_counts(plan, silent)
         # A STALE cluster still gets traffic, so a silent agent does not make a service down.
-        is_up = any(counts.healthy for cluster, counts in plan.clusters.items() if cluster not in silent.lost_by_quorum)
+        is_up = any(
+            counts.healthy
+            for cluster, counts in plan.clusters.items()
+            if cluster not in silent.lost_by_quorum
+        )
         causes: dict[Health, list[str]] = {
             "impaired": _impaired_clusters(plan, ImpairmentState.IMPAIRED),
             "failing": [cluster for cluster, signal in signals.items() if _is_failing(signal)],

@@ -27,7 +27,7 @@ RECOVER_EVERY_S = 5.0
 _VISIBLE_WITHIN_S = 20.0
 _AUDITED_NAME_BYTES = 500_000
 
-Check = Callable[[audit_log.AuditLogHead], Awaitable[None]]
+AuditHeadCheck = Callable[[audit_log.AuditLogHead], Awaitable[None]]
 """Runs before each attempt to append to the audit log. Raises StaleWrite to stop the change."""
 
 _log = structlog.get_logger()
@@ -37,7 +37,7 @@ async def write_bulk(
     store: Store,
     writes: Sequence[Write],
     previous_values: Sequence[UndoEntry],
-    commit: Callable[[StagedChange, Check], Awaitable[object]],
+    commit: Callable[[StagedChange, AuditHeadCheck], Awaitable[object]],
     *,
     deletion_approver_and_reason: tuple[str, str] | None,
     on_progress: Progress,

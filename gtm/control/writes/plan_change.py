@@ -113,9 +113,9 @@ def _drain_warnings(stored_world: World, new_world: World) -> list[Finding]:
     """Only a fleet with gateways loads Envoy's API."""
     if not stored_world.gateways:
         return []
-    from gtm.xds.listener_changes import drain_warnings
+    from gtm.xds.listener_changes import listener_replacement_warnings
 
-    return drain_warnings(stored_world, new_world)
+    return listener_replacement_warnings(stored_world, new_world)
 
 
 def with_changes_applied(

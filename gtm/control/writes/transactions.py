@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from gtm.control.writes import audit_log, audit_store
-from gtm.control.writes.bulk import Check, audited_names, write_bulk
+from gtm.control.writes.bulk import AuditHeadCheck, audited_names, write_bulk
 from gtm.model.document import Cluster, Document, GlobalService
 from gtm.model.errors import ConfigError, GuardRefused, RecordError, StaleWrite
 from gtm.model.ids import DocumentKey
@@ -219,7 +219,7 @@ async def write_documents(
             if not writes:
                 raise
 
-    async def commit_staged(staged: StagedChange, check_before_attempt: Check) -> Committed:
+    async def commit_staged(staged: StagedChange, check_before_attempt: AuditHeadCheck) -> Committed:
         body = {
             "documents": audited_names(names),
             "deleted": audited_names(deleted_keys),
@@ -230,7 +230,9 @@ async def write_documents(
         }
         compares = [*staged.commit_compares, *other_compares]
         puts = [*staged.commit_operations, *other_puts]
-        return await commit(store, world, compares, puts, actor, audit_action, body, check_before_attempt=check_before_attempt)
+        return await commit(
+            store, world, compares, puts, actor, audit_action, body, check_before_attempt=check_before_attempt
+        )
 
     confirm_as = (actor.name, actor.reason) if confirm_deletion else None
     return await write_bulk(
@@ -434,7 +436,7 @@ async def commit(
     audit_action: str,
     audit_details: Mapping[str, object],
     *,
-    check_before_attempt: Check | None = None,
+    check_before_attempt: AuditHeadCheck | None = None,
 ) -> Committed:
     """Commit a change and its audit record in one transaction. Raises what `Store.commit` raises."""
     body = {

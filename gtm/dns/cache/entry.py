@@ -23,7 +23,7 @@ QueryLabels = tuple[int, int, str, str]
 """Metric labels: query type, RCODE, decision, and the cluster and reason joined by a space (or empty)."""
 
 
-class AnswerDecision(StrEnum):
+class AnswerCategory(StrEnum):
     """The kind of answer that a query got: the `decision` label of gtm_dns_queries_total."""
 
     STEERED = "steered"
@@ -94,7 +94,7 @@ class CacheEntry:
     transport: str
     rcode: int
     qtype: int
-    decision: AnswerDecision
+    decision: AnswerCategory
     is_steered: bool
     locality_index: int
     ede_option_encodings: tuple[bytes, ...] = ()
@@ -123,7 +123,7 @@ _LABELED_META_TYPES = frozenset((251, 252, 255))
 """The types above 65 that get their own metric label: IXFR, AXFR and ANY."""
 
 
-def query_labels(qtype: int, rcode: int, decision: AnswerDecision, cluster_and_reason: str) -> QueryLabels:
+def query_labels(qtype: int, rcode: int, decision: AnswerCategory, cluster_and_reason: str) -> QueryLabels:
     """Return the metric labels for a response. Rare query types share one label."""
     return qtype if qtype <= 65 or qtype in _LABELED_META_TYPES else 0, rcode, decision, cluster_and_reason
 
@@ -174,22 +174,22 @@ def to_native_entry(
     )
 
 
-def decision_of(response: Response) -> AnswerDecision:
+def decision_of(response: Response) -> AnswerCategory:
     """Classify a response for the query metrics."""
     result = response.lookup_result
     if result is None:
-        return AnswerDecision.REFUSED if response.rcode == Rcode.REFUSED else AnswerDecision.ERROR
+        return AnswerCategory.REFUSED if response.rcode == Rcode.REFUSED else AnswerCategory.ERROR
     if result.rcode == Rcode.NXDOMAIN:
-        return AnswerDecision.NXDOMAIN
+        return AnswerCategory.NXDOMAIN
     if result.selection is not None:
-        return AnswerDecision.STEERED
+        return AnswerCategory.STEERED
     if not result.authoritative:
-        return AnswerDecision.REFERRAL
-    return AnswerDecision.STATIC if result.answer else AnswerDecision.NODATA
+        return AnswerCategory.REFERRAL
+    return AnswerCategory.STATIC if result.answer else AnswerCategory.NODATA
 
 
-def with_fallback_decision(decision: AnswerDecision, cluster_and_reason: str) -> AnswerDecision:
+def with_fallback_decision(decision: AnswerCategory, cluster_and_reason: str) -> AnswerCategory:
     """Return FALLBACK for an answer steered to the fallback addresses, otherwise `decision`."""
-    if decision == AnswerDecision.STEERED and cluster_and_reason.partition(" ")[0] == FALLBACK:
-        return AnswerDecision.FALLBACK
+    if decision == AnswerCategory.STEERED and cluster_and_reason.partition(" ")[0] == FALLBACK:
+        return AnswerCategory.FALLBACK
     return decision

@@ -6,7 +6,7 @@ no EDNS options and a definitely negative answer. Its responses match gtm.dns.an
 """
 
 from gtm.dns.answer_table.table import AnswerTable, Node, ZoneTable
-from gtm.dns.cache.entry import AnswerDecision
+from gtm.dns.cache.entry import AnswerCategory
 from gtm.dns.cache.fast_denial import SignedDenials
 from gtm.dns.dnssec.signer import Signer
 from gtm.dns.protocol.edns import UDP_SIZE
@@ -24,7 +24,7 @@ _PROOF_TYPES = frozenset((46, 47))
 """RRSIG and NSEC. A query for these types gets the proof itself as its answer."""
 
 
-NegativeResponse = tuple[bytes, Rcode, int, AnswerDecision]
+NegativeResponse = tuple[bytes, Rcode, int, AnswerCategory]
 """The response, RCODE, query type and decision. The decision may differ from the RCODE (RFC 9824)."""
 
 
@@ -94,7 +94,7 @@ class NegativeResponder:
             start += 1 + length
             if length > 63 or start > origin_offset:
                 return None
-        if self._has_redirects(name[origin_offset:], zone) and _is_redirected(
+        if self._has_delegation_or_dname(name[origin_offset:], zone) and _is_under_delegation_or_dname(
             nodes, name, start, origin_offset
         ):
             return None
@@ -139,13 +139,15 @@ class NegativeResponder:
         ):
             return None
         is_truncated = denial[0][2] & 0x02
-        return *denial, qtype, AnswerDecision.ERROR if is_truncated else AnswerDecision.NXDOMAIN
+        return *denial, qtype, AnswerCategory.ERROR if is_truncated else AnswerCategory.NXDOMAIN
 
-    def _has_redirects(self, origin: bytes, zone: ZoneTable) -> bool:
+    def _has_delegation_or_dname(self, origin: bytes, zone: ZoneTable) -> bool:
         """Return whether the zone has any delegation or DNAME. The result is cached."""
         has_redirects = self._redirects_by_origin.get(origin)
         if has_redirects is None:
-            has_redirects = self._redirects_by_origin[origin] = any(map(_redirects, zone.nodes.values()))
+            has_redirects = self._redirects_by_origin[origin] = any(
+                map(_is_delegation_or_dname, zone.nodes.values())
+            )
         return has_redirects
 
     def _find_zone(self, name: bytes) -> ZoneTable | None:
@@ -211,20 +213,20 @@ class NegativeResponder:
             return None
         flags = bytes((0x84 | (query[2] & 1), (query[3] & 0x10) | rcode))
         counts = b"\0\1\0\0\0\1\0\1" if opt else b"\0\1\0\0\0\1\0\0"
-        decision = AnswerDecision.NODATA if rcode == Rcode.NOERROR else AnswerDecision.NXDOMAIN
+        decision = AnswerCategory.NODATA if rcode == Rcode.NOERROR else AnswerCategory.NXDOMAIN
         return query[:2] + flags + counts + query[12:question_end] + section + opt, rcode, qtype, decision
 
 
-def _redirects(node: Node) -> bool:
+def _is_delegation_or_dname(node: Node) -> bool:
     return node.cut or Type.DNAME in node.sets
 
 
-def _is_redirected(
+def _is_under_delegation_or_dname(
     nodes: dict[bytes, Node], lower_qname: bytes, encloser_offset: int, origin_offset_in_qname: int
 ) -> bool:
     """Return whether there is a delegation or DNAME at or above the closest encloser."""
     while encloser_offset <= origin_offset_in_qname:
-        if _redirects(nodes[lower_qname[encloser_offset:]]):
+        if _is_delegation_or_dname(nodes[lower_qname[encloser_offset:]]):
             return True
         encloser_offset += 1 + lower_qname[encloser_offset]
     return False

@@ -13,7 +13,7 @@ from gtm.dns.answer import Response, Secrets, respond
 from gtm.dns.answer_table.steering import VariantCycle, static_cycle
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.cache.entry import (
-    AnswerDecision,
+    AnswerCategory,
     CacheEntry,
     CachePool,
     FrontCache,
@@ -66,7 +66,7 @@ class ResponseCache:
         self._secrets = secrets
         self._pick_cycle_start = pick_cycle_start
         self._counters: dict[QueryLabels, QueryCounter] = {}
-        self._negative_counters: dict[tuple[int, int, AnswerDecision], QueryCounter] = {}
+        self._negative_counters: dict[tuple[int, int, AnswerCategory], QueryCounter] = {}
         self._rotations: dict[RotationKey, tuple[VariantCycle, Callable[[], int]]] = {}
         self.dropped = 0
         self.now = 0.0
@@ -362,14 +362,14 @@ class ResponseCache:
         """Create an entry with a single variant."""
         return CacheEntry(
             next_variant_index=_ALWAYS_FIRST,
-            variants=[(response_wire[2:], self._counter(qtype, Rcode.NOERROR, AnswerDecision.STATIC, ""))],
+            variants=[(response_wire[2:], self._counter(qtype, Rcode.NOERROR, AnswerCategory.STATIC, ""))],
             cycle=_SINGLE_VARIANT_CYCLE,
             normalized_query=normalized_query,
             client=client,
             transport=transport,
             rcode=Rcode.NOERROR,
             qtype=qtype,
-            decision=AnswerDecision.STATIC,
+            decision=AnswerCategory.STATIC,
             is_steered=False,
             locality_index=locality_index,
         )
@@ -460,17 +460,17 @@ class ResponseCache:
         )
 
     def _counter(
-        self, qtype: int, rcode: int, decision: AnswerDecision, cluster_and_reason: str
+        self, qtype: int, rcode: int, decision: AnswerCategory, cluster_and_reason: str
     ) -> QueryCounter:
         return self._counters.setdefault(query_labels(qtype, rcode, decision, cluster_and_reason), [0])
 
-    def _count(self, qtype: int, rcode: int, decision: AnswerDecision, cluster_and_reason: str = "") -> None:
+    def _count(self, qtype: int, rcode: int, decision: AnswerCategory, cluster_and_reason: str = "") -> None:
         self._counter(qtype, rcode, decision, cluster_and_reason)[0] += 1
 
     def count_transfer(self, query: bytes) -> None:
         """Count a zone transfer, which gtm.dns.transfer answers."""
         qname_end = query.find(b"\0", 12) + 1
-        self._count((query[qname_end] << 8) | query[qname_end + 1], Rcode.NOERROR, AnswerDecision.STATIC)
+        self._count((query[qname_end] << 8) | query[qname_end + 1], Rcode.NOERROR, AnswerCategory.STATIC)
 
     def counts(self) -> Iterator[tuple[QueryLabels, int]]:
         """Yield query counts by type, RCODE, decision and cluster. The counts survive table changes."""

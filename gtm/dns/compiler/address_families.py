@@ -13,7 +13,7 @@ from gtm.dns.protocol.message import Type
 from gtm.model.plan import Route
 from gtm.model.reason import Reason
 
-ClusterRecords = Mapping[str, Mapping[int, tuple[bytes, ...]]]
+ClusterRecordsByType = Mapping[str, Mapping[int, tuple[bytes, ...]]]
 """The RDATA that each cluster can be answered with, by type: A, AAAA and CNAME."""
 
 Weights = Mapping[str, int]
@@ -24,7 +24,7 @@ _RAMP_REASONS = (Reason.RAMPING, Reason.DRAINING, Reason.IMPAIRED, Reason.COMPAR
 
 
 def family_weights(
-    weights: Weights, records: ClusterRecords, route: Route | None, *, answers_partial_family: bool
+    weights: Weights, records: ClusterRecordsByType, route: Route | None, *, answers_partial_family: bool
 ) -> dict[int, Weights]:
     """Return the weights of the clusters that answer each family.
 
@@ -57,7 +57,7 @@ def family_weights(
 
 def fail_over_families(
     weights: Weights,
-    records: ClusterRecords,
+    records: ClusterRecordsByType,
     failed_rtype_by_cluster: Mapping[str, int],
     route: Route,
     settings: ServiceDns,
@@ -106,7 +106,7 @@ def _without_clusters(
 def partial_family_warnings(
     route_weights: Sequence[Weights],
     family_weights_per_route: Sequence[Mapping[int, Weights]],
-    records: ClusterRecords,
+    records: ClusterRecordsByType,
 ) -> list[str]:
     """Describe each family that only some clusters of a route have.
 

@@ -71,18 +71,18 @@ def endpoint_records(owner_name: bytes, service: ServiceDns) -> Iterator[tuple[b
         address = ip_address(endpoint.address)
         rtype = int(Type.A if address.version == 4 else Type.AAAA)
         addresses[owner_name, rtype][address.packed] = None
-        name = _label(endpoint.hostname) + _label(endpoint.cluster) + owner_name
+        name = _label_to_wire(endpoint.hostname) + _label_to_wire(endpoint.cluster) + owner_name
         if len(name) <= MAX_NAME:
             addresses[name, rtype][address.packed] = None
             targets[name] = None
     for (owner, rtype), packed in addresses.items():
         yield owner, rtype, Records(service.ttl, tuple(packed))
     for port_name, port in service.ports:
-        owner = _label(f"_{port_name}") + b"\x04_tcp" + owner_name
+        owner = _label_to_wire(f"_{port_name}") + b"\x04_tcp" + owner_name
         if targets and len(port_name) < 63 and len(owner) <= MAX_NAME:
             rdatas = tuple(_SRV_HEADER.pack(0, 0, port) + target for target in targets)
             yield owner, int(Type.SRV), Records(service.ttl, rdatas)
 
 
-def _label(text: str) -> bytes:
+def _label_to_wire(text: str) -> bytes:
     return bytes((len(text),)) + text.lower().encode()

@@ -24,7 +24,7 @@ from gtm.dns.answer_table.steering import FALLBACK, Shares, SteeredSet, reduce_w
 from gtm.dns.answer_table.table import encode_families
 from gtm.dns.compiler.address_families import (
     FAMILIES,
-    ClusterRecords,
+    ClusterRecordsByType,
     Weights,
     fail_over_families,
     family_weights,
@@ -261,7 +261,7 @@ def _family_sets(
     template_set: SteeredSet,
     routes: _Routes,
     family_weights_per_route: Sequence[Mapping[int, Weights]],
-    records: ClusterRecords,
+    records: ClusterRecordsByType,
 ) -> dict[int, SteeredSet]:
     sets: dict[int, SteeredSet] = {}
     with_shares = template_set
@@ -278,7 +278,10 @@ def _family_sets(
 
 
 def _cname_set(
-    template_set: SteeredSet, routes: _Routes, weights_by_locality: Sequence[Weights], records: ClusterRecords
+    template_set: SteeredSet,
+    routes: _Routes,
+    weights_by_locality: Sequence[Weights],
+    records: ClusterRecordsByType,
 ) -> dict[int, SteeredSet]:
     """Return the CNAME set, with shares only for the localities where a CNAME target has one."""
     cname_weights: list[Weights] = []
@@ -314,7 +317,7 @@ def _replace_cnames(
     return ttls
 
 
-def _first_fallback(route: Route, records: ClusterRecords) -> Weights:
+def _first_fallback(route: Route, records: ClusterRecordsByType) -> Weights:
     """Return the weights for a route whose CNAME targets cannot be answered: the next cluster that can."""
     names = (*(fallback.cluster for fallback in route.fallbacks), FALLBACK)
     return next(({name: 1} for name in names if records.get(name)), {})

@@ -19,8 +19,8 @@ from gtm.model.errors import ConfigError
 class RolloverDelays:
     """Rollover delays in seconds.
 
-    `key_file_distribution_s` is the time to distribute key files. The TTLs are those of the DNSKEY RRset, any record
-    in the zone and the parent's DS. `margin_s` covers secondary lag and clock skew.
+    `key_file_distribution_s` is the time to distribute key files. The TTLs are those of the DNSKEY RRset, any
+    record in the zone and the parent's DS. `margin_s` covers secondary lag and clock skew.
     """
 
     key_file_distribution_s: int = 3600

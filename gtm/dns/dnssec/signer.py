@@ -78,7 +78,7 @@ class SigningBudget:
         self._tokens -= cost
 
 
-class _Pool:
+class _SignaturePool:
     """A two-generation signature cache that keeps recently used entries."""
 
     __slots__ = ("_old", "_young")
@@ -107,7 +107,7 @@ class SignatureCache:
     __slots__ = ("_existing_names", "_nonexistent_names", "created_count", "hit_count")
 
     def __init__(self) -> None:
-        self._existing_names, self._nonexistent_names = _Pool(), _Pool()
+        self._existing_names, self._nonexistent_names = _SignaturePool(), _SignaturePool()
         self.created_count = self.hit_count = 0
 
     def get(self, cache_key: bytes, *, is_nonexistent_name: bool) -> bytes | None:

@@ -104,7 +104,9 @@ def _locality_names(spec: ClientMapSpec) -> tuple[str, ...]:
     return tuple(sorted(locality.name for locality in spec.localities))
 
 
-def compile_client_map(spec: ClientMapSpec | None, geoip_locality_ranges: Geography | None = None) -> ClientLocalities:
+def compile_client_map(
+    spec: ClientMapSpec | None, geoip_locality_ranges: Geography | None = None
+) -> ClientLocalities:
     """Compile a client map. The longest prefix wins, then the geography, then `default`. Without a map, one
     unnamed locality covers all addresses.
     """

@@ -50,7 +50,9 @@ def _as_config_error(mmdb_path: Path) -> Iterator[None]:
     try:
         yield
     except (OSError, ValueError, KeyError, maxminddb.InvalidDatabaseError) as error:
-        raise ConfigError([f"maxmind: {mmdb_path} can't be read: {error}; put a MaxMind file there"]) from error
+        raise ConfigError(
+            [f"maxmind: {mmdb_path} can't be read: {error}; put a MaxMind file there"]
+        ) from error
 
 
 def read_place(path: Path, client: IPAddress) -> Place:

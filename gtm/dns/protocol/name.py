@@ -34,7 +34,7 @@ def name_from_text(text: str, origin: bytes | None = None) -> bytes:
         return ROOT
     if not text:
         raise InvalidNameError("the name is empty")
-    labels, absolute = _split_unescaped(text) if _UNESCAPED_NAME.fullmatch(text) else _split(text)
+    labels, absolute = _split_plain_name(text) if _UNESCAPED_NAME.fullmatch(text) else _split(text)
     wire = b"".join(bytes((len(label),)) + label for label in labels)
     if absolute:
         wire += ROOT
@@ -47,7 +47,7 @@ def name_from_text(text: str, origin: bytes | None = None) -> bytes:
     return wire
 
 
-def _split_unescaped(text: str) -> tuple[list[bytes], bool]:
+def _split_plain_name(text: str) -> tuple[list[bytes], bool]:
     """A fast version of `_split` for names with valid label lengths and no escapes."""
     labels = text.encode().split(b".")
     if labels[-1]:
@@ -67,7 +67,7 @@ def _split(text: str) -> tuple[list[bytes], bool]:
             current.clear()
             position += 1
             continue
-        byte, position = unescape(text, position)
+        byte, position = decode_next_byte(text, position)
         current.append(byte)
     if not ends_with_dot:
         labels.append(_label(bytes(current), text))
@@ -82,7 +82,7 @@ def _label(label: bytes, name_text: str) -> bytes:
     return label
 
 
-def unescape(text: str, position: int) -> tuple[int, int]:
+def decode_next_byte(text: str, position: int) -> tuple[int, int]:
     """Return the byte at `position` and the next position, decoding escapes (RFC 1035 section 5.1)."""
     char = text[position]
     if char != "\\":

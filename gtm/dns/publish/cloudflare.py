@@ -20,7 +20,7 @@ from gtm.dns.publish.cloudflare_records import (
     parse_records,
     with_valid_ttls,
 )
-from gtm.dns.publish.credentials import parse_api_token, read_credentials
+from gtm.dns.publish.credentials import parse_provider_token, read_credentials
 from gtm.dns.publish.desired import DesiredName
 from gtm.dns.publish.diff import NameChange
 from gtm.dns.publish.lease import lease_name
@@ -182,9 +182,9 @@ class Cloudflare(Provider):
 
     def _read_token(self) -> str:
         if self._settings.token_file:
-            return read_credentials(self._settings.token_file, parse_api_token)
+            return read_credentials(self._settings.token_file, parse_provider_token)
         try:
-            return parse_api_token(os.environ.get(_ENV_VAR, "").strip())
+            return parse_provider_token(os.environ.get(_ENV_VAR, "").strip())
         except ValueError:
             raise self._error(f"there is no valid API token; set tokenFile or {_ENV_VAR}") from None
 

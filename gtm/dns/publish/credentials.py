@@ -38,7 +38,7 @@ def read_credentials(path: str, parse: Callable[[str], _T]) -> _T:
         raise ConfigError([f"{path}: {error}"]) from None
 
 
-def parse_api_token(text: str) -> str:
+def parse_provider_token(text: str) -> str:
     """Raises ValueError unless the text is one token."""
     if not _API_TOKEN.fullmatch(text):
         raise ValueError("must contain only the API token, on one line")

@@ -135,7 +135,10 @@ def compare(
 
 def is_mass_deletion(removed_name_count: int, owned_name_count: int) -> bool:
     """Return whether deleting this many names needs confirmation."""
-    return removed_name_count > MASS_DELETION_COUNT and removed_name_count > MASS_DELETION_FRACTION * owned_name_count
+    return (
+        removed_name_count > MASS_DELETION_COUNT
+        and removed_name_count > MASS_DELETION_FRACTION * owned_name_count
+    )
 
 
 def apply(contents: Contents, changes: tuple[NameChange, ...]) -> Contents:
@@ -255,7 +258,9 @@ def _conflict_reason(
 
 
 def _same_rrsets(existing: Mapping[int, Records], desired: Mapping[int, Records]) -> bool:
-    return existing.keys() == desired.keys() and all(_same_set(existing[rtype], desired[rtype]) for rtype in desired)
+    return existing.keys() == desired.keys() and all(
+        _same_set(existing[rtype], desired[rtype]) for rtype in desired
+    )
 
 
 def _same_set(existing: Records, desired: Records) -> bool:

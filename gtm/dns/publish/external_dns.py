@@ -339,7 +339,7 @@ def parse_object(manifest_yaml: str) -> Body:
     return body if isinstance(body, dict) else {}
 
 
-def lines_of(manifest_yaml: str) -> tuple[str, ...]:
+def record_lines_of(manifest_yaml: str) -> tuple[str, ...]:
     """Return one line for each endpoint in a file, or () if the file is damaged."""
     return tuple(map(str, endpoints_of(parse_object(manifest_yaml))))
 
@@ -352,17 +352,17 @@ def metadata_of(body: Body) -> Body:
 def endpoints_of(body: Body) -> list[ExternalDnsEndpoint]:
     """Return an object's valid A, AAAA and CNAME endpoints."""
     spec = body.get("spec")
-    return _parse_endpoints(spec.get("endpoints") if isinstance(spec, dict) else None)
+    return _parse_external_dns_endpoints(spec.get("endpoints") if isinstance(spec, dict) else None)
 
 
 def _withdrawn_endpoints(body: Body) -> list[ExternalDnsEndpoint]:
     try:
-        return _parse_endpoints(json.loads(body["metadata"]["annotations"][WITHDRAWN]))
+        return _parse_external_dns_endpoints(json.loads(body["metadata"]["annotations"][WITHDRAWN]))
     except (KeyError, TypeError, ValueError):
         return []
 
 
-def _parse_endpoints(items: object) -> list[ExternalDnsEndpoint]:
+def _parse_external_dns_endpoints(items: object) -> list[ExternalDnsEndpoint]:
     if not isinstance(items, list):
         return []
     endpoints = []

@@ -27,7 +27,7 @@ def propose_changes(
     changes = [
         Line(
             name=name,
-            action=_action(is_owned=name in owned_objects, is_desired=name in desired_objects),
+            action=_action_for_object(is_owned=name in owned_objects, is_desired=name in desired_objects),
             before=tuple(map(str, endpoints_of(owned_objects.get(name, {})))),
             after=desired_objects[name].record_lines if name in desired_objects else (),
         )
@@ -56,7 +56,7 @@ def propose_changes(
     )
 
 
-def _action(*, is_owned: bool, is_desired: bool) -> str:
+def _action_for_object(*, is_owned: bool, is_desired: bool) -> str:
     if not is_owned:
         return "claim"
     return "change" if is_desired else "withdraw"

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address
 
-from gtm.dns.protocol.name import name_from_text, unescape
+from gtm.dns.protocol.name import decode_next_byte, name_from_text
 from gtm.dns.protocol.rdatatype import RdataError, type_bitmap, type_number
 
 
@@ -119,7 +119,7 @@ def unescape_to_bytes(text: str) -> bytes:
             data += text[position].encode("utf-8", "surrogateescape")
             position += 1
             continue
-        byte, position = unescape(text, position)
+        byte, position = decode_next_byte(text, position)
         data.append(byte)
     return bytes(data)
 

@@ -64,14 +64,14 @@ class ZoneText:
         return "\n".join(lines) + "\n"
 
 
-class SnapshotRrset(NamedTuple):
+class ExportedRrset(NamedTuple):
     """A snapshot of an RRset. For a steered name, `routing_note` has the service and weights."""
 
     rrset: Rrset
     routing_note: str = ""
 
 
-def snapshot_zone(table: AnswerTable, zone: ZoneTable, locality_index: int = 0) -> Iterator[SnapshotRrset]:
+def snapshot_zone(table: AnswerTable, zone: ZoneTable, locality_index: int = 0) -> Iterator[ExportedRrset]:
     """Yield all RRsets, apex and SOA first. Steered names use the locality with this index."""
     apex = zone.origin.lower()
     for key in sorted(zone.nodes, key=lambda key: (key != apex, key[::-1])):
@@ -79,10 +79,10 @@ def snapshot_zone(table: AnswerTable, zone: ZoneTable, locality_index: int = 0) 
         for rtype in sorted(node.sets, key=lambda rtype: (rtype != Type.SOA, rtype)):
             records = node.sets[rtype]
             rdatas = table.soas[apex].rdatas if rtype == Type.SOA else records.rdatas
-            yield SnapshotRrset(Rrset(key, rtype, records.ttl, rdatas))
+            yield ExportedRrset(Rrset(key, rtype, records.ttl, rdatas))
         for rtype, steered, shares in steered_families(table, node, locality_index):
             weights = ", ".join(f"{steered.clusters[cluster]} {weight}" for cluster, weight in shares)
-            yield SnapshotRrset(steered_rrset(key, rtype, steered, shares), f"{steered.service}: {weights}")
+            yield ExportedRrset(steered_rrset(key, rtype, steered, shares), f"{steered.service}: {weights}")
 
 
 def zone_text(
@@ -98,7 +98,7 @@ def zone_text(
     without_addresses = [key for key, node in zone.nodes.items() if node.steered and key not in owners]
     if signer is not None and zone.signing is not None:
         signed_zone = sign_whole_zone(zone, [snapshot.rrset for snapshot in snapshots], signer)
-        snapshots += map(SnapshotRrset, islice(signed_zone, len(snapshots), None))
+        snapshots += map(ExportedRrset, islice(signed_zone, len(snapshots), None))
     return ZoneText(
         origin=name_to_text(zone.origin),
         locality=table.localities.names[locality_index],
@@ -108,7 +108,7 @@ def zone_text(
     )
 
 
-def _records(exported_rrset: SnapshotRrset) -> Iterator[TextRecord]:
+def _records(exported_rrset: ExportedRrset) -> Iterator[TextRecord]:
     rrset = exported_rrset.rrset
     for rdata in rrset.rdatas:
         yield TextRecord(

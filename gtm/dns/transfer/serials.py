@@ -83,7 +83,7 @@ class ZoneSerials:
             version = self._advance(key, table, now, is_local_state_outdated=is_local_state_outdated)
             serial = later_serial(version.serial, min_serial_by_zone.get(key, version.serial))
             versions[key] = ZoneVersion(serial, version.checked_hour_start_unix_s, version.change_count)
-            zones[key] = self._reuse(key, zone, serial) or _with_serial(zone, serial)
+            zones[key] = self._reusable_served_zone(key, zone, serial) or _with_serial(zone, serial)
         served = table.with_zones(zones, self._served_table) if zones else table
         self._last_input_table, self._served_table, self.versions = table, served, versions
         return served
@@ -128,7 +128,7 @@ class ZoneSerials:
             or _without_serial(table.soas[zone_origin]) != _without_serial(source.soas[zone_origin])
         )
 
-    def _reuse(self, zone_origin: bytes, zone: ZoneTable, serial: int) -> ZoneTable | None:
+    def _reusable_served_zone(self, zone_origin: bytes, zone: ZoneTable, serial: int) -> ZoneTable | None:
         """Return the served zone if it is still correct, so that it is not encoded again."""
         if (
             self._last_input_table is None

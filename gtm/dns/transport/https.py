@@ -34,7 +34,7 @@ QueryHandler = Callable[[bytes, str], bytes | None]
 """Returns the response to a query from a client address."""
 
 
-class _Request:
+class _DohRequest:
     """A request's headers and the body received so far."""
 
     def __init__(self, headers: Mapping[str, str]) -> None:
@@ -50,7 +50,7 @@ class HttpsConnection(asyncio.Protocol):
         self._limiter = limiter
         self._is_counted = False
         self._http = H2Connection(H2Configuration(client_side=False, header_encoding="utf-8"))
-        self._requests: dict[int, _Request] = {}
+        self._requests: dict[int, _DohRequest] = {}
         self._unsent: dict[int, bytes] = {}
         self._idle_timer: asyncio.TimerHandle | None = None
 
@@ -98,7 +98,7 @@ class HttpsConnection(asyncio.Protocol):
 
     def _handle_event(self, event: Event) -> None:
         if isinstance(event, RequestReceived):
-            self._requests[event.stream_id] = _Request(
+            self._requests[event.stream_id] = _DohRequest(
                 {str(name): str(value) for name, value in event.headers or ()}
             )
             if len(self._requests) > _MAX_STREAMS:
@@ -116,7 +116,7 @@ class HttpsConnection(asyncio.Protocol):
         elif isinstance(event, ConnectionTerminated):
             self._transport.close()
 
-    def _reply(self, stream_id: int, request: _Request) -> None:
+    def _reply(self, stream_id: int, request: _DohRequest) -> None:
         query = _query_of(request.headers, bytes(request.body))
         response = self._answer_query(query, self._client_ip) if isinstance(query, bytes) else None
         if response is None:

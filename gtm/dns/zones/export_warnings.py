@@ -44,7 +44,11 @@ def _inherited_ttl_warnings(
     soa_ttl = rrsets[apex][Type.SOA].ttl
     stated = {(record.owner, record.rtype) for record in records if not record.inherits_previous_ttl}
     for record in records:
-        if record.inherits_previous_ttl and record.ttl != soa_ttl and (record.owner, record.rtype) not in stated:
+        if (
+            record.inherits_previous_ttl
+            and record.ttl != soa_ttl
+            and (record.owner, record.rtype) not in stated
+        ):
             yield record_message(
                 record,
                 f"there is no $TTL, so this record uses TTL {record.ttl} from an earlier line, and later "

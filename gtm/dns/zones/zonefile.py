@@ -49,8 +49,8 @@ class ZoneRecord:
     """One parsed record.
 
     `source_location` is "line 3", "FILE line 3" or empty, and `owner` is lowercase. `ttl` is the 32-bit value
-    as written, or None if neither the record nor an earlier line sets one. `inherits_previous_ttl` means that it comes
-    from an earlier record. `comment` is the comment on its last line.
+    as written, or None if neither the record nor an earlier line sets one. `inherits_previous_ttl` means that
+    it comes from an earlier record. `comment` is the comment on its last line.
     """
 
     source_location: str

@@ -138,7 +138,9 @@ def _affected_samples(observations: DrillRunObservations) -> list[RequestSample]
     return measurements.samples_of_services(samples, _affected_services(observations))
 
 
-def _counts_after_shift(observations: DrillRunObservations, measured_durations: Times) -> measurements.Counts | None:
+def _counts_after_shift(
+    observations: DrillRunObservations, measured_durations: Times
+) -> measurements.Counts | None:
     if measured_durations.shifted is None:
         return None
     return measurements.count_requests(
@@ -149,7 +151,9 @@ def _counts_after_shift(observations: DrillRunObservations, measured_durations: 
 
 
 def _settled_after(
-    measured_durations: Times, shares_before: SharesBySource, forecast_shares_by_source: Mapping[str, Mapping[str, int]]
+    measured_durations: Times,
+    shares_before: SharesBySource,
+    forecast_shares_by_source: Mapping[str, Mapping[str, int]],
 ) -> float:
     """Return the seconds from the fault until the forecast must hold.
 
@@ -160,7 +164,11 @@ def _settled_after(
         shares_before.get(label) == shares for label, shares in forecast_shares_by_source.items()
     ):
         return 0.0
-    return max(measured_durations.moved_99 or measured_durations.moved_90 or 0.0, measured_durations.decided or 0.0, *measured_durations.gateways.values())
+    return max(
+        measured_durations.moved_99 or measured_durations.moved_90 or 0.0,
+        measured_durations.decided or 0.0,
+        *measured_durations.gateways.values(),
+    )
 
 
 def _not_before(earliest_s: float | None, measured_s: float | None) -> float | None:

@@ -151,7 +151,9 @@ def evaluate_expectations(
     return tuple(expectation for expectation in expectations if expectation is not None)
 
 
-def _expect_within(measurement_name: str, limit_s: float | None, measured_s: float | None) -> Expectation | None:
+def _expect_within(
+    measurement_name: str, limit_s: float | None, measured_s: float | None
+) -> Expectation | None:
     if limit_s is None:
         return None
     return Expectation(
@@ -173,5 +175,8 @@ def _expect_few_failures(
         return Expectation(what=measurement_name, wanted=wanted, measured=measured, holds=False)
     measured = f"{100 * request_counts.failed_share:.3g} % of {request_counts.total}"
     return Expectation(
-        what=measurement_name, wanted=wanted, measured=measured, holds=request_counts.failed_share <= max_failed_share
+        what=measurement_name,
+        wanted=wanted,
+        measured=measured,
+        holds=request_counts.failed_share <= max_failed_share,
     )

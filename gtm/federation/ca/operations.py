@@ -79,8 +79,8 @@ def identity_request(
 
     Control plane kinds are manager, dns, agent, operator, person, root and etcd. A cluster's trust domain has
     gateway, cluster-agent (the identity that the agent presents to its gateways) and workload, whose name is
-    `namespace/service-account`. Both can have bundle, for a bundle endpoint. `extra_dns_names` and `ip_addresses`
-    extend the kind's defaults. Raises ConfigError for an unknown kind or an invalid name.
+    `namespace/service-account`. Both can have bundle, for a bundle endpoint. `extra_dns_names` and
+    `ip_addresses` extend the kind's defaults. Raises ConfigError for an unknown kind or an invalid name.
     """
     defaults = KINDS.get(identity_kind)
     if defaults is None:

@@ -38,7 +38,9 @@ class KubernetesConsumers:
     timeout_s: float
 
     async def find_outdated(self, expected_ca_by_secret: Mapping[SecretRef, CaSecret]) -> str:
-        problem_by_cluster = await in_parallel(self.clusters, partial(_find_outdated_pod, expected_ca_by_secret))
+        problem_by_cluster = await in_parallel(
+            self.clusters, partial(_find_outdated_pod, expected_ca_by_secret)
+        )
         if any(problem_by_cluster.values()):
             return "; ".join(filter(None, problem_by_cluster.values()))
         try:
@@ -98,7 +100,9 @@ def is_mount_current(chain_and_bundle: bytes, ca: CaSecret) -> bool:
     return roots == ca.roots and chains_to_anchor(chain, ca.roots[:1])
 
 
-async def _find_outdated_pod(expected_ca_by_secret: Mapping[SecretRef, CaSecret], cluster: ClusterClient) -> str:
+async def _find_outdated_pod(
+    expected_ca_by_secret: Mapping[SecretRef, CaSecret], cluster: ClusterClient
+) -> str:
     """A kubelet updates a mounted Secret some time after the write, so this reads the pods' files."""
     flags = (f"--selector={_POD_SELECTOR}", "--field-selector=status.phase=Running")
     for pod in await cluster.list_objects("pods", *flags):

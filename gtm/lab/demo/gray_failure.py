@@ -63,7 +63,7 @@ class GrayFailureResult:
 def summarize_caller_traffic(
     records: Sequence[LoggedRequest], source_cluster: str, source_gateway_addresses: Collection[str]
 ) -> CallerTrafficSummary:
-    """Summarize the traffic from `source_cluster`, whose gateways have the addresses `source_gateway_addresses`."""
+    """Summarize the traffic from `source_cluster` and its gateways."""
     cluster_records = [
         record for record in records if record.source == source_cluster and record.target.startswith("web.")
     ]

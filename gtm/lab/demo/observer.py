@@ -24,7 +24,7 @@ from gtm.lab.topology import Topology
 from gtm.model.errors import GtmError
 from gtm.store.etcd.channel import EtcdOptions, TlsFiles
 from gtm.store.etcd.store import EtcdStore
-from gtm.store.protocol import Batch, Put
+from gtm.store.protocol import Put, RevisionBatch
 
 METER_KEY = "elections/lab-meter"
 _LINES_EVERY_S = 0.05
@@ -113,7 +113,7 @@ class Observer:
 
     async def _follow_store(self, store: EtcdStore) -> None:
         async for event in store.follow():
-            if isinstance(event, Batch):
+            if isinstance(event, RevisionBatch):
                 now = time.monotonic()
                 self.observations.etcd_changes += [
                     ObservedEvent(now, change.key, change.value) for change in event.changes

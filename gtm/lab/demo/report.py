@@ -24,7 +24,7 @@ _HTML_INTERVALS = 180
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Timeline:
+class DemoRequestTimeline:
     """The demo's requests and the start of each step. Times are CLOCK_MONOTONIC."""
 
     clusters: Sequence[str]
@@ -59,7 +59,7 @@ def table_rows(result: DemoResult) -> list[list[str]]:
     return rows
 
 
-def text_chart(timeline: Timeline, width_columns: int, bar_characters: str = BLOCKS) -> list[str]:
+def text_chart(timeline: DemoRequestTimeline, width_columns: int, bar_characters: str = BLOCKS) -> list[str]:
     """Draw a bar chart for each cluster on one scale, a row of failures, and the steps' numbers."""
     rates = timeline.rates(width_columns - _LABEL_WIDTH)
     failures = rates.pop(FAILED)
@@ -92,7 +92,7 @@ def _bars(values: Sequence[float], max_value: float, row_count: int, bar_charact
     ]
 
 
-def html_report(result: DemoResult, timeline: Timeline) -> str:
+def html_report(result: DemoResult, timeline: DemoRequestTimeline) -> str:
     """Render the table, the charts and each step's notes in the style of a drill report."""
     title = f"gtm lab demo: {'passed' if result.ok else 'failed'}"
     start = timeline.step_start_times[0]

@@ -88,7 +88,12 @@ class DemoRunner:
     """
 
     def __init__(
-        self, lab: Lab, observations: Observations, on_progress: Progress, *, failover_time_limit_factor: float = 1.0
+        self,
+        lab: Lab,
+        observations: Observations,
+        on_progress: Progress,
+        *,
+        failover_time_limit_factor: float = 1.0,
     ) -> None:
         self.lab = lab
         self.observations = observations
@@ -414,7 +419,8 @@ class DemoRunner:
         return answers + [
             query.answers
             for query in self.observations.between(start, end)
-            if (query.source, query.target, query.hops[-1:]) == (client_cluster.name, CHECKOUT_HOST, [nameserver])
+            if (query.source, query.target, query.hops[-1:])
+            == (client_cluster.name, CHECKOUT_HOST, [nameserver])
         ]
 
     def freeze(self, process_name: str) -> None:

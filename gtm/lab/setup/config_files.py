@@ -105,7 +105,7 @@ class LabPaths:
     def state(self, process_name: str) -> Path:
         return self.data_dir / "state" / process_name
 
-    def pause_marker(self, site: str) -> Path:
+    def caller_pause_marker(self, site: str) -> Path:
         """A marker file that pauses the cluster's callers."""
         return self.data_dir / f"paused-{site}"
 
@@ -380,7 +380,7 @@ def _load_generator_config(paths: LabPaths, topology: Topology) -> LoadConfig:
                 gateways=tuple(f"{gateway.address}:{gateway.egress_port}" for gateway in cluster.gateways),
                 authorities=authorities,
                 per_second=_CALLS_PER_SECOND[cluster.name],
-                paused=str(paths.pause_marker(cluster.name)),
+                paused=str(paths.caller_pause_marker(cluster.name)),
             )
             for cluster in topology.clusters
         ),

@@ -18,7 +18,7 @@ BACKGROUND_MAX_PAUSE_S = 1.0
 """Limit of the pause that keeps that share. A bulk change takes seconds to build, and would earn minutes."""
 
 
-class BuildKind(Enum):
+class BuildPriority(Enum):
     UPDATE = auto()
     """For a connected agent that has an assignment here."""
     FIRST = auto()
@@ -46,9 +46,9 @@ class BuildQueue:
         """Whether a connected agent waits for a build."""
         return bool(self._updates or self._first_builds)
 
-    def add(self, clusters: Iterable[str], priority: BuildKind, now_s: float) -> None:
+    def add(self, clusters: Iterable[str], priority: BuildPriority, now_s: float) -> None:
         """Queue the clusters. Those that are already queued as this kind keep their place."""
-        if priority is BuildKind.BACKGROUND and not self._background:
+        if priority is BuildPriority.BACKGROUND and not self._background:
             self._background_at_s = max(self._background_at_s, now_s + BACKGROUND_BUILD_DELAY_S)
         added = dict.fromkeys(clusters)
         target_queue = self._queue_of(priority)
@@ -77,30 +77,30 @@ class BuildQueue:
             queue.clear()
             queue.update(ordered)
 
-    def due(self, now_s: float) -> tuple[BuildKind, Collection[str]]:
+    def due(self, now_s: float) -> tuple[BuildPriority, Collection[str]]:
         """Return the queue to build from now. It is empty if no build is due."""
         extra_wait_s = BACKGROUND_YIELD_S if self._updates else 0.0
         if self._background and now_s >= self._background_at_s + extra_wait_s:
-            return BuildKind.BACKGROUND, self._background
+            return BuildPriority.BACKGROUND, self._background
         if self._first_builds and (now_s >= self._first_builds_at_s or not self._updates):
-            return BuildKind.FIRST, self._first_builds
-        return BuildKind.UPDATE, self._updates
+            return BuildPriority.FIRST, self._first_builds
+        return BuildPriority.UPDATE, self._updates
 
     def idle_s(self, now_s: float) -> float | None:
         """Return the time until the background builds are due, or None if there are none."""
         return self._background_at_s - now_s if self._background else None
 
     def record_build_time(
-        self, priority: BuildKind, duration_s: float, now_s: float, *, were_rebuilds: bool
+        self, priority: BuildPriority, duration_s: float, now_s: float, *, were_rebuilds: bool
     ) -> None:
         """Account for finished builds, so that their kind stays within its share of the time."""
-        if priority is BuildKind.FIRST:
+        if priority is BuildPriority.FIRST:
             self._first_builds_at_s = now_s + min(duration_s, BACKGROUND_MAX_PAUSE_S)
-        elif priority is BuildKind.BACKGROUND:
+        elif priority is BuildPriority.BACKGROUND:
             share = BACKGROUND_REBUILD_SHARE if were_rebuilds else BACKGROUND_FIRST_BUILD_SHARE
             self._background_at_s = now_s + min(duration_s * (1 / share - 1), BACKGROUND_MAX_PAUSE_S)
 
-    def _queue_of(self, priority: BuildKind) -> dict[str, None]:
-        if priority is BuildKind.UPDATE:
+    def _queue_of(self, priority: BuildPriority) -> dict[str, None]:
+        if priority is BuildPriority.UPDATE:
             return self._updates
-        return self._first_builds if priority is BuildKind.FIRST else self._background
+        return self._first_builds if priority is BuildPriority.FIRST else self._background

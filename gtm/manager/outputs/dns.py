@@ -31,7 +31,7 @@ from gtm.manager.planning.cycle import Cycle, is_small_step
 from gtm.manager.runtime.offload import Offloader
 from gtm.model.document import ClientMapSpec, DnsZone
 from gtm.model.errors import ConfigError
-from gtm.model.vote import LocalAnswer
+from gtm.model.vote import DroppedDnsAddresses
 from gtm.model.world import World
 from gtm.retry import Backoff
 from gtm.supervision import Task, TaskSupervisor, log_and_suppress
@@ -71,7 +71,7 @@ class AnswerOutput:
         self._pool = pool
         self._secondaries = secondaries
         self._local_answers = local_answers
-        self._plan_deviations: tuple[LocalAnswer, ...] = ()
+        self._plan_deviations: tuple[DroppedDnsAddresses, ...] = ()
         self._state_age_s = state_age_s
         self._cycle: Cycle | None = None
         self._compiled_resources: object = None

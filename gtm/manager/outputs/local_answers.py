@@ -20,7 +20,7 @@ from gtm.manager.planning.cycle import Cycle
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import RoutingPlan, ServicePlan, SourceKind
 from gtm.model.syntax.target_address import target_name
-from gtm.model.vote import AddressVote, LocalAnswer, TargetVotes
+from gtm.model.vote import AddressVote, DroppedDnsAddresses, TargetVotes
 from gtm.model.world import World
 from gtm.routing.local_plan import LocalResults, plan_with_local_results
 from gtm.waiting import until_tick_s, wait_for_event
@@ -49,7 +49,9 @@ class LocalCheckResults(msgspec.Struct, frozen=True, kw_only=True):
 NO_FAILURES = LocalCheckResults()
 
 
-def narrow_plan(cycle: Cycle, own_results: LocalCheckResults) -> tuple[RoutingPlan, tuple[LocalAnswer, ...]]:
+def narrow_plan(
+    cycle: Cycle, own_results: LocalCheckResults
+) -> tuple[RoutingPlan, tuple[DroppedDnsAddresses, ...]]:
     """Return the plan by which a node answers, and how it differs from the shared plan. Pure."""
     plan = cycle.plan
     if own_results == NO_FAILURES or cycle.plan_cache is None:
@@ -61,7 +63,7 @@ def narrow_plan(cycle: Cycle, own_results: LocalCheckResults) -> tuple[RoutingPl
         if names := frozenset(results) - passed_gateways[cluster]:
             failed_gateways[cluster] = names
     narrowed_plans = {}
-    differences: list[LocalAnswer] = []
+    differences: list[DroppedDnsAddresses] = []
     for name, shared_plan in plan.services.items():
         if name not in own_results.votes and failed_gateways.keys().isdisjoint(shared_plan.clusters):
             continue
@@ -82,7 +84,7 @@ def narrow_plan(cycle: Cycle, own_results: LocalCheckResults) -> tuple[RoutingPl
 
 def _dropped_answers(
     plan: RoutingPlan, service_name: str, narrowed_plan: ServicePlan, own_results: LocalCheckResults
-) -> Iterator[LocalAnswer]:
+) -> Iterator[DroppedDnsAddresses]:
     after = _dns_answers_by_cluster(plan, narrowed_plan)
     for cluster, values in sorted(_dns_answers_by_cluster(plan, plan.services[service_name]).items()):
         dropped = tuple(value for value in values if value not in after.get(cluster, ()))
@@ -95,7 +97,7 @@ def _dropped_answers(
                     results.append(health)
         results += own_results.gateways.get(cluster, {}).values()
         reason = next((health.reason for health in results if not health.healthy), "health check failed")
-        yield LocalAnswer(service=service_name, cluster=cluster, addresses=dropped, reason=reason)
+        yield DroppedDnsAddresses(service=service_name, cluster=cluster, addresses=dropped, reason=reason)
 
 
 def _dns_answers_by_cluster(plan: RoutingPlan, service: ServicePlan) -> dict[str, tuple[str, ...]]:
@@ -136,7 +138,9 @@ class QuorumOutage:
             return now < self.recovery_grace_until
         if self.started_at is None:
             self.started_at = now
-        self.recovery_grace_until = max(self.recovery_grace_until, now + min(now - self.started_at, self.max_recovery_grace_s))
+        self.recovery_grace_until = max(
+            self.recovery_grace_until, now + min(now - self.started_at, self.max_recovery_grace_s)
+        )
         return True
 
 
@@ -165,14 +169,15 @@ class LocalAnswers:
         self._gateway_probes = LocalGatewayProbes(node_name, settings, self.results.gateways)
         self._store_outage = QuorumOutage(2 * settings.heartbeat_interval_s)
         self._outage_by_cluster = {
-            cluster: QuorumOutage(self._store_outage.max_recovery_grace_s) for cluster in self.results.gateways
+            cluster: QuorumOutage(self._store_outage.max_recovery_grace_s)
+            for cluster in self.results.gateways
         }
         self._world: World | None = None
         self._quorum_inputs: object = None
         self._wake = asyncio.Event()
         self._has_new_results = asyncio.Event()
         witness.checker.change_callbacks.append(self._wake.set)
-        self.differences: tuple[LocalAnswer, ...] = ()
+        self.differences: tuple[DroppedDnsAddresses, ...] = ()
         """How the published answers differ from the plan."""
         Gauge(
             "gtm_dns_local_answer_services",
@@ -184,7 +189,7 @@ class LocalAnswers:
         """Take the state of the cycle that DNS answers by."""
         self._world = world
 
-    def report(self, differences: tuple[LocalAnswer, ...]) -> None:
+    def report(self, differences: tuple[DroppedDnsAddresses, ...]) -> None:
         """Show how the published answers differ from the plan, in this process and in its heartbeat."""
         if differences == self.differences:
             return
@@ -287,7 +292,11 @@ class LocalAnswers:
 
 
 def _has_failure(own_service_votes: TargetVotes) -> bool:
-    return any(not health.healthy for addresses in own_service_votes.targets.values() for health in addresses.values())
+    return any(
+        not health.healthy
+        for addresses in own_service_votes.targets.values()
+        for health in addresses.values()
+    )
 
 
 def _load(path: Path) -> LocalCheckResults:

@@ -16,7 +16,7 @@ from prometheus_client import CollectorRegistry, Counter, Histogram
 from gtm.dns.geo.client_map import Geography, compile_client_map
 from gtm.dns.geo.maxmind import GeographyFile
 from gtm.dns.geo.ranges import AddressIntervals
-from gtm.manager.outputs.build_queue import BuildKind, BuildQueue
+from gtm.manager.outputs.build_queue import BuildPriority, BuildQueue
 from gtm.manager.outputs.sharding import Shard
 from gtm.manager.planning.cycle import Cycle, is_small_step
 from gtm.manager.runtime.offload import Offloader
@@ -199,7 +199,7 @@ class AssignmentOutput:
         if outdated:
             self._enqueue([name for name in outdated if name in connected])
             disconnected = (name for name in outdated if name not in connected)
-            self._queue.add(disconnected, BuildKind.BACKGROUND, self._clock())
+            self._queue.add(disconnected, BuildPriority.BACKGROUND, self._clock())
 
     def _clusters_to_keep(self, cycle: Cycle, connected_clusters: Collection[str]) -> dict[str, None]:
         now_s = self._clock()
@@ -241,10 +241,10 @@ class AssignmentOutput:
     def _enqueue(self, connected_clusters: Sequence[str]) -> None:
         now_s = self._clock()
         self._queue.add(
-            (name for name in connected_clusters if name in self._assignments), BuildKind.UPDATE, now_s
+            (name for name in connected_clusters if name in self._assignments), BuildPriority.UPDATE, now_s
         )
         self._queue.add(
-            (name for name in connected_clusters if name not in self._assignments), BuildKind.FIRST, now_s
+            (name for name in connected_clusters if name not in self._assignments), BuildPriority.FIRST, now_s
         )
         self._wake.set()
 

@@ -14,12 +14,19 @@ from typing import Protocol
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
-from gtm.health.liveness import ClockWatch, HeartbeatLossWatch
+from gtm.health.liveness import HeartbeatLossWatch, PlanTimeAdvancer
 from gtm.health.offline_expiry import OfflineExpiry
 from gtm.health.write_order import is_first_writer, live_planners
 from gtm.manager.planning.cycle import SMALL_CHANGE_LIMIT, Cycle, affects_data_planes, next_batched_cycle
 from gtm.manager.planning.ledger_writer import LedgerWriter
-from gtm.manager.planning.schedule import Backlog, Phase, PlannerAction, PlannerEvent, is_busy, transition
+from gtm.manager.planning.schedule import (
+    Backlog,
+    PlannerAction,
+    PlannerEvent,
+    PlannerPhase,
+    is_busy,
+    transition,
+)
 from gtm.manager.runtime.offload import Offloader
 from gtm.model.world import World
 from gtm.store import keys
@@ -79,11 +86,11 @@ class Planner:
         self._outputs = tuple(outputs)
         self._ledger_writer = LedgerWriter(store, registry)
         self._heartbeat_loss_watch = HeartbeatLossWatch(witness_heartbeat_timeout_s)
-        self._clock_watch = ClockWatch(CLOCK_INTERVAL_S - TICK_S / 2)  # a tick may come slightly early
+        self._clock_watch = PlanTimeAdvancer(CLOCK_INTERVAL_S - TICK_S / 2)  # a tick may come slightly early
         self._has_advanced_clock = False
         self._offline_expiry = OfflineExpiry()
         self._backlog = Backlog.EMPTY
-        self._phase = Phase.IDLE
+        self._phase = PlannerPhase.IDLE
         self._due = asyncio.Event()
         """Wakes the plan loop. It is set while the backlog is due."""
         self._has_minor_change = asyncio.Event()
@@ -160,14 +167,14 @@ class Planner:
     async def _plan_loop(self) -> None:
         while True:
             await self._due.wait()
-            if not (self._phase is Phase.WITHHELD and self.received_ns):
+            if not (self._phase is PlannerPhase.WITHHELD and self.received_ns):
                 self.received_ns = self._backlog_received_ns
             self._backlog_received_ns = 0
             self._handle_event(PlannerEvent.START)
             self._handle_event(await self._plan_backlog())
             if self.cycle.is_rebalancing and not self.error:
                 self._handle_event(PlannerEvent.URGENT_CHANGE)
-            if self._phase is Phase.HOLDING:
+            if self._phase is PlannerPhase.HOLDING:
                 await wait_for_event(self._due, HOLD_S)
                 self._handle_event(
                     PlannerEvent.SUPERSEDED if self._due.is_set() else PlannerEvent.HOLD_EXPIRED

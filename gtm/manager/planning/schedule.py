@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The planner's state machine: when to plan, when to publish and when to write the ledger.
 
-`Backlog` tracks the changes that are not planned yet, and `Phase` tracks the current cycle. Both are pure
-tables. `gtm.manager.planning.loop` sends the events, runs the timers and performs the actions.
+`Backlog` tracks the changes that are not planned yet, and `PlannerPhase` tracks the current cycle. Both are
+pure tables. `gtm.manager.planning.loop` sends the events, runs the timers and performs the actions.
 """
 
 from enum import Enum, auto
@@ -17,7 +17,7 @@ class Backlog(Enum):
     DUE = auto()
 
 
-class Phase(Enum):
+class PlannerPhase(Enum):
     """The progress of the current cycle.
 
     A plan that has ledger writes but moves no traffic is withheld briefly, because the next plan may depend
@@ -68,32 +68,41 @@ BACKLOG_TRANSITIONS: dict[tuple[Backlog, PlannerEvent], Backlog] = {
     (Backlog.DEFERRED, _Event.TICK): Backlog.DUE,
     (Backlog.DUE, _Event.START): Backlog.EMPTY,
 }
-PHASE_TRANSITIONS: dict[tuple[Phase, PlannerEvent], tuple[Phase, tuple[PlannerAction, ...]]] = {
-    (Phase.IDLE, _Event.START): (Phase.PLANNING, ()),
-    (Phase.PLANNING, _Event.PLAN_WITHOUT_WRITES): (Phase.IDLE, (_Action.PUBLISH,)),
-    (Phase.PLANNING, _Event.PLAN_MOVES_TRAFFIC): (Phase.IDLE, (_Action.WRITE_SOON, _Action.PUBLISH)),
-    (Phase.PLANNING, _Event.PLAN_ONLY_WRITES): (Phase.HOLDING, (_Action.WRITE_NOW,)),
-    (Phase.PLANNING, _Event.PLAN_FAILED): (Phase.IDLE, ()),
-    (Phase.PLANNING, _Event.STOP): (Phase.IDLE, ()),
-    (Phase.HOLDING, _Event.SUPERSEDED): (Phase.WITHHELD, ()),
-    (Phase.HOLDING, _Event.HOLD_EXPIRED): (Phase.IDLE, (_Action.PUBLISH,)),
-    (Phase.HOLDING, _Event.STOP): (Phase.IDLE, ()),
-    (Phase.WITHHELD, _Event.START): (Phase.REPLANNING, ()),
-    (Phase.REPLANNING, _Event.PLAN_WITHOUT_WRITES): (Phase.IDLE, (_Action.PUBLISH,)),
-    (Phase.REPLANNING, _Event.PLAN_MOVES_TRAFFIC): (Phase.IDLE, (_Action.WRITE_SOON, _Action.PUBLISH)),
-    (Phase.REPLANNING, _Event.PLAN_ONLY_WRITES): (Phase.IDLE, (_Action.WRITE_NOW, _Action.PUBLISH)),
-    (Phase.REPLANNING, _Event.PLAN_FAILED): (Phase.IDLE, (_Action.PUBLISH,)),
-    (Phase.REPLANNING, _Event.STOP): (Phase.WITHHELD, ()),
+PHASE_TRANSITIONS: dict[tuple[PlannerPhase, PlannerEvent], tuple[PlannerPhase, tuple[PlannerAction, ...]]] = {
+    (PlannerPhase.IDLE, _Event.START): (PlannerPhase.PLANNING, ()),
+    (PlannerPhase.PLANNING, _Event.PLAN_WITHOUT_WRITES): (PlannerPhase.IDLE, (_Action.PUBLISH,)),
+    (PlannerPhase.PLANNING, _Event.PLAN_MOVES_TRAFFIC): (
+        PlannerPhase.IDLE,
+        (_Action.WRITE_SOON, _Action.PUBLISH),
+    ),
+    (PlannerPhase.PLANNING, _Event.PLAN_ONLY_WRITES): (PlannerPhase.HOLDING, (_Action.WRITE_NOW,)),
+    (PlannerPhase.PLANNING, _Event.PLAN_FAILED): (PlannerPhase.IDLE, ()),
+    (PlannerPhase.PLANNING, _Event.STOP): (PlannerPhase.IDLE, ()),
+    (PlannerPhase.HOLDING, _Event.SUPERSEDED): (PlannerPhase.WITHHELD, ()),
+    (PlannerPhase.HOLDING, _Event.HOLD_EXPIRED): (PlannerPhase.IDLE, (_Action.PUBLISH,)),
+    (PlannerPhase.HOLDING, _Event.STOP): (PlannerPhase.IDLE, ()),
+    (PlannerPhase.WITHHELD, _Event.START): (PlannerPhase.REPLANNING, ()),
+    (PlannerPhase.REPLANNING, _Event.PLAN_WITHOUT_WRITES): (PlannerPhase.IDLE, (_Action.PUBLISH,)),
+    (PlannerPhase.REPLANNING, _Event.PLAN_MOVES_TRAFFIC): (
+        PlannerPhase.IDLE,
+        (_Action.WRITE_SOON, _Action.PUBLISH),
+    ),
+    (PlannerPhase.REPLANNING, _Event.PLAN_ONLY_WRITES): (
+        PlannerPhase.IDLE,
+        (_Action.WRITE_NOW, _Action.PUBLISH),
+    ),
+    (PlannerPhase.REPLANNING, _Event.PLAN_FAILED): (PlannerPhase.IDLE, (_Action.PUBLISH,)),
+    (PlannerPhase.REPLANNING, _Event.STOP): (PlannerPhase.WITHHELD, ()),
 }
 
 
 def transition(
-    backlog: Backlog, phase: Phase, event: PlannerEvent
-) -> tuple[Backlog, Phase, tuple[PlannerAction, ...]]:
+    backlog: Backlog, phase: PlannerPhase, event: PlannerEvent
+) -> tuple[Backlog, PlannerPhase, tuple[PlannerAction, ...]]:
     """Return the next state and the actions to perform in order. An event without a row changes nothing."""
     phase, actions = PHASE_TRANSITIONS.get((phase, event), (phase, ()))
     return BACKLOG_TRANSITIONS.get((backlog, event), backlog), phase, actions
 
 
-def is_busy(backlog: Backlog, phase: Phase) -> bool:
-    return backlog is Backlog.DUE or phase not in (Phase.IDLE, Phase.WITHHELD)
+def is_busy(backlog: Backlog, phase: PlannerPhase) -> bool:
+    return backlog is Backlog.DUE or phase not in (PlannerPhase.IDLE, PlannerPhase.WITHHELD)

@@ -39,7 +39,7 @@ _PART = re.compile(r"%%|%(CEL\(.*?\))%|%(START_TIME\(.*?\))%|%([^%]*)%?")
 
 
 def log_format_error(log_format: str, *, check_cel_complexity: bool = False) -> str | None:
-    """Return why a gateway cannot use this format, or None. `check_cel_complexity` applies to CEL expressions."""
+    """Return why a gateway cannot use this format, or None."""
     for match in _PART.finditer(log_format):
         operator = match[1] or match[2] or match[3]
         if match[0] == "%%":

@@ -59,7 +59,7 @@ _BINARY = (("||",), ("&&",), ("<", "<=", ">=", ">", "==", "!=", "in"), ("+", "-"
 
 
 def cel_error(expression: str, *, check_complexity: bool = False) -> str | None:
-    """Return why a gateway would reject the expression, or None. `check_complexity` adds estimated size limits."""
+    """Return why a gateway would reject the expression, or None. Its complexity is an estimate."""
     if len(expression) > MAX_LENGTH:
         return f"has {len(expression)} characters, at most {MAX_LENGTH} are allowed"
     try:

@@ -26,7 +26,7 @@ class MixerAttribute:
     map_key: str = ""
 
 
-Value = tuple[MixerAttribute | str, ...]
+MixerValueExpression = tuple[MixerAttribute | str, ...]
 """Alternatives, of which the first that is present applies. A literal is always present."""
 
 
@@ -34,12 +34,12 @@ Value = tuple[MixerAttribute | str, ...]
 class AttributeComparison:
     """A test that a value matches `text_match`, or that it does not."""
 
-    value: Value
+    value: MixerValueExpression
     text_match: TextMatch
     should_match: bool = True
 
 
-def parse_value(mixer_expression: str) -> Value:
+def parse_value(mixer_expression: str) -> MixerValueExpression:
     """Parse `request.headers["x"] | destination.service.name | "unknown"`, or raise ValueError."""
     alternatives: list[MixerAttribute | str] = []
     for operand in _split_top_level(_strip_parentheses(mixer_expression), "|"):

@@ -50,7 +50,7 @@ def check_traffic_policies(
         yield from _check_ports(rule, matched)
         yield from _check_protocols(rule, matched)
         yield from _check_http2_keepalive(rule, matched)
-    yield from _check_overridden_rules(rules, services)
+    yield from _check_duplicate_host_rules(rules, services)
     yield from _check_overridden_subsets(rules, services)
 
 
@@ -191,7 +191,7 @@ def _check_http2_keepalive(
             yield rule, f"{path}.connectionPool.http.http2KeepAlive", message, hint
 
 
-def _check_overridden_rules(
+def _check_duplicate_host_rules(
     rules: Sequence[DestinationRule], services: Sequence[GlobalService]
 ) -> Iterator[DestinationRuleFinding]:
     """Report rules whose traffic policy is overridden by another rule for every service."""

@@ -12,13 +12,13 @@ from gtm.policy.analysis.shadowed_matches import MatchIndex
 from gtm.policy.finding import Finding, Severity, undefined_destination
 from gtm.policy.index.hosts import NO_BACKEND_MESSAGE, HostIndex
 from gtm.policy.translate.http_route import (
+    RouteCallerScope,
     RouteDocument,
-    RouteScope,
     precedence,
     route_attachments,
     translate_route,
 )
-from gtm.policy.translate.virtual_service_owners import HostOwners
+from gtm.policy.translate.virtual_service_owners import VirtualServiceHostOwners
 from gtm.settings.validation_errors import suggest_name
 
 _MatchIndex = tuple[int, int, int]
@@ -28,7 +28,7 @@ HttpRouteFinding = tuple[Severity, RouteDocument, str, str, str]
 
 
 def check_http_routes(
-    documents: Sequence[RouteDocument], host_index: HostIndex, owners: HostOwners
+    documents: Sequence[RouteDocument], host_index: HostIndex, owners: VirtualServiceHostOwners
 ) -> Iterator[HttpRouteFinding | Finding]:
     """Report likely mistakes in routes. `owners` says which hosts belong to VirtualServices."""
     yield from _check_shadowed_rules(documents, host_index, owners)
@@ -91,10 +91,10 @@ def check_http_routes(
 
 
 def _check_shadowed_rules(
-    documents: Sequence[RouteDocument], host_index: HostIndex, owners: HostOwners
+    documents: Sequence[RouteDocument], host_index: HostIndex, owners: VirtualServiceHostOwners
 ) -> Iterator[HttpRouteFinding]:
     """Report rules that are shadowed, for every host, by rules with higher Gateway API precedence."""
-    scopes_by_host: dict[str, dict[int, RouteScope]] = {}
+    scopes_by_host: dict[str, dict[int, RouteCallerScope]] = {}
     for number, document in enumerate(documents):
         for _, host, scope in route_attachments(document, host_index):
             if (

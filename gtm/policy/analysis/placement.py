@@ -92,7 +92,7 @@ def check_region_tables(
                 yield table, path, message, suggest_name(region, sorted_regions)
 
 
-def check_unused_limits(
+def check_unused_cluster_limits(
     services: Sequence[GlobalService], clusters: Mapping[str, Cluster]
 ) -> Iterator[PlacementFinding]:
     """Report unused cluster limits. They need a service capacity; bandwidth also needs a request size."""

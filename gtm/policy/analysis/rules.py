@@ -34,7 +34,7 @@ from gtm.policy.analysis.placement import (
     check_minimum_clusters,
     check_region_tables,
     check_routing_policies,
-    check_unused_limits,
+    check_unused_cluster_limits,
     known_regions,
 )
 from gtm.policy.analysis.retries import load_amplification
@@ -52,7 +52,7 @@ from gtm.policy.analysis.wasm_plugins import wasm_plugin_targets
 from gtm.policy.analysis.wildcard_hosts import wildcard_destinations
 from gtm.policy.analysis.workload_identity import check_workload_identity
 from gtm.policy.finding import Finding, Severity, finding_on, rule_id, sort_by_severity
-from gtm.policy.index.port_owners import conflicting_ports, listeners_without_sni, port_owners
+from gtm.policy.index.port_owners import conflicting_ports, listeners_with_shadowed_sni, port_owners
 from gtm.policy.loader.locality_rules import find_unused_rules
 from gtm.policy.translate.authorization import check_security_policies
 from gtm.policy.translate.authorization_tcp import check_connection_policies
@@ -111,7 +111,9 @@ def server_names_shared(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a TLS port that gets less traffic or none because SNI selects another port of the service."""
     for service in resources.services:
         for index, port in enumerate(service.spec.ports):
-            lost_listeners = listeners_without_sni(service, port) if port.protocol == "TLS" else frozenset()
+            lost_listeners = (
+                listeners_with_shadowed_sni(service, port) if port.protocol == "TLS" else frozenset()
+            )
             if "egress" in lost_listeners:
                 message = f"the service's SNI names route to another port, so port {port.port} is unreachable"
                 hint = "use protocol TCP, which gets its own gateway port"
@@ -227,7 +229,9 @@ def destination_rules_unread(resources: DocumentSet) -> Iterator[Finding]:
 def destination_rules_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports DestinationRule settings that gateways ignore or that weaken failover."""
     for rule, path, message, hint in check_traffic_policies(
-        resources.destination_rules, resources.proxied, has_workload_identity=bool(resources.workload_identities)
+        resources.destination_rules,
+        resources.proxied,
+        has_workload_identity=bool(resources.workload_identities),
     ):
         yield finding_on(Severity.WARNING, rule, path, message, hint)
 
@@ -336,7 +340,7 @@ def routing_unfit(resources: DocumentSet) -> Iterator[Finding]:
     for finding in (
         *check_routing_policies(resources.services, resources.all_clusters, regions),
         *check_minimum_clusters(resources.services, resources.all_clusters),
-        *check_unused_limits(resources.services, resources.clusters),
+        *check_unused_cluster_limits(resources.services, resources.clusters),
     ):
         yield finding_on(Severity.WARNING, *finding)
 

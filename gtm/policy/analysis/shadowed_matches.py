@@ -75,7 +75,7 @@ class MatchIndex:
         paths = self._paths.setdefault((conditions, ignore_case), _SeenPaths())
         paths.add(_case_folded(match, lowercase_path=ignore_case), manifest_location)
         if any(condition.value_match.kind != "exact" for _, condition in conditions):
-            similar = self._inexact_sets.setdefault(_names(conditions), {})
+            similar = self._inexact_sets.setdefault(_condition_kinds_and_names(conditions), {})
             if len(similar) < _MAX_COMPARED_SETS:
                 similar[conditions] = None
 
@@ -96,7 +96,7 @@ class MatchIndex:
         """Yield the condition sets that are true whenever `conditions` is true."""
         for subset in _subsets(conditions):
             yield subset
-            for earlier in self._inexact_sets.get(_names(subset), ()):
+            for earlier in self._inexact_sets.get(_condition_kinds_and_names(subset), ()):
                 if earlier != subset and all(
                     any(_implies(condition, required) for condition in subset) for required in earlier
                 ):
@@ -128,7 +128,7 @@ def _conditions(match: Match) -> Conditions:
     )
 
 
-def _names(conditions: Conditions) -> frozenset[tuple[str, str]]:
+def _condition_kinds_and_names(conditions: Conditions) -> frozenset[tuple[str, str]]:
     return frozenset((kind, condition.name) for kind, condition in conditions)
 
 

@@ -29,7 +29,7 @@ from gtm.policy.index.hosts import (
     MESH,
     NO_BACKEND_MESSAGE,
     HostIndex,
-    RouteResource,
+    IstioOrGatewayApiRoute,
     build_host_index,
 )
 from gtm.policy.index.visibility import conflict_advice
@@ -41,7 +41,7 @@ from gtm.policy.translate.virtual_service_delegate import (
     check_delegates,
     merge_all_delegates,
 )
-from gtm.policy.translate.virtual_service_owners import HostOwners
+from gtm.policy.translate.virtual_service_owners import VirtualServiceHostOwners
 from gtm.settings.validation_errors import suggest_name
 
 _ASSUMED_PORT = 80
@@ -50,7 +50,7 @@ _NO_PERCENTAGE = "has no percentage, so it affects no requests, as in Istio"
 
 
 def check_virtual_services(
-    documents: Sequence[VirtualService], host_index: HostIndex, owners: HostOwners
+    documents: Sequence[VirtualService], host_index: HostIndex, owners: VirtualServiceHostOwners
 ) -> Iterator[VirtualServiceFinding | Finding]:
     """Report likely mistakes in VirtualServices. `owners` says which of them owns each host."""
     yield from check_delegates(documents)
@@ -97,7 +97,7 @@ def build_analysis_host_index(
     services: Sequence[GlobalService],
     rules: Iterable[DestinationRule],
     gateways: Iterable[Gateway] = (),
-    routes: Sequence[RouteResource] = (),
+    routes: Sequence[IstioOrGatewayApiRoute] = (),
     grants: Iterable[ReferenceGrant] = (),
 ) -> HostIndex:
     """Build the host index as gateways see it, with each host assigned to the oldest service."""
@@ -117,7 +117,7 @@ def build_analysis_host_index(
 
 
 def _check_hosts(
-    document: VirtualService, host_index: HostIndex, owners: HostOwners
+    document: VirtualService, host_index: HostIndex, owners: VirtualServiceHostOwners
 ) -> Iterator[VirtualServiceFinding]:
     if host_index.is_catch_all_without_backend(document):
         yield Severity.INFO, document, "spec.hosts", NO_BACKEND_MESSAGE, "list the hosts explicitly"

@@ -11,7 +11,7 @@ from operator import is_, is_not
 from typing import NamedTuple, TypeVar, TypeVarTuple, cast
 
 from gtm.model.document_base import Part
-from gtm.policy.incremental.tracking import Table, flatten_arguments, invalidated_lookups, track_lookups
+from gtm.policy.incremental.tracking import Table, flatten_memo_arguments, invalidated_lookups, track_lookups
 
 Result = TypeVar("Result")
 Key = TypeVar("Key", bound=Hashable)
@@ -77,7 +77,7 @@ class Memo:
         For dict and `TrackedTables` arguments, an item depends only on the keys looked up for it. The
         function must not rely on the order of those dicts or keep a reference to them.
         """
-        flat_arguments = tuple(flatten_arguments(arguments))
+        flat_arguments = tuple(flatten_memo_arguments(arguments))
         table = cast("Table", items)
         previous_arguments, previous_state = self._previous_calls.get(
             (function, cache_name), (flat_arguments, _MapState({}, {}, {}))
@@ -89,7 +89,7 @@ class Memo:
         state = before._replace(input_items=table)
         if stale:
             state, changed = _recompute(state, stale, function, arguments)
-            self._record_changes(before.result_by_item, state.result_by_item, changed)
+            self._cache_changed_keys(before.result_by_item, state.result_by_item, changed)
         self._calls[function, cache_name] = flat_arguments, state
         return cast("Mapping[Key, Result]", state.result_by_item)
 
@@ -115,7 +115,7 @@ class Memo:
         groups, changed = _apply_updates(
             before, {group: members or None for group, members in touched.items()}
         )
-        self._record_changes(before, groups, changed)
+        self._cache_changed_keys(before, groups, changed)
         self._calls[function, Memo.map_grouped] = (), (new, groups)
         return cast("Mapping[Group, Mapping[Key, Result]]", groups)
 
@@ -152,10 +152,10 @@ class Memo:
             changed = {key for key in candidates if not _is_same_argument(old.get(key, _ABSENT), new[key])}
             if len(old) + sum(key not in old for key in changed) > len(new):
                 changed |= old.keys() - new.keys()
-            self._record_changes(old, new, changed)
+            self._cache_changed_keys(old, new, changed)
         return self._changes[id(old), id(new)][2]
 
-    def _record_changes(self, old: Table, new: Table, changed_keys: set[Hashable]) -> None:
+    def _cache_changed_keys(self, old: Table, new: Table, changed_keys: set[Hashable]) -> None:
         self._changes[id(old), id(new)] = old, new, changed_keys
 
 

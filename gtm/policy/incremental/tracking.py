@@ -10,18 +10,18 @@ from gtm.model.document.index import TrackedTables
 Table = Mapping[Hashable, object]
 
 
-class _TableDependency(NamedTuple):
+class _MemoTableDependency(NamedTuple):
     """A dependency on a whole table: on all of its entries, or on whether it is empty."""
 
     table_number: int
     contents_or_emptiness: str
 
 
-def flatten_arguments(arguments: Iterable[object]) -> Iterator[object]:
+def flatten_memo_arguments(arguments: Iterable[object]) -> Iterator[object]:
     """Yield the arguments, with each `TrackedTables` replaced by its attributes."""
     for argument in arguments:
         if isinstance(argument, TrackedTables):
-            yield from flatten_arguments(vars(argument).values())
+            yield from flatten_memo_arguments(vars(argument).values())
         else:
             yield argument
 
@@ -29,7 +29,7 @@ def flatten_arguments(arguments: Iterable[object]) -> Iterator[object]:
 def track_lookups(argument: object, recorded_lookups: list[Hashable], table_numbers: Iterator[int]) -> object:
     """Wrap the dicts in an argument so that they record their lookups.
 
-    `table_numbers` yields the position of each value in the result of `flatten_arguments`.
+    `table_numbers` yields the position of each value in the result of `flatten_memo_arguments`.
     """
     if isinstance(argument, TrackedTables):
         proxy = copy(argument)
@@ -50,9 +50,9 @@ def invalidated_lookups(
     """Yield the lookups in table `table_number` whose result may differ because of `changed_keys`."""
     yield from changed_keys
     if changed_keys:
-        yield _TableDependency(table_number, "all")
+        yield _MemoTableDependency(table_number, "all")
     if bool(old) != bool(new):
-        yield _TableDependency(table_number, "any")
+        yield _MemoTableDependency(table_number, "any")
 
 
 class _TrackingMapping(Table):
@@ -61,8 +61,8 @@ class _TrackingMapping(Table):
     def __init__(self, table: Table, recorded_lookups: list[Hashable], table_number: int) -> None:
         self._table = table
         self._record_lookup = recorded_lookups.append
-        self._contents_dependency = _TableDependency(table_number, "all")
-        self._emptiness_dependency = _TableDependency(table_number, "any")
+        self._contents_dependency = _MemoTableDependency(table_number, "all")
+        self._emptiness_dependency = _MemoTableDependency(table_number, "any")
 
     def __getitem__(self, key: Hashable) -> object:
         self._record_lookup(key)

@@ -32,7 +32,7 @@ ANY_HOST = "*"
 """The wildcard that matches every host."""
 SCHEME_PORTS = {"http": 80, "https": 443}
 """The default port of each URL scheme."""
-RouteResource = VirtualService | HTTPRoute | GRPCRoute | TCPRoute | TLSRoute
+IstioOrGatewayApiRoute = VirtualService | HTTPRoute | GRPCRoute | TCPRoute | TLSRoute
 
 
 NO_BACKEND_MESSAGE = "routes to no service, so it applies only to hosts that no service owns"
@@ -106,7 +106,7 @@ class HostIndex(TrackedTables):
             return {key: internal}
         return {key: frozenset({host}) if host in names else names}
 
-    def match_hosts(self, document: RouteResource, host: str) -> dict[ServiceKey, frozenset[str]]:
+    def match_hosts(self, document: IstioOrGatewayApiRoute, host: str) -> dict[ServiceKey, frozenset[str]]:
         """Like `match_owned_hosts`, but include hosts that no service owns.
 
         `*` matches only the services that the resource routes to, so it can't capture other services'
@@ -128,7 +128,7 @@ class HostIndex(TrackedTables):
             return [unowned for unowned in self.backend_by_unowned_host if host_covers(host, unowned)]
         return [host] if host in self.backend_by_unowned_host else []
 
-    def backends_of(self, document: RouteResource) -> list[ServiceKey]:
+    def backends_of(self, document: IstioOrGatewayApiRoute) -> list[ServiceKey]:
         """Return the services that a resource routes to, in order and without duplicates."""
         namespace = document.metadata.namespace or ""
         if isinstance(document, VirtualService):
@@ -147,7 +147,7 @@ class HostIndex(TrackedTables):
             dict.fromkeys(key for key in keys if key is not None and key in self.authorities_by_service)
         )
 
-    def resolve_backend(self, document: RouteResource, backend: BackendRefPart) -> ServiceKey | None:
+    def resolve_backend(self, document: IstioOrGatewayApiRoute, backend: BackendRefPart) -> ServiceKey | None:
         """Return the service of a Gateway API backendRef, or None if it is invalid or not granted."""
         key = self.backend_key(document, backend)
         return (
@@ -156,19 +156,19 @@ class HostIndex(TrackedTables):
             else None
         )
 
-    def backend_key(self, document: RouteResource, backend: BackendRefPart) -> ServiceKey:
+    def backend_key(self, document: IstioOrGatewayApiRoute, backend: BackendRefPart) -> ServiceKey:
         """Return the service key that a Gateway API backendRef names, whether or not the service exists."""
         namespace = document.metadata.namespace or ""
         key = self.find(backend.name, namespace) if backend.kind == "Hostname" else None
         return key or ServiceKey(backend.namespace or namespace, backend.name)
 
-    def may_refer(self, document: RouteResource, key: ServiceKey) -> bool:
+    def may_refer(self, document: IstioOrGatewayApiRoute, key: ServiceKey) -> bool:
         """Return whether a route may refer to a service, existing or not. External hosts need no grant."""
         namespace = document.metadata.namespace or ""
         grants = (Grant(document.kind, namespace, key.namespace, name) for name in ("", key.name))
         return key.namespace == namespace or "." in key.name or any(grant in self.grants for grant in grants)
 
-    def is_catch_all_without_backend(self, document: RouteResource) -> bool:
+    def is_catch_all_without_backend(self, document: IstioOrGatewayApiRoute) -> bool:
         """Return whether a resource matches `*` at a Gateway but routes to no service."""
         return (
             ANY_HOST in hosts_of(document)
@@ -176,7 +176,7 @@ class HostIndex(TrackedTables):
             and bool(self.attached_listeners(document))
         )
 
-    def attached_listeners(self, document: RouteResource) -> list[AttachedListener]:
+    def attached_listeners(self, document: IstioOrGatewayApiRoute) -> list[AttachedListener]:
         """Return the Gateway listeners that a resource attaches to. A missing Gateway accepts every host."""
         parents: dict[str, list[_ListenerSelector]] = {}
         for name, selector in _listeners_of(document):
@@ -205,11 +205,11 @@ class HostIndex(TrackedTables):
                 attached[AttachedListener(listener.host, tuple(narrower), listener.port)] = None
         return list(attached)
 
-    def gateway_selectors_of(self, document: RouteResource) -> frozenset[str]:
+    def gateway_selectors_of(self, document: IstioOrGatewayApiRoute) -> frozenset[str]:
         """Return the proxies that the resource's Gateways select."""
         return frozenset(self.selector_by_gateway.get(name, name) for name, _ in _listeners_of(document))
 
-    def custom_listener_ports(self, document: RouteResource) -> tuple[int, ...]:
+    def custom_listener_ports(self, document: IstioOrGatewayApiRoute) -> tuple[int, ...]:
         """Return the ports of the listeners that a resource attaches to, except 80 and 443."""
         ports = {listener.port for listener in self.attached_listeners(document)}
         return tuple(sorted(ports - {0, *SCHEME_PORTS.values()}))
@@ -240,7 +240,7 @@ def build_host_index(
     public_hosts: Mapping[ServiceKey, Iterable[str]],
     subsets: Mapping[ServiceKey, frozenset[str]] | None = None,
     gateways: Iterable[Gateway] = (),
-    routes: Sequence[RouteResource] = (),
+    routes: Sequence[IstioOrGatewayApiRoute] = (),
     grants: Iterable[ReferenceGrant] = (),
 ) -> HostIndex:
     """Build the index.
@@ -343,7 +343,7 @@ def _services_by_gateway_port(
 
 
 def add_unowned_hosts(
-    host_index: HostIndex, routes_by_kind: Sequence[Mapping[Rank, RouteResource]], memo: Memo
+    host_index: HostIndex, routes_by_kind: Sequence[Mapping[Rank, IstioOrGatewayApiRoute]], memo: Memo
 ) -> HostIndex:
     """Add the hosts that no service owns to the index. Earlier kinds in `routes_by_kind` take precedence."""
     unowned: dict[str, ServiceKey] = {}
@@ -376,7 +376,7 @@ def add_unowned_hosts(
 
 
 def _unowned_hosts(
-    document: RouteResource, host_index: HostIndex
+    document: IstioOrGatewayApiRoute, host_index: HostIndex
 ) -> tuple[ServiceKey | None, list[str]] | None:
     """Return the backend, which may be None, and the unowned hosts that a resource adds."""
     hosts = list(_unclaimed_hosts(document, host_index))
@@ -390,7 +390,7 @@ def _first_port_is_http(key: ServiceKey, host_index: HostIndex) -> bool:
     return host_index.ports[key][0] not in host_index.non_http_ports.get(key, ())
 
 
-def _unclaimed_hosts(document: RouteResource, host_index: HostIndex) -> Iterator[str]:
+def _unclaimed_hosts(document: IstioOrGatewayApiRoute, host_index: HostIndex) -> Iterator[str]:
     """Yield the hosts that a resource requests at its Gateways and that no service owns."""
     listeners = host_index.attached_listeners(document)
     if not listeners:
@@ -415,7 +415,7 @@ def _is_claimed(host: str, host_index: HostIndex) -> bool:
     return key is not None and key.name != host
 
 
-def hosts_of(document: RouteResource) -> tuple[str, ...]:
+def hosts_of(document: IstioOrGatewayApiRoute) -> tuple[str, ...]:
     """Return a resource's hosts. A Gateway API route without hostnames matches every host."""
     if isinstance(document, VirtualService):
         return document.spec.hosts
@@ -432,13 +432,13 @@ class _ListenerSelector(NamedTuple):
         return self.section_name in {"", listener.listener_name} and self.port in {0, listener.port}
 
 
-def _allows_kind(listener: AcceptedHost, document: RouteResource) -> bool:
+def _allows_kind(listener: AcceptedHost, document: IstioOrGatewayApiRoute) -> bool:
     if not listener.route_kinds or isinstance(document, VirtualService):
         return True
     return f"{GATEWAY_GROUP}/{document.kind}" in listener.route_kinds
 
 
-def _listeners_of(document: RouteResource) -> Iterator[tuple[str, _ListenerSelector]]:
+def _listeners_of(document: IstioOrGatewayApiRoute) -> Iterator[tuple[str, _ListenerSelector]]:
     """Yield the `namespace/name` and listener selector of each Gateway that a resource names."""
     namespace = document.metadata.namespace or ""
     if isinstance(document, VirtualService):

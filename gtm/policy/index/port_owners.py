@@ -38,7 +38,7 @@ def conflicting_ports(
     ]
 
 
-def listeners_without_sni(document: GlobalService, port: ServicePortPart) -> frozenset[Side]:
+def listeners_with_shadowed_sni(document: GlobalService, port: ServicePortPart) -> frozenset[Side]:
     """Return the listeners on which the service's SNI names route to an earlier port instead of this one.
 
     All ports share the names, so the first port gets them. On the public listener, HTTP ports also use TLS.

@@ -51,18 +51,18 @@ def without_nulls(value: Raw, null_keys_to_keep: Collection[object]) -> Raw:
     }
 
 
-def with_current_spelling(manifest: dict[str, Raw]) -> dict[str, Raw]:
+def with_lowercase_memquota(manifest: dict[str, Raw]) -> dict[str, Raw]:
     """Replace `memQuota` with `memquota` in a Mixer resource's kind, adapter and handler references."""
     if manifest.get("apiVersion") != MIXER_VERSION:
         return manifest
-    return {key: _respell(key, item) for key, item in manifest.items()}
+    return {key: _lowercase_memquota(key, item) for key, item in manifest.items()}
 
 
-def _respell(field_name: str, value: Raw) -> Raw:
+def _lowercase_memquota(field_name: str, value: Raw) -> Raw:
     if isinstance(value, list):
-        return [_respell(field_name, item) for item in value]
+        return [_lowercase_memquota(field_name, item) for item in value]
     if isinstance(value, dict):
-        return {name: _respell(name, item) for name, item in value.items()}
+        return {name: _lowercase_memquota(name, item) for name, item in value.items()}
     if isinstance(value, str) and field_name in {"kind", "adapter", "compiledAdapter", "handler"}:
         return _OLD_MEMQUOTA.sub("memquota", value)
     return value

@@ -47,7 +47,9 @@ _HINTS = {
 }
 
 
-def strip_unsupported_rule_fields(destination_rule_manifest: dict[str, Raw]) -> tuple[dict[str, Raw], list[FieldError]]:
+def strip_unsupported_rule_fields(
+    destination_rule_manifest: dict[str, Raw],
+) -> tuple[dict[str, Raw], list[FieldError]]:
     """Return a DestinationRule without its unsupported fields, and a warning for each removed field."""
     warnings: list[FieldError] = []
     supported = _strip_fields(destination_rule_manifest, (), warnings)

@@ -218,12 +218,11 @@ def _build_global_service(
     )
 
 
-def _allocate_port(hash_key: str, used_ports: set[int]) -> int:
+def _allocate_port(hash_key: str, used_ports: set[int]) -> int | None:
+    """Return a free gateway port, or None if all are taken. The service's own port then applies."""
     start = crc32(hash_key.encode())
-    port = next(
-        number
-        for step in range(PORT_COUNT + 1)
-        if (number := FIRST_PORT + (start + step) % PORT_COUNT) not in used_ports
-    )
-    used_ports.add(port)
-    return port
+    for step in range(PORT_COUNT):
+        if (port := FIRST_PORT + (start + step) % PORT_COUNT) not in used_ports:
+            used_ports.add(port)
+            return port
+    return None

@@ -194,7 +194,7 @@ def _jwt_issuer(provider_name: str, rule: TokenRulePart) -> JwtIssuer:
         from_cookies=rule.from_cookies,
         forward_token=rule.forward_original_token,
         payload_header=rule.output_payload_to_header or "",
-        claim_to_headers=tuple((mapping.header, mapping.claim) for mapping in rule.output_claim_to_headers),
+        header_claim_pairs=tuple((mapping.header, mapping.claim) for mapping in rule.output_claim_to_headers),
         space_delimited_claims=tuple(sorted(_SPACE_DELIMITED_CLAIMS.union(rule.space_delimited_claims))),
         is_required=rule.presence == "REQUIRED",
     )

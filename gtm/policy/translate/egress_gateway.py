@@ -82,7 +82,9 @@ def remove_egress_hop(document: VirtualService, egress_gateways: set[str]) -> Vi
 def _disable_route(route: _Route, default_match: _Match) -> _Route:
     """Make a route unmatchable. It stays in the list so that other routes keep their indexes."""
     unmatchable_condition = {"source_namespace": "-"}
-    matches = tuple(match.model_copy(update=unmatchable_condition) for match in (route.match or (default_match,)))
+    matches = tuple(
+        match.model_copy(update=unmatchable_condition) for match in (route.match or (default_match,))
+    )
     return route.model_copy(update={"match": matches, "route": ()})
 
 

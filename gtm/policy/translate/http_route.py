@@ -49,7 +49,7 @@ from gtm.model.traffic import (
 )
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.hosts import SCHEME_PORTS, HostIndex, host_breadth, hosts_of
-from gtm.policy.translate.virtual_service_owners import NO_OWNERS, HostOwners
+from gtm.policy.translate.virtual_service_owners import NO_OWNERS, VirtualServiceHostOwners
 
 RouteDocument = HTTPRoute | GRPCRoute
 RulePart = HttpRouteRulePart | GrpcRouteRulePart
@@ -58,7 +58,7 @@ _ANY_NAME = "[^/]+"
 _RETRY_BEFORE_SENT = ("connect-failure", "refused-stream", "reset-before-request")
 
 
-class RouteScope(NamedTuple):
+class RouteCallerScope(NamedTuple):
     """A route's traffic: internal callers on `called_service_ports` (empty means all), and public clients.
 
     `host_breadth` is the specificity of the host name that matched.
@@ -69,14 +69,14 @@ class RouteScope(NamedTuple):
     called_service_ports: frozenset[int] = frozenset()
     host_breadth: tuple[bool, int] = (False, 0)
 
-    def joined(self, other: "RouteScope") -> "RouteScope":
+    def joined(self, other: "RouteCallerScope") -> "RouteCallerScope":
         """Return the union of both."""
         has_all_ports = any(
             scope.for_internal_callers and not scope.called_service_ports for scope in (self, other)
         )
         ports = frozenset[int]() if has_all_ports else self.called_service_ports | other.called_service_ports
         public = self.for_public_clients or other.for_public_clients
-        return RouteScope(
+        return RouteCallerScope(
             self.for_internal_callers or other.for_internal_callers,
             public,
             ports,
@@ -84,25 +84,27 @@ class RouteScope(NamedTuple):
         )
 
 
-_Attachment = tuple[RouteDocument, dict[str, RouteScope]]
+_Attachment = tuple[RouteDocument, dict[str, RouteCallerScope]]
 """A route, and the traffic that it applies to for each authority of one service."""
 
 
 def route_rules(
     routes_by_age: Ranked[RouteDocument],
     host_index: HostIndex,
-    owners: HostOwners = NO_OWNERS,
+    owners: VirtualServiceHostOwners = NO_OWNERS,
     memo: Memo | None = None,
 ) -> Mapping[ServiceKey, tuple[HostRules, ...]]:
     """Return the rules for each service. `routes_by_age` are ranked by age. Hosts in `owners` are skipped."""
     memo = memo or Memo()
     return memo.map_items(
-        _service_rules, memo.map_grouped(_attachments, key_by_rank(routes_by_age), host_index, owners), host_index
+        _service_rules,
+        memo.map_grouped(_attachments, key_by_rank(routes_by_age), host_index, owners),
+        host_index,
     )
 
 
 def _attachments(
-    document: RouteDocument, host_index: HostIndex, owners: HostOwners
+    document: RouteDocument, host_index: HostIndex, owners: VirtualServiceHostOwners
 ) -> dict[ServiceKey, _Attachment]:
     attachments: dict[ServiceKey, _Attachment] = {}
     if not document.spec.rules:
@@ -117,11 +119,11 @@ def _attachments(
 
 
 def _service_rules(attachments: Mapping[Rank, _Attachment], host_index: HostIndex) -> tuple[HostRules, ...]:
-    scopes_by_host: dict[str, list[tuple[Rank, RouteScope]]] = {}
+    scopes_by_host: dict[str, list[tuple[Rank, RouteCallerScope]]] = {}
     for rank in sorted(attachments):
         for host, scope in attachments[rank][1].items():
             scopes_by_host.setdefault(host, []).append((rank, scope))
-    groups: dict[tuple[tuple[Rank, RouteScope], ...], set[str]] = {}
+    groups: dict[tuple[tuple[Rank, RouteCallerScope], ...], set[str]] = {}
     for host, scopes in scopes_by_host.items():
         groups.setdefault(tuple(scopes), set()).add(host)
     host_rules = []
@@ -138,7 +140,7 @@ def _service_rules(attachments: Mapping[Rank, _Attachment], host_index: HostInde
 
 def route_attachments(
     document: RouteDocument, host_index: HostIndex
-) -> Iterator[tuple[ServiceKey, str, RouteScope]]:
+) -> Iterator[tuple[ServiceKey, str, RouteCallerScope]]:
     """Yield each service and authority that a route attaches to, with the traffic that it applies to."""
     namespace = document.metadata.namespace or ""
     for parent in document.spec.parent_refs:
@@ -152,7 +154,7 @@ def route_attachments(
             if not ports <= set(service_ports):
                 continue
             for host in sorted(host_index.authorities_by_service.get(key, ())):
-                yield key, host, RouteScope(for_internal_callers=True, called_service_ports=ports)
+                yield key, host, RouteCallerScope(for_internal_callers=True, called_service_ports=ports)
     listeners = host_index.attached_listeners(document)
     if not listeners:
         return
@@ -160,10 +162,16 @@ def route_attachments(
         for key, hosts in host_index.match_hosts(document, name).items():
             for host in sorted(hosts):
                 if any(listener.admits(host) for listener in listeners):
-                    yield key, host, RouteScope(for_public_clients=True, host_breadth=host_breadth(name))
+                    yield (
+                        key,
+                        host,
+                        RouteCallerScope(for_public_clients=True, host_breadth=host_breadth(name)),
+                    )
 
 
-def translate_route(document: RouteDocument, scope: RouteScope, host_index: HostIndex) -> Iterator[Rule]:
+def translate_route(
+    document: RouteDocument, scope: RouteCallerScope, host_index: HostIndex
+) -> Iterator[Rule]:
     """Translate a route into one rule per match."""
     rules: Sequence[RulePart] = document.spec.rules
     for index, rule in enumerate(rules):
@@ -187,7 +195,7 @@ def precedence(rule: Rule) -> tuple[int, int, int, int, int]:
     return rank, -len(path.value), -len(methods), len(methods) - len(match.headers), -len(match.query_params)
 
 
-def _matches(rule: RulePart, scope: RouteScope) -> Iterator[tuple[str, Match]]:
+def _matches(rule: RulePart, scope: RouteCallerScope) -> Iterator[tuple[str, Match]]:
     """Yield each match with the path prefix that it consumes."""
     internal, public, ports, _ = scope
     if isinstance(rule, GrpcRouteRulePart):

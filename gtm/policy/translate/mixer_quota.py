@@ -34,7 +34,7 @@ from gtm.model.rate_limit import ADDRESS, RateLimitRule
 from gtm.model.syntax.mixer_expression import (
     AttributeComparison,
     MixerAttribute,
-    Value,
+    MixerValueExpression,
     parse_condition,
     parse_value,
 )
@@ -112,7 +112,9 @@ def _by_name(
     """Index resources by the part of the name before the first dot. Callers check the kind and namespace."""
     return Index(
         documents,
-        alternative_key_sets=lambda document: [[name.partition(".")[0]] for name in get_lookup_names(document)],
+        alternative_key_sets=lambda document: [
+            [name.partition(".")[0]] for name in get_lookup_names(document)
+        ],
         subject_keys=lambda texts: [text.partition(".")[0] for text in texts],
         is_match=lambda *_: True,
     )
@@ -362,7 +364,7 @@ def _attribute(text: str) -> MixerAttribute:
     return attribute
 
 
-def _resolve_value(value: Value, service: GlobalService) -> _ResolvedExpression:
+def _resolve_value(value: MixerValueExpression, service: GlobalService) -> _ResolvedExpression:
     """Return the first alternative that a gateway can evaluate, and the literal that follows it."""
     header = None
     for alternative in value:

@@ -78,7 +78,9 @@ def first_labels(entries: Iterable[ServiceEntry]) -> dict[str, bool]:
     return {host.partition(".")[0]: True for entry in entries for host in entry.spec.hosts}
 
 
-def service_if_related(service: GlobalService, entry_first_label_set: Mapping[str, bool]) -> GlobalService | None:
+def service_if_related(
+    service: GlobalService, entry_first_label_set: Mapping[str, bool]
+) -> GlobalService | None:
     """Return the service if one of its hosts starts with a label from `first_labels`, else None."""
     return (
         service
@@ -87,9 +89,13 @@ def service_if_related(service: GlobalService, entry_first_label_set: Mapping[st
     )
 
 
-def rule_if_related(rule: DestinationRule, entry_first_label_set: Mapping[str, bool]) -> DestinationRule | None:
+def rule_if_related(
+    rule: DestinationRule, entry_first_label_set: Mapping[str, bool]
+) -> DestinationRule | None:
     """Return the rule if it could match a host that starts with one of `entry_first_label_set`, else None."""
-    return rule if "*" in rule.spec.host or rule.spec.host.partition(".")[0] in entry_first_label_set else None
+    return (
+        rule if "*" in rule.spec.host or rule.spec.host.partition(".")[0] in entry_first_label_set else None
+    )
 
 
 def _tls_origination_ports(rule: DestinationRule) -> frozenset[int]:

@@ -30,13 +30,13 @@ from gtm.model.telemetry import (
     FleetTelemetry,
     Format,
     IstioMetrics,
-    ListenerTelemetry,
     Log,
     LogOrMetrics,
     Metric,
     Metrics,
     Reporter,
     Sampling,
+    ServiceListenerTelemetry,
     ServiceTelemetry,
     SpanTag,
     Tracer,
@@ -211,7 +211,7 @@ def _intern(telemetry: ServiceTelemetry) -> ServiceTelemetry:
 
 def _settings_for(
     documents: Sequence[Telemetry], providers: Providers, listener_mode: WorkloadMode
-) -> ListenerTelemetry:
+) -> ServiceListenerTelemetry:
     configured = set[LogOrMetrics]()
     active = set[LogOrMetrics]()
     for log, is_enabled in _logs(documents, providers, listener_mode):
@@ -230,7 +230,7 @@ def _settings_for(
             record = IstioMetrics(reporter=reporter, metrics=standard)
             configured.add(record)
             active.add(record)
-    return ListenerTelemetry(
+    return ServiceListenerTelemetry(
         declared_logs_and_metrics=frozenset(configured),
         enabled_logs_and_metrics=frozenset(active),
         sampling=_sampling(documents, providers, listener_mode),

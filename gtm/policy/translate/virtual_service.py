@@ -51,7 +51,7 @@ from gtm.model.traffic import (
 )
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.hosts import MESH, SCHEME_PORTS, HostIndex
-from gtm.policy.translate.virtual_service_owners import HostOwners, assign_host_owners
+from gtm.policy.translate.virtual_service_owners import VirtualServiceHostOwners, assign_host_owners
 
 _PREFIX = "%PREFIX()%"
 _DEFAULT_GRPC_RETRY_ON = ("cancelled", "unavailable")
@@ -61,7 +61,7 @@ _DEFAULT_GRPC_RETRY_ON = ("cancelled", "unavailable")
 def host_rules(
     documents: Ranked[VirtualService],
     host_index: HostIndex,
-    owners: HostOwners | None = None,
+    owners: VirtualServiceHostOwners | None = None,
     memo: Memo | None = None,
 ) -> Mapping[ServiceKey, tuple[HostRules, ...]]:
     """Return the rules for each service. `documents` are ranked by age, and `owners` is derived from them."""
@@ -78,7 +78,7 @@ def _join_by_rank(host_rules_by_rank: Mapping[Rank, list[HostRules]]) -> tuple[H
 
 
 def _host_rules_by_service(
-    document: VirtualService, host_index: HostIndex, owners: HostOwners
+    document: VirtualService, host_index: HostIndex, owners: VirtualServiceHostOwners
 ) -> dict[ServiceKey, list[HostRules]]:
     groups: dict[ServiceKey, list[HostRules]] = {}
     cache: dict[tuple[int, int], tuple[Rule, ...]] = {}

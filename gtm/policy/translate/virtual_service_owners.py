@@ -42,7 +42,7 @@ class _HostClaim(NamedTuple):
 
 
 @dataclass(frozen=True)
-class HostOwners(TrackedTables):
+class VirtualServiceHostOwners(TrackedTables):
     """The claims on each authority, which determine its owners for internal callers and public clients."""
 
     claims_by_authority: Mapping[str, Mapping[Rank, _HostClaim]] = field(default_factory=dict)
@@ -68,7 +68,8 @@ class HostOwners(TrackedTables):
         merged = (
             claim.document
             for claim in later
-            if claim.host_breadth == first.host_breadth and claim.gateway_pod_selectors & first.gateway_pod_selectors
+            if claim.host_breadth == first.host_breadth
+            and claim.gateway_pod_selectors & first.gateway_pod_selectors
         )
         return HostOwner(first.document, first.host_breadth, tuple(merged))
 
@@ -141,20 +142,22 @@ class HostOwners(TrackedTables):
         return None if is_included else owner
 
 
-NO_OWNERS = HostOwners()
+NO_OWNERS = VirtualServiceHostOwners()
 """The state in which no VirtualService owns an authority."""
 
 
 def assign_host_owners(
     documents: Ranked[VirtualService], host_index: HostIndex, memo: Memo | None = None
-) -> HostOwners:
+) -> VirtualServiceHostOwners:
     """Assign each authority to the oldest VirtualService that names it, merged with others at its Gateway.
 
     Exact hosts win over wildcards, and longer wildcards over shorter ones. A VirtualService gets no host that
     its Gateway accepts only for others. As in Istio, a VirtualService without gateways applies to internal
     callers. It also applies to public clients if no VirtualService for the host names a gateway.
     """
-    return HostOwners((memo or Memo()).map_grouped(_host_claims, key_by_rank(documents), host_index))
+    return VirtualServiceHostOwners(
+        (memo or Memo()).map_grouped(_host_claims, key_by_rank(documents), host_index)
+    )
 
 
 def _traffic_scope(document: VirtualService) -> tuple[bool, bool, bool]:

@@ -34,7 +34,7 @@ _ROUTE_FIELDS = {"TCP": "tcp", "TLS": "tls"}
 def connection_rules(
     documents_oldest_first: Sequence[VirtualService], host_index: HostIndex, services: Services
 ) -> dict[ServicePortKey, tuple[ConnectionRule, ...]]:
-    """Return the ordered rules for each service port. `documents_oldest_first` must be sorted oldest first."""
+    """Return the ordered rules for each service port."""
     return {
         port_key: sort_by_sni_specificity(_translate(document, port, host_index, services))
         for port_key, (document, port) in _owners(documents_oldest_first, host_index, services).items()

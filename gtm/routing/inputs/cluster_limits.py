@@ -58,7 +58,7 @@ def cost_per_request(capacity: CapacityPart | None, meter: Meter) -> float:
     return (size or 0.0) * 8 / 1000
 
 
-def render_limit(meter: Meter, rps_or_mbps: float) -> str:
+def render_cluster_ceiling(meter: Meter, rps_or_mbps: float) -> str:
     """Format a ceiling with its unit."""
     return f"{rps_or_mbps:.0f} {'Mbit/s' if meter is Meter.MEGABITS else 'requests/s'}"
 
@@ -73,7 +73,8 @@ def _combined_limit(
 ) -> float | None:
     """Return the gateways' combined limit, or None unless each reports a valid figure."""
     amounts = [
-        get_limit(gateway.limits) if gateway.limits is not msgspec.UNSET else None for gateway in gateway_instances
+        get_limit(gateway.limits) if gateway.limits is not msgspec.UNSET else None
+        for gateway in gateway_instances
     ]
     known = [amount for amount in amounts if amount is not None and 0 < amount < math.inf]
     return sum(known) if known and len(known) == len(amounts) else None

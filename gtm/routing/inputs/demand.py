@@ -43,11 +43,11 @@ class ClusterLoadReports(NamedTuple):
     """The demand of clients, by service and source."""
 
 
-Demand = Mapping[str, ClusterLoadReports]
+DemandByCluster = Mapping[str, ClusterLoadReports]
 """Load reports by cluster."""
 
 
-def demand_of(world: World, previous: Demand | None = None) -> Demand:
+def demand_of(world: World, previous: DemandByCluster | None = None) -> DemandByCluster:
     """Return all known demand, reusing the entries of `previous` whose reports are unchanged."""
     previous_demand = previous or {}
     demand = {}
@@ -67,7 +67,7 @@ def demand_of(world: World, previous: Demand | None = None) -> Demand:
     return demand
 
 
-def next_demand_expiry(world: World, demand: Demand) -> float | None:
+def next_demand_expiry(world: World, demand: DemandByCluster) -> float | None:
     """Return the next plan time at which a LOST cluster's demand is dropped."""
     times = [
         ledger.lost.at + LOST_DEMAND_EXPIRY_S
@@ -79,7 +79,7 @@ def next_demand_expiry(world: World, demand: Demand) -> float | None:
     return min((at for at in times if math.isfinite(at) and at > world.clock), default=None)
 
 
-def offered_load(demand: Demand, service: str) -> dict[str, float]:
+def offered_load(demand: DemandByCluster, service: str) -> dict[str, float]:
     """Return a service's requests/s by source, including zeros. The result is empty if nothing is known.
 
     Unreported client localities are omitted. They count as unknown only if all of them are unreported.
@@ -99,7 +99,7 @@ def knows_clients(rps_by_source: Mapping[str, float]) -> bool:
     return any(source.startswith(CLIENTS) for source in rps_by_source)
 
 
-def changed_services(before: Demand, after: Demand) -> frozenset[str]:
+def changed_services(before: DemandByCluster, after: DemandByCluster) -> frozenset[str]:
     if before is after:
         return frozenset()
     no_reports = ClusterLoadReports("", Map(), False, {}, {})
@@ -108,9 +108,9 @@ def changed_services(before: Demand, after: Demand) -> frozenset[str]:
         old, new = before.get(cluster, no_reports), after.get(cluster, no_reports)
         if old is new:
             continue
-        changed |= _differing_services(
+        changed |= _services_with_changed_rps(
             old.local_rps_by_service, new.local_rps_by_service
-        ) | _differing_services(old.client_demand, new.client_demand)
+        ) | _services_with_changed_rps(old.client_demand, new.client_demand)
         if old is no_reports or new is no_reports:
             # A cluster that starts or stops reporting affects every service that has demand.
             for report in (*before.values(), *after.values()):
@@ -118,7 +118,7 @@ def changed_services(before: Demand, after: Demand) -> frozenset[str]:
     return frozenset(changed)
 
 
-def _differing_services(before: Mapping[str, object], after: Mapping[str, object]) -> set[str]:
+def _services_with_changed_rps(before: Mapping[str, object], after: Mapping[str, object]) -> set[str]:
     return {service for service in before.keys() | after.keys() if before.get(service) != after.get(service)}
 
 

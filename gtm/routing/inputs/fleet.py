@@ -15,9 +15,14 @@ from gtm.model.override import Override
 from gtm.model.world import World
 from gtm.routing.inputs.cluster_limits import Ceilings, ceilings_of
 from gtm.routing.inputs.cost_matrix import CostMatrix, build_cost_matrix
-from gtm.routing.inputs.demand import Demand, demand_of
+from gtm.routing.inputs.demand import DemandByCluster, demand_of
 from gtm.routing.inputs.distance import Regions, TrafficSource, traffic_sources
-from gtm.routing.inputs.service import Overrides, ServiceInputs, overrides_by_cluster, service_inputs_of
+from gtm.routing.inputs.service import (
+    ServiceInputs,
+    StoredOverridesByCluster,
+    overrides_by_cluster,
+    service_inputs_of,
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,9 +37,9 @@ class FleetInputs:
     cluster_views: Mapping[str, ClusterView]
     traffic_sources: tuple[TrafficSource, ...]
     costs: CostMatrix
-    overrides: Overrides
+    overrides: StoredOverridesByCluster
     unreachable_by_caller_cluster: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    demand: Demand = field(default_factory=dict)
+    demand: DemandByCluster = field(default_factory=dict)
     ceilings: Ceilings = field(default_factory=dict)
     health_check_voters: TargetVoters = field(default_factory=TargetVoters)
 

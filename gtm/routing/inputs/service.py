@@ -13,7 +13,7 @@ from typing import NamedTuple
 from immutables import Map
 from msgspec.structs import replace
 
-from gtm.health.fleet import ClusterView, without_agent
+from gtm.health.fleet import ClusterView, view_for_agentless_targets
 from gtm.health.overrides import NO_OVERRIDES, ActiveOverrides, address_drains, resolve_overrides
 from gtm.health.rotation_status import Access, usable_gateways
 from gtm.health.target_quorum import ClusterDestinations, ServiceVotes, TargetVoters, target_voters
@@ -44,7 +44,7 @@ class EndpointCounts(NamedTuple):
 
 
 NOT_EXPORTED = EndpointCounts(is_service_exported=False, total=0, healthy=0, degraded=0)
-Overrides = Mapping[str, Sequence[tuple[str, Override]]]
+StoredOverridesByCluster = Mapping[str, Sequence[tuple[str, Override]]]
 """Overrides with their ids, by cluster or drained address."""
 
 
@@ -81,7 +81,7 @@ class ServiceInputs:
         return (
             self.cluster_views[name]
             if self.targets_of(name, access) is None
-            else without_agent(self.cluster_views[name])
+            else view_for_agentless_targets(self.cluster_views[name])
         )
 
     def overrides_for(self, cluster_name: str, access: Access) -> ActiveOverrides:
@@ -140,7 +140,7 @@ def involved_clusters(world: World, key: ServiceKey, resource: GlobalService) ->
 def service_inputs_of(
     world: World,
     cluster_views: Mapping[str, ClusterView],
-    overrides: Overrides,
+    overrides: StoredOverridesByCluster,
     key: ServiceKey,
     resource: GlobalService,
     health_check_voters: TargetVoters | None = None,
@@ -165,7 +165,9 @@ def service_inputs_of(
             (override for entries in overrides.values() for _, override in entries), service_name, world.clock
         )
         service_votes = ServiceVotes(spec, health_check_voters or target_voters(world), votes, failed, drains)
-        destinations = _external_gateways(service_votes, cluster_views, reports) | service_votes.of_targets()
+        destinations = (
+            _external_gateways(service_votes, cluster_views, reports) | service_votes.target_destinations()
+        )
         counts |= {
             name: _target_counts(spec, cluster_destinations)
             for name, cluster_destinations in destinations.items()
@@ -238,7 +240,7 @@ def _external_gateways(
     destinations = {}
     for name, report in report_by_cluster.items():
         usable = usable_gateways(cluster_views[name], report, Side.PUBLIC)
-        cluster_destinations = service_votes.of_gateways(
+        cluster_destinations = service_votes.gateway_destinations(
             gateway for gateway in cluster_views[name].verdict.gateways if gateway.name in usable
         )
         if any(address.has_health_check for address in cluster_destinations.all):

@@ -169,7 +169,9 @@ def group_uniform_sources(
     rows = tuple(sorted(rps_by_source_row))
     origins = [fleet.traffic_sources[row] for row in rows]
     columns = [
-        index for index, name in enumerate(service.cluster_names) if all_fully_in_rotation or name in in_rotation
+        index
+        for index, name in enumerate(service.cluster_names)
+        if all_fully_in_rotation or name in in_rotation
     ]
     group_costs = costs[np.ix_(rows, columns)]
     forbidden = np.zeros(group_costs.shape, dtype=bool)

@@ -13,7 +13,13 @@ from dataclasses import dataclass, replace
 from gtm.model.ids import ServiceKey
 from gtm.routing.arrays import np
 from gtm.routing.flow_instance import UNLIMITED
-from gtm.routing.inputs.cluster_limits import Ceiling, Ceilings, Meter, cost_per_request, render_limit
+from gtm.routing.inputs.cluster_limits import (
+    Ceiling,
+    Ceilings,
+    Meter,
+    cost_per_request,
+    render_cluster_ceiling,
+)
 from gtm.routing.inputs.cost_matrix import COST_PER_MS, Matrix
 from gtm.routing.optimizer.load_cost import OVER_CAP_COST
 from gtm.routing.optimizer.min_cost_flow import solve_flow
@@ -125,7 +131,7 @@ def _price_and_cut(
     descriptions: dict[str, str] = {}
     for (name, meter), search in searches.items():
         if search.was_ever_exceeded:
-            descriptions.setdefault(name, render_limit(meter, ceilings[name, meter]))
+            descriptions.setdefault(name, render_cluster_ceiling(meter, ceilings[name, meter]))
     return {
         key: ConstrainedFlows(flows=state.flows, ceiling_text_by_cluster=descriptions)
         for key, state in flows_by_service.items()

@@ -57,7 +57,7 @@ class _RouteShares:
     basis_points_to_move: int
 
 
-def within_budget(
+def apply_change_budget(
     service: ServiceInputs, routes: tuple[Route, ...], rps_by_source_row: Mapping[int, float]
 ) -> BudgetedRoutes:
     """Return the routes that may be published now.
@@ -76,7 +76,9 @@ def within_budget(
     if isinstance(settled, msgspec.UnsetType):
         return BudgetedRoutes(
             routes=routes,
-            shares_to_record=BudgetedShares(at=service.now, shares=desired_shares) if desired_shares else None,
+            shares_to_record=BudgetedShares(at=service.now, shares=desired_shares)
+            if desired_shares
+            else None,
         )
     settled_by_source = {
         str(route.source): settled.shares[str(route.source)]

@@ -13,7 +13,7 @@ from gtm.health.fleet import view_fleet
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.routing.inputs.capacity import endpoint_rates
-from gtm.routing.inputs.demand import Demand, demand_of, offered_load
+from gtm.routing.inputs.demand import DemandByCluster, demand_of, offered_load
 from gtm.routing.inputs.service import ServiceInputs, all_service_inputs
 from gtm.routing.optimizer.load_cost import load_limits_of
 
@@ -56,7 +56,7 @@ class PlanWithLoads(NamedTuple):
     """A plan with its known demand and loads."""
 
     plan: RoutingPlan
-    demand: Demand
+    demand: DemandByCluster
     loads_by_service: Mapping[str, ServiceLoads]
 
 
@@ -85,7 +85,7 @@ def plan_loads(
     return loads_by_service
 
 
-def service_loads(service: ServiceInputs, plan: RoutingPlan, demand: Demand) -> ServiceLoads | None:
+def service_loads(service: ServiceInputs, plan: RoutingPlan, demand: DemandByCluster) -> ServiceLoads | None:
     """Return one service's loads, or None if its demand or capacity is unknown."""
     rates = offered_load(demand, str(service.key))
     if (

@@ -9,7 +9,7 @@ from dataclasses import replace
 from gtm.model.errors import RecordError
 from gtm.store.bulk import stored_format
 from gtm.store.bulk.stored_format import DATA, PENDING, PendingBulkChange
-from gtm.store.protocol import Batch, Change, Entry, Listing
+from gtm.store.protocol import Change, Entry, Listing, RevisionBatch
 
 _CONFIG = "config/"
 
@@ -44,10 +44,10 @@ class BulkView:
         )
         return replace(listing, entries=tuple(reassembled))
 
-    def filter_batch(self, batch: Batch) -> Batch:
+    def filter_batch(self, batch: RevisionBatch) -> RevisionBatch:
         """The changes that take effect at this revision."""
         if batch.revision <= self._revision:
-            return Batch((), batch.revision)
+            return RevisionBatch((), batch.revision)
         self._revision = batch.revision
         marker = next((change for change in batch.changes if change.key == PENDING), None)
         visible = []
@@ -67,10 +67,10 @@ class BulkView:
             else change
             for change in visible
         )
-        return Batch(tuple(reassembled), batch.revision)
+        return RevisionBatch(tuple(reassembled), batch.revision)
 
     @staticmethod
-    def confirms(batch: Batch) -> bool:
+    def confirms(batch: RevisionBatch) -> bool:
         """Whether this batch is the last step of a change that confirms its own mass deletion."""
         marker = next((change.value for change in batch.changes if change.key == PENDING), None)
         pending = stored_format.read_json(marker, PendingBulkChange) if marker is not None else None

@@ -103,7 +103,9 @@ class EtcdChannel:
             "MemberList": etcdrpc.ClusterStub(self.channel).MemberList,
         }
 
-    async def call(self, rpc_name: str, request_message: object, metadata: tuple[tuple[str, str], ...]) -> Any:
+    async def call(
+        self, rpc_name: str, request_message: object, metadata: tuple[tuple[str, str], ...]
+    ) -> Any:
         """Make one call without a deadline. Cancelling the task cancels the call."""
         try:
             return await self.methods[rpc_name](request_message, metadata=metadata)

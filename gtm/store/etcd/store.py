@@ -25,7 +25,6 @@ from gtm.store.etcd.pagination import prefix_range, read_pages, subtract_ranges
 from gtm.store.etcd.watch import WatchBroken, WatchStalled, watch
 from gtm.store.keys import EPOCH
 from gtm.store.protocol import (
-    Batch,
     Committed,
     Compare,
     Delete,
@@ -35,7 +34,8 @@ from gtm.store.protocol import (
     Member,
     Operation,
     Put,
-    check_operations,
+    RevisionBatch,
+    reject_conflicting_operations,
 )
 from gtm.waiting import wait_for_event
 
@@ -91,7 +91,7 @@ class EtcdStore:
 
     async def follow(
         self, prefix: str = "", after_revision: int | None = None, *, skip_prefixes: Sequence[str] = ()
-    ) -> AsyncGenerator[Listing | Batch, None]:
+    ) -> AsyncGenerator[Listing | RevisionBatch, None]:
         last_revision = after_revision
         history_number = self._history.position.history_number
         regressed = False
@@ -137,7 +137,7 @@ class EtcdStore:
             await wait_for_event(self._closed, backoff.next_s())
 
     async def commit(self, compares: Sequence[Compare], operations: Sequence[Operation]) -> Committed:
-        check_operations(operations)
+        reject_conflicting_operations(operations)
         transaction = etcdrpc.TxnRequest(
             compare=[self._compare(compare) for compare in compares],
             success=[self._operation(operation) for operation in operations],

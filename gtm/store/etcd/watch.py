@@ -23,7 +23,7 @@ from etcd3.etcdrpc.kv_pb2 import Event
 from gtm.model.errors import StoreUnavailable
 from gtm.store.etcd.channel import ATTEMPT_TIMEOUT_S, EtcdChannel, EtcdChannelPool, cancelled_from_outside
 from gtm.store.etcd.error_codes import Compacted, EtcdErrorClass, classify_etcd_error
-from gtm.store.protocol import Batch, Change
+from gtm.store.protocol import Change, RevisionBatch
 from gtm.waiting import cancel_and_wait, until_tick_s
 
 QUIET_S = 3.0
@@ -48,7 +48,7 @@ async def watch(
     start_revision: int,
     strip_prefix_length: int,
     response_timeout_s: float = ATTEMPT_TIMEOUT_S,
-) -> AsyncGenerator[Batch, None]:
+) -> AsyncGenerator[RevisionBatch, None]:
     """Yield a batch per revision from `start_revision` on, with `strip_prefix_length` characters removed
     from the front of keys.
 
@@ -59,7 +59,7 @@ async def watch(
     index = pool.preferred_index("watch")
     channel = pool.get_channel("watch", index)
     await channel.connect(ATTEMPT_TIMEOUT_S)
-    stream = _Stream(channel, await pool.metadata())
+    stream = _EtcdWatchStream(channel, await pool.metadata())
     try:
         await stream.send(
             etcdrpc.WatchRequest(
@@ -81,15 +81,15 @@ async def watch(
                 if batch.revision >= start_revision:
                     yield batch
             if not response.events and not response.created and response.watch_id >= 0:
-                yield Batch((), response.header.revision)
+                yield RevisionBatch((), response.header.revision)
     finally:
         await stream.close()
 
 
-def _batches(events: Iterable[Event], strip_prefix_length: int) -> list[Batch]:
+def _batches(events: Iterable[Event], strip_prefix_length: int) -> list[RevisionBatch]:
     """Group events by revision. Within a response they are already in revision order."""
     return [
-        Batch(
+        RevisionBatch(
             tuple(
                 Change(
                     event.kv.key.decode("utf-8", "replace")[strip_prefix_length:],
@@ -113,7 +113,7 @@ def _raise_for_cancellation(pool: EtcdChannelPool, response: etcdrpc.WatchRespon
 
 
 async def _read_responses(
-    stream: "_Stream", wait_for_response: _Supervise, response_timeout_s: float
+    stream: "_EtcdWatchStream", wait_for_response: _Supervise, response_timeout_s: float
 ) -> AsyncIterator[etcdrpc.WatchResponse]:
     """Yield responses while the member is alive. Raises WatchBroken."""
     while True:
@@ -130,7 +130,7 @@ async def _read_responses(
         await stream.send(etcdrpc.WatchRequest(progress_request=etcdrpc.WatchProgressRequest()))
 
 
-class _Stream:
+class _EtcdWatchStream:
     """A bidirectional stream whose reads can time out without ending the call."""
 
     def __init__(self, channel: EtcdChannel, metadata: tuple[tuple[str, str], ...]) -> None:

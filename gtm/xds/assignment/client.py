@@ -286,8 +286,8 @@ class AssignmentClient:
     ) -> GtmError | None:
         """Deliver a complete assignment. Return the error if `on_assignment` rejects it.
 
-        The marker has the position of the last content change. `position_at_connect` dates from the start of the
-        stream. Using the later one keeps reverted content (X, Y, X) from looking stale.
+        The marker has the position of the last content change. `position_at_connect` dates from the start of
+        the stream. Using the later one keeps reverted content (X, Y, X) from looking stale.
         """
         assignment = partial_assignment.complete()
         if assignment is None:

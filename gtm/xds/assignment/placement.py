@@ -88,10 +88,10 @@ class Rebalancer:
                 continue
             self._search_count = min(self._search_count + 1, _MAX_DOUBLINGS)
             self._has_searched = True
-            if better := await self._search(rank, get_min_position):
+            if better := await self._find_higher_ranked(rank, get_min_position):
                 return better
 
-    async def _search(
+    async def _find_higher_ranked(
         self, current_rank: int, get_min_position: Callable[[], Position | None]
     ) -> ManagerConnection | None:
         """Return a connection to the best manager that ranks before `current_rank` and is ready, if any."""

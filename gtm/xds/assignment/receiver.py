@@ -28,7 +28,7 @@ from gtm.xds.resource import (
 from gtm.xds.resources.names import MARKER
 
 
-class _MarkerBody(msgspec.Struct, frozen=True, omit_defaults=True):
+class _MarkerDigests(msgspec.Struct, frozen=True, omit_defaults=True):
     position: str
     """The store position of the last content change, as `epoch.revision`."""
     digest: str
@@ -75,7 +75,7 @@ def write_marker(marker: AssignmentMarker) -> Resource:
     if marker.sidecars_digest:
         version += f"+{marker.sidecars_digest}"
     text = msgspec.json.encode(
-        _MarkerBody(
+        _MarkerDigests(
             str(marker.position), marker.resources_digest, marker.imports_digest, marker.sidecars_digest
         )
     )
@@ -85,7 +85,9 @@ def write_marker(marker: AssignmentMarker) -> Resource:
 def read_marker(resource: Resource) -> AssignmentMarker:
     """Parse a marker. Raises WireError if the resource is not a marker."""
     try:
-        body = msgspec.json.decode(wrappers_pb2.StringValue.FromString(resource.body).value, type=_MarkerBody)
+        body = msgspec.json.decode(
+            wrappers_pb2.StringValue.FromString(resource.body).value, type=_MarkerDigests
+        )
         position = Position.parse(body.position)
         return AssignmentMarker(
             position=position,

@@ -53,7 +53,7 @@ from gtm.xds.resources.tls import secrets
 
 __all__ = [
     "EndpointHealth",
-    "GatewayKeys",
+    "GatewayTlsKeyPairs",
     "LocalEndpoint",
     "LocalGateway",
     "LocalizedAssignment",
@@ -103,7 +103,7 @@ class LocalGateway:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
-class GatewayKeys:
+class GatewayTlsKeyPairs:
     """PEM key pairs for traffic between clusters and for the public listener (None = plaintext)."""
 
     certificate_chain: bytes
@@ -276,7 +276,7 @@ def _with_target_port(endpoint: LocalEndpoint, selector: EndpointSelector) -> Lo
 
 
 def build_gateway_snapshot(
-    localized: LocalizedAssignment, gateway: LocalGateway, keys: GatewayKeys
+    localized: LocalizedAssignment, gateway: LocalGateway, keys: GatewayTlsKeyPairs
 ) -> XdsSnapshot:
     """Build one gateway's snapshot. It has the assignment's position and no marker."""
     assignment = localized.manager_assignment
@@ -302,7 +302,7 @@ def build_gateway_snapshot(
     )
 
 
-def _key_pairs(keys: GatewayKeys) -> Iterator[Resource]:
+def _key_pairs(keys: GatewayTlsKeyPairs) -> Iterator[Resource]:
     yield secrets.key_pair(names.GATEWAY_CERTIFICATE, keys.certificate_chain, keys.private_key)
     if keys.public_certificate_chain is not None and keys.public_private_key is not None:
         yield secrets.key_pair(
@@ -384,7 +384,9 @@ def _served_port_listeners(assignment: XdsSnapshot, gateway: LocalGateway) -> It
 
 @lru_cache(maxsize=1 << 12)
 def _is_inbound(service_port_listener: Resource) -> bool:
-    return bool(listener_pb2.Listener.FromString(service_port_listener.body).traffic_direction == base_pb2.INBOUND)
+    return bool(
+        listener_pb2.Listener.FromString(service_port_listener.body).traffic_direction == base_pb2.INBOUND
+    )
 
 
 def _bind_ports(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str, Resource]:
@@ -438,7 +440,7 @@ def _fill_local_endpoints(load_assignment: Resource, endpoints: tuple[LocalEndpo
     for group in message.endpoints:
         levels[group.priority].append(group)
     filled = empty_assignment(load_assignment.name)
-    filled_levels = (_fill_priority(groups, zones) for _, groups in sorted(levels.items()))
+    filled_levels = (_expand_local_placeholder(groups, zones) for _, groups in sorted(levels.items()))
     for level, groups in enumerate(groups for groups in filled_levels if groups):
         for group in groups:
             group.priority = level
@@ -446,7 +448,7 @@ def _fill_local_endpoints(load_assignment: Resource, endpoints: tuple[LocalEndpo
     return make_resource(ENDPOINT, load_assignment.name, filled)
 
 
-def _fill_priority(
+def _expand_local_placeholder(
     locality_groups: list[endpoint_components_pb2.LocalityLbEndpoints], local_zones: tuple[_Zone, ...]
 ) -> list[endpoint_components_pb2.LocalityLbEndpoints]:
     """Fill one priority. All weights are scaled equally, so zones split the local share without rounding."""

@@ -45,7 +45,7 @@ class Callers:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Destinations:
+class RouteDestinationSettings:
     """The settings of the services that a service's rules route to. The first gateway applies them."""
 
     security: tuple[tuple[ServiceKey, ServiceSecurity], ...] = ()
@@ -84,7 +84,7 @@ class Service:
     """At least one port. The first gets the requests that name no other."""
     callers: Callers = Callers()
     """How gateways identify and count callers."""
-    destinations: Destinations = Destinations()
+    destinations: RouteDestinationSettings = RouteDestinationSettings()
     """The settings of the services that the routes lead to."""
     rate_limits: ServiceLimits = ServiceLimits()
     """The local rate limits, which all ports share."""

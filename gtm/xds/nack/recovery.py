@@ -205,9 +205,15 @@ def _next_trial(
     if search is None or not any(part for _, _, part in last_trial):
         # No part is reverted, so the resource contains all suspects.
         suspects = blame_parts(resource, None, nack_message)
-        if search is None or search.remaining_trials or search.initial_patch_hashes != all_patch_hashes(resource):
+        if (
+            search is None
+            or search.remaining_trials
+            or search.initial_patch_hashes != all_patch_hashes(resource)
+        ):
             trials = revert_trials(suspects, widely_applied_filters(published))
-            search = RevertSearch(initial_patch_hashes=all_patch_hashes(resource), remaining_trials=tuple(trials))
+            search = RevertSearch(
+                initial_patch_hashes=all_patch_hashes(resource), remaining_trials=tuple(trials)
+            )
         final_blames = blame_whole_resource(resource, None, nack_message, suspects)
     else:
         final_blames = {}

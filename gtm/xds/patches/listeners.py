@@ -32,7 +32,7 @@ _CONNECTION_MANAGER = "envoy.filters.network.http_connection_manager"
 _RAW_BUFFER = "envoy.transport_sockets.raw_buffer"
 """The implicit transport socket of a filter chain that sets none."""
 _ISTIO_LISTENERS = {"virtualInbound": ListenerName.INGRESS, "virtualOutbound": ListenerName.EGRESS}
-_Step = Callable[[listener_pb2.Listener, Patch], str | None]
+_ListenerPatchHandler = Callable[[listener_pb2.Listener, Patch], str | None]
 
 
 def patch_listener(
@@ -85,7 +85,7 @@ _SHARED_LISTENER_ERROR = (
 )
 
 
-def _apply_patch(message: listener_pb2.Listener, step: _Step, patch: Patch) -> str | None:
+def _apply_patch(message: listener_pb2.Listener, step: _ListenerPatchHandler, patch: Patch) -> str | None:
     return step(message, patch)
 
 
@@ -127,7 +127,7 @@ def _matches_listener(patch: Patch, listener_name: ListenerName) -> bool:
     return True
 
 
-def _steps(listener_name: ListenerName) -> list[tuple[Callable[[Patch], bool], _Step]]:
+def _steps(listener_name: ListenerName) -> list[tuple[Callable[[Patch], bool], _ListenerPatchHandler]]:
     """Return the (selector, handler) pairs in the order in which patches are applied."""
 
     def selector(apply_to: str, *, is_merge: bool) -> Callable[[Patch], bool]:

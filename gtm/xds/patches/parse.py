@@ -112,12 +112,15 @@ def _scoped_patch_ids(patches_matching_service: tuple[Patch, ...]) -> frozenset[
     )
 
 
-def _listener_patches(ordered_patches: Iterable[Patch], ids_matching_a_service: frozenset[PatchId]) -> tuple[Patch, ...]:
+def _listener_patches(
+    ordered_patches: Iterable[Patch], ids_matching_a_service: frozenset[PatchId]
+) -> tuple[Patch, ...]:
     candidates = (patch for patch in ordered_patches if patch.apply_to in _LISTENER_PATCH_TYPES)
     return tuple(
         patch
         for patch in candidates
-        if patch.selects_all_services or (patch.envoy_filter_key, patch.index_in_document) in ids_matching_a_service
+        if patch.selects_all_services
+        or (patch.envoy_filter_key, patch.index_in_document) in ids_matching_a_service
     )
 
 

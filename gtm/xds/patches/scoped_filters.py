@@ -26,7 +26,9 @@ def envoy_filters_in_listener(listener: Resource) -> set[str]:
     """Return the EnvoyFilters that have scoped filters in the listener."""
     managers = connection_managers(listener_pb2.Listener.FromString(listener.body))
     return {
-        _envoy_filter_of(http_filter) for _, manager in managers for http_filter in manager.http_filters
+        _owning_envoy_filter_key(http_filter)
+        for _, manager in managers
+        for http_filter in manager.http_filters
     } - {""}
 
 
@@ -82,7 +84,7 @@ def copy_enabled_filters(
     return bytes(message.SerializeToString(deterministic=True))
 
 
-def _envoy_filter_of(http_filter: HttpFilter) -> str:
+def _owning_envoy_filter_key(http_filter: HttpFilter) -> str:
     """Return the EnvoyFilter that added a scoped filter, or '' for any other filter."""
     return _envoy_filter_in_name(http_filter.name) if http_filter.disabled else ""
 
@@ -96,7 +98,7 @@ def _filters_added_by(connection_manager: HttpConnectionManager, envoy_filter_ke
     return [
         http_filter
         for http_filter in connection_manager.http_filters
-        if _envoy_filter_of(http_filter) == envoy_filter_key
+        if _owning_envoy_filter_key(http_filter) == envoy_filter_key
     ]
 
 
@@ -107,7 +109,7 @@ def _replace_filters(
     indexes = [
         index
         for index, http_filter in enumerate(connection_manager.http_filters)
-        if _envoy_filter_of(http_filter) == envoy_filter_key
+        if _owning_envoy_filter_key(http_filter) == envoy_filter_key
     ]
     if not indexes:
         for replacement in replacements:

@@ -15,7 +15,9 @@ from gtm.xds.resources.proto import pack
 def plugins_in(snapshot: XdsSnapshot) -> dict[str, PluginSettings]:
     """Return the plugins that have a placeholder in any listener, by `namespace/name`."""
     return {
-        plugin.key: plugin for listener in snapshot.of(LISTENER).values() for plugin in _resolve(listener)[1]
+        plugin.key: plugin
+        for listener in snapshot.of(LISTENER).values()
+        for plugin in _resolve_wasm_plugins(listener)[1]
     }
 
 
@@ -28,7 +30,9 @@ def with_extension_configs(
         return snapshot
     resources = {
         **snapshot.resources,
-        LISTENER: {name: _resolve(listener)[0] for name, listener in snapshot.of(LISTENER).items()},
+        LISTENER: {
+            name: _resolve_wasm_plugins(listener)[0] for name, listener in snapshot.of(LISTENER).items()
+        },
         EXTENSION_CONFIG: {
             **snapshot.of(EXTENSION_CONFIG),
             **{plugin.name: build_config(plugin) for plugin in plugins.values()},
@@ -37,12 +41,12 @@ def with_extension_configs(
     return XdsSnapshot(position=snapshot.position, resources=resources)
 
 
-def _resolve(listener: Resource) -> tuple[Resource, tuple[PluginSettings, ...]]:
-    return _resolve_placeholders(listener) if PLUGIN_PREFIX.encode() in listener.body else (listener, ())
+def _resolve_wasm_plugins(listener: Resource) -> tuple[Resource, tuple[PluginSettings, ...]]:
+    return _resolve_wasm_placeholders(listener) if PLUGIN_PREFIX.encode() in listener.body else (listener, ())
 
 
 @lru_cache(maxsize=64)
-def _resolve_placeholders(listener: Resource) -> tuple[Resource, tuple[PluginSettings, ...]]:
+def _resolve_wasm_placeholders(listener: Resource) -> tuple[Resource, tuple[PluginSettings, ...]]:
     message = listener_pb2.Listener.FromString(listener.body)
     plugins: list[PluginSettings] = []
     for network_filter, manager in connection_managers(message):

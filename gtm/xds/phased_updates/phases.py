@@ -65,7 +65,7 @@ SwitchKey = tuple[str, str]
 """(route configuration, virtual host) or ("listener", name). An empty host means the whole configuration."""
 
 
-class RoutePresence(Enum):
+class GatewayRoutePresence(Enum):
     """Whether a gateway is known to have a route configuration."""
 
     HOLDS = auto()
@@ -280,7 +280,7 @@ def _route_step(
     version = acked_by_type.get(ROUTE, {}).get(route_config_name)
     if previous_state is not None:
         previous_state = _record_route_ack(previous_state, presence, version)
-    if previous_state is None or presence is RoutePresence.EMPTY:
+    if previous_state is None or presence is GatewayRoutePresence.EMPTY:
         # Without routes, no traffic is at risk. If the routes are unknown, a partial set could remove some.
         hosts = desired_config.hosts
         waiting_host_names = frozenset[str]()
@@ -313,18 +313,22 @@ def _route_step(
     after = _publish_route_config(
         previous_state, desired_config, with_virtual_hosts(desired_config, hosts), version
     )
-    unacknowledged = [""] if presence is not RoutePresence.EMPTY and after.in_flight else []
+    unacknowledged = [""] if presence is not GatewayRoutePresence.EMPTY and after.in_flight else []
     return after, [(route_config_name, host) for host in (*waiting_host_names, *unacknowledged)]
 
 
 def _route_presence(
     acked_by_type: AckedVersions, route_config_name: str, *, was_published: bool
-) -> RoutePresence:
+) -> GatewayRoutePresence:
     routes, clusters = acked_by_type.get(ROUTE), acked_by_type.get(CLUSTER)
     if routes is not None:
-        return RoutePresence.HOLDS if route_config_name in routes else RoutePresence.EMPTY
+        return GatewayRoutePresence.HOLDS if route_config_name in routes else GatewayRoutePresence.EMPTY
     # A reconnecting gateway reports its resources one type at a time, starting with clusters.
-    return RoutePresence.UNKNOWN if clusters or (clusters is None and was_published) else RoutePresence.EMPTY
+    return (
+        GatewayRoutePresence.UNKNOWN
+        if clusters or (clusters is None and was_published)
+        else GatewayRoutePresence.EMPTY
+    )
 
 
 def _parse_desired_config(previous_state: RouteState | None, resource: Resource) -> ParsedRouteConfig:
@@ -334,10 +338,10 @@ def _parse_desired_config(previous_state: RouteState | None, resource: Resource)
 
 
 def _record_route_ack(
-    route_state: RouteState, presence: RoutePresence, acked_version: str | None
+    route_state: RouteState, presence: GatewayRoutePresence, acked_version: str | None
 ) -> RouteState:
     """Record an ACK. Versions older than the ACKed one are out of use."""
-    if presence is RoutePresence.EMPTY:
+    if presence is GatewayRoutePresence.EMPTY:
         last = InFlightRoutes(
             route_config=route_state.published, referenced_clusters=route_state.published.clusters
         )

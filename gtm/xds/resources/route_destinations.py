@@ -8,7 +8,7 @@ from gtm.model.document.istio.traffic_policy import ConsistentHashPart
 from gtm.model.ids import ServiceKey
 from gtm.model.security import ServiceSecurity
 from gtm.xds.ir.port import ServiceTimeouts
-from gtm.xds.ir.service import Destinations, PortKey, Service
+from gtm.xds.ir.service import PortKey, RouteDestinationSettings, Service
 from gtm.xds.resources import names
 
 _NO_SECURITY = ServiceSecurity()
@@ -30,7 +30,7 @@ def add_destination_settings(service: Service, all_services: Mapping[ServiceKey,
         return service
     routed = [all_services[key] for key in sorted(routed_keys)]
     other_services = [destination for destination in routed if destination.key != service.key]
-    destinations = Destinations(
+    destinations = RouteDestinationSettings(
         security=tuple(_request_security(other_services)),
         security_by_cluster=tuple(_security_by_cluster(routed)),
         mirror_security=tuple(_request_security(all_services[key] for key in sorted(mirrored_keys))),

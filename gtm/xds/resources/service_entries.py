@@ -55,7 +55,9 @@ def set_external_endpoints(
         cluster.type = cluster_pb2.Cluster.STATIC
     else:
         cluster.type = (
-            cluster_pb2.Cluster.LOGICAL_DNS if external_endpoints.uses_logical_dns else cluster_pb2.Cluster.STRICT_DNS
+            cluster_pb2.Cluster.LOGICAL_DNS
+            if external_endpoints.uses_logical_dns
+            else cluster_pb2.Cluster.STRICT_DNS
         )
         # Many hosts have IPv6 addresses that the cluster cannot reach.
         cluster.dns_lookup_family = cluster_pb2.Cluster.V4_PREFERRED

@@ -175,7 +175,7 @@ def render_stats_sink(*, node_id: str, sink_envoy_cluster: str, interval_s: floa
                     ),
                 ]
             },
-            "on_no_match": _action("DropAction"),
+            "on_no_match": _stats_sink_action("DropAction"),
         },
     }
     return {
@@ -193,11 +193,11 @@ def _conversion_rule(exported_metric_name: str, **value_match: object) -> Json:
     predicate = {"input": {"name": "name", "typed_config": name}, "value_match": value_match}
     return {
         "predicate": {"single_predicate": predicate},
-        "on_match": _action("ConversionAction", metric_name=exported_metric_name),
+        "on_match": _stats_sink_action("ConversionAction", metric_name=exported_metric_name),
     }
 
 
-def _action(action_type: str, **fields: str) -> Json:
+def _stats_sink_action(action_type: str, **fields: str) -> Json:
     return {"action": {"name": action_type, "typed_config": {"@type": f"{_SINK}.{action_type}", **fields}}}
 
 

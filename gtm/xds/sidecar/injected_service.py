@@ -19,7 +19,7 @@ from gtm.xds.resources.http_filters import jwt_authn_rbac
 from gtm.xds.resources.names import INJECTED_PREFIX
 from gtm.xds.resources.proto import seconds
 from gtm.xds.sidecar import http, inbound
-from gtm.xds.sidecar.authorization import SidecarTrust
+from gtm.xds.sidecar.authorization import SidecarTrustDomains
 
 ORIGINAL_DESTINATION = "original-destination"
 """The Envoy cluster that connects to the address that the client dialled."""
@@ -54,7 +54,10 @@ def unlisted_name(service: ServiceKey, port: int, *, is_http: bool) -> str:
 
 
 def build_injected_service(
-    service: Service, injected_ports: Sequence[InjectedPort], trust: SidecarTrust, gateway_use: GatewayUse
+    service: Service,
+    injected_ports: Sequence[InjectedPort],
+    trust: SidecarTrustDomains,
+    gateway_use: GatewayUse,
 ) -> Resource:
     """Pack the resources of all ports, in the ports' order."""
     resources = list(jwt_authn_rbac.build_jwks_clusters(policy.as_http.security for policy in injected_ports))
@@ -105,7 +108,7 @@ def _outbound_routes(service: Service, port: Port, *, may_fall_back_to_direct: b
 
 
 def _inbound_resources(
-    service: ServiceKey, port: Port, injected_port: InjectedPort, trust: SidecarTrust
+    service: ServiceKey, port: Port, injected_port: InjectedPort, trust: SidecarTrustDomains
 ) -> Iterator[Resource]:
     name = f"inbound|{service}|{port.number}"
     tls_modes = _tls_modes(port)
@@ -116,7 +119,7 @@ def _inbound_resources(
 
 
 def _listener_resources(
-    name: str, inbound_port: InboundPort, trust: SidecarTrust, *, gateways_use_mutual_tls: bool
+    name: str, inbound_port: InboundPort, trust: SidecarTrustDomains, *, gateways_use_mutual_tls: bool
 ) -> Iterator[Resource]:
     listener = inbound.build_listener(name, ORIGINAL_DESTINATION, inbound_port, trust, tcp_idle_timeout_s=0)
     if inbound_port.protocol == "http1":

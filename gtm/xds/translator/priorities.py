@@ -43,7 +43,7 @@ _NEVER_SERVES = frozenset({Reason.FORCED_DOWN, Reason.FORBIDDEN})
 DEFAULT_ROUTING = Routing()
 
 Priorities = Sequence[Sequence[WeightedLocality]]
-LocalityByCluster = Mapping[ClusterName, Locality]
+RegionAndZoneByCluster = Mapping[ClusterName, Locality]
 ClusterGateways = tuple[tuple[str, tuple[GatewayAddress, ...]], ...]
 GatewaysByCluster = Mapping[ClusterName, ClusterGateways]
 PeerLookup = Callable[[ClusterName, tuple[str, ...]], ClusterLocality | None]
@@ -90,7 +90,7 @@ def resolve_service_peers(
 def serialised_localities(
     service_peers: ServicePeers,
     cluster: ClusterName,
-    locality_by_cluster: LocalityByCluster,
+    locality_by_cluster: RegionAndZoneByCluster,
     clusters_without_endpoints: Collection[ClusterName] = (),
     *,
     keep_all_fallbacks: bool = False,
@@ -156,7 +156,7 @@ def _limit_fallbacks(
     routing: Routing,
     cluster: ClusterName,
     reachable_clusters: Collection[ClusterName],
-    locality_by_cluster: LocalityByCluster,
+    locality_by_cluster: RegionAndZoneByCluster,
 ) -> Route:
     """Keep the local cluster and `routing.maxFallbacks` peers, in the plan's order.
 
@@ -298,7 +298,7 @@ def gateway_addresses_by_cluster(plan: RoutingPlan) -> GatewaysByCluster:
 
 
 def make_peer_lookup(
-    locality_by_cluster: LocalityByCluster, gateway_addresses: GatewaysByCluster
+    locality_by_cluster: RegionAndZoneByCluster, gateway_addresses: GatewaysByCluster
 ) -> PeerLookup:
     """Return a cached peer lookup for one plan. Most of its services use the same gateways."""
 

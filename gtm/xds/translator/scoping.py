@@ -31,7 +31,7 @@ from gtm.xds.resources.route.virtual_hosts import VirtualHosts
 from gtm.xds.translator.service_imports import Imports
 from gtm.xds.translator.service_parts import ServiceParts
 from gtm.xds.translator.shared_resources import Catalog, Reports, read_catalog
-from gtm.xds.translator.subset_splits import SubsetSplits, read_subset_splits
+from gtm.xds.translator.subset_splits import RolloutSubsetSplits, read_subset_splits
 
 Rule = VirtualService | DestinationRule
 _EGRESS_CLUSTER = re.compile(rb"[a-z0-9-]{1,64}/[a-z0-9_.-]{1,253}(?=[@|])")
@@ -99,8 +99,8 @@ class Scopes:
 class ScopedCatalog:
     """One cluster's `catalog`, with the rollouts' subset splits already applied.
 
-    `visible_services` has the services that its callers can see. `catalog_without_hidden_rules` is the whole catalog
-    without the rules that they cannot see, and is valid for `reports`.
+    `visible_services` has the services that its callers can see. `catalog_without_hidden_rules` is the whole
+    catalog without the rules that they cannot see, and is valid for `reports`.
     """
 
     catalog: Catalog
@@ -109,7 +109,7 @@ class ScopedCatalog:
     catalog_without_hidden_rules: Catalog
     reports: Reports
     scopes: Scopes
-    splits: SubsetSplits | None
+    splits: RolloutSubsetSplits | None
 
     def imports(self, all_imports: Imports, previous_imports: Imports | None) -> Imports:
         """Return the ServiceImports of the cluster. An exporter needs its own, which report conflicts."""
@@ -134,7 +134,7 @@ def scope_catalog(
     scopes: Scopes,
     cluster: ClusterName,
     plan: RoutingPlan,
-    splits: SubsetSplits | None,
+    splits: RolloutSubsetSplits | None,
     previous_scoped: ScopedCatalog | None,
 ) -> ScopedCatalog | None:
     """Return a cluster's part of the catalog, or None if nothing restricts the cluster."""
@@ -165,11 +165,11 @@ def scope_catalog(
         scopes.used_by_patches,
         *(_destinations(for_callers.services[key].service) for key in visible),
     )
-    split = splits.hosts_in(cluster) if splits else {}
+    split = splits.virtual_hosts_in(cluster) if splits else {}
     caller_split = (
         split
         if for_callers is full_catalog
-        else read_subset_splits(for_callers, plan, None).hosts_in(cluster)
+        else read_subset_splits(for_callers, plan, None).virtual_hosts_in(cluster)
     )
     services = {}
     for key, parts in full_catalog.services.items():
@@ -263,7 +263,10 @@ def _scoped_virtual_hosts(
 
 
 def _scoped_tcp_listeners(
-    listener: TcpListenerParts, listener_for_local_callers: TcpListenerParts | None, *, keep_public_routes: bool
+    listener: TcpListenerParts,
+    listener_for_local_callers: TcpListenerParts | None,
+    *,
+    keep_public_routes: bool,
 ) -> TcpListenerParts:
     caller_parts = listener_for_local_callers or TcpListenerParts()
     if keep_public_routes:
@@ -333,7 +336,9 @@ def _conflicting_service(full_catalog: Catalog, catalog_without_hidden_rules: Ca
     for key, parts in full_catalog.services.items():
         caller_parts = catalog_without_hidden_rules.services[key]
         has_other_listeners = len(caller_parts.tcp_listeners) != len(parts.tcp_listeners)
-        if has_other_listeners or len(caller_parts.sticky_session_clusters) > len(parts.sticky_session_clusters):
+        if has_other_listeners or len(caller_parts.sticky_session_clusters) > len(
+            parts.sticky_session_clusters
+        ):
             return key
     return None
 

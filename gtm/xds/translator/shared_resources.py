@@ -59,7 +59,8 @@ class Catalog:
     - `client_localities`: the client localities that public listeners distinguish.
     - `shared_patches`: the EnvoyFilter patches that apply to all services.
     - `patch_problems`: the skipped patches.
-    - `telemetry`: the listeners' telemetry settings. `routing_settings`: each GlobalService's routing settings.
+    - `telemetry`: the listeners' telemetry settings.
+    - `routing_settings`: each GlobalService's routing settings.
     - `inputs`, `memo`: the inputs, and the cached results for the next build.
     """
 

@@ -29,7 +29,7 @@ Weights = tuple[tuple[ServiceKey, str, str, int], ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class SubsetSplits:
+class RolloutSubsetSplits:
     """The plan's splits.
 
     `split_destinations_by_service` maps each service whose rules they change to the split services.
@@ -40,7 +40,7 @@ class SubsetSplits:
     split_destinations_by_service: Mapping[ServiceKey, tuple[ServiceKey, ...]]
     _hosts_cache: dict[tuple[ServiceKey, Weights], VirtualHosts] = field(default_factory=dict)
 
-    def hosts_in(self, cluster: ClusterName) -> dict[ServiceKey, VirtualHosts]:
+    def virtual_hosts_in(self, cluster: ClusterName) -> dict[ServiceKey, VirtualHosts]:
         """Return the virtual hosts that replace the catalog's in one cluster."""
         hosts = {}
         for key, targets in self.split_destinations_by_service.items():
@@ -59,8 +59,8 @@ class SubsetSplits:
 
 
 def read_subset_splits(
-    catalog: Catalog, plan: RoutingPlan, previous_splits: SubsetSplits | None
-) -> SubsetSplits:
+    catalog: Catalog, plan: RoutingPlan, previous_splits: RolloutSubsetSplits | None
+) -> RolloutSubsetSplits:
     """Return the plan's splits, or `previous_splits` itself if nothing has changed."""
     splits = {}
     has_split = map(attrgetter("subset_split"), plan.services.values())
@@ -81,7 +81,7 @@ def read_subset_splits(
         for key, parts in catalog.services.items():
             if targets := _destinations(parts.service) & splits.keys():
                 affected[key] = tuple(sorted(targets))
-    return SubsetSplits(catalog=catalog, splits=splits, split_destinations_by_service=affected)
+    return RolloutSubsetSplits(catalog=catalog, splits=splits, split_destinations_by_service=affected)
 
 
 def _with_defined_subsets(split: SubsetSplit, service: Service) -> SubsetSplit | None:

@@ -23,7 +23,7 @@ from gtm.xds.translator.priorities import (
 from gtm.xds.translator.scoping import Scopes
 from gtm.xds.translator.service_imports import Imports, next_imports
 from gtm.xds.translator.shared_resources import Catalog, Reports, read_catalog
-from gtm.xds.translator.subset_splits import SubsetSplits, read_subset_splits
+from gtm.xds.translator.subset_splits import RolloutSubsetSplits, read_subset_splits
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -41,7 +41,7 @@ class TranslationInput:
     service_peers: Mapping[ServiceKey, ServicePeers]
     drained_clusters: frozenset[ClusterName]
     import_resources: Imports
-    splits: SubsetSplits | None = None
+    splits: RolloutSubsetSplits | None = None
     scopes: Scopes | None = None
     gateway_summary: GatewaySummary | None = None
     cache_key: object = field(default_factory=object, init=False)

@@ -22,7 +22,7 @@ from gtm.model.interception import INJECTED_LABEL, CaptureRules, ClusterService
 from gtm.xds.sidecar.node import SidecarOptions
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.sidecar_settings import SidecarSettings
-from gtm_agent.sidecars.packet_rules import install_rules, ip_families
+from gtm_agent.sidecars.packet_rules import install_nftables_rules, ip_families
 from gtm_agent.sidecars.server import SidecarXdsServer
 from tests.integration.gateways.mesh import apply, running_mesh
 from tests.support.envoy import Backend, eventually
@@ -125,8 +125,8 @@ class InjectedCluster:
     async def start_sidecar(self, name):
         pod = self.pods[name]
         with pod.network():
-            install_rules(CaptureRules())  # The second run must replace these rules.
-            install_rules(_RULES)
+            install_nftables_rules(CaptureRules())  # The second run must replace these rules.
+            install_nftables_rules(_RULES)
             self.sidecars[name] = await start_injected_sidecar(
                 self._directory / name,
                 SidecarOptions(

@@ -32,7 +32,7 @@ from gtm.xds.gateway.capabilities import adapt_to_extensions
 from gtm.xds.gateway.drill_faults import Settings, with_faults
 from gtm.xds.gateway.localize import (
     EndpointHealth,
-    GatewayKeys,
+    GatewayTlsKeyPairs,
     LocalEndpoint,
     LocalGateway,
     add_local_endpoints,
@@ -252,10 +252,10 @@ class Site:
             for service, found in self.backends.items()
         }
 
-    def _keys(self) -> GatewayKeys:
+    def _keys(self) -> GatewayTlsKeyPairs:
         files = self.identity or self.pki.gateway(self.name)
         public = self.public_keys or (None, None)
-        return GatewayKeys(
+        return GatewayTlsKeyPairs(
             certificate_chain=files.svid_path.read_bytes(),
             private_key=files.key_path.read_bytes(),
             public_certificate_chain=public[0],

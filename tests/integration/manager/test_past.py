@@ -13,7 +13,7 @@ import pytest
 from gtm.api.handlers.backup import BATCH_CHANGES
 from gtm.model.document import Cluster, GlobalService
 from gtm.store import codec, keys
-from gtm.store.protocol import Batch, Delete, Put
+from gtm.store.protocol import Delete, Put, RevisionBatch
 from tests.integration.manager.stage import Node, Stage, documents, running
 from tests.support.command import Command, Ran
 from tests.support.waiting import until_answered
@@ -180,7 +180,7 @@ async def test_a_large_restore_that_is_interrupted_says_how_far_it_came_and_goes
     async with aclosing(stage.store.follow("config/globalservice/many/")) as changes:
         await anext(changes)
         restoring = asyncio.create_task(gtm(stage, node, *words, exits=6))
-        while not (isinstance(batch := await anext(changes), Batch) and batch.changes):
+        while not (isinstance(batch := await anext(changes), RevisionBatch) and batch.changes):
             pass
         member.stop()
     told = (await restoring).err

@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StoreUnavailable
 from gtm.store.etcd.store import EtcdOptions, EtcdStore, TlsFiles
-from gtm.store.protocol import Batch, Compare, Listing, Put
+from gtm.store.protocol import Compare, Listing, Put, RevisionBatch
 from tests.support.etcd import EtcdCluster, EtcdTls
 from tests.support.pki import make_pki
 from tests.support.ports import free_port
@@ -57,7 +57,7 @@ async def test_a_user_with_a_password_follows_through_restarts_that_forget_its_t
             await etcd.members[0].start()
             second = await store.commit([Compare("a", first.revision)], [Put("a", b"2")])
             batch = await anext(items)
-            assert isinstance(batch, Batch)
+            assert isinstance(batch, RevisionBatch)
             assert batch.revision == second.revision
         lease = await store.grant(30)
         await etcd.members[0].kill()

@@ -4,7 +4,7 @@
 import pytest
 from pydantic import ValidationError
 
-from gtm.checks.allow_list import why_forbidden
+from gtm.checks.allow_list import why_outside_allow_list
 from gtm.checks.settings import CheckSettings
 from gtm.model.document.health_check import HealthCheck, is_expected_status, pem_certificates
 from tests.support.checked_servers import Ca
@@ -96,20 +96,20 @@ def test_status_ranges():
     ],
 )
 def test_link_local_addresses_cannot_be_allowed(address):
-    assert "link-local" in why_forbidden(address, (*EVERYWHERE, "169.254.0.0/16", "fe80::/10"))
+    assert "link-local" in why_outside_allow_list(address, (*EVERYWHERE, "169.254.0.0/16", "fe80::/10"))
 
 
 @pytest.mark.parametrize(
     "address", ["0.0.0.0", "::", "::ffff:0.0.0.0", "224.0.0.1", "ff02::1", "255.255.255.255", "0x7f.1", ""]
 )
 def test_only_unicast_addresses_are_allowed(address):
-    assert why_forbidden(address, EVERYWHERE)
+    assert why_outside_allow_list(address, EVERYWHERE)
 
 
 def test_the_allowed_networks_apply_to_every_spelling():
     for address in ("127.0.21.1", "::1", "10.0.0.1", "2001:db8::a9fe:1"):
-        assert why_forbidden(address, EVERYWHERE) is None
-    assert why_forbidden("::ffff:10.0.0.1", ["10.0.0.0/8"]) is None
+        assert why_outside_allow_list(address, EVERYWHERE) is None
+    assert why_outside_allow_list("::ffff:10.0.0.1", ["10.0.0.0/8"]) is None
     for address in ("127.0.0.1", "::ffff:127.0.0.1"):
-        assert "allowed_networks" in why_forbidden(address, ["10.0.0.0/8", "::/0"])
-    assert why_forbidden("10.0.0.1", [])
+        assert "allowed_networks" in why_outside_allow_list(address, ["10.0.0.0/8", "::/0"])
+    assert why_outside_allow_list("10.0.0.1", [])

@@ -4,7 +4,7 @@
 import aiohttp
 import pytest
 
-from gtm.drill.probes import Probes
+from gtm.drill.probes import SteadyStateProbes
 from gtm.model.document.drill_plan import ProbePart, ServiceProvider
 
 
@@ -26,4 +26,4 @@ async def test_a_service_probe_explains_its_failure(
     provider = ServiceProvider(type="gtm", service="shop/web")
     probe = ProbePart(name="web", tolerance=tolerance, provider=provider)
     async with aiohttp.ClientSession() as session:
-        assert await Probes([probe], session, get_unserved_sources).run_all() == failures
+        assert await SteadyStateProbes([probe], session, get_unserved_sources).run_all() == failures

@@ -6,8 +6,8 @@ from immutables import Map
 
 from gtm.health.liveness import (
     ClockAdvance,
-    ClockWatch,
     HeartbeatLossWatch,
+    PlanTimeAdvancer,
     agreed_wall_time,
     caught_up_plan_time,
     liveness,
@@ -120,7 +120,7 @@ def clock(value: float, revision: int) -> World:
 
 
 def test_a_standing_clock_advances_by_the_elapsed_time() -> None:
-    watch = ClockWatch()
+    watch = PlanTimeAdvancer()
     assert watch.observe(clock(50.0, 3), 0.0) is None
     assert watch.observe(clock(50.0, 3), 0.5) is None
     assert watch.observe(clock(50.0, 3), 1.25) == ClockAdvance(plan_time=51.25, mod_revision=3)
@@ -128,7 +128,7 @@ def test_a_standing_clock_advances_by_the_elapsed_time() -> None:
 
 
 def test_the_clock_keeps_pace_with_the_planner_that_moves_it() -> None:
-    watch, value, revision = ClockWatch(), 0.0, 1
+    watch, value, revision = PlanTimeAdvancer(), 0.0, 1
     for tick in range(201):
         advance = watch.observe(clock(value, revision), tick * 0.5)
         if advance is not None:
@@ -137,7 +137,7 @@ def test_the_clock_keeps_pace_with_the_planner_that_moves_it() -> None:
 
 
 def test_another_planners_advance_starts_the_count_anew() -> None:
-    watch = ClockWatch()
+    watch = PlanTimeAdvancer()
     watch.observe(clock(50.0, 3), 0.0)
     assert watch.observe(clock(51.0, 4), 0.9) is None
     assert watch.observe(clock(51.0, 4), 1.5) is None
@@ -145,10 +145,10 @@ def test_another_planners_advance_starts_the_count_anew() -> None:
 
 
 def test_five_seconds_at_most_and_nothing_for_an_outage() -> None:
-    watch = ClockWatch()
+    watch = PlanTimeAdvancer()
     watch.observe(clock(50.0, 3), 0.0)
     assert watch.observe(clock(50.0, 3), 60.0) == ClockAdvance(plan_time=55.0, mod_revision=3)
-    watch = ClockWatch()
+    watch = PlanTimeAdvancer()
     watch.observe(clock(50.0, 3), 0.0)
     assert watch.observe(clock(50.0, 3), 600.0, is_etcd_connected=False) is None
     assert watch.observe(clock(50.0, 3), 601.0) is None
@@ -188,7 +188,7 @@ def test_wall_time_counts_only_where_most_planners_agree(
 ) -> None:
     now = planners(*wall_times)
     assert agreed_wall_time(now) == agreed
-    watch = ClockWatch()
+    watch = PlanTimeAdvancer()
     watch.observe(now, 0.0)
     advance = watch.observe(now, 1.0)
     assert advance is not None

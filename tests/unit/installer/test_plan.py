@@ -10,10 +10,10 @@ from gtm.installer.installation import ApplyOptions, Installation, Stage, plan_w
 from gtm.installer.plan import check_helm_ownership, describe_plan, desired_values, plan_changes
 from gtm.installer.releases import AGENT, MANAGER, InstalledRelease
 from gtm.installer.resources import cluster_resource, fleet_resources, obsolete_witnesses, zone_resource
-from gtm.installer.state import ClusterState, FleetMember, FleetRecord
+from gtm.installer.state import ClusterState, FleetRecord, RecordedCluster
 from gtm.installer.upgrade import etcd_peers_to_await
 from gtm.installer.values import release_values
-from gtm.installer.workloads import is_rolled_out, pod_problems, superseded_pods
+from gtm.installer.workloads import is_rolled_out, pod_problems, superseded_stateful_set_pods
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.policy.load import load_documents
 
@@ -30,7 +30,8 @@ def states_of(names, *, installed, has_record=True, **fields):
     """Return the states of the clusters `names`, after a fleet of the clusters `installed` was applied."""
     fleet = fleet_of(installed, **fields)
     members = tuple(
-        FleetMember(name=name, region=name, uid=name, addresses=ADDRESSES[name]) for name in installed.split()
+        RecordedCluster(name=name, region=name, uid=name, addresses=ADDRESSES[name])
+        for name in installed.split()
     )
     states = {name: ClusterState(kube_system_uid=name, addresses=ADDRESSES[name]) for name in HOSTS}
     for spec in fleet.clusters:
@@ -199,9 +200,9 @@ def test_a_pod_of_a_corrected_upgrade_is_replaced_unless_it_runs():
     pods = [{"metadata": metadata, "status": {"containerStatuses": [container]}}]
     assert not is_rolled_out(workload)
     assert list(pod_problems(pods)) == ["pod gtm-etcd-0: ImagePullBackOff"]
-    assert list(superseded_pods(workload, pods)) == ["gtm-etcd-0"]
+    assert list(superseded_stateful_set_pods(workload, pods)) == ["gtm-etcd-0"]
     container["state"] = {"running": {}}
-    assert list(superseded_pods(workload, pods)) == []
+    assert list(superseded_stateful_set_pods(workload, pods)) == []
 
 
 @pytest.mark.parametrize("state", ["joining", "leaving"])

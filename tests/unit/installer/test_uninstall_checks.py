@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-from gtm.installer.state import ClusterState, FleetMember, FleetRecord
+from gtm.installer.state import ClusterState, FleetRecord, RecordedCluster
 from gtm.installer.uninstall_checks import describe_injected_pods, describe_traffic, omitted_cluster_warnings
 
 
@@ -11,7 +11,7 @@ def test_only_services_that_are_known_to_be_idle_cause_no_warning():
 
 
 def test_a_file_that_omits_a_cluster_causes_a_warning():
-    members = tuple(FleetMember(name=name, region=name, uid=name) for name in ("eu", "us"))
+    members = tuple(RecordedCluster(name=name, region=name, uid=name) for name in ("eu", "us"))
     eu = ClusterState(
         kube_system_uid="eu", fleet_record=FleetRecord(domain="gtm.test", cluster="eu", members=members)
     )

@@ -12,7 +12,14 @@ import pytest
 from prometheus_client import CollectorRegistry, Counter
 from pydantic import ValidationError
 
-from gtm.notify.message import EVENT_TYPES, Message, Notification, parse_secrets, signed_headers, slack_body
+from gtm.notify.message import (
+    EVENT_TYPES,
+    Message,
+    Notification,
+    parse_webhook_secrets,
+    signed_headers,
+    slack_body,
+)
 from gtm.notify.notifier import Notifier
 from gtm.notify.records import CURSORS, DeliveryCursor, log_key
 from gtm.notify.sender import Sender
@@ -37,7 +44,7 @@ def webhook(directory, url, allowed=LOOPBACK, lookup=lambda _name: ["127.0.0.1"]
 
 
 def test_the_signature_matches_the_test_vector_of_standard_webhooks():
-    secrets = parse_secrets("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")
+    secrets = parse_webhook_secrets("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")
     headers = signed_headers("msg_p5jXN8AQM9LWM0D4loKWxJek", 1614265330, b'{"test": 2432232314}', secrets)
     assert headers["webhook-signature"] == "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
 

@@ -16,7 +16,16 @@ from gtm.model.rollout import RolloutPhase
 from gtm.notify.conditions import AlertCondition, ConditionChanges, ConditionKind
 from gtm.notify.message import Notification
 from gtm.notify.recorder import Recorder
-from gtm.notify.records import CURSORS, HEAD, LOG, DeliveryCursor, LogHead, decode, pack, unpack
+from gtm.notify.records import (
+    CURSORS,
+    HEAD,
+    LOG,
+    DeliveryCursor,
+    LogHead,
+    decode,
+    pack_condition_changes,
+    unpack_condition_changes,
+)
 from gtm.notify.rollouts import replaces_a_run
 from gtm.notify.settings import NotificationSettings
 from gtm.rollout.transitions import enter_phase
@@ -242,8 +251,8 @@ def test_100_lost_clusters_with_1000_services_fit_in_one_small_record():
         for number in range(100)
     }
     changes = ConditionChanges(plan_time=1.0, active=out, unreported_began=out)
-    assert len(msgspec.json.encode(pack(changes))) < 100_000
-    assert unpack(pack(changes)) == changes
+    assert len(msgspec.json.encode(pack_condition_changes(changes))) < 100_000
+    assert unpack_condition_changes(pack_condition_changes(changes)) == changes
 
 
 @pytest.mark.parametrize(

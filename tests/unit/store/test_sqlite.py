@@ -11,7 +11,7 @@ from contextlib import aclosing, closing
 import pytest
 
 from gtm.model.errors import ConfigError, NotSaved
-from gtm.store.protocol import Batch, Compare, Delete, DeletePrefix, Listing, Put
+from gtm.store.protocol import Compare, Delete, DeletePrefix, Listing, Put, RevisionBatch
 from gtm.store.sqlite import MAX_HISTORY_REVISIONS, MAX_UNSAVED_REVISIONS, SqliteStore
 from tests.support.waiting import until
 
@@ -190,7 +190,10 @@ async def test_history_and_file_stay_bounded(path):
     await store.commit([], [Put("large", bytes(3_000_000))])
     for number in range(3 * MAX_HISTORY_REVISIONS):
         last = await store.commit([], [Put("clock", b"%d" % number)])
-    for after, kind in ((last.revision - MAX_HISTORY_REVISIONS - 1, Listing), (last.revision - 100, Batch)):
+    for after, kind in (
+        (last.revision - MAX_HISTORY_REVISIONS - 1, Listing),
+        (last.revision - 100, RevisionBatch),
+    ):
         async with aclosing(store.follow(after_revision=after)) as items:
             assert isinstance(await anext(items), kind)
     await store.commit([], [Delete("large")])

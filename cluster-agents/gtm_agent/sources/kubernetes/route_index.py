@@ -71,7 +71,7 @@ class _RouteEntry:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ExportedHosts:
+class ExportedRouteHosts:
     """The combined hosts, load balancers and backends of a GlobalService's exported objects."""
 
     exposed_hosts: Exposure
@@ -136,7 +136,7 @@ class RouteIndex:
         """Return the GlobalServices that use a Service as a backend."""
         return self._services_by_backend.get(backend_service, {}).values()
 
-    def exported_hosts(self, key: ServiceKey, *, has_service_export: bool) -> ExportedHosts | None:
+    def exported_hosts(self, key: ServiceKey, *, has_service_export: bool) -> ExportedRouteHosts | None:
         """Combine a GlobalService's objects. `has_service_export` means that a ServiceExport has its name."""
         entries = [
             entry
@@ -149,7 +149,7 @@ class RouteIndex:
             return None
         entries.sort(key=lambda entry: (entry.creation_timestamp, entry.parsed_route.hosts))
         has_tls = any(entry.parsed_route.has_tls for entry in entries)
-        return ExportedHosts(
+        return ExportedRouteHosts(
             exposed_hosts=Exposure(
                 since=entries[0].creation_timestamp,
                 hosts=tuple(sorted({host for entry in entries for host in entry.parsed_route.hosts})),
@@ -222,7 +222,9 @@ class RouteIndex:
         own_label = _export_label(kube_object)
         export_label = gateway_export_label if own_label is None else own_label
         after = _build_entry(object_key, kube_object, parsed_route, before, export_label)
-        self._entries[object_key] = after = replace(after, address_annotation_errors=address_annotation_errors)
+        self._entries[object_key] = after = replace(
+            after, address_annotation_errors=address_annotation_errors
+        )
         self._entries_by_service.setdefault(after.global_service, {})[object_key] = after
         self._changed_services.add(after.global_service)
         for backend in parsed_route.backends:

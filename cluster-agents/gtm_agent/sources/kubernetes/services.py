@@ -41,7 +41,7 @@ from gtm_agent.sources.kubernetes.annotations import (
     published_addresses,
     read_export_options,
 )
-from gtm_agent.sources.kubernetes.route_index import EXPORT, ExportedHosts, RouteIndex
+from gtm_agent.sources.kubernetes.route_index import EXPORT, ExportedRouteHosts, RouteIndex
 from gtm_agent.sources.kubernetes.route_parser import BackendServiceRef
 
 SERVICE_NAME = "kubernetes.io/service-name"
@@ -250,7 +250,9 @@ class Inventory:
             )
         return self._service_from_hosts(key, exported_hosts)
 
-    def _service_from_hosts(self, key: ServiceKey, exported_hosts: ExportedHosts) -> DesiredService | None:
+    def _service_from_hosts(
+        self, key: ServiceKey, exported_hosts: ExportedRouteHosts
+    ) -> DesiredService | None:
         """Build a client-only service from all the backend Services of its hosts."""
         backends = {
             str(backend.service): backend
@@ -315,7 +317,9 @@ class Inventory:
         slices = list(
             _slices_of_ip_family(service, self._slices.get(key, {}).values(), keep_all_ip_families=headless)
         )
-        others = [port for port in service.spec.ports if port.protocol == "TCP" and port != options.primary_port]
+        others = [
+            port for port in service.spec.ports if port.protocol == "TCP" and port != options.primary_port
+        ]
         ports = (options.primary_port, *others)
         return DesiredService(
             key=key,
@@ -336,7 +340,9 @@ class Inventory:
             signal_queries=options.signal_queries,
             headless=headless,
             export=_build_export(service, export, metadata),
-            load_balancers=_load_balancers(service, options.primary_port.port) if self._publishes_addresses else None,
+            load_balancers=_load_balancers(service, options.primary_port.port)
+            if self._publishes_addresses
+            else None,
         )
 
     def _address_errors(self, service: Service) -> tuple[str, ...]:
@@ -348,12 +354,16 @@ class Inventory:
 def _cluster_service(service: Service, options: ExportOptions) -> ClusterService:
     spec = service.spec
     opts_out = (service.metadata.annotations or _NO_LABELS).get(INTERCEPT, "").strip().lower() == "false"
-    others = [port for port in spec.ports if port.protocol == "TCP" and port.port != options.primary_port.port]
+    others = [
+        port for port in spec.ports if port.protocol == "TCP" and port.port != options.primary_port.port
+    ]
     return ClusterService(
         key=service.metadata.key,
         intercepted_cluster_ips=() if opts_out or spec.cluster_ip == _HEADLESS else spec.cluster_ips,
         selector=frozenset((spec.selector or _NO_LABELS).items()),
-        target_ports=tuple((port.port, port.target_port or port.port) for port in (options.primary_port, *others)),
+        target_ports=tuple(
+            (port.port, port.target_port or port.port) for port in (options.primary_port, *others)
+        ),
         http_ports=frozenset(
             port.port for port in spec.ports if protocol_of(port) in {"HTTP", "HTTP2", "GRPC"}
         ),

@@ -38,7 +38,7 @@ QuestionArgument = Annotated[
 ServerOption = Annotated[
     str | None, typer.Option("--server", metavar="HOST:PORT", help="The default is the lab's first DNS node.")
 ]
-ZoneOption = Annotated[
+TemporaryZoneOption = Annotated[
     list[str] | None,
     typer.Option("--zone", metavar="ORIGIN=FILE", help="Start a temporary server for this zone and test it."),
 ]
@@ -46,7 +46,7 @@ RateOption = Annotated[
     float | None,
     typer.Option("--rate", min=1, help="The maximum queries per second. The default is no limit."),
 ]
-OutstandingOption = Annotated[
+TotalOutstandingOption = Annotated[
     int, typer.Option("--outstanding", min=1, max=4096, help="The maximum number of queries in flight.")
 ]
 SubnetsOption = Annotated[
@@ -58,7 +58,7 @@ SubnetsOption = Annotated[
 async def bench(
     question: QuestionArgument,
     server: ServerOption = None,
-    zone: ZoneOption = None,
+    zone: TemporaryZoneOption = None,
     workers: Annotated[
         int, typer.Option("--workers", min=1, max=64, help="Workers of the --zone server.")
     ] = 1,
@@ -68,7 +68,7 @@ async def bench(
     ] = 5.0,
     rate: RateOption = None,
     clients: Annotated[int, typer.Option("--clients", min=1, max=64, help="Sockets.")] = 8,
-    outstanding: OutstandingOption = 128,
+    outstanding: TotalOutstandingOption = 128,
     subnets: SubnetsOption = 0,
     allow_remote: Annotated[
         bool, typer.Option("--elsewhere", help="Allow a server that is not on loopback.")

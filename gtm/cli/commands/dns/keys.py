@@ -48,7 +48,7 @@ KeyDirectoryOption = Annotated[
     Path, typer.Option("--keys", metavar="DIR", help="The key directory, as in `dns.dnssec.keys`.")
 ]
 AlgorithmOption = Annotated[str, typer.Option("--algorithm", help="ecdsap256sha256 or ed25519.")]
-LeadOption = Annotated[
+KeyDistributionDelayOption = Annotated[
     str, typer.Option("--lead", metavar="TIME", help="How long changed key files take to reach every node.")
 ]
 LongestTtlOption = Annotated[
@@ -153,7 +153,7 @@ def roll(
     algorithm: Annotated[
         str | None, typer.Option("--algorithm", help="Change the algorithm. Requires a single combined key.")
     ] = None,
-    lead: LeadOption = "1h",
+    lead: KeyDistributionDelayOption = "1h",
     longest_ttl: LongestTtlOption = "1d",
 ) -> None:
     """Start a key rollover.

@@ -26,7 +26,7 @@ from gtm.dns.publish.external_dns import endpoint_objects
 from gtm.model.document import DnsEndpointPart, DnsPublicationSpec
 from gtm.model.errors import ConfigError
 
-Row = dict[str, Any]
+PublicationJson = dict[str, Any]
 _ALERT_STATES = ("failing", "held", "refused")
 
 
@@ -68,7 +68,9 @@ async def publish(
             body = {"dry_run": dry_run, "force": force, "reason": reason}
             proposal = await client.post(f"publications/{name}", body)
         else:
-            rows: list[Row] = [row for row in await client.get("publications") if name in ("", row["name"])]
+            rows: list[PublicationJson] = [
+                row for row in await client.get("publications") if name in ("", row["name"])
+            ]
     if dry_run or once:
         show(proposal, output, lambda console: _print_proposal(proposal, console))
         needs_attention = proposal["held"] or (dry_run and proposal["changes"])
@@ -130,7 +132,7 @@ def _check_publish_flags(
         raise ConfigError(errors)
 
 
-def _print_publications(rows: list[Row], console: Console) -> None:
+def _print_publications(rows: list[PublicationJson], console: Console) -> None:
     table = make_table(
         "publication", "zone", "target", "owner", "state", "manager", "names", "pending", "foreign"
     )
@@ -153,13 +155,13 @@ def _print_publications(rows: list[Row], console: Console) -> None:
         console.print(make_grid(*warnings))
 
 
-def _count_owned_names(dns_proposal: Row) -> int:
+def _count_owned_names(dns_proposal: PublicationJson) -> int:
     """Return how many names the publication owns after the changes."""
     actions = [change["action"] for change in dns_proposal["changes"]]
     return int(dns_proposal["owned"]) + actions.count("claim") - actions.count("withdraw")
 
 
-def _print_proposal(dns_proposal: Row, console: Console) -> None:
+def _print_proposal(dns_proposal: PublicationJson, console: Console) -> None:
     if dns_proposal["changes"]:
         table = make_table("name", "action", "before", "after")
         for change in dns_proposal["changes"]:
@@ -185,5 +187,5 @@ def _format_records(texts: list[str]) -> str:
     return "\n".join(texts) or "-"
 
 
-def _describe_deletion(held_dns_change: Row) -> str:
+def _describe_deletion(held_dns_change: PublicationJson) -> str:
     return f"{held_dns_change['name']} would lose {', '.join(held_dns_change['before'])}"

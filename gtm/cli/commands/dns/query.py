@@ -262,7 +262,9 @@ def _print_shares(recomputed_trace: "QueryTrace", reply: DnsReply, console: Cons
     if reply.answer and not answered_addresses:
         answered_addresses = set([record.data for record in reply.answer if record.type == "CNAME"][-1:])
     in_answer_label = (
-        "yes, always" if recomputed_trace.variants == 1 else f"yes, one of {recomputed_trace.variants} variants"
+        "yes, always"
+        if recomputed_trace.variants == 1
+        else f"yes, one of {recomputed_trace.variants} variants"
     )
     total = sum(share.weight for share in recomputed_trace.shares)
     table = make_table("cluster", "weight", "addresses", "reason", "in this answer")

@@ -42,7 +42,7 @@ from gtm.dns.tools.export_zone import zone_text
 from gtm.dns.zone import Zone
 from gtm.model.errors import ConfigError
 
-ZonesOption = Annotated[
+ZoneFilesOption = Annotated[
     list[str] | None,
     typer.Option(
         "--zone", metavar="ORIGIN=FILE", help="Use this zone file instead of the fleet. Repeatable."
@@ -72,7 +72,7 @@ class ExportFormat(StrEnum):
 @api_command
 async def check(
     access: ApiAccess,
-    zone: ZonesOption = None,
+    zone: ZoneFilesOption = None,
     server: Annotated[
         list[str] | None,
         typer.Option(
@@ -173,7 +173,7 @@ def _report_findings(findings: Sequence[ZoneFinding], output: Output) -> None:
 async def export(
     access: ApiAccess,
     name: Annotated[str, typer.Argument(metavar="ZONE", help="The zone's origin.")],
-    zone: ZonesOption = None,
+    zone: ZoneFilesOption = None,
     locality: LocalityOption = None,
     export_format: Annotated[
         ExportFormat, typer.Option("--format", help="A zone file, or DNSEndpoint objects for external-dns.")

@@ -34,10 +34,12 @@ ScenarioArgument = Annotated[
     str,
     typer.Argument(metavar="SCENARIO", help="A scenario file, '-' for standard input, or a DrillPlan name."),
 ]
-FileArgument = Annotated[Path, typer.Argument(metavar="FILE", help="A scenario, or '-' for standard input.")]
+ScenarioFileArgument = Annotated[
+    Path, typer.Argument(metavar="FILE", help="A scenario, or '-' for standard input.")
+]
 
 
-def read_file(path: Path) -> tuple[str, "ParsedScenario"]:
+def load_scenario_file(path: Path) -> tuple[str, "ParsedScenario"]:
     """Return a scenario file's text and parsed content. Raises ConfigError with every error."""
     from gtm.drill.scenarios.parser import check_dates, read_scenario
 
@@ -61,7 +63,7 @@ def scenario_fields(file_or_plan_name: str) -> Row:
         or "/" in file_or_plan_name
         or path.suffix in {".yaml", ".yml", ".json"}
     ):
-        return {"text": read_file(path)[0]}
+        return {"text": load_scenario_file(path)[0]}
     return {"plan": file_or_plan_name}
 
 
@@ -88,7 +90,7 @@ def validate(
     rows = []
     for path in files:
         try:
-            _, parsed = read_file(path)
+            _, parsed = load_scenario_file(path)
         except ConfigError as error:
             errors += error.faults
             continue
@@ -137,14 +139,14 @@ def show_forecast(response: Row, console: Console) -> None:
 
 
 @sync_command
-def import_file(file: FileArgument) -> None:
+def import_file(file: ScenarioFileArgument) -> None:
     """Convert a Chaos Toolkit experiment to a scenario. Unsupported parts are listed on standard error.
 
     Example: gtm drill import experiment.json > scenario.yaml
     """
     import yaml
 
-    _, parsed = read_file(file)
+    _, parsed = load_scenario_file(file)
     scenario = parsed.spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
     for ignored in parsed.ignored_parts:
         print_stderr(f"ignored: {ignored}")
@@ -152,12 +154,12 @@ def import_file(file: FileArgument) -> None:
 
 
 @sync_command
-def export_file(file: FileArgument) -> None:
+def export_file(file: ScenarioFileArgument) -> None:
     """Convert a scenario to a Chaos Toolkit experiment that runs it with gtm.
 
     Example: gtm drill export scenario.yaml > experiment.json && chaos run experiment.json
     """
     from gtm.drill.scenarios.chaos_toolkit import write_experiment
 
-    _, parsed = read_file(file)
+    _, parsed = load_scenario_file(file)
     show(write_experiment(parsed.spec), Output.JSON, lambda _console: None)

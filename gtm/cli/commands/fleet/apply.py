@@ -36,7 +36,7 @@ from gtm.model.errors import ConfigError
 _DryRunOption = Annotated[
     bool, typer.Option("--dry-run", help="Run the checks and show the plan, then stop.")
 ]
-_RenderOption = Annotated[
+_RenderDirOption = Annotated[
     Path | None,
     typer.Option("--render", metavar="DIR", help="Only write values and manifests for Argo CD or Flux."),
 ]
@@ -85,7 +85,7 @@ async def apply(
     file: FleetFileOption = DEFAULT_FLEET_FILE,
     yes: YesOption = False,
     dry_run: _DryRunOption = False,
-    render: _RenderOption = None,
+    render: _RenderDirOption = None,
     import_keys: _ImportKeysOption = None,
     timeout: _TimeoutOption = "15m",
     stop_after: _StopAfterOption = None,

@@ -14,7 +14,7 @@ from gtm.cli.lazy_commands import FileListCommand
 from gtm.cli.manifests import FILE_OPTION, read_manifests
 from gtm.cli.output import (
     EXIT_FAILED,
-    ApiOption,
+    ApiAddressesOption,
     IdentityOption,
     Output,
     OutputOption,
@@ -41,7 +41,7 @@ Row = dict[str, object]
 @command
 async def show_all(
     output: OutputOption = Output.TABLE,
-    api: ApiOption = None,
+    api: ApiAddressesOption = None,
     identity: IdentityOption = None,
     token_file: TokenOption = None,
 ) -> None:
@@ -61,7 +61,7 @@ async def refresh(
         list[str] | None, typer.Argument(metavar="[NAME]...", help="The Federations. The default is all.")
     ] = None,
     output: OutputOption = Output.TABLE,
-    api: ApiOption = None,
+    api: ApiAddressesOption = None,
     identity: IdentityOption = None,
     token_file: TokenOption = None,
 ) -> None:
@@ -102,7 +102,7 @@ async def bundle(
         str, typer.Argument(metavar="TRUST-DOMAIN", help="A local or federated trust domain.")
     ],
     pem: Annotated[bool, typer.Option("--pem", help="Print only the certificates, as PEM.")] = False,
-    api: ApiOption = None,
+    api: ApiAddressesOption = None,
     identity: IdentityOption = None,
     token_file: TokenOption = None,
 ) -> None:

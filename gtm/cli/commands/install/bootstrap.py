@@ -16,7 +16,7 @@ from gtm.store.keys import DEFAULT_PREFIX
 from gtm.telemetry.log import configure_logging
 
 app = typer.Typer(no_args_is_help=True)
-EndpointOption = Annotated[str, typer.Option("--endpoint", metavar="HOST:PORT", help="Any etcd member.")]
+EtcdMemberOption = Annotated[str, typer.Option("--endpoint", metavar="HOST:PORT", help="Any etcd member.")]
 RootOption = Annotated[Path, typer.Option("--identity", metavar="DIR", help="The root identity's directory.")]
 _EtcdCaOption = Annotated[
     Path | None,
@@ -36,7 +36,7 @@ def _connect_etcd(endpoint: str, identity_dir: Path, etcd_ca: Path | None) -> Et
 @command
 async def remove(
     cluster: Annotated[str, typer.Argument(metavar="CLUSTER", help="The agent's cluster.")],
-    endpoint: EndpointOption,
+    endpoint: EtcdMemberOption,
     identity: RootOption,
     etcd_ca: _EtcdCaOption = None,
 ) -> None:
@@ -55,7 +55,7 @@ async def remove(
 @app.command()
 @command
 async def etcd(
-    endpoint: EndpointOption,
+    endpoint: EtcdMemberOption,
     identity: RootOption,
     cluster: Annotated[
         list[str] | None,

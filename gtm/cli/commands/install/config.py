@@ -21,14 +21,14 @@ from gtm.model.errors import ConfigError
 from gtm.settings.load import LoadedSettings, check_files, load_with_origins
 
 app = typer.Typer(no_args_is_help=True)
-FileArgument = Annotated[
+SettingsFileArgument = Annotated[
     Path, typer.Argument(metavar="FILE", help="A manager.yaml. For agents, use `gtm-agent --check`.")
 ]
 
 
 @app.command()
 @sync_command
-def check(file: FileArgument) -> None:
+def check(file: SettingsFileArgument) -> None:
     """Validate a manager's or DNS node's settings and the files that they name. Exits with 2 on errors.
 
     Example: gtm config check /etc/gtm/manager.yaml
@@ -63,7 +63,7 @@ def check(file: FileArgument) -> None:
 
 @app.command("show")
 @sync_command
-def show_settings(file: FileArgument, output: OutputOption = Output.TABLE) -> None:
+def show_settings(file: SettingsFileArgument, output: OutputOption = Output.TABLE) -> None:
     """Show each setting's value and its origin: the default, the file or the environment.
 
     Example: gtm config show /etc/gtm/manager.yaml

@@ -19,7 +19,7 @@ def examples(
 
     Example: gtm examples examples
     """
-    sources = {name: bundled.locate(source) for name, source in bundled.EXAMPLES.items()}
+    sources = {name: bundled.bundled_file_path(source) for name, source in bundled.EXAMPLES.items()}
     if not all(source.is_dir() for source in sources.values()):
         raise ConfigError(["this build of gtm has no examples; install gtm from a complete checkout"])
     try:

@@ -52,7 +52,9 @@ async def run_demo(
     lab = Lab(Path(tempfile.gettempdir()) / f"gtm-demo-{os.getpid()}", on_progress)
     try:
         async with lab:
-            steps, timeline = await _play_all(lab, chapters, on_progress, TOUR_SLACK if is_short_tour else 1.0)
+            steps, timeline = await _play_all(
+                lab, chapters, on_progress, TOUR_SLACK if is_short_tour else 1.0
+            )
             passed = all(step.ok for step in steps)
             logs = None if passed else await lab.keep_logs()
             on_progress("stopping the lab")
@@ -109,7 +111,7 @@ def _print_introduction(console: Console) -> None:
 
 async def _play_all(
     lab: Lab, chapters: tuple[DemoStep, ...], on_progress: Callable[[str], None], time_limit_factor: float
-) -> tuple[list[StepResult], report.Timeline]:
+) -> tuple[list[StepResult], report.DemoRequestTimeline]:
     # The first manager dies with eu.
     dashboard_url = lab.dashboard_url(lab.topology.managers[-1])
     _print(lambda console: console.print(f"\nDashboard: {dashboard_url}", soft_wrap=True))
@@ -132,7 +134,7 @@ async def _play_all(
     finally:
         await cancel_and_wait(observer_task)
     clusters = [cluster.name for cluster in lab.topology.clusters]
-    return steps, report.Timeline(
+    return steps, report.DemoRequestTimeline(
         clusters=clusters,
         requests=observer.observations.requests,
         step_start_times=step_start_times,
@@ -182,7 +184,7 @@ def _draw_step(step: StepResult, console: Console) -> None:
         print_line(failure, "red")
 
 
-def print_summary(result: DemoResult, request_timeline: report.Timeline) -> None:
+def print_summary(result: DemoResult, request_timeline: report.DemoRequestTimeline) -> None:
     """Print the table of steps and the chart of traffic by cluster."""
 
     def draw(console: Console) -> None:

@@ -19,7 +19,7 @@ from gtm.settings.address import ListenAddress
 from gtm.settings.load import load_settings
 from gtm.settings.yaml_parser import Raw
 from gtm.standalone.app import run_standalone
-from gtm.standalone.discovery import RunningInstance
+from gtm.standalone.discovery import StandaloneInstance
 from gtm.standalone.state_dir import TOKEN
 from gtm.telemetry.log import configure_logging
 from gtm.telemetry.responsive import tune_interpreter_for_latency
@@ -91,7 +91,7 @@ def up(
         runner.run(run_standalone(settings, file, _print_addresses))
 
 
-def _print_addresses(instance: RunningInstance, world: World) -> None:
+def _print_addresses(instance: StandaloneInstance, world: World) -> None:
     """Only a terminal gets the token, because other users may be able to read a log."""
     server = ListenAddress(instance.dns[0])
     hosts = (host for service in world.global_services().values() for host in service.spec.hosts)

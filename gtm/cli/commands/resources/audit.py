@@ -94,7 +94,11 @@ async def rollback(
         known_findings = await existing_findings(client, output, APPLY_TIMEOUT_S)
         with explain_lost_response("`gtm audit`", dry_run=dry_run):
             response = await client.post("rollback", body, within_s=APPLY_TIMEOUT_S)
-    show(response, output, lambda console: _print_changes(response, known_findings, console, dry_run=dry_run))
+    show(
+        response,
+        output,
+        lambda console: _print_restored_changes(response, known_findings, console, dry_run=dry_run),
+    )
     if dry_run and response["refused"]:
         raise typer.Exit(EXIT_REFUSED)
 
@@ -140,7 +144,9 @@ def _summarize_names(names: list[str]) -> str:
     return f"{names[0]} and {len(names) - 1} more" if len(names) > 1 else str(names[0])
 
 
-def _print_changes(response: Row, preexisting_findings: set[str], console: Console, *, dry_run: bool) -> None:
+def _print_restored_changes(
+    response: Row, preexisting_findings: set[str], console: Console, *, dry_run: bool
+) -> None:
     changed = {word.rstrip(":") for change in response["changes"] for word in change.split()}
     show_changes(response, preexisting_findings, changed, "restored", console, dry_run=dry_run)
 
@@ -205,6 +211,10 @@ async def restore(
         known_findings = await existing_findings(client, output, RESTORE_TIMEOUT_S)
         with explain_lost_response("`gtm audit`", dry_run=not yes):
             response = await client.post("restore", body, within_s=RESTORE_TIMEOUT_S)
-    show(response, output, lambda console: _print_changes(response, known_findings, console, dry_run=not yes))
+    show(
+        response,
+        output,
+        lambda console: _print_restored_changes(response, known_findings, console, dry_run=not yes),
+    )
     if not yes and response["changes"]:
         raise typer.Exit(EXIT_FAILED)

@@ -62,7 +62,7 @@ ForceOption = Annotated[
 ClusterArgument = Annotated[
     str, typer.Argument(metavar="CLUSTER", autocompletion=complete_cluster, help="A cluster's name.")
 ]
-DrainedArgument = Annotated[
+ClusterOrAddressArgument = Annotated[
     str,
     typer.Argument(
         metavar="CLUSTER|ADDRESS",
@@ -94,7 +94,7 @@ async def _service_scope(client: ApiClient, service: str, namespace: str) -> str
 @break_glass_command
 async def drain(
     access: ApiAccess,
-    cluster: DrainedArgument,
+    cluster: ClusterOrAddressArgument,
     reason: RequiredReasonOption = "",
     dry_run: DryRunOption = False,
     duration: ForOption = None,
@@ -194,7 +194,7 @@ async def _wait_until_drained(progress: DrainProgress, timeout_s: float | None) 
 @break_glass_command
 async def undrain(
     access: ApiAccess,
-    cluster: DrainedArgument,
+    cluster: ClusterOrAddressArgument,
     reason: ReasonOption = "",
     dry_run: DryRunOption = False,
     force: ForceOption = False,

@@ -46,7 +46,7 @@ TimeoutOption = Annotated[
     str | None,
     typer.Option("--timeout", metavar="DURATION", help="Stop waiting after this long and exit with 8."),
 ]
-MaxPauseOption = Annotated[
+MaxPauseWaitOption = Annotated[
     str | None,
     typer.Option(
         "--max-pause",
@@ -76,7 +76,7 @@ async def start(
     ] = "",
     wait: Annotated[bool, typer.Option("--wait", help="Continue as `gtm rollout wait` does.")] = False,
     timeout: TimeoutOption = None,
-    max_pause: MaxPauseOption = None,
+    max_pause: MaxPauseWaitOption = None,
     force: ForceOption = False,
     namespace: NamespaceOption = "",
     output: OutputOption = Output.TABLE,
@@ -231,7 +231,7 @@ async def wait_for(
     access: ApiAccess,
     name: NameArgument,
     timeout: TimeoutOption = None,
-    max_pause: MaxPauseOption = None,
+    max_pause: MaxPauseWaitOption = None,
     namespace: NamespaceOption = "",
     output: OutputOption = Output.TABLE,
 ) -> None:

@@ -95,7 +95,7 @@ async def configuration(
         sent_keys = {(row.type_url, row.name) for row in statuses}
         # Secrets also come from files and other SDS servers, so they differ only while they are missing.
         entries += [
-            _unsent_resource_row(*key)
+            _envoy_only_resource_row(*key)
             for key in sorted(config_dump.keys() - sent_keys)
             if key[0] != SECRET or config_dump[key].warming
         ]
@@ -122,7 +122,7 @@ def _resource_row(status: ResourceStatus, config_dump: DumpedResources | None) -
     }
 
 
-def _unsent_resource_row(type_url: str, name: str) -> dict[str, str]:
+def _envoy_only_resource_row(type_url: str, name: str) -> dict[str, str]:
     kind = type_url.rpartition(".")[2]
     difference = "loaded by Envoy, but not sent on this stream"
     if type_url == SECRET:
@@ -159,7 +159,7 @@ GatewayIdentityOption = Annotated[
         help=f"The gateway's identity directory. The default is {_DEFAULT_IDENTITY}.",
     ),
 ]
-MountedOption = Annotated[
+MountedSecretFlag = Annotated[
     bool,
     typer.Option("--mounted-secret", help="The directory is a mounted Secret: tls.crt, tls.key and ca.crt."),
 ]
@@ -171,7 +171,7 @@ SpireOption = Annotated[
         help="Get the identity and its renewals from this SPIRE agent socket instead of a directory.",
     ),
 ]
-PublicSdsOption = Annotated[
+PublicSdsSocketOption = Annotated[
     Path | None,
     typer.Option(
         "--public-sds",
@@ -220,7 +220,7 @@ MetricsOption = Annotated[
         help="Serve only /metrics at this address, in plaintext, for Prometheus. Off by default.",
     ),
 ]
-MemoryLimitOption = Annotated[
+ContainerMemoryLimitOption = Annotated[
     str,
     typer.Option(
         "--memory-limit",
@@ -241,21 +241,21 @@ def bootstrap(
     agent: AgentOption = "",
     region: Annotated[str, typer.Option("--region", help="The default is the cluster name.")] = "",
     identity: GatewayIdentityOption = None,
-    mounted: MountedOption = False,
+    mounted: MountedSecretFlag = False,
     spire: SpireOption = None,
     zone: Annotated[str, typer.Option("--zone", help="The gateway's zone.")] = "",
     admin: AdminOption = "127.0.0.1:9901",
     secrets: SecretsOption = None,
     load_reports: LoadOption = True,
     metrics: MetricsOption = "",
-    public_sds: PublicSdsOption = None,
+    public_sds: PublicSdsSocketOption = None,
     sidecar: xds_sidecar.SidecarFlag = False,
     bundle: xds_sidecar.BundleOption = None,
     workload_token: xds_sidecar.WorkloadTokenOption = None,
     service: xds_sidecar.ServiceOption = "",
-    inbound: xds_sidecar.InboundOption = "",
-    outbound: xds_sidecar.OutboundOption = "",
-    memory_limit: MemoryLimitOption = "",
+    inbound: xds_sidecar.InboundAddressOption = "",
+    outbound: xds_sidecar.HttpProxyAddressOption = "",
+    memory_limit: ContainerMemoryLimitOption = "",
 ) -> None:
     """Print an Envoy bootstrap that loads all configuration from the cluster's agent.
 

@@ -37,7 +37,7 @@ ServiceOption = Annotated[
         help="With --sidecar, the service in the workload's namespace whose inbound ports to open.",
     ),
 ]
-InboundOption = Annotated[
+InboundAddressOption = Annotated[
     str,
     typer.Option(
         "--inbound",
@@ -45,7 +45,7 @@ InboundOption = Annotated[
         help=f"With --sidecar, the address of the inbound ports. The default is {DEFAULT_INBOUND}.",
     ),
 ]
-OutboundOption = Annotated[
+HttpProxyAddressOption = Annotated[
     str,
     typer.Option(
         "--outbound",

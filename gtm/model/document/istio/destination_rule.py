@@ -275,4 +275,6 @@ def _service_index_keys(service: GlobalService) -> IndexKeys:
 @lru_cache(maxsize=1 << 12)
 def _matching_wildcards(parent_domain: str) -> tuple[str, ...]:
     """Return all wildcards that match the names below a domain."""
-    return (f"*.{parent_domain}", *_matching_wildcards(parent_domain.partition(".")[2])) if parent_domain else ()
+    return (
+        (f"*.{parent_domain}", *_matching_wildcards(parent_domain.partition(".")[2])) if parent_domain else ()
+    )

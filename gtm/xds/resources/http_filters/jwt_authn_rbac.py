@@ -69,7 +69,9 @@ _CALLER_KEYS = {RequestAttribute.WORKLOAD: names.WORKLOAD_KEY, RequestAttribute.
 _ALLOW, _DENY = action_pb2.RBAC.ALLOW, action_pb2.RBAC.DENY
 
 
-def build_auth_filters(jwt_policies: Iterable[ServiceSecurity], *, is_last_hop: bool) -> list[hcm_pb2.HttpFilter]:
+def build_auth_filters(
+    jwt_policies: Iterable[ServiceSecurity], *, is_last_hop: bool
+) -> list[hcm_pb2.HttpFilter]:
     """Build the JWT and RBAC filters. The last hop may remove the token, as no later gateway needs it."""
     # Envoy takes the stat prefix from the listener's config, not from the virtual host's.
     access = rbac_pb2.RBAC(shadow_rules_stat_prefix=_AUDIT)
@@ -117,7 +119,7 @@ def _jwt_filters(jwt_policies: Iterable[ServiceSecurity], *, is_last_hop: bool) 
 
 def _writes_headers(issuers: Iterable[JwtIssuer]) -> bool:
     """Return whether the filter writes headers. Envoy strips those from every request, so it is opt-in."""
-    return any(issuer.payload_header or issuer.claim_to_headers for issuer in issuers)
+    return any(issuer.payload_header or issuer.header_claim_pairs for issuer in issuers)
 
 
 def enable_jwt_filter(host: route_components_pb2.VirtualHost, security: ServiceSecurity) -> None:
@@ -256,7 +258,7 @@ def _provider(issuer: JwtIssuer) -> jwt_pb2.JwtProvider:
         payload_in_metadata=_PAYLOAD,
         claim_to_headers=[
             jwt_pb2.JwtClaimToHeader(header_name=header, claim_name=claim)
-            for header, claim in issuer.claim_to_headers
+            for header, claim in issuer.header_claim_pairs
         ],
     )
     provider.normalize_payload_in_metadata.space_delimited_claims.extend(issuer.space_delimited_claims)
@@ -391,7 +393,9 @@ def _predicate_input(attribute: RequestAttribute, header_or_claim_path: tuple[st
     elif attribute is RequestAttribute.CLIENT_ADDRESS:
         _set_extension_config(match_input, "address", network_inputs_pb2.SourceIPInput())
     elif attribute is RequestAttribute.CLAIM:
-        _set_extension_config(match_input, "claim", _metadata_input(_METADATA, _PAYLOAD, *header_or_claim_path))
+        _set_extension_config(
+            match_input, "claim", _metadata_input(_METADATA, _PAYLOAD, *header_or_claim_path)
+        )
     elif attribute is RequestAttribute.NEW_PATH:
         _set_extension_config(
             match_input, "path", _metadata_input(rbac_rewrites.REWRITTEN_PATH_FILTER, rbac_rewrites.PATH_KEY)
@@ -408,7 +412,9 @@ def _predicate_input(attribute: RequestAttribute, header_or_claim_path: tuple[st
         )
     else:
         _set_extension_config(
-            match_input, "header", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=header_or_claim_path[0])
+            match_input,
+            "header",
+            http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=header_or_claim_path[0]),
         )
     return bytes(predicate.SerializeToString())
 

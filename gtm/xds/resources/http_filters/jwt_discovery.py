@@ -47,9 +47,9 @@ _SET_PREFIX = f"{JWT_FILTER} "
 _HEADERS_FILTER = f"{JWT_FILTER}.headers"
 _RETAINED = "retained "
 
-_FilterNames = frozenset[str]
+_JwtFilterNames = frozenset[str]
 """The names of the assignment's JWT filters that apply to a request."""
-_ConfigsByFilter = Mapping[str, Sequence[JwtAuthentication]]
+_JwtAuthnConfigsByFilter = Mapping[str, Sequence[JwtAuthentication]]
 """The configs of the assignment's JWT filters, by name."""
 
 
@@ -81,9 +81,9 @@ def move_providers_to_ecds(
     ):
         manager = HttpConnectionManager()
         if network_filter.typed_config.Unpack(manager):
-            configs_by_filter |= _replace_filters(manager, names)
+            configs_by_filter |= _replace_jwt_filters_with_ecds(manager, names)
             network_filter.typed_config.CopyFrom(pack(manager))
-    requirements_by_filter: dict[str, set[_FilterNames]] = {name: set() for name in names}
+    requirements_by_filter: dict[str, set[_JwtFilterNames]] = {name: set() for name in names}
     if _SET_PREFIX.encode() in route_config.body:
         table = RouteConfiguration.FromString(route_config.body)
         for host in table.virtual_hosts:
@@ -101,7 +101,7 @@ def move_providers_to_ecds(
     return make_resource(LISTENER, listener.name, message), route_config, configs
 
 
-def _replace_filters(
+def _replace_jwt_filters_with_ecds(
     connection_manager: HttpConnectionManager, ecds_filter_names: Sequence[str]
 ) -> dict[str, list[JwtAuthentication]]:
     """Put the fixed filters in place of the JWT filters, and return the configs of those."""
@@ -136,7 +136,7 @@ def _replace_filters(
 
 def _config_levels(
     host: VirtualHost,
-) -> Iterator[tuple[VirtualHost | RouteTarget, _FilterNames, _FilterNames]]:
+) -> Iterator[tuple[VirtualHost | RouteTarget, _JwtFilterNames, _JwtFilterNames]]:
     """Yield the host, its routes and their weighted clusters, each with its own and its parent's sets."""
     on_host = _enabled_filter_names(host, frozenset())
     yield host, on_host, frozenset()
@@ -148,8 +148,8 @@ def _config_levels(
 
 
 def _enabled_filter_names(
-    host_or_route: VirtualHost | RouteTarget, inherited_filter_names: _FilterNames
-) -> _FilterNames:
+    host_or_route: VirtualHost | RouteTarget, inherited_filter_names: _JwtFilterNames
+) -> _JwtFilterNames:
     disabled = {
         name: PerRouteConfig.FromString(config.value).disabled
         for name, config in host_or_route.typed_per_filter_config.items()
@@ -160,8 +160,8 @@ def _enabled_filter_names(
 
 def _configure_host(
     host: VirtualHost,
-    configs_by_filter: _ConfigsByFilter,
-    requirements_by_filter: Mapping[str, set[_FilterNames]],
+    configs_by_filter: _JwtAuthnConfigsByFilter,
+    requirements_by_filter: Mapping[str, set[_JwtFilterNames]],
 ) -> None:
     """Configure the fixed filters on a virtual host, and add its requirements to `requirements_by_filter`.
 
@@ -195,10 +195,10 @@ def _configure_host(
         for name in _output_headers(provider)
     }
     if headers:
-        host.typed_per_filter_config[_HEADERS_FILTER].CopyFrom(pack(_move_headers(sorted(headers))))
+        host.typed_per_filter_config[_HEADERS_FILTER].CopyFrom(pack(_move_claims_to_headers(sorted(headers))))
 
 
-def _requirement_name(filter_names: _FilterNames) -> str:
+def _requirement_name(filter_names: _JwtFilterNames) -> str:
     """Return a name that contains no other requirement's name, so that a byte search can find it."""
     return f"[{', '.join(name.removeprefix(_SET_PREFIX) for name in sorted(filter_names))}]"
 
@@ -208,24 +208,27 @@ def _output_headers(provider: JwtProvider) -> list[str]:
     return [name.lower() for name in names if name]
 
 
-def _internal_header(claim_header_name: str) -> str:
+def _internal_header_for(claim_header_name: str) -> str:
     return f"x-gtm-jwt-{sha256(claim_header_name.lower().encode()).hexdigest()[:16]}"
 
 
-def _move_headers(claim_header_names: Sequence[str]) -> header_mutation_pb2.HeaderMutationPerRoute:
+def _move_claims_to_headers(claim_header_names: Sequence[str]) -> header_mutation_pb2.HeaderMutationPerRoute:
     config = header_mutation_pb2.HeaderMutationPerRoute()
     steps = config.mutations.request_mutations
     for name in claim_header_names:
         steps.add(remove=name)
         option = steps.add().append
-        option.header.key, option.header.value = name, f"%REQ({_internal_header(name)})%"
+        option.header.key, option.header.value = name, f"%REQ({_internal_header_for(name)})%"
         option.append_action = HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
-        steps.add(remove=_internal_header(name))
+        steps.add(remove=_internal_header_for(name))
     return config
 
 
 def _merge_filters(
-    required_filter_sets: set[_FilterNames], configs_by_filter: _ConfigsByFilter, *, runs_after_reroute: bool
+    required_filter_sets: set[_JwtFilterNames],
+    configs_by_filter: _JwtAuthnConfigsByFilter,
+    *,
+    runs_after_reroute: bool,
 ) -> JwtAuthentication:
     """Build one config with these requirements. One that lacks a filter is omitted, so it fails closed."""
     merged = JwtAuthentication(bypass_cors_preflight=True)
@@ -266,9 +269,9 @@ def _adapt_to_shared_filter(provider: JwtProvider, *, runs_after_reroute: bool) 
         provider.ClearField("forward_payload_header")
         provider.ClearField("claim_to_headers")
     if provider.forward_payload_header:
-        provider.forward_payload_header = _internal_header(provider.forward_payload_header)
+        provider.forward_payload_header = _internal_header_for(provider.forward_payload_header)
     for claim in provider.claim_to_headers:
-        claim.header_name = _internal_header(claim.header_name)
+        claim.header_name = _internal_header_for(claim.header_name)
 
 
 def _make_optional(provider_requirement: JwtRequirement) -> None:

@@ -8,7 +8,7 @@ from gtm.xds.resources.listener.drain import undrained_name
 
 
 def reuse_chain_names(listener: Resource, held: Resource, *, drain_begins: bool) -> Resource:
-    """Reuse the chain names of `held`, a gateway's current listener. Change them if a drain `drain_begins`."""
+    """Reuse the chain names of `held`, a gateway's current listener. Change them if `drain_begins`."""
     chains = listener_pb2.Listener.FromString(held.body).filter_chains
     current_names = {undrained_name(chain.name): chain.name for chain in chains}
     message = listener_pb2.Listener.FromString(listener.body)

@@ -148,7 +148,7 @@ def _routing_chains(
             if new_names:
                 match = _filter_chain_match([name for name in new_names if name], cidr, rule.source_cidr)
                 destinations = (
-                    _without_closed_ports(service, rule.destinations)
+                    _blackhole_denied_ports(service, rule.destinations)
                     if has_local_callers
                     else rule.destinations
                 )
@@ -170,7 +170,7 @@ def _routing_chains(
 
 def _wildcard_filters(service: Service, port: Port, destinations: Sequence[Destination]) -> list[Filter]:
     resolver = wildcard_hosts.build_sni_resolver(service, port, destinations)
-    return [] if resolver is None else [_network_filter("sni_dynamic_forward_proxy", resolver)]
+    return [] if resolver is None else [_gtm_network_filter("sni_dynamic_forward_proxy", resolver)]
 
 
 def _shares_port(service: Service, port: Port) -> bool:
@@ -241,8 +241,8 @@ def wildcard_ingress_chain(gateway_spiffe_ids: tuple[str, ...]) -> bytes:
     state = config.on_new_connection.add(object_key="envoy.tcp_proxy.cluster")
     state.format_string.text_format_source.inline_string = names.local_tcp_name("%REQUESTED_SERVER_NAME%")
     filters = [
-        _network_filter("set_filter_state", config),
-        _network_filter("tcp_proxy", _tcp_proxy_config("arriving", _BLACKHOLE_CLUSTER)),
+        _gtm_network_filter("set_filter_state", config),
+        _gtm_network_filter("tcp_proxy", _tcp_proxy_config("arriving", _BLACKHOLE_CLUSTER)),
     ]
     return (
         _serialise_chains(_peer_gateway_chain(f"*.{names.TCP_DOMAIN}", gateway_spiffe_ids, filters))
@@ -262,7 +262,7 @@ def _peer_gateway_chain(
         filter_chain_match=FilterChainMatch(server_names=[server_name]),
         transport_socket=transport_socket.tcp_ingress_downstream_socket(),
         transport_socket_connect_timeout=seconds(5.0),
-        filters=[_network_filter("rbac", access), *filters_after_rbac],
+        filters=[_gtm_network_filter("rbac", access), *filters_after_rbac],
     )
 
 
@@ -273,10 +273,10 @@ def _rbac_filters(port: Port, *, caller_has_certificate: bool = False) -> list[F
     security = (
         port.security.connections if caller_has_certificate else port.security.connections.for_clients()
     )
-    return [_network_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
+    return [_gtm_network_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
 
 
-def _without_closed_ports(service: Service, destinations: Sequence[Destination]) -> list[Destination]:
+def _blackhole_denied_ports(service: Service, destinations: Sequence[Destination]) -> list[Destination]:
     """Drop the connections to ports that require a workload identity, which a connection cannot carry.
 
     An RBAC filter would still deliver the greeting of a server that speaks first.
@@ -300,11 +300,11 @@ def _egress_rbac_filters(service: Service, port: Port, destinations: Sequence[De
     # Changing a filter chain closes its connections, so omit a filter that would deny nothing.
     if security.admits_all_of(ServiceSecurity()):
         return []
-    return [_network_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
+    return [_gtm_network_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
 
 
 def _proxy_to_local(service: Service, port: Port, subset: str) -> Filter:
-    return _network_filter(
+    return _gtm_network_filter(
         "tcp_proxy", _tcp_proxy_config(str(service.key), local_cluster_name(service, port, subset))
     )
 
@@ -335,7 +335,7 @@ def _proxy_to_destinations(
     if port.backend.consistent_hash() is not None:
         source = hash_policy_pb2.HashPolicy.SourceIp()
         proxy.hash_policy.append(hash_policy_pb2.HashPolicy(source_ip=source))
-    return _network_filter("tcp_proxy", proxy)
+    return _gtm_network_filter("tcp_proxy", proxy)
 
 
 def _destination_cluster(destination: Destination) -> str:
@@ -354,5 +354,5 @@ def _tcp_proxy_config(stat_prefix: str, envoy_cluster_name: str) -> tcp_proxy_pb
     )
 
 
-def _network_filter(name_suffix: str, config: Message) -> Filter:
+def _gtm_network_filter(name_suffix: str, config: Message) -> Filter:
     return Filter(name=GTM_FILTER_PREFIX + name_suffix, typed_config=pack(config))

@@ -179,7 +179,9 @@ def _cross_cluster_retry_route(envoy_retry_policy: RetryPolicy, *, retry_after_r
 
 
 def _retry_on_headers(envoy_retry_policy: RetryPolicy, header_names: Iterable[str]) -> None:
-    envoy_retry_policy.retry_on = ",".join(dict.fromkeys([*envoy_retry_policy.retry_on.split(","), "retriable-headers"]))
+    envoy_retry_policy.retry_on = ",".join(
+        dict.fromkeys([*envoy_retry_policy.retry_on.split(","), "retriable-headers"])
+    )
     for name in header_names:
         envoy_retry_policy.retriable_headers.add(name=name, present_match=True)
 

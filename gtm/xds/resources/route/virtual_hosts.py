@@ -230,11 +230,11 @@ def build_egress_routes(
         *(service.egress_route_config_fragment for service in service_hosts),
         *partner_route_config_fragments,
     ]
-    return _assemble_route_config(_outbound_configuration(ListenerName.EGRESS, cluster), hosts)
+    return _assemble_route_config(_egress_or_public_config(ListenerName.EGRESS, cluster), hosts)
 
 
 def build_public_routes(service_hosts: Iterable[VirtualHosts], cluster: ClusterName) -> Resource:
-    message = _outbound_configuration(ListenerName.PUBLIC, cluster)
+    message = _egress_or_public_config(ListenerName.PUBLIC, cluster)
     message.request_headers_to_remove.append(CLIENTS_HEADER)
     service_hosts = tuple(service_hosts)
     return _assemble_route_config(
@@ -261,7 +261,7 @@ def build_ingress_routes(
     )
 
 
-def _outbound_configuration(route_config_name: str, cluster: ClusterName) -> route_pb2.RouteConfiguration:
+def _egress_or_public_config(route_config_name: str, cluster: ClusterName) -> route_pb2.RouteConfiguration:
     message = _bare_configuration(route_config_name)
     message.request_headers_to_add.append(route_actions.header_value_option(SOURCE_HEADER, cluster))
     # Keep the value if a remote ingress listener has already set it.
@@ -310,14 +310,14 @@ def _virtual_host(
 
 
 _AuthorityMatchers = list[route_components_pb2.HeaderMatcher]
-_RuleGroups = list[tuple[_AuthorityMatchers, list[tuple[Rule, Match]]]]
+_RulesByAuthority = list[tuple[_AuthorityMatchers, list[tuple[Rule, Match]]]]
 """Groups of (rule, match) pairs, each with the matchers that select its hosts. No matchers means all."""
 
 
-def _applicable_rules(context: HostContext, domains: tuple[str, ...]) -> _RuleGroups:
+def _applicable_rules(context: HostContext, domains: tuple[str, ...]) -> _RulesByAuthority:
     service, port = context.service, context.port
     is_egress = context.listener is ListenerName.EGRESS
-    groups: _RuleGroups = []
+    groups: _RulesByAuthority = []
     for host_rules in port.http_routes:
         matched_domains = [domain for domain in domains if domain in host_rules.hosts]
         matches = [
@@ -331,7 +331,7 @@ def _applicable_rules(context: HostContext, domains: tuple[str, ...]) -> _RuleGr
     return groups
 
 
-def _outbound_routes(context: HostContext, rule_groups: _RuleGroups) -> bytes:
+def _outbound_routes(context: HostContext, rule_groups: _RulesByAuthority) -> bytes:
     """Serialise a partial virtual host with the routes of these rules."""
     host = route_components_pb2.VirtualHost()
     for authority_matchers, matches in rule_groups:
@@ -360,9 +360,7 @@ def _applies_on_listener(route_match: Match, listener: ListenerName, service_por
     )
 
 
-def _select_domains(
-    rule_domains: list[str], all_host_domains: tuple[str, ...]
-) -> list[_AuthorityMatchers]:
+def _select_domains(rule_domains: list[str], all_host_domains: tuple[str, ...]) -> list[_AuthorityMatchers]:
     """Return alternative lists of matchers for the authorities whose most specific domain is selected.
 
     A wildcard excludes the domains below it that are not selected, as it would between virtual hosts.

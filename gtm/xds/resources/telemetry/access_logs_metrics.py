@@ -29,11 +29,11 @@ from gtm.model.telemetry import (
     FleetTelemetry,
     Format,
     IstioMetrics,
-    ListenerTelemetry,
     Log,
     LogOrMetrics,
     Metric,
     Metrics,
+    ServiceListenerTelemetry,
     WorkloadMode,
 )
 from gtm.xds.resource import CLUSTER, Resource, make_resource
@@ -206,7 +206,7 @@ def add_listener_telemetry(
 
 
 def connection_logs(
-    service_port_label: str, telemetry: ListenerTelemetry, listener: ListenerName
+    service_port_label: str, telemetry: ServiceListenerTelemetry, listener: ListenerName
 ) -> Iterator[accesslog_pb2.AccessLog]:
     """Yield the access logs of a TCP or TLS service. Envoy does not trace connections."""
     for record in sorted(
@@ -241,7 +241,9 @@ def _set_log_sink(
         )
 
 
-def enable_host_telemetry(host: route_components_pb2.VirtualHost, telemetry: ListenerTelemetry) -> None:
+def enable_host_telemetry(
+    host: route_components_pb2.VirtualHost, telemetry: ServiceListenerTelemetry
+) -> None:
     """Enable a service's access logs and metrics on its virtual host, and set its trace sampling."""
     if telemetry.enabled_logs_and_metrics:
         selected = host.metadata.filter_metadata[TELEMETRY_METADATA].fields

@@ -7,7 +7,7 @@ shop/*.storage.example:
   ports:
   - backend:
       external_endpoints:
-        found:
+        endpoints:
         - address: '*.storage.example'
           port: 8080
     number: 80
@@ -15,7 +15,7 @@ shop/*.storage.example:
       hedge_after_s: 3600.0
   - backend:
       external_endpoints:
-        found:
+        endpoints:
         - address: '*.storage.example'
           port: 443
     is_additional: true

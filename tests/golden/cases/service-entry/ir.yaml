@@ -6,7 +6,7 @@ shop/api.payments.example:
   ports:
   - backend:
       external_endpoints:
-        found:
+        endpoints:
         - address: api.payments.example
           port: 443
       traffic_policy:

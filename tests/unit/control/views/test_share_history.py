@@ -8,7 +8,7 @@ from gtm.model.document import Routing
 from gtm.model.report import LoadReport, ServiceLoad
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
-from gtm.routing.inputs.demand import Demand, demand_of
+from gtm.routing.inputs.demand import DemandByCluster, demand_of
 from tests.support.fleet_records import WEB
 from tests.unit.routing.worlds import world
 
@@ -19,7 +19,7 @@ def sample(samples: Samples, at_s: float, now: World) -> None:
     samples.add(at_s, compute_plan(now)[0], demand_of(now))
 
 
-def landing(**rates: float) -> Demand:
+def landing(**rates: float) -> DemandByCluster:
     """Clients' requests per second by the cluster where they come."""
     loads = {
         name: Map(

@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from gtm.dns.publish.credentials import parse_api_token, parse_aws_keys, read_credentials
+from gtm.dns.publish.credentials import parse_aws_keys, parse_provider_token, read_credentials
 from gtm.model.errors import ConfigError
 
 PROFILE = "[default]\naws_access_key_id = KEY\naws_secret_access_key = hunter2/+\n"
@@ -24,7 +24,7 @@ def read(directory, content, parse, mode=0o600):
 def test_the_encoding_and_line_endings_do_not_matter(tmp_path, encoding, newline):
     profile = PROFILE.replace("\n", newline).encode(encoding)
     assert read(tmp_path, profile, parse_default) == ("KEY", "hunter2/+", None)
-    assert read(tmp_path, f"hunter2{newline}".encode(encoding), parse_api_token) == "hunter2"
+    assert read(tmp_path, f"hunter2{newline}".encode(encoding), parse_provider_token) == "hunter2"
 
 
 def test_a_named_profile_may_have_quotes_comments_indentation_and_a_session_token():
@@ -39,8 +39,8 @@ def test_a_named_profile_may_have_quotes_comments_indentation_and_a_session_toke
         (PROFILE.replace("default", "dns"), parse_default, r"has no profile \[default\]"),
         ("[default]\ncredential_process = echo hunter2", parse_default, "needs aws_access_key_id"),
         (PROFILE.replace("KEY", "hunter2 KEY"), parse_default, "aws_access_key_id contains a character"),
-        ("CLOUDFLARE_API_TOKEN=hunter2", parse_api_token, "only the API token"),
-        ("", parse_api_token, "only the API token"),
+        ("CLOUDFLARE_API_TOKEN=hunter2", parse_provider_token, "only the API token"),
+        ("", parse_provider_token, "only the API token"),
     ],
 )
 def test_an_error_names_the_cause_but_not_the_secret(tmp_path, text, parse, message):
@@ -51,4 +51,4 @@ def test_an_error_names_the_cause_but_not_the_secret(tmp_path, text, parse, mess
 
 def test_a_file_that_others_can_read_is_rejected(tmp_path):
     with pytest.raises(ConfigError, match="chmod 0600"):
-        read(tmp_path, b"hunter2", parse_api_token, 0o644)
+        read(tmp_path, b"hunter2", parse_provider_token, 0o644)

@@ -10,7 +10,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gtm.dns.publish.desired import PublicationInputs
-from gtm.dns.publish.external_dns import EndpointObject, endpoint_objects, lines_of, object_name
+from gtm.dns.publish.external_dns import EndpointObject, endpoint_objects, object_name, record_lines_of
 from gtm.dns.publish.external_dns_dir import DirectoryPublication
 from gtm.dns.publish.report import Proposal, PublishFault
 from gtm.model.document import DnsPublicationSpec
@@ -97,8 +97,8 @@ def test_objects_have_names_that_kubernetes_takes(host: str) -> None:
 
 @given(st.text(max_size=80))
 def test_any_text_has_lines_or_none(text: str) -> None:
-    assert isinstance(lines_of(text), tuple)
-    assert lines_of(f"spec: {{endpoints: [{{recordType: A, targets: {text!r}}}]}}") is not None
+    assert isinstance(record_lines_of(text), tuple)
+    assert record_lines_of(f"spec: {{endpoints: [{{recordType: A, targets: {text!r}}}]}}") is not None
 
 
 async def put(folder: Path, inputs: PublicationInputs = INPUTS, **options: bool) -> Proposal:

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from gtm.lab.demo.report import Timeline, html_report, text_chart
+from gtm.lab.demo.report import DemoRequestTimeline, html_report, text_chart
 from gtm.lab.demo.results import DemoResult, StepResult
 from gtm.lab.load import LoggedRequest
 
@@ -24,7 +24,9 @@ def failover():
         requests.append(
             LoggedRequest(at=at, kind="egress", source="eu", target="web", cluster=cluster, ok=ok)
         )
-    return Timeline(clusters=["eu", "us"], requests=requests, step_start_times=[100, 104], ended_at=108)
+    return DemoRequestTimeline(
+        clusters=["eu", "us"], requests=requests, step_start_times=[100, 104], ended_at=108
+    )
 
 
 def test_the_chart_shows_traffic_moving():
@@ -43,7 +45,7 @@ def test_the_chart_shows_traffic_moving():
 
 @pytest.mark.parametrize("duration_s", [0.01, 600])
 def test_the_chart_fits_its_width(duration_s):
-    timeline = Timeline(
+    timeline = DemoRequestTimeline(
         clusters=["eu", "us"], requests=failover().requests, step_start_times=[100], ended_at=100 + duration_s
     )
     assert max(map(len, text_chart(timeline, 60))) <= 60

@@ -17,7 +17,7 @@ from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.override import Action, Override
 from gtm.model.plan import SourceKind
-from gtm.model.vote import AddressVote, LocalAnswer, TargetVotes, WitnessHeartbeat
+from gtm.model.vote import AddressVote, DroppedDnsAddresses, TargetVotes, WitnessHeartbeat
 from gtm.witness.local_gateways import LocalGatewayProbes, clusters_without_quorum
 from gtm.witness.settings import WitnessTiming
 from gtm.witness.targets import gateway_listener_targets
@@ -56,7 +56,7 @@ def served(state, *failing):
 
 
 def test_answers_move_to_the_next_cluster_that_passes():
-    dropped = LocalAnswer(service="shop/web", cluster="fra", addresses=(FRA, FRA6), reason="HTTP 503")
+    dropped = DroppedDnsAddresses(service="shop/web", cluster="fra", addresses=(FRA, FRA6), reason="HTTP 503")
     assert served(fleet(), FRA, FRA6) == (["nyc"], (dropped,))
     assert served(fleet(), FRA, FRA6, NYC) == (["sin"], (dropped,))
 

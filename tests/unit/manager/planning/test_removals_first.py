@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry
 from gtm.manager.outputs.build_queue import (
     BACKGROUND_BUILD_DELAY_S,
     BACKGROUND_YIELD_S,
-    BuildKind,
+    BuildPriority,
     BuildQueue,
 )
 from gtm.manager.planning.cycle import REBALANCE_BATCH, Cycle, next_batched_cycle
@@ -76,8 +76,8 @@ async def test_a_failure_is_published_before_the_fleet_is_rebalanced() -> None:
 
 def test_background_builds_give_way_to_updates_but_do_not_starve() -> None:
     queue = BuildQueue()
-    queue.add(["disconnected"], BuildKind.BACKGROUND, 0)
-    assert queue.due(BACKGROUND_BUILD_DELAY_S)[0] is BuildKind.BACKGROUND
-    queue.add(["connected"], BuildKind.UPDATE, BACKGROUND_BUILD_DELAY_S)
-    assert queue.due(BACKGROUND_BUILD_DELAY_S)[0] is BuildKind.UPDATE
-    assert queue.due(BACKGROUND_BUILD_DELAY_S + BACKGROUND_YIELD_S)[0] is BuildKind.BACKGROUND
+    queue.add(["disconnected"], BuildPriority.BACKGROUND, 0)
+    assert queue.due(BACKGROUND_BUILD_DELAY_S)[0] is BuildPriority.BACKGROUND
+    queue.add(["connected"], BuildPriority.UPDATE, BACKGROUND_BUILD_DELAY_S)
+    assert queue.due(BACKGROUND_BUILD_DELAY_S)[0] is BuildPriority.UPDATE
+    assert queue.due(BACKGROUND_BUILD_DELAY_S + BACKGROUND_YIELD_S)[0] is BuildPriority.BACKGROUND

@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.manager.planning.schedule import PHASE_TRANSITIONS, Backlog, Phase, is_busy, transition
+from gtm.manager.planning.schedule import PHASE_TRANSITIONS, Backlog, PlannerPhase, is_busy, transition
 from gtm.manager.planning.schedule import PlannerAction as Action
 from gtm.manager.planning.schedule import PlannerEvent as Event
 
@@ -15,7 +15,7 @@ REPLANNING = (*HOLDING, Event.URGENT_CHANGE, Event.SUPERSEDED, Event.START)
 
 def run(*events):
     """Return the final backlog and phase, and all actions in order."""
-    backlog, phase, performed = Backlog.EMPTY, Phase.IDLE, []
+    backlog, phase, performed = Backlog.EMPTY, PlannerPhase.IDLE, []
     for event in events:
         backlog, phase, actions = transition(backlog, phase, event)
         performed += actions
@@ -51,12 +51,12 @@ def test_a_change_that_arrives_during_planning_stays_due(result):
     ],
 )
 def test_other_results_than_ledger_writes_end_the_cycle_at_once(result, actions):
-    assert run(*PLANNING, result) == (Backlog.EMPTY, Phase.IDLE, actions)
+    assert run(*PLANNING, result) == (Backlog.EMPTY, PlannerPhase.IDLE, actions)
 
 
 def test_a_plan_with_only_ledger_writes_is_published_when_the_hold_expires():
-    assert run(*HOLDING) == (Backlog.EMPTY, Phase.HOLDING, [Action.WRITE_NOW])
-    assert run(*HOLDING, Event.HOLD_EXPIRED)[1:] == (Phase.IDLE, [Action.WRITE_NOW, Action.PUBLISH])
+    assert run(*HOLDING) == (Backlog.EMPTY, PlannerPhase.HOLDING, [Action.WRITE_NOW])
+    assert run(*HOLDING, Event.HOLD_EXPIRED)[1:] == (PlannerPhase.IDLE, [Action.WRITE_NOW, Action.PUBLISH])
 
 
 @pytest.mark.parametrize("result", RESULTS)
@@ -64,21 +64,24 @@ def test_a_plan_with_only_ledger_writes_is_published_when_the_hold_expires():
 def test_the_cycle_after_a_withheld_plan_always_publishes(result, restart):
     assert Action.PUBLISH not in run(*REPLANNING, *restart)[2]
     _, phase, actions = run(*REPLANNING, *restart, result)
-    assert (phase, actions[-1]) == (Phase.IDLE, Action.PUBLISH)
+    assert (phase, actions[-1]) == (PlannerPhase.IDLE, Action.PUBLISH)
 
 
-@pytest.mark.parametrize("phase", [Phase.PLANNING, Phase.REPLANNING])
+@pytest.mark.parametrize("phase", [PlannerPhase.PLANNING, PlannerPhase.REPLANNING])
 @pytest.mark.parametrize("result", [Event.PLAN_MOVES_TRAFFIC, Event.PLAN_ONLY_WRITES])
 def test_ledger_writes_are_never_dropped(phase, result):
     assert {Action.WRITE_NOW, Action.WRITE_SOON} & set(PHASE_TRANSITIONS[phase, result][1])
 
 
-@pytest.mark.parametrize("phase", Phase)
+@pytest.mark.parametrize("phase", PlannerPhase)
 def test_a_stopped_planner_can_start_again(phase):
     backlog, stopped, actions = transition(Backlog.EMPTY, phase, Event.STOP)
     assert not actions
     assert not is_busy(backlog, stopped)
-    assert transition(Backlog.DUE, stopped, Event.START)[1] in (Phase.PLANNING, Phase.REPLANNING)
+    assert transition(Backlog.DUE, stopped, Event.START)[1] in (
+        PlannerPhase.PLANNING,
+        PlannerPhase.REPLANNING,
+    )
 
 
 def test_the_planner_is_busy_from_an_urgent_change_until_it_publishes():

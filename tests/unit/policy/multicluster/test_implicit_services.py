@@ -91,6 +91,25 @@ def test_health_changes_no_document() -> None:
     assert second.world.services is after.services
 
 
+def test_planning_continues_when_every_gateway_port_is_taken() -> None:
+    ports = [
+        {"name": f"p{number}", "port": number, "protocol": "TCP"}
+        for number in range(FIRST_PORT, FIRST_PORT + PORT_COUNT)
+    ]
+    written = [
+        GlobalService.model_validate(
+            {
+                "metadata": {"namespace": "shop", "name": f"s{start}"},
+                "spec": {"ports": ports[start : start + 10]},
+            }
+        )
+        for start in range(0, PORT_COUNT, 10)
+    ]
+    state = world(1, *written, sql=Map({"eu": report("2026", POSTGRES)}))
+    (port,) = next_cycle(Cycle(), state).world.global_services()[SQL].spec.ports
+    assert port.dedicated_gateway_port == POSTGRES.port
+
+
 def test_each_port_that_isn_t_http_has_one_of_the_gateways_for_itself() -> None:
     services = {name: Map({"eu": report(f"2026-{age}", POSTGRES)}) for age, name in enumerate("abcdefgh", 1)}
     found = next_cycle(Cycle(), world(**services)).world.global_services()

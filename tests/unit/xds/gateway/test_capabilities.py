@@ -8,11 +8,11 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import (
 
 from gtm.model.telemetry import (
     FleetTelemetry,
-    ListenerTelemetry,
     Log,
     LogOrMetrics,
     Metric,
     Metrics,
+    ServiceListenerTelemetry,
     ServiceTelemetry,
 )
 from gtm.xds.gateway.capabilities import adapt_to_extensions
@@ -25,7 +25,9 @@ RECORDS: frozenset[LogOrMetrics] = frozenset(
 TOLD = FleetTelemetry(
     services=(
         ServiceTelemetry(
-            client=ListenerTelemetry(declared_logs_and_metrics=RECORDS, enabled_logs_and_metrics=RECORDS)
+            client=ServiceListenerTelemetry(
+                declared_logs_and_metrics=RECORDS, enabled_logs_and_metrics=RECORDS
+            )
         ),
     )
 )

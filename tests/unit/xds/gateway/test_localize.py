@@ -14,7 +14,7 @@ from gtm.model.ids import Position, ServiceKey
 from gtm.model.locality import Locality
 from gtm.xds.gateway.localize import (
     EndpointHealth,
-    GatewayKeys,
+    GatewayTlsKeyPairs,
     LocalEndpoint,
     LocalGateway,
     add_local_endpoints,
@@ -36,7 +36,7 @@ WEB = ServiceKey("shop", "web")
 GATEWAY = LocalGateway(
     name="eu-1", bind_address="127.0.0.9", egress_port=8080, ingress_port=15443, public_port=8443
 )
-KEYS = GatewayKeys(certificate_chain=b"chain", private_key=b"secret-key")
+KEYS = GatewayTlsKeyPairs(certificate_chain=b"chain", private_key=b"secret-key")
 Endpoints = tuple[LocalEndpoint, ...]
 
 
@@ -47,7 +47,7 @@ def endpoint(
 
 
 def filled(
-    fleet: Fleet, found: Endpoints, gateway: LocalGateway = GATEWAY, keys: GatewayKeys = KEYS
+    fleet: Fleet, found: Endpoints, gateway: LocalGateway = GATEWAY, keys: GatewayTlsKeyPairs = KEYS
 ) -> XdsSnapshot:
     assignment = build_snapshot(fleet.world(), fleet.plan(), "eu")
     return build_gateway_snapshot(add_local_endpoints(assignment, {WEB: found}), gateway, keys)
@@ -125,7 +125,7 @@ def test_the_public_side_has_tls_only_with_a_key_pair_of_its_own(fleet: Fleet) -
     listener = listener_pb2.Listener.FromString(plain.of(LISTENER)["public"].body)
     assert not listener.filter_chains[0].HasField("transport_socket")
     assert "public:certificate" not in plain.of(SECRET)
-    keys = GatewayKeys(
+    keys = GatewayTlsKeyPairs(
         certificate_chain=b"c", private_key=b"k", public_certificate_chain=b"pc", public_private_key=b"pk"
     )
     secured = filled(fleet, (), keys=keys)
@@ -181,7 +181,7 @@ def test_http3_is_the_public_side_over_udp_and_needs_a_key_pair(fleet: Fleet) ->
     bound = LocalGateway(
         name="eu-1", bind_address="127.0.0.9", egress_port=0, ingress_port=0, public_port=443, http3=True
     )
-    keys = GatewayKeys(
+    keys = GatewayTlsKeyPairs(
         certificate_chain=b"c", private_key=b"k", public_certificate_chain=b"pc", public_private_key=b"pk"
     )
     assert set(filled(fleet, (), bound).of(LISTENER)) == {"public"}

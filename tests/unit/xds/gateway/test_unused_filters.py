@@ -10,14 +10,19 @@ from envoy.data.accesslog.v3.accesslog_pb2 import UpstreamEnd
 from envoy.extensions.filters.http.router.v3.router_pb2 import Router
 
 from gtm.xds.gateway.attempt_stats import with_attempt_stats
-from gtm.xds.gateway.localize import GatewayKeys, LocalGateway, add_local_endpoints, build_gateway_snapshot
+from gtm.xds.gateway.localize import (
+    GatewayTlsKeyPairs,
+    LocalGateway,
+    add_local_endpoints,
+    build_gateway_snapshot,
+)
 from gtm.xds.resource import LISTENER
 from gtm.xds.resources.listener.filter_inspection import connection_managers
 from tests.support.gateway_world import policy_document
 from tests.unit.xds.patched import LUA, MANAGER, built, envoy_filter, host, manager, patch
 
 GATEWAY = LocalGateway(name="eu-1", bind_address="127.0.0.1", egress_port=1, ingress_port=2, public_port=3)
-KEYS = GatewayKeys(certificate_chain=b"chain", private_key=b"key")
+KEYS = GatewayTlsKeyPairs(certificate_chain=b"chain", private_key=b"key")
 OUTBOUND = ["health_check", "gtm.access.path", "gtm.access.foreseen", "gtm.access", "router"]
 PLAIN = {"egress": OUTBOUND, "public": OUTBOUND, "ingress": ["health_check", "rbac", "router"]}
 DENY_ALL = """

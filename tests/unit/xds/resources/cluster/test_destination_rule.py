@@ -15,7 +15,7 @@ from google.protobuf import json_format
 from gtm.model.ids import ServiceKey
 from gtm.model.report import LocalityHealth, ServiceReport
 from gtm.xds.gateway.localize import (
-    GatewayKeys,
+    GatewayTlsKeyPairs,
     LocalEndpoint,
     LocalGateway,
     add_local_endpoints,
@@ -307,7 +307,9 @@ def test_a_subset_gets_own_endpoints_by_labels_and_other_clusters_by_reports(fle
         )
     }
     filled = add_local_endpoints(assembly.snapshot, services)
-    found = build_gateway_snapshot(filled, GATEWAY, GatewayKeys(certificate_chain=b"c", private_key=b"k"))
+    found = build_gateway_snapshot(
+        filled, GATEWAY, GatewayTlsKeyPairs(certificate_chain=b"c", private_key=b"k")
+    )
     assert check_snapshot(found) == []
     everything = ["10.1.0.1", "10.1.0.2", "10.1.0.3"]
     assert own_endpoints(found, LOCAL) == [(0, "", everything)]
