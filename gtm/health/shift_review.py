@@ -134,10 +134,8 @@ class ShiftReview:
 
         The errors of an overload end with the excess load, but its latency lasts until the queue is empty.
         """
-        usual_ms = self._impairment.usual_latency_ms or 0.0
-        is_queueing = (self._signal.latency_ms(QUANTILE) or 0.0) > QUEUE_SLOWDOWN * usual_ms > 0
         lasts_s = BACKLOG_S if symptom is Symptom.LATENCY else MIN_FOLLOW_S
-        return is_queueing and any(
+        return self._is_queueing(self._cluster, self._impairment) and any(
             record.undos > 0
             and record.blocker in (ShiftBlocker.NO_CAPACITY, ShiftBlocker.PEERS_DEGRADED)
             and self._impairment.since <= record.stepped_at
@@ -180,10 +178,19 @@ class ShiftReview:
         earlier = {
             name
             for name, record in self._peer_impairments.items()
-            if record.state is ImpairmentState.IMPAIRED
+            if (record.state is ImpairmentState.IMPAIRED and not self._may_have_overloaded(name, record))
             or (record.state is ImpairmentState.SUSPECT and record.since <= self._impairment.since)
         }
         return [signal for name, signal in self._signal_by_receiver.items() if name not in earlier]
+
+    def _may_have_overloaded(self, receiver: str, record: Impairment) -> bool:
+        """Return whether a receiver has become impaired since this shift's last step, and is queueing."""
+        is_later = self._impairment.percent < 100 and record.since > self._impairment.stepped_at
+        return is_later and record.percent == 100 and self._is_queueing(receiver, record)
+
+    def _is_queueing(self, cluster: str, impairment: Impairment) -> bool:
+        latency_ms = self._context.signal_by_cluster.get(cluster, NO_TRAFFIC).latency_ms(QUANTILE) or 0.0
+        return latency_ms > QUEUE_SLOWDOWN * (impairment.usual_latency_ms or 0.0) > 0
 
     def _may_hold_moved_errors(self) -> bool:
         """Return whether this cluster's sample may still have the errors of another's undone shift."""

@@ -47,7 +47,7 @@ def _is_measurable(run, now_s):
         )
         if rejections and any(outage.end_s == now_s for outage in scenario.incidents_of({"all-down"})):
             return False  # There were no 4xx responses during the outage, so their minute starts again.
-        if _rejecting_version_follows_a_fault(scenario, now_s):
+        if _rejections_follow_a_fault(scenario, now_s):
             return False
         return scenario.rate >= limits.MEASURABLE_RATE and stand_out
     conditions = run.ticks[now_s].conditions
@@ -57,14 +57,13 @@ def _is_measurable(run, now_s):
     )
 
 
-def _rejecting_version_follows_a_fault(scenario, now_s):
-    """Return whether a fault ends now, in the first minute of a new version that answers 4xx."""
-    rollout = scenario.rollout
-    return (
-        rollout is not None
-        and rollout.new == "fast-4xx"
-        and rollout.start_s <= now_s < rollout.start_s + limits.ALERT_S
-        and any(fault.end_s == now_s for fault in scenario.incidents_of(OUTAGES | GRAY_FAILURES))
+def _rejections_follow_a_fault(scenario, now_s):
+    """Return whether a fault ends now, in the first minute of 4xx responses from a cluster or a new version."""
+    starts_s = [fault.start_s for fault in scenario.incidents_of({"fast-4xx"}) if fault.is_active(now_s)]
+    if scenario.rollout is not None and scenario.rollout.new == "fast-4xx":
+        starts_s.append(scenario.rollout.start_s)
+    return any(start_s <= now_s < start_s + limits.ALERT_S for start_s in starts_s) and any(
+        fault.end_s == now_s for fault in scenario.incidents_of(OUTAGES | GRAY_FAILURES)
     )
 
 

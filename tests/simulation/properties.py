@@ -40,6 +40,8 @@ def never_worse(run):
                 continue
             if _skipped_ramp(scenario, now_s) or _still_fails_open(scenario, now_s) or _only_obeys(tick):
                 continue
+            if _only_caches_differ(scenario, tick, now_s):
+                continue
             worse_s.append(now_s)
         excess += difference
     margin = limits.EXCESS_REQUESTS + limits.EXCESS_SHARE * scenario.rate * len(worse_s)
@@ -50,6 +52,14 @@ def never_worse(run):
 def _only_obeys(tick):
     """Return whether the policy forces these failures. Frozen routing may only obey an edit later."""
     return bool(tick.conditions.forbidden) and tick.gtm.failed <= tick.ideal_failed + 1e-6
+
+
+def _only_caches_differ(scenario, tick, now_s):
+    """Return whether both routers have the same routes after an edit, and resolvers cache older ones."""
+    return tick.routes == tick.normal and any(
+        edit.end_s <= now_s < edit.end_s + limits.cache_s(scenario)
+        for edit in scenario.incidents_of({"forbid"})
+    )
 
 
 def _only_forwards(scenario, tick):

@@ -56,6 +56,23 @@ SCENARIOS = {
         bake_s=60,
         seed=940154,
     ),
+    "caches expire at other times after the same edit": Scenario(
+        sites=(Site(name="c1", region="eu", latency_ms=150), Site(name="c2", region="us", latency_ms=150)),
+        incidents=(
+            Incident(kind="checker-network", start_s=97, duration_s=20),
+            Incident(kind="forbid", start_s=113, duration_s=180, cluster="c1"),
+        ),
+        mode="standalone",
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=280.0,
+        public_share=1.0,
+        background_errors=0.005,
+        failback=60,
+        ramp=(0.25, 2),
+        residency=(("eu", ("eu",)),),
+        seed=220001244,
+    ),
 }
 
 

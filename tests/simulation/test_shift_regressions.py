@@ -411,6 +411,20 @@ SCENARIOS = {
         failback="manual",
         seed=200000074,
     ),
+    "a receiver that the shift has overloaded is confirmed before the shift is undone": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=10, capacity=0.32),
+            Site(name="c2", region="us", latency_ms=10, capacity=1.28, weight=4),
+        ),
+        incidents=(Incident(kind="fast-5xx", start_s=98, duration_s=180, cluster="c2", fraction=0.5),),
+        strategy="weighted",
+        rate=120.0,
+        background_errors=0.001,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        partial_family="answer",
+        seed=220001103,
+    ),
 }
 
 NO_REASON_TO_SHIFT = {
