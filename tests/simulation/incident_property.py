@@ -58,7 +58,7 @@ def _is_measurable(run, now_s):
 
 
 def _rejections_follow_a_fault(scenario, now_s):
-    """Return whether a fault ends now, in the first minute of 4xx responses from a cluster or a new version."""
+    """Return whether a fault ends now, in the first minute of 4xx from a cluster or a new version."""
     starts_s = [fault.start_s for fault in scenario.incidents_of({"fast-4xx"}) if fault.is_active(now_s)]
     if scenario.rollout is not None and scenario.rollout.new == "fast-4xx":
         starts_s.append(scenario.rollout.start_s)
