@@ -79,13 +79,13 @@ async def test_a_listing_can_be_narrowed(store: Store) -> None:
         return [entry.key for entry in listing.entries]
 
     assert await listed(limit=50) == names[:50]
-    assert await listed(limit=50, reverse=True) == names[-50:]
-    assert await listed(reverse=True) == names
+    assert await listed(limit=50, limit_from_end=True) == names[-50:]
+    assert await listed(limit_from_end=True) == names
     assert await listed("b/", start="b/038") == ["b/038", "b/039"]
     assert await listed("b/", start="a") == names[40:80]
     assert await listed("b/", start="c") == await listed("b/", skip_prefixes=["b"]) == []
     assert await listed(skip_prefixes=["b/", "b/01", "z"]) == names[:40] + names[80:]
-    assert await listed(skip_prefixes=["b/"], limit=41, reverse=True) == [names[39], *names[80:]]
+    assert await listed(skip_prefixes=["b/"], limit=41, limit_from_end=True) == [names[39], *names[80:]]
     (entry,) = (await store.list("a/000", keys_only=True)).entries
     assert (entry.value, entry.mod_revision) == (b"", made.revision)
 

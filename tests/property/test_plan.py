@@ -289,6 +289,13 @@ def test_every_exporting_cluster_stands_in_exactly_one_list(world: World) -> Non
         assert set(plan.clusters) <= set(listed)
 
 
+def is_dns_last_resort(world: World, route: Any) -> bool:
+    """A route that fails open keeps unreachable gateways only in place of an empty answer."""
+    ledgers = [world.cluster_ledgers.get(target.cluster, ClusterLedger()) for target in route.targets]
+    fails_open = route.outcome is not None and route.outcome.reason is Reason.FAIL_OPEN
+    return fails_open and all(ledger.lost is not None or "public" in ledger.sides for ledger in ledgers)
+
+
 @MANY
 @given(worlds())
 def test_nothing_goes_to_what_is_not_eligible(world: World) -> None:
@@ -307,6 +314,8 @@ def test_nothing_goes_to_what_is_not_eligible(world: World) -> None:
             if route.source == Source(SourceKind.CLUSTER, target.cluster):
                 continue
             side = "public" if route.source.kind is SourceKind.CLIENTS else "ingress"
+            if side == "public" and is_dns_last_resort(world, route):
+                continue
             assert ledger.lost is None
             assert side not in ledger.sides
             assert getattr(part, f"{side}_gateways")

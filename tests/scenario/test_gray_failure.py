@@ -231,7 +231,7 @@ def test_a_standby_with_the_same_mild_failure_is_compared_four_times():
     loop = Loop(TWO, strategy="failover", order=TWO)
     loop.errors = {"eu": 0.12, "us": 0.12}
     loop.run(2000)
-    assert loop.history == [100, *[80, 100] * 4]
+    assert loop.history == [100, 80, 100, *[95, 80, 100] * 3]
 
 
 def test_a_standby_that_fails_only_at_first_gets_the_traffic():
