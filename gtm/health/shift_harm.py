@@ -143,7 +143,10 @@ def for_moved_traffic(receiver_signal: Signal) -> Signal:
     attempts, errors = _remote_caller_counts([receiver_signal])
     if attempts < MIN_SAMPLE:
         return receiver_signal
-    return replace(receiver_signal, errors=round(receiver_signal.attempts * errors / attempts))
+    # The ratio is applied to a larger sample, so only its certain part may exceed that sample's own ratio.
+    certain_ratio = max(receiver_signal.error_ratio, wilson_interval(errors, attempts, LENIENT_Z)[0])
+    ratio = min(errors / attempts, certain_ratio)
+    return replace(receiver_signal, errors=round(receiver_signal.attempts * ratio))
 
 
 def local_callers_fail_too(shift_receiver_signals: Collection[Signal]) -> bool:

@@ -425,6 +425,22 @@ SCENARIOS = {
         partial_family="answer",
         seed=220001103,
     ),
+    "two errors among a few moved requests do not undo a shift": Scenario(
+        sites=(Site(name="c1", region="eu", latency_ms=150), Site(name="c2", region="us", latency_ms=150)),
+        incidents=(
+            Incident(kind="5xx", start_s=77, duration_s=180, cluster="c1"),
+            Incident(kind="slow", start_s=103, duration_s=20, cluster="c2", slowdown=6),
+            Incident(kind="slow", start_s=228, duration_s=180, cluster="c2", slowdown=6),
+        ),
+        strategy="zone",
+        rate=67.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        ttl_s=(5, 10),
+        bake_s=60,
+        seed=230001688,
+    ),
 }
 
 NO_REASON_TO_SHIFT = {
