@@ -15,6 +15,9 @@ from gtm.dns.ipc.state_dir import COOKIE_FILE
 from gtm.dns.responder.response_rate_limit import RateLimits
 from gtm.model.errors import ConfigError
 
+HostAndPort = tuple[str, int]
+"""The host and port of a listen address."""
+
 
 class TcpLimits(msgspec.Struct, frozen=True, kw_only=True):
     """The TCP limits of one worker. `idle_s` is how long a connection may go without a complete query.
@@ -57,9 +60,9 @@ class TlsOptions(msgspec.Struct, frozen=True, kw_only=True):
     8484).
     """
 
-    listen: tuple[tuple[str, int], ...] = ()
-    quic: tuple[tuple[str, int], ...] = ()
-    https: tuple[tuple[str, int], ...] = ()
+    listen: tuple[HostAndPort, ...] = ()
+    quic: tuple[HostAndPort, ...] = ()
+    https: tuple[HostAndPort, ...] = ()
     certificate: str = ""
     """The path of the PEM certificate chain."""
     key: str = ""
@@ -69,7 +72,7 @@ class TlsOptions(msgspec.Struct, frozen=True, kw_only=True):
 class ProxiedOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Listen addresses for PROXY protocol version 2, and the networks of trusted load balancers."""
 
-    listen: tuple[tuple[str, int], ...] = ()
+    listen: tuple[HostAndPort, ...] = ()
     trusted: tuple[str, ...] = ()
     """The networks of the trusted load balancers, in CIDR notation."""
 
@@ -111,7 +114,7 @@ class WorkerOptions:
     With `is_saved_table_stale`, it answers SERVFAIL until a table is published.
     """
 
-    listen: tuple[tuple[str, int], ...]
+    listen: tuple[HostAndPort, ...]
     state_dir: Path
     worker_index: int
     is_saved_table_stale: bool

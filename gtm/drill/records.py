@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from gtm.model.ids import PlanTime
 from gtm.store import keys
 
 LOCK = keys.drill("_lock")
@@ -26,7 +27,7 @@ class DrillLock(msgspec.Struct, frozen=True, kw_only=True):
     """The ID of the running drill."""
     owner: str
     """The user who started the drill."""
-    expires_at: float
+    expires_at: PlanTime
     """The plan time at which the lock expires unless the runner renews it."""
 
 
@@ -36,7 +37,7 @@ class DrillKillSwitch(msgspec.Struct, frozen=True, kw_only=True):
     owner: str
     """The user who turned on the kill switch."""
     reason: str
-    at: float
+    at: PlanTime
     """The plan time at which the kill switch was turned on."""
 
 
@@ -60,7 +61,7 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     """The user who started the drill."""
     reason: str
     """The reason given for the drill."""
-    began_at: float
+    began_at: PlanTime
     """Plan time at which it began."""
     wall_time_s: float
     """Unix time at which it began."""

@@ -5,11 +5,13 @@ from typing import Literal
 
 import msgspec
 
+from gtm.model.ids import ServiceName, UnixTime
+
 
 class ForecastPoint(msgspec.Struct, frozen=True):
     """The mean demand of five minutes, in requests per second."""
 
-    at: float
+    at: UnixTime
     """The start of the five minutes, as Unix time."""
     expected: float
     """The expected demand."""
@@ -30,20 +32,20 @@ class PredictedOverload(msgspec.Struct, frozen=True):
     """The cluster, or the largest cluster. Empty for the whole fleet."""
     limit: float
     """The capacity times the target utilisation, in requests per second."""
-    expected_at: float | None
+    expected_at: UnixTime | None
     """When the expected demand exceeds the limit, as Unix time, or null if it does not."""
-    earliest_at: float | None
+    earliest_at: UnixTime | None
     """When the upper end of the interval exceeds the limit, or null if it does not."""
 
 
 class DemandForecast(msgspec.Struct, frozen=True):
     """A service's expected demand."""
 
-    service: str
+    service: ServiceName
     """The service, as `namespace/name`."""
     history_from: float
     """The start of the history, as Unix time."""
-    history_until: float
+    history_until: UnixTime
     """The start of the last five minutes that have data."""
     interval_percent: int
     """How often the actual demand should lie between `low` and `high`."""
@@ -56,7 +58,7 @@ class DemandForecast(msgspec.Struct, frozen=True):
 class DrainAdvice(msgspec.Struct, frozen=True):
     """Whether the other clusters can carry the demand that is expected during a drain."""
 
-    until: float
+    until: UnixTime
     """The end of the forecast, as Unix time. It is at most 7 days ahead."""
     services: int
     """The number of the cluster's services that were forecast."""

@@ -17,6 +17,7 @@ from gtm import bundled
 from gtm.installer.cluster import ClusterClient, CommandFailed, run_program
 from gtm.installer.fleet_file import HelmValues
 from gtm.model.errors import ConfigError
+from gtm.model.ids import UnixTime
 
 _ABANDONED_AFTER_S = 120.0
 """The installer's Helm runs wait for no pod, so a release that is pending for this long was interrupted."""
@@ -55,7 +56,7 @@ class InstalledRelease:
     description: str = ""
     """The revision's Helm description, with a digest of its chart and values."""
     revision: int = 1
-    last_deployed_at: float = 0.0
+    last_deployed_at: UnixTime = 0.0
 
     def matches(self, release: Release, values: HelmValues) -> bool:
         return self.status == "deployed" and self.description == release.description(values)

@@ -12,6 +12,8 @@ from pathlib import Path
 import msgspec
 import yaml
 
+from gtm.model.ids import UnixTime
+
 
 class CredentialsError(OSError):
     """The configuration is unusable, or a credential plugin failed."""
@@ -71,7 +73,7 @@ class Credential:
 
     authorization_header: str = field(default="", repr=False)
     certificate_and_key: bytes = field(default=b"", repr=False)
-    expires_at: float | None = None
+    expires_at: UnixTime | None = None
     """Unix time; None if the expiry is unknown."""
 
 

@@ -8,6 +8,9 @@ PURPOSE = "drill order"
 ORDER_LIFETIME_S = 30.0
 """An order expires unless it is signed again within this time. This is also the tolerated clock skew."""
 
+FaultOrderId = str
+"""The ID of a fault order."""
+
 
 class FaultOrder(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One fault of one drill, signed by a manager and stored at `drills/_orders/<cluster>/<drill>-<number>`.
@@ -50,5 +53,5 @@ class DrillReport(msgspec.Struct, frozen=True, kw_only=True):
     """`clusters/<c>/drills`: the faults that the agent allows, and the result of each order."""
 
     allow: tuple[str, ...] = ()
-    answers: dict[str, FaultOrderResult] = {}
+    answers: dict[FaultOrderId, FaultOrderResult] = {}
     """The result of each fault order, by the order's ID."""

@@ -5,8 +5,25 @@ from enum import StrEnum
 from typing import NamedTuple
 
 ClusterName = str
+"""The name of a cluster in the fleet."""
 WitnessName = str
+"""The name of a witness. An agent's witness has its cluster's name."""
 GatewayName = str
+"""The name of a gateway within its cluster."""
+ServiceName = str
+"""The text form of a `ServiceKey`: `namespace/name`."""
+SourceName = str
+"""The text form of a traffic source: `clients:<locality>` or `cluster:<name>`."""
+SubsetName = str
+"""The name of a subset of a service's endpoints."""
+TrustDomainName = str
+"""The name of a SPIFFE trust domain."""
+StoreKey = str
+"""A key in the store, relative to the fleet's prefix."""
+UnixTime = float
+"""A wall-clock time, in seconds since the Unix epoch."""
+PlanTime = float
+"""A time on the fleet's stored clock (`World.clock`), in seconds. Ramps and expiries use this clock."""
 
 
 class ServiceKey(NamedTuple):

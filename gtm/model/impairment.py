@@ -8,6 +8,9 @@ from enum import StrEnum
 
 import msgspec
 
+PlanTimeAndPenalty = tuple[float, float]
+"""A plan time, and the flap damping penalty at that time."""
+
 
 class ImpairmentState(StrEnum):
     """The stage that a gray failure has reached."""
@@ -106,7 +109,7 @@ class Impairment(msgspec.Struct, frozen=True, kw_only=True):
     `baseline`, the time since which the cluster has been slower than usual."""
     relapses: int = 0
     """How often the cluster was impaired again during or soon after its return."""
-    penalty: tuple[float, float] | None = None
+    penalty: PlanTimeAndPenalty | None = None
     """The plan time of the last shift and the flap damping penalty at that time, or null."""
     undos: int = 0
     """How often a shift or a comparison was undone because the receiving clusters were no better."""

@@ -5,6 +5,8 @@ from enum import StrEnum
 
 import msgspec
 
+from gtm.model.ids import ServiceName
+
 
 class IncidentSeverity(StrEnum):
     """How urgent an incident is."""
@@ -28,7 +30,7 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True):
     """The Unix time at which the incident began, if that is known."""
     summary: str
     """What is wrong, as one sentence."""
-    services: tuple[str, ...] = ()
+    services: tuple[ServiceName, ...] = ()
     """The affected services, as `namespace/name`."""
     clusters: tuple[str, ...] = ()
     """The affected clusters."""
@@ -51,7 +53,7 @@ class Activity(msgspec.Struct, frozen=True, kw_only=True):
     """The Unix time at which the activity began, if that is known."""
     summary: str
     """What is happening, as one sentence."""
-    services: tuple[str, ...] = ()
+    services: tuple[ServiceName, ...] = ()
     """The affected services, as `namespace/name`. Empty if all services of the clusters are affected."""
     clusters: tuple[str, ...] = ()
     """The affected clusters."""

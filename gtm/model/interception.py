@@ -18,6 +18,9 @@ EXCLUDE_INBOUND_PORTS = "gtm.internal/exclude-inbound-ports"
 INTERCEPT = "gtm.internal/intercept"
 """The Service annotation whose value `false` keeps calls to its cluster IPs local."""
 
+ServiceAndContainerPort = tuple[int, int | str]
+"""A Service port, and the number or name of its container port."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CaptureRules:
@@ -38,7 +41,7 @@ class ClusterService:
     intercepted_cluster_ips: tuple[str, ...]
     """The addresses to intercept. A headless Service has none, nor has a Service that opts out."""
     selector: frozenset[tuple[str, str]]
-    target_ports: tuple[tuple[int, int | str], ...]
+    target_ports: tuple[ServiceAndContainerPort, ...]
     """Each Service port with the number or name of its container port. The export's first port is first."""
     http_ports: frozenset[int] = frozenset()
     """The Service ports whose name or `appProtocol` declares HTTP or gRPC."""

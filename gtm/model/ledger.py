@@ -3,7 +3,28 @@
 
 import msgspec
 
-from gtm.model.impairment import Impairment
+from gtm.model.impairment import Impairment, PlanTimeAndPenalty
+
+WitnessRounds = dict[str, int]
+"""The last completed probe round, by witness name."""
+SideName = str
+"""An inbound gateway listener: `ingress` or `public`."""
+GatewayAndSide = str
+"""One listener of one gateway, as `<gateway>/<side>`."""
+SourceClusterName = str
+"""The name of a cluster that sends traffic to this one."""
+ClusterAndSide = str
+"""`<cluster>/<side>`, where the side is `ingress`, `public` or `local`."""
+PercentHundredthsBySourceAndCluster = dict[str, dict[str, int]]
+"""Shares in hundredths of a percent, by source (`cluster:eu`) and then by cluster."""
+PlanTimeByCluster = dict[str, float]
+"""A plan time in seconds, by cluster name."""
+DrainStartStepAndInterval = tuple[float, float, float]
+"""A drain's start in plan time, the fraction that each step removes, and the seconds between steps."""
+KeyAndModRevision = tuple[str, int]
+"""A store key and its mod revision, or 0 if the key is absent."""
+ImpairmentByCluster = dict[str, Impairment]
+"""The state of a gray failure, by cluster name."""
 
 
 class HeartbeatLoss(msgspec.Struct, frozen=True, kw_only=True):
@@ -12,7 +33,7 @@ class HeartbeatLoss(msgspec.Struct, frozen=True, kw_only=True):
 
     at: float
     """The plan time at which the loss was recorded."""
-    rounds: dict[str, int] = {}
+    rounds: WitnessRounds = {}
 
 
 class Withdrawal(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,9 +55,9 @@ class ClusterLedger(msgspec.Struct, frozen=True, kw_only=True):
     """When the agent's heartbeat stopped, or None while it has one."""
     lost: Withdrawal | None = None
     """The vote that removed the whole cluster after its heartbeat stopped, or None."""
-    sides: dict[str, Withdrawal] = {}
-    gateways: dict[str, Withdrawal] = {}
-    links: dict[str, Withdrawal] = {}
+    sides: dict[SideName, Withdrawal] = {}
+    gateways: dict[GatewayAndSide, Withdrawal] = {}
+    links: dict[SourceClusterName, Withdrawal] = {}
 
 
 class OutOfRotation(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,7 +77,7 @@ class BudgetedShares(msgspec.Struct, frozen=True, kw_only=True):
     hundredths of a percent. `at` is the plan time of the last step."""
 
     at: float
-    shares: dict[str, dict[str, int]] = {}
+    shares: PercentHundredthsBySourceAndCluster = {}
 
 
 class ServiceLedger(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,15 +94,15 @@ class ServiceLedger(msgspec.Struct, frozen=True, kw_only=True):
     - `impaired`: by cluster, the state of a gray failure and the step that its shift has reached.
     """
 
-    out: dict[str, OutOfRotation] = {}
-    returned: dict[str, float] = {}
-    penalty: dict[str, tuple[float, float]] = {}
-    held: dict[str, int] = {}
-    declined: dict[str, float] = {}
-    drains: dict[str, tuple[float, float, float]] = {}
+    out: dict[ClusterAndSide, OutOfRotation] = {}
+    returned: dict[ClusterAndSide, float] = {}
+    penalty: dict[ClusterAndSide, PlanTimeAndPenalty] = {}
+    held: dict[ClusterAndSide, int] = {}
+    declined: PlanTimeByCluster = {}
+    drains: dict[ClusterAndSide, DrainStartStepAndInterval] = {}
     settled: BudgetedShares | msgspec.UnsetType = msgspec.UNSET
     failed: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
-    impaired: dict[str, Impairment] | msgspec.UnsetType = msgspec.UNSET
+    impaired: ImpairmentByCluster | msgspec.UnsetType = msgspec.UNSET
 
 
 class LedgerWrite(msgspec.Struct, frozen=True, kw_only=True):
@@ -93,5 +114,5 @@ class LedgerWrite(msgspec.Struct, frozen=True, kw_only=True):
 
     key: str
     record: ClusterLedger | ServiceLedger | None
-    compares: tuple[tuple[str, int], ...]
+    compares: tuple[KeyAndModRevision, ...]
     reason: str

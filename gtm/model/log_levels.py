@@ -14,6 +14,9 @@ LoggerName = Annotated[str, msgspec.Meta(pattern=r"^(\*|[a-z0-9_]+)$", max_lengt
 Levels = Annotated[dict[LoggerName, LogLevel], msgspec.Meta(max_length=200)]
 Duration = Annotated[float, msgspec.Meta(ge=1, le=MAX_DURATION_S)]
 
+NodeId = str
+"""The node ID of an Envoy."""
+
 
 class LogOverride(msgspec.Struct, frozen=True, kw_only=True):
     """`logs/<c>/<gateway>/override`: levels that last `for_s`, until `until_s` on the manager's clock."""
@@ -37,7 +40,7 @@ class GatewayLogLevels(msgspec.Struct, frozen=True, kw_only=True):
 
     revision: int
     """The store revision of the request that this responds to."""
-    replicas: dict[str, EnvoyLogLevels]
+    replicas: dict[NodeId, EnvoyLogLevels]
     """The connected Envoys, by node ID."""
     until_s: float | None = None
     """The Unix time at which the override expires. Null if there is none."""

@@ -6,6 +6,13 @@ gtm.policy.multicluster.service_export merges exports into imports.
 
 import msgspec
 
+HostnameAndAddress = tuple[str, str]
+"""An endpoint's host name and IP address."""
+PortName = str
+"""The name of a Service port."""
+ExportingClusterName = str
+"""The name of a cluster that exports the service."""
+
 
 class ExportedPort(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A port of a Service."""
@@ -68,8 +75,8 @@ class DirectEndpoints(msgspec.Struct, frozen=True, kw_only=True):
     """One cluster's endpoints that clients reach without a gateway, as sorted (name, address) pairs. `ports`
     maps port names to numbers."""
 
-    ports: dict[str, int]
-    endpoints: tuple[tuple[str, str], ...]
+    ports: dict[PortName, int]
+    endpoints: tuple[HostnameAndAddress, ...]
 
 
 class PublicGatewayPort(msgspec.Struct, frozen=True, kw_only=True):
@@ -97,5 +104,5 @@ class ImportedService(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     internal_traffic_policy: str = ""
     traffic_distribution: str = ""
     conflicts: tuple[ExportConflict, ...] = ()
-    direct: dict[str, DirectEndpoints] = {}
-    public: dict[str, tuple[PublicGatewayPort, ...]] = {}
+    direct: dict[ExportingClusterName, DirectEndpoints] = {}
+    public: dict[ExportingClusterName, tuple[PublicGatewayPort, ...]] = {}

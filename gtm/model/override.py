@@ -5,7 +5,7 @@ from enum import StrEnum
 
 import msgspec
 
-from gtm.model.ids import Side
+from gtm.model.ids import PlanTime, ServiceName, Side
 
 DRILL_PREFIX = "drill-"
 """Prefix of drill IDs and of the overrides that drills set."""
@@ -31,11 +31,11 @@ class Override(msgspec.Struct, frozen=True, kw_only=True):
     """Who set it."""
     reason: str
     """Why it was set."""
-    created_at: float
+    created_at: PlanTime
     """When it was set."""
-    expires_at: float | None = None
+    expires_at: PlanTime | None = None
     """When it expires. None means that it lasts until it is removed."""
-    service: str = ""
+    service: ServiceName = ""
     """The service (`namespace/name`) that it applies to. Empty means all services of the cluster."""
     weight: int | None = None
     """With action `weight` only."""
@@ -63,4 +63,4 @@ class ClearedOverrides(msgspec.Struct, frozen=True, kw_only=True):
     `at` is keyed by service (`namespace/name`), or by '' for all services. Drill overrides are not recorded.
     """
 
-    at: dict[str, float] = {}
+    at: dict[ServiceName, PlanTime] = {}

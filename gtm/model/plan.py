@@ -13,10 +13,13 @@ from operator import attrgetter
 
 import msgspec
 
-from gtm.model.ids import Position
+from gtm.model.ids import ClusterName, PlanTime, Position, ServiceName, SubsetName
 from gtm.model.impairment import Impairment
 from gtm.model.reason import Because, Reason
 from gtm.model.report import Gateway
+
+AddressOrCname = str
+"""An IP address or a CNAME target that DNS may return."""
 
 
 class Liveness(StrEnum):
@@ -100,11 +103,11 @@ class Route(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 class SubsetSplit(msgspec.Struct, frozen=True, kw_only=True):
     """How a rollout divides a service's requests between two subsets."""
 
-    old: str
+    old: SubsetName
     """The subset that loses traffic."""
-    new: str
+    new: SubsetName
     """The subset that gains traffic."""
-    weights: dict[str, int] = {}
+    weights: dict[ClusterName, int] = {}
     """The new subset's percentage, by calling cluster. A cluster that reaches neither subset is omitted."""
 
 
@@ -129,7 +132,7 @@ class ServiceCluster(msgspec.Struct, frozen=True, kw_only=True):
     """The addresses of a family that is down while the other family is healthy. That family fails over."""
     failed_family_is_drained: bool | msgspec.UnsetType = msgspec.UNSET
     """True if `failed_addresses` are healthy but drained. For IPv4, they then remain the last resort."""
-    weights: dict[str, float] | msgspec.UnsetType = msgspec.UNSET
+    weights: dict[AddressOrCname, float] | msgspec.UnsetType = msgspec.UNSET
     """The positive weight of each address and CNAME, if the targets have weights. DNS then returns one."""
 
     @property
@@ -144,7 +147,7 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     """The service's host names in DNS."""
     routes: tuple[Route, ...]
     """Sorted by source."""
-    clusters: dict[str, ServiceCluster] = {}
+    clusters: dict[ClusterName, ServiceCluster] = {}
     ttl_s: int = 60
     """Current TTL of DNS answers, in seconds."""
     max_answers: int = 4
@@ -155,9 +158,9 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     """The CNAME that DNS answers instead of `fallback_addresses`."""
     subset_split: SubsetSplit | msgspec.UnsetType = msgspec.UNSET
     """The effect of the service's rollout between subsets, if it has one."""
-    next_change_at: float | None = None
+    next_change_at: PlanTime | None = None
     """Plan time of the next scheduled change, or None if there is none."""
-    impaired: dict[str, Impairment] | msgspec.UnsetType = msgspec.UNSET
+    impaired: dict[ClusterName, Impairment] | msgspec.UnsetType = msgspec.UNSET
     """The clusters that are impaired by a gray failure or are recovering from one. Absent if there are none.
     """
 
@@ -186,11 +189,11 @@ class ClusterVerdict(msgspec.Struct, frozen=True, kw_only=True):
     liveness: Liveness
     active: bool
     """Whether the Cluster resource has `state: active`."""
-    silent_since: float | None = None
+    silent_since: PlanTime | None = None
     """Plan time at which the agent's heartbeat stopped, or None if it has not."""
     sides_out: tuple[str, ...] = ()
     """Listeners that a witness quorum took out of rotation."""
-    links_down: tuple[str, ...] = ()
+    links_down: tuple[ClusterName, ...] = ()
     """Source clusters that cannot reach this cluster."""
     gateways: tuple[Gateway, ...] = ()
     """All gateways of the cluster."""
@@ -208,11 +211,11 @@ class RoutingPlan(msgspec.Struct, frozen=True, kw_only=True):
     position: Position
     plan_time: float
     """The clock for ramps and expiries, in seconds."""
-    services: dict[str, ServicePlan] = {}
+    services: dict[ServiceName, ServicePlan] = {}
     """By `namespace/name`."""
-    clusters: dict[str, ClusterVerdict] = {}
+    clusters: dict[ClusterName, ClusterVerdict] = {}
     """By name."""
-    next_change_at: float | None = None
+    next_change_at: PlanTime | None = None
     """Plan time of the next scheduled change, or None if there is none."""
 
     def digest(self, service_digests: Mapping[str, str] | None = None) -> str:

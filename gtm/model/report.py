@@ -3,11 +3,15 @@
 
 import msgspec
 
+from gtm.model.ids import ServiceName, SourceName, UnixTime
 from gtm.model.locality import Coordinates, Locality
 from gtm.model.multicluster_service import Export
 
 MAX_REQUEST_RATE = 1e9
 """Reported rates are capped at this many requests per second."""
+
+XdsTypeName = str
+"""The last part of an xDS type URL, such as `RouteConfiguration`."""
 
 
 class GatewayPorts(msgspec.Struct, frozen=True):
@@ -169,8 +173,8 @@ class HeadlessEndpointShard(msgspec.Struct, frozen=True, kw_only=True):
 class ServiceLoad(msgspec.Struct, frozen=True, kw_only=True):
     """Offered requests per second of one service from one source (first attempts and drops, no retries)."""
 
-    service: str
-    source: str
+    service: ServiceName
+    source: SourceName
     """The traffic source: `cluster:<name>` or `clients:<locality>`."""
     requests_per_second: float
 
@@ -203,6 +207,10 @@ class SideTraffic(msgspec.Struct, frozen=True, kw_only=True):
     """Rate of new requests."""
 
 
+TrafficByListener = dict[str, SideTraffic]
+"""The traffic of each gateway listener, by the listener's name."""
+
+
 class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """`clusters/<c>/gateways/<node>`: the configuration that one gateway has applied."""
 
@@ -210,15 +218,15 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     applied_digest: str = ""
     wanted_digest: str = ""
     """The digest of the configuration that the gateway should apply."""
-    versions: dict[str, str] = {}
+    versions: dict[XdsTypeName, str] = {}
     nacks: tuple[Nack, ...] = ()
-    since_s: float = 0.0
+    since_s: UnixTime = 0.0
     """The agent's wall time at which the gateway became disconnected, rejecting, lagging or synced."""
-    remaining: dict[str, SideTraffic] = {}
+    remaining: TrafficByListener = {}
     """The traffic per listener, reported only while the cluster is drained."""
     assignment: str = ""
     """The version of the agent's current assignment, or empty if not reported."""
-    ejected: dict[str, int] = {}
+    ejected: dict[ServiceName, int] = {}
     """By service, the endpoints and peer gateways that outlier detection has ejected (up to 100 services)."""
     old_bootstrap: bool = False
     """The Envoy has no internal listeners, so it lacks peer pools and adaptive concurrency limits."""

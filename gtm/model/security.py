@@ -11,6 +11,9 @@ from typing import Literal
 
 from gtm.model.document.istio.http_route_fields import RESERVED_HEADER_PREFIX
 
+HeaderNameAndPrefix = tuple[str, str]
+"""The name of a header, and the prefix that precedes the token in its value."""
+
 
 class RequestAttribute(Enum):
     """The request attribute that a check tests. A check's `key` is the header name or the claim path.
@@ -172,7 +175,7 @@ class JwtIssuer:
     jwks: str = ""
     jwks_url: str = ""
     timeout_s: float = 5.0
-    from_headers: tuple[tuple[str, str], ...] = ()
+    from_headers: tuple[HeaderNameAndPrefix, ...] = ()
     """The (name, prefix) of each header that may carry the token."""
     from_params: tuple[str, ...] = ()
     from_cookies: tuple[str, ...] = ()

@@ -17,7 +17,7 @@ from itertools import zip_longest
 import msgspec
 from msgspec.structs import replace
 
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ServiceKey, ServiceName, SubsetName
 
 LATENCY_BOUNDS_MS = tuple(math.exp2(power) for power in range(16))
 """The inclusive upper bounds of the latency buckets, from 1 ms to 33 s. One more bucket holds the rest."""
@@ -30,6 +30,11 @@ HANG_WINDOW_S = 14.0
 
 SHARDS = 16
 """The number of keys over which a cluster's signals are spread."""
+
+CallerClassName = str
+"""The value of a `CallerClass`."""
+AttemptsAndErrors = tuple[int, int]
+"""The number of attempts, and the number of those that failed."""
 
 
 class CallerClass(StrEnum):
@@ -61,8 +66,8 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
     window_s: float
     errors: int = 0
     latency: tuple[int, ...] = ()
-    callers: dict[str, tuple[int, int]] = {}
-    subsets: dict[str, "Signal"] = {}
+    callers: dict[CallerClassName, AttemptsAndErrors] = {}
+    subsets: dict[SubsetName, "Signal"] = {}
     errors_subsided: bool = False
     after_recovery: bool = False
     by_outcome: bool = False
@@ -114,7 +119,7 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
 class SignalReport(msgspec.Struct, frozen=True, kw_only=True):
     """`clusters/<c>/signals/<shard>`: the signals of the services in one shard, by `namespace/name`."""
 
-    services: dict[str, Signal] = {}
+    services: dict[ServiceName, Signal] = {}
 
 
 def signal_shard(service: ServiceKey | str) -> str:

@@ -34,6 +34,11 @@ ISTIO_LABELS = (
 
 Reporter = Literal["source", "destination"]
 
+FieldNameAndFormat = tuple[str, str]
+"""The name and format string of a field of a JSON log line."""
+LabelAndExpression = tuple[str, str]
+"""A metric label and the expression for its value."""
+
 
 class WorkloadMode(StrEnum):
     """Istio's workload mode: CLIENT is the egress and public listeners, SERVER is the ingress listener."""
@@ -55,7 +60,7 @@ class Format:
     """A log format: `text` or JSON `labels`. The default is gtm's fields as JSON, or text if `plain`."""
 
     text: str = ""
-    labels: tuple[tuple[str, str], ...] = ()
+    labels: tuple[FieldNameAndFormat, ...] = ()
     """The (name, format string) of each field of a JSON log line."""
     plain: bool = False
     """Whether gtm's default fields are written as text instead of JSON."""
@@ -81,7 +86,7 @@ class Metric:
     """A metric, by its Istio name. `tags` maps overridden labels to expressions; '' removes the label."""
 
     name: str
-    tags: tuple[tuple[str, str], ...] = ()
+    tags: tuple[LabelAndExpression, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)

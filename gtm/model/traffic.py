@@ -13,6 +13,9 @@ from gtm.model.ids import ServiceKey
 MILLION = 1_000_000
 """The denominator of fractions, which are in parts per million."""
 
+HeaderNameAndValue = tuple[str, str]
+"""The name and value of an HTTP header."""
+
 
 @dataclass(frozen=True, slots=True)
 class TextMatch:
@@ -63,8 +66,8 @@ class Match:
 class HeaderChange:
     """Header modifications in one direction."""
 
-    add: tuple[tuple[str, str], ...] = ()
-    set: tuple[tuple[str, str], ...] = ()
+    add: tuple[HeaderNameAndValue, ...] = ()
+    set: tuple[HeaderNameAndValue, ...] = ()
     remove: tuple[str, ...] = ()
 
     def __bool__(self) -> bool:

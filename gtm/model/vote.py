@@ -3,13 +3,20 @@
 
 import msgspec
 
-from gtm.model.ids import Side
+from gtm.model.ids import ClusterName, GatewayName, ServiceName, Side, UnixTime
+
+SecondaryAddress = str
+"""The address of a secondary DNS server."""
+TargetKey = str
+"""A target's `key`, or an external gateway's address."""
+IpAddress = str
+"""An IP address, or `UNRESOLVED`."""
 
 
 class DroppedDnsAddresses(msgspec.Struct, frozen=True, kw_only=True):
     """Addresses of one cluster that a DNS node drops from its answers for a service, by its own checks."""
 
-    service: str
+    service: ServiceName
     cluster: str
     addresses: tuple[str, ...]
     reason: str
@@ -30,13 +37,13 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     version: str = ""
     roles: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """The process's other roles (`manager`, `dns`). An agent has none."""
-    identity_from_s: float | msgspec.UnsetType = msgspec.UNSET
+    identity_from_s: UnixTime | msgspec.UnsetType = msgspec.UNSET
     """The Unix time from which its certificate is valid."""
-    identity_until_s: float | msgspec.UnsetType = msgspec.UNSET
+    identity_until_s: UnixTime | msgspec.UnsetType = msgspec.UNSET
     """The Unix time at which its certificate expires."""
     identity_fault: str | msgspec.UnsetType = msgspec.UNSET
     """Why changed identity files are unusable. The previous ones stay in use."""
-    unserved_since_s: float | msgspec.UnsetType = msgspec.UNSET
+    unserved_since_s: UnixTime | msgspec.UnsetType = msgspec.UNSET
     """The Unix time since which no manager has served the agent."""
     local_answers: tuple[DroppedDnsAddresses, ...] | msgspec.UnsetType = msgspec.UNSET
     """The first 50 of a DNS node's deviations from the plan."""
@@ -44,15 +51,15 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """The total number of those deviations."""
     check_error: str | msgspec.UnsetType = msgspec.UNSET
     """Why the witness cannot run some health checks of targets."""
-    withheld_assignments: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    withheld_assignments: tuple[ClusterName, ...] | msgspec.UnsetType = msgspec.UNSET
     """Up to 50 clusters whose assignments a manager cannot build."""
-    secondary_alerts: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
+    secondary_alerts: dict[SecondaryAddress, str] | msgspec.UnsetType = msgspec.UNSET
     """A DNS node's alert for each failing secondary, by address."""
     pods_without_sidecar: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """Up to 20 pods in an agent's cluster that are labelled for injection but have no sidecar."""
     task_alerts: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """Up to 50 background tasks that failed in the last minute or have unusable input."""
-    empty_signals: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
+    empty_signals: dict[ServiceName, str] | msgspec.UnsetType = msgspec.UNSET
     """Why an agent's signal queries keep giving no data, for up to 50 services."""
     removed_names: dict[str, int] | msgspec.UnsetType = msgspec.UNSET
     """Query counts of the names that a DNS node has stopped answering and that are still in use."""
@@ -74,7 +81,7 @@ class Vantage(msgspec.Struct, frozen=True, kw_only=True):
     leaves a band of 20 % or 5 ms.
     """
 
-    gateways: dict[str, GatewayReachability] = {}
+    gateways: dict[GatewayName, GatewayReachability] = {}
     round_trip_ms: float | None = None
 
     def reachable(self, listener: Side) -> bool | None:
@@ -106,4 +113,4 @@ class TargetVotes(msgspec.Struct, frozen=True, kw_only=True):
     has an entry for each address that it resolved to. A target without a result yet is left out.
     """
 
-    targets: dict[str, dict[str, AddressVote]] = {}
+    targets: dict[TargetKey, dict[IpAddress, AddressVote]] = {}

@@ -27,7 +27,16 @@ from gtm.model.document import (
 )
 from gtm.model.document.istio.destination_rule import apply_locality_rules
 from gtm.model.document.target import ServiceTargetPart
-from gtm.model.ids import DocumentKey, Position, ServiceKey
+from gtm.model.ids import (
+    ClusterName,
+    DocumentKey,
+    PlanTime,
+    Position,
+    ServiceKey,
+    StoreKey,
+    TrustDomainName,
+    WitnessName,
+)
 from gtm.model.ledger import ClusterLedger, ServiceLedger
 from gtm.model.override import ClearedOverrides, Override
 from gtm.model.report import ClusterProfile, GatewayStatus, HeadlessEndpointShard, LoadReport, ServiceReport
@@ -54,6 +63,15 @@ Kind = TypeVar(
 _UNSTORED_REVISION = 1 << 62
 """Later than any revision."""
 
+ShardName = str
+"""The last segment of the store key of a report that an agent splits into shards."""
+ClusterAndShard = tuple[ClusterName, ShardName]
+"""The cluster that reports a shard, and the shard's name."""
+NodeId = str
+"""The node ID of a gateway's Envoy."""
+OverrideId = str
+"""The ID of an override, as in its store key `overrides/<id>`."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegisteredWitness:
@@ -73,43 +91,43 @@ class World:
     position: Position = Position(0, 0)
     epoch_cluster_id: int = 0
     """The ID of the etcd cluster in which the current epoch began."""
-    clock: float = 0.0
+    clock: PlanTime = 0.0
     """Plan time, in seconds."""
     documents: Map[DocumentKey, Document] = field(default_factory=Map)
     created: Map[DocumentKey, int] = field(default_factory=Map)
     """Each resource's creation revision. The older resource wins a conflict."""
-    profiles: Map[str, ClusterProfile] = field(default_factory=Map)
-    services: Map[ServiceKey, Map[str, ServiceReport]] = field(default_factory=Map)
+    profiles: Map[ClusterName, ClusterProfile] = field(default_factory=Map)
+    services: Map[ServiceKey, Map[ClusterName, ServiceReport]] = field(default_factory=Map)
     """The service reports, by service and then by cluster."""
-    endpoints: Map[ServiceKey, Map[tuple[str, str], HeadlessEndpointShard]] = field(default_factory=Map)
+    endpoints: Map[ServiceKey, Map[ClusterAndShard, HeadlessEndpointShard]] = field(default_factory=Map)
     """The endpoint shards, by service and then by (cluster, shard)."""
-    loads: Map[str, Map[str, LoadReport]] = field(default_factory=Map)
+    loads: Map[ClusterName, Map[ShardName, LoadReport]] = field(default_factory=Map)
     """The load reports, by cluster and then by shard."""
-    signal_reports: Map[str, Map[str, SignalReport]] = field(default_factory=Map)
-    signals: Map[ServiceKey, Map[str, Signal]] = field(default_factory=Map)
+    signal_reports: Map[ClusterName, Map[ShardName, SignalReport]] = field(default_factory=Map)
+    signals: Map[ServiceKey, Map[ClusterName, Signal]] = field(default_factory=Map)
     """The content of `signal_reports` by service, then cluster. Decisions use `current_signals`."""
-    gateways: Map[str, Map[str, GatewayStatus]] = field(default_factory=Map)
+    gateways: Map[ClusterName, Map[NodeId, GatewayStatus]] = field(default_factory=Map)
     """The gateway statuses, by cluster and then by node."""
-    bundles: Map[str, str] = field(default_factory=Map)
+    bundles: Map[ClusterName, str] = field(default_factory=Map)
     """Each cluster's trust bundle."""
-    heartbeats: Map[str, WitnessHeartbeat] = field(default_factory=Map)
-    vantages: Map[str, Map[str, Vantage]] = field(default_factory=Map)
+    heartbeats: Map[WitnessName, WitnessHeartbeat] = field(default_factory=Map)
+    vantages: Map[WitnessName, Map[ClusterName, Vantage]] = field(default_factory=Map)
     """Gateway probe results, by witness and then by cluster."""
-    target_votes: Map[ServiceKey, Map[str, TargetVotes]] = field(default_factory=Map)
+    target_votes: Map[ServiceKey, Map[WitnessName, TargetVotes]] = field(default_factory=Map)
     """The health check results for targets, by service and then by witness."""
-    overrides: Map[str, Override] = field(default_factory=Map)
-    cleared: Map[str, ClearedOverrides] = field(default_factory=Map)
+    overrides: Map[OverrideId, Override] = field(default_factory=Map)
+    cleared: Map[ClusterName, ClearedOverrides] = field(default_factory=Map)
     """When each cluster's overrides last ended."""
-    cluster_ledgers: Map[str, ClusterLedger] = field(default_factory=Map)
+    cluster_ledgers: Map[WitnessName, ClusterLedger] = field(default_factory=Map)
     service_ledgers: Map[ServiceKey, ServiceLedger] = field(default_factory=Map)
     rollouts: Map[ServiceKey, RolloutRecord] = field(default_factory=Map)
-    trust: Map[str, str] = field(default_factory=Map)
+    trust: Map[TrustDomainName, str] = field(default_factory=Map)
     """Trust bundles by trust domain."""
-    revisions: Map[str, int] = field(default_factory=Map)
+    revisions: Map[StoreKey, int] = field(default_factory=Map)
     """The mod revision of every live key (relative to the prefix), for compare-and-swap."""
-    rejected: Map[str, str] = field(default_factory=Map)
+    rejected: Map[StoreKey, str] = field(default_factory=Map)
     """The keys whose current value is unreadable, with the reason. Their last good record stays in effect."""
-    held: Map[str, int] = field(default_factory=Map)
+    held: Map[StoreKey, int] = field(default_factory=Map)
     """The bulk-deleted keys that await confirmation, with the revision of the deletion."""
     _by_kind: dict[type[Document | RegisteredWitness | ServiceTargetPart], list[Any]] = field(
         default_factory=dict, init=False, repr=False, compare=False

@@ -6,7 +6,7 @@ from typing import Annotated, TypeVar
 
 import msgspec
 
-from gtm.model.ids import Position
+from gtm.model.ids import Position, ServiceName, WitnessName
 from gtm.model.incident import Incident
 from gtm.notify.conditions import AlertCondition, ConditionChanges, Conditions
 from gtm.store import keys
@@ -18,6 +18,9 @@ LOG = keys.NOTIFICATIONS + "log/"
 CURSORS = keys.NOTIFICATIONS + "cursors/"
 _T = TypeVar("_T")
 _Rows = tuple[tuple[AlertCondition, Annotated[str, msgspec.Meta(pattern="^[0-9a-f]+$")]], ...]
+
+RunIdAndEventNumber = tuple[str, int]
+"""The ID of a rollout run, and the number of its last recorded event."""
 
 
 class StoredConditionChanges(msgspec.Struct, frozen=True, kw_only=True):
@@ -43,7 +46,7 @@ class LogHead(msgspec.Struct, frozen=True, kw_only=True):
     position: Position
     """The state that `changes` and `rollouts` come from. A manager with an older state records nothing."""
     changes: StoredConditionChanges
-    rollouts: dict[str, tuple[str, int]] = {}
+    rollouts: dict[ServiceName, RunIdAndEventNumber] = {}
     """By service, the run and the number of its last recorded event."""
     drills_revision: int = 0
     """Drills that ended up to this revision are recorded."""
@@ -59,7 +62,7 @@ class OpenIncident(msgspec.Struct, frozen=True, kw_only=True):
     incident: Incident
     announced: bool = False
     """Whether its start is in a message."""
-    seen_by: dict[str, str] = {}
+    seen_by: dict[WitnessName, str] = {}
     """The managers that have it in their list, each with the `instance` of its heartbeat."""
 
 

@@ -10,7 +10,7 @@ from immutables import Map
 from gtm.health.fleet import view_fleet
 from gtm.health.rotation_status import SIDES, Access
 from gtm.model.document import GlobalService, Sidecar
-from gtm.model.ids import DocumentKey, ServiceKey
+from gtm.model.ids import DocumentKey, ServiceKey, SourceName
 from gtm.model.override import Override
 from gtm.model.plan import ClusterVerdict, Liveness, Route, RoutingPlan, ServicePlan, Source, SourceKind
 from gtm.model.reason import Reason
@@ -74,7 +74,7 @@ class ExplanationLine(msgspec.Struct, frozen=True, kw_only=True):
     step: str
     subject: str
     text: str
-    source: str = ""
+    source: SourceName = ""
 
 
 def explain_service(

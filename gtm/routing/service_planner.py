@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from gtm.health.rotation_status import Access
 from gtm.model.document import AllDownFallback
+from gtm.model.ids import ClusterName
 from gtm.model.ledger import BudgetedShares
 from gtm.model.plan import Fallback, Route, ServicePlan
 from gtm.model.reason import Because, Reason
@@ -358,7 +359,7 @@ def _route_each_source(
 class _ServiceContext:
     """The values that all sources of one service share."""
 
-    weight_override_reasons: Mapping[str, Because]
+    weight_override_reasons: Mapping[ClusterName, Because]
     rps_by_source_row: Mapping[int, float]
     """Requests/s by row. Empty if demand or capacity is unknown."""
     endpoint_rps_by_cluster: Mapping[str, float]

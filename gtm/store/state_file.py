@@ -14,7 +14,7 @@ from immutables import Map
 
 from gtm.model.changes import changed_keys
 from gtm.model.errors import RecordError
-from gtm.model.ids import DocumentKey, Position, ServiceKey
+from gtm.model.ids import DocumentKey, Position, ServiceKey, StoreKey
 from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.codec import Record
@@ -32,15 +32,15 @@ class _StateFileBody(msgspec.Struct, frozen=True, kw_only=True):
     epoch_cluster_id: int
     """The ID of the etcd cluster that the `epoch` record names."""
     clock: float
-    records: dict[str, str]
+    records: dict[StoreKey, str]
     """The store encoding of each record, by store key."""
-    revisions: dict[str, int]
+    revisions: dict[StoreKey, int]
     """The mod revision of each store key."""
-    rejected: dict[str, str]
+    rejected: dict[StoreKey, str]
     """The keys whose current value is unreadable, each with the reason."""
-    held: dict[str, int]
+    held: dict[StoreKey, int]
     """The keys that are pending deletion, each with the revision of its deletion."""
-    created: dict[str, int] = {}
+    created: dict[StoreKey, int] = {}
     """The creation revision of each resource, by store key."""
 
 

@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
 from gtm.health.hysteresis import UNKNOWN, ProbeState, Thresholds, next_probe_state
-from gtm.model.ids import Side
+from gtm.model.ids import GatewayName, Side
 from gtm.model.vote import GatewayReachability, Vantage
 
 RTT_TOLERANCE_FRACTION = 0.2
@@ -41,7 +41,7 @@ ClusterProbeResults = Mapping[tuple[str, Side], WitnessProbeResult]
 class ClusterProbeTally:
     """One witness's accumulated probe state for one cluster."""
 
-    listener_states: Mapping[tuple[str, Side], ProbeState] = field(default_factory=dict)
+    listener_states: Mapping[tuple[GatewayName, Side], ProbeState] = field(default_factory=dict)
     changed_round_by_gateway: Mapping[str, int] = field(default_factory=dict)
     recent_rtts_ms: tuple[float, ...] = ()
     published_rtt_ms: float | None = None

@@ -46,6 +46,11 @@ _FOR_AGENTS = frozenset({ASSIGNMENT, IMPORT, SIDECAR})
 PUSH_ORDER = (RUNTIME, SECRET, CLUSTER, ENDPOINT, LISTENER, ROUTE, IMPORT, SIDECAR, ASSIGNMENT)
 """The make-before-break order in which types are sent on an ADS stream."""
 
+TypeUrl = str
+"""The type URL of an xDS resource, such as `CLUSTER`."""
+ResourceName = str
+"""The name of an xDS resource, which is unique within its type."""
+
 
 class Resource:
     """An immutable xDS resource. `body` is the serialised message for Any.value.
@@ -125,7 +130,7 @@ class XdsSnapshot:
     """All resources for one group of gateways, by type URL and name."""
 
     position: Position = Position(0, 0)
-    resources: Mapping[str, Mapping[str, Resource]] = field(default_factory=dict)
+    resources: Mapping[TypeUrl, Mapping[ResourceName, Resource]] = field(default_factory=dict)
 
     def of(self, type_url: str) -> Mapping[str, Resource]:
         return self.resources.get(type_url, {})

@@ -43,6 +43,11 @@ _FAILOVER_PRIORITIES = tuple(range(1, MAX_PRIORITY + 1))
 MAX_WEIGHTS = 2**32 - 1
 """Envoy sums the locality weights of a priority, and the endpoint weights of a locality, in 32 bits."""
 
+RegionZoneAndSubZone = tuple[str, str, str]
+"""The parts of an Envoy locality."""
+MatchNameAndSecret = tuple[str, str]
+"""The name of a transport socket match, and the name of a secret that it uses."""
+
 
 def check_snapshot(snapshot: XdsSnapshot, last_valid: XdsSnapshot | None = None) -> list[str]:
     """Return a message for each inconsistency. An empty list means that the snapshot can be published.
@@ -239,7 +244,7 @@ class _LocalityGroup(NamedTuple):
     """A parsed LocalityLbEndpoints: its priority, locality, weight, endpoints and validation errors."""
 
     priority: int
-    locality: tuple[str, str, str]
+    locality: RegionZoneAndSubZone
     weight: int
     endpoints: _EndpointSet
     errors: tuple[str, ...]
@@ -348,7 +353,7 @@ class _ClusterSettings(NamedTuple):
     socket match, the peers that have a transport socket, locality weighting and outlier detection."""
 
     uses_eds: bool
-    socket_match_secrets: tuple[tuple[str, str], ...]
+    socket_match_secrets: tuple[MatchNameAndSecret, ...]
     peers_with_socket: frozenset[str]
     uses_locality_weighted_lb: bool
     has_outlier_detection: bool

@@ -21,6 +21,9 @@ from gtm.policy.finding import Severity, describe_rules, rule_of, sort_by_severi
 from gtm.policy.load import LoadedManifest, load_text
 from gtm.policy.multicluster.implicit_services import is_implied
 
+RuleId = str
+"""The ID of an analysis rule."""
+
 
 class Analyze(Struct, forbid_unknown_fields=True):
     """Body of `POST analyze`."""
@@ -52,7 +55,7 @@ class Analysis(Struct):
 
     documents: int
     """The number of resources analyzed."""
-    rules: dict[str, str]
+    rules: dict[RuleId, str]
     """The description of each rule that ran, by rule id."""
     findings: list[FindingRow]
     """The findings, errors first."""

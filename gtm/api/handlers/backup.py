@@ -24,7 +24,7 @@ from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import PlannedChange, prepare
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, RecordError, StaleWrite, StoreUnavailable
-from gtm.model.ids import DocumentKey
+from gtm.model.ids import DocumentKey, UnixTime
 from gtm.model.override import Override
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
@@ -49,7 +49,7 @@ class Backup(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The version of the backup format."""
     position: str
     """The etcd position of the backup, as `epoch.revision`."""
-    taken_at: float
+    taken_at: UnixTime
     """Unix time."""
     plan_time: float
     """The plan time of the backup, in seconds."""

@@ -31,7 +31,7 @@ from gtm.health.fleet import view_fleet
 from gtm.health.liveness import caught_up_plan_time
 from gtm.model.document import KINDS, Document
 from gtm.model.errors import ConfigError
-from gtm.model.ids import DocumentKey, Side
+from gtm.model.ids import DocumentKey, ServiceName, Side
 from gtm.model.override import Action, Override, is_address_or_host_name
 from gtm.model.syntax.target_address import canonical_address
 from gtm.model.world import World
@@ -44,6 +44,9 @@ from gtm.store.bulk.stored_format import BATCH_OPERATIONS
 from gtm.supervision import log_and_suppress
 
 DEFAULT_STEP = 0.1
+
+KindNamespaceAndName = tuple[str, str, str]
+"""The kind, namespace and name of a resource."""
 
 
 class ReasonedRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -75,7 +78,7 @@ class Apply(DryRunRequest):
 class Deletion(DryRunRequest):
     """Body of `DELETE documents`."""
 
-    documents: list[tuple[str, str, str]]
+    documents: list[KindNamespaceAndName]
     """The kind, namespace and name of each resource. The namespace is empty for cluster-scoped kinds."""
 
 
@@ -85,7 +88,7 @@ class NewOverride(DryRunRequest):
     cluster: str
     """The cluster to override. The action `drain` also takes the IP address or host name of a target."""
     action: Action
-    service: str = ""
+    service: ServiceName = ""
     """Limit the override to this service (`namespace/name`). The default is all services."""
     weight: int | None = None
     """The weight, from 0 to 1000000. Only for the action `weight`."""

@@ -31,7 +31,7 @@ from gtm.control.writes.transactions import overrides_lock_text
 from gtm.incidents.wording import alert_text
 from gtm.model.document import KINDS
 from gtm.model.errors import ConfigError
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ClusterName, ServiceKey, ServiceName, SourceName, UnixTime
 from gtm.model.plan import RoutingPlan, ServicePlan, Source, SourceKind
 from gtm.model.world import World
 from gtm.routing import explain
@@ -54,9 +54,9 @@ class WhatIf(msgspec.Struct, forbid_unknown_fields=True):
     """Clusters to treat as lost."""
     drain: list[str] = []
     """Clusters to treat as drained."""
-    cut: list[tuple[str, str]] = []
+    cut: list[tuple[ClusterName, ClusterName]] = []
     """Pairs of clusters to treat as unable to reach each other."""
-    demand: dict[str, dict[str, float]] = {}
+    demand: dict[ServiceName, dict[SourceName, float]] = {}
     """Request rates to assume, per second, by service and then by source. Other rates stay as reported."""
     each: bool = False
     """Forecast the loss of each cluster in turn. Cannot be combined with `without`, `drain` or `cut`."""
@@ -64,7 +64,7 @@ class WhatIf(msgspec.Struct, forbid_unknown_fields=True):
     """Like `each`, but for every pair of clusters."""
     within_s: float = 300.0
     """With `each` or `pairs`, start no further forecast after this many seconds. At most 3600."""
-    at: float | None = None
+    at: UnixTime | None = None
     """Assume the demand that is forecast for this Unix time, within 7 days. `demand` takes precedence."""
 
 

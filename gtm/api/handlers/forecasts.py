@@ -22,6 +22,7 @@ from gtm.forecast.outlook import drain_warning, forecast_demand, steps_between
 from gtm.forecast.results import DemandForecast, DrainAdvice
 from gtm.forecast.steps import HISTORY_DAYS, HISTORY_STEPS, MAX_HORIZON_S, step_at
 from gtm.model.errors import ConfigError
+from gtm.model.ids import ServiceName
 from gtm.store import keys
 from gtm.store.protocol import Delete, Put
 
@@ -32,7 +33,7 @@ _DRAIN_ADVICE_S = 5.0
 class SeedResult(msgspec.Struct):
     """The history that was imported."""
 
-    service: str
+    service: ServiceName
     """The service, as `namespace/name`."""
     values: int
     """The number of five-minute values."""

@@ -3,10 +3,11 @@
 
 from msgspec import Struct
 
+from gtm.model.ids import ClusterName, PlanTime, ServiceName, SourceName, StoreKey, UnixTime
 from gtm.model.incident import Activity, Incident
 from gtm.model.override import Override
 from gtm.model.plan import ServicePlan
-from gtm.model.report import ServiceReport, SideTraffic
+from gtm.model.report import ServiceReport, TrafficByListener
 from gtm.routing.target_status import TargetStatus
 from gtm.store.etcd.space import Database
 
@@ -26,7 +27,7 @@ class ClusterRow(Struct):
     """`FRESH`, `STALE` (the agent is silent and its last report stays in effect) or `LOST` (silent, and a
     quorum cannot reach the cluster). Null until the cluster is in the plan.
     """
-    silent_since: float | None
+    silent_since: PlanTime | None
     """The plan time at which the agent went silent, or null if it is reporting."""
     sides_out: list[str]
     """The listeners that a witness quorum took out of rotation: `ingress`, `public`."""
@@ -107,9 +108,9 @@ class GatewayRow(Struct):
     """The digest of the configuration that its agent wants applied."""
     assignment: str
     """The digest of this manager's assignment for the cluster, or empty if this manager builds none."""
-    since_s: float
+    since_s: UnixTime
     """The Unix time at which this state began, by the agent's clock, or 0 if unknown."""
-    remaining: dict[str, SideTraffic]
+    remaining: TrafficByListener
     """The remaining traffic by listener. Reported only while the cluster is drained."""
     nacks: list[Refusal]
     """The configuration that the gateway rejected."""
@@ -118,13 +119,13 @@ class GatewayRow(Struct):
 class ServiceRow(Struct):
     """The traffic split of one service for one source."""
 
-    service: str
+    service: ServiceName
     """The service, as `namespace/name`."""
     hosts: list[str]
     """The service's DNS host names."""
-    source: str
+    source: SourceName
     """The traffic source: `clients:<locality>` or `cluster:<name>`."""
-    targets: dict[str, int]
+    targets: dict[ClusterName, int]
     """The percentage of the source's traffic, by cluster."""
     fallbacks: list[str]
     """Clusters that take over when all targets fail, in order."""
@@ -152,9 +153,9 @@ class Part(Struct):
 class ShareRow(Struct):
     """A service's planned traffic split, with each source weighted by its demand."""
 
-    service: str
+    service: ServiceName
     """The service, as `namespace/name`."""
-    clusters: dict[str, Part]
+    clusters: dict[ClusterName, Part]
     """The shares by cluster name."""
 
 
@@ -182,9 +183,9 @@ class ReturnRow(Struct):
 class ServiceWhole(Struct):
     """One service in detail."""
 
-    service: str
+    service: ServiceName
     """The service, as `namespace/name`."""
-    reports: dict[str, ServiceReport]
+    reports: dict[ClusterName, ServiceReport]
     """The agents' reports for the service, by cluster."""
     standing: list[ReturnRow]
     """The failback state of the service's clusters."""
@@ -202,14 +203,14 @@ class ExplainRow(Struct):
     """The cluster, host or gateway that the line is about. May be empty."""
     text: str
     """The observation or decision."""
-    source: str = ""
+    source: SourceName = ""
     """The source that the line applies to, or empty for all sources."""
 
 
 class Series(Struct):
     """One cluster's share of one source's traffic, with one value for each time in `at_s`."""
 
-    source: str
+    source: SourceName
     """The traffic source: `clients:<locality>` or `cluster:<name>`."""
     cluster: str
     """The destination cluster."""
@@ -244,7 +245,7 @@ class Digests(Struct):
     """The digest of the plan."""
     table: str | None
     """The digest of the DNS answer table, or null without the DNS role."""
-    assignments: dict[str, str]
+    assignments: dict[ClusterName, str]
     """The digests of the assignments that this manager builds, by cluster. Empty without the xDS role."""
 
 
@@ -283,13 +284,13 @@ class Status(Struct):
     """The same rows as `GET overrides`."""
     services: int
     """The number of services in the plan."""
-    held: dict[str, int]
+    held: dict[StoreKey, int]
     """Keys pending deletion, each with the revision of its bulk deletion. They stay in effect until the
     deletion is confirmed.
     """
-    rejected: dict[str, str]
+    rejected: dict[StoreKey, str]
     """Keys with invalid values, each with the reason. Their last known good values stay in effect."""
-    next_change_at: float | None
+    next_change_at: PlanTime | None
     """The plan time of the next scheduled change, or null if none is scheduled."""
     etcd_database: Database | None = None
     """How full etcd is; null while that is unknown."""

@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from gtm.drill.forecast import Forecast
 from gtm.drill.records import State
+from gtm.model.ids import UnixTime
 from gtm.routing.simulation.impact import Outlook
 
 
@@ -18,7 +19,7 @@ class AuditRow(Struct):
 
     record: int
     """The record number. Pass it to `POST rollback`."""
-    at: float
+    at: UnixTime
     """Unix time."""
     who: str
     """Who made the change."""

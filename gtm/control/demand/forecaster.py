@@ -26,6 +26,7 @@ from gtm.forecast.outlook import fleet_overloads, overload_alert, source_fractio
 from gtm.forecast.series import Series
 from gtm.forecast.steps import HOUR, MAX_HORIZON_S, STEP_S, format_utc_minute, step_at
 from gtm.model.errors import ConfigError, StoreUnavailable
+from gtm.model.ids import ClusterName, ServiceName
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.routing.arrays import np
@@ -53,7 +54,7 @@ _SEED_WAIT_S = 2.0
 @dataclass(slots=True)
 class _DemandAssessment:
     overload_alerts: list[str] = field(default_factory=list)
-    requests_per_s_after_loss: dict[tuple[str, str], float] = field(default_factory=dict)
+    requests_per_s_after_loss: dict[tuple[ServiceName, ClusterName], float] = field(default_factory=dict)
     """The load after the worst loss of another cluster, by service and cluster."""
     overload_in_s_by_service_scope: dict[tuple[str, str], float] = field(default_factory=dict)
     """Seconds until the expected overload, by service and scope."""

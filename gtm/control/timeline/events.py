@@ -9,6 +9,7 @@ from enum import StrEnum
 import msgspec
 from msgspec.structs import replace
 
+from gtm.model.ids import ServiceName
 from gtm.notify.message import distinct_lines, one_line
 
 MAX_EVENTS = 500
@@ -57,7 +58,7 @@ class TimelineEvent(msgspec.Struct, frozen=True, kw_only=True):
     """What happened, as a sentence."""
     steps: tuple[TimelineStep, ...] = ()
     """The first 5 and the last 35 steps, oldest first."""
-    services: tuple[str, ...] = ()
+    services: tuple[ServiceName, ...] = ()
     """The affected services. Empty if there are over 500, or if any service of `clusters` may be affected."""
     clusters: tuple[str, ...] = ()
     """The affected clusters. If `services` is empty too, any service may be affected."""

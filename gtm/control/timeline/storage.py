@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import msgspec
 
 from gtm.control.timeline.events import StoredEvent
-from gtm.model.ids import Position
+from gtm.model.ids import Position, ServiceName
 from gtm.notify.records import StoredConditionChanges, decode
 from gtm.store import keys
 from gtm.store.protocol import Entry, Store
@@ -15,6 +15,11 @@ from gtm.store.ranges import read_values
 
 HEAD = keys.TIMELINE + "head"
 EVENTS = keys.TIMELINE + "events/"
+
+StageAndCluster = str
+"""A stage and the cluster that is in it, as `<stage> <cluster>`."""
+RunIdAndEventNumber = tuple[str, int]
+"""The ID of a rollout run, and the number of its last recorded event."""
 
 
 class TimelineHead(msgspec.Struct, frozen=True, kw_only=True):
@@ -26,11 +31,11 @@ class TimelineHead(msgspec.Struct, frozen=True, kw_only=True):
     """The number of the last audit record that the timeline has processed."""
     changes: StoredConditionChanges
     """The packed state of the condition changes that have been recorded so far."""
-    stages: dict[str, str] = {}
+    stages: dict[StageAndCluster, str] = {}
     """The last recorded sentence of each stage that a cluster is in, by `<stage> <cluster>`."""
     overrides: tuple[str, ...] = ()
     """The overrides whose end is not recorded yet."""
-    rollouts: dict[str, tuple[str, int]] = {}
+    rollouts: dict[ServiceName, RunIdAndEventNumber] = {}
     """Each service's run ID and its last recorded step."""
 
 

@@ -10,7 +10,7 @@ import msgspec
 from gtm.health.fleet import view_fleet
 from gtm.health.quorum import electorate
 from gtm.health.target_quorum import target_voters
-from gtm.model.ids import ServiceKey, Side
+from gtm.model.ids import ServiceKey, ServiceName, Side
 from gtm.model.plan import ClusterVerdict, RoutingPlan
 from gtm.model.vote import Vantage
 from gtm.model.world import World
@@ -35,7 +35,7 @@ class CheckChange(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 class AddressCheck(msgspec.Struct, frozen=True, kw_only=True):
     """One address of a target, or one listener of a gateway."""
 
-    service: str
+    service: ServiceName
     """The service of a target. Empty for a gateway."""
     cluster: str
     """The cluster."""

@@ -10,6 +10,7 @@ from collections import Counter, defaultdict
 import msgspec
 
 from gtm.incidents import figures
+from gtm.model.ids import SourceName
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.routing.inputs.demand import DemandByCluster, demand_of, offered_load
@@ -18,7 +19,7 @@ from gtm.routing.inputs.demand import DemandByCluster, demand_of, offered_load
 class Flow(msgspec.Struct, frozen=True, kw_only=True):
     """The traffic from one source to one cluster."""
 
-    source: str
+    source: SourceName
     """The traffic source: `clients:<locality>` or `cluster:<name>`."""
     cluster: str
     """The destination cluster."""

@@ -4,7 +4,7 @@
 import msgspec
 
 from gtm.model.document import Rollout
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ClusterName, ServiceKey, ServiceName
 from gtm.model.plan import SubsetSplit
 from gtm.model.rollout import PauseCause, RequestSample, RolloutLimits, RolloutRecord, RolloutStep
 from gtm.model.signals import latency_quantile_ms
@@ -53,7 +53,7 @@ class RolloutRow(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str = ""
     """The Rollout, as `namespace/name`."""
-    service: str = ""
+    service: ServiceName = ""
     """The service, as `namespace/name`."""
     phase: str = NOT_STARTED
     """not-started, progressing, paused, awaiting-approval, succeeded, rolled-back or aborted."""
@@ -81,7 +81,7 @@ class RolloutRow(msgspec.Struct, frozen=True, kw_only=True):
     """How long the current step has been observed."""
     step_requests: int = 0
     """Estimated number of requests that the new version has served in the current step."""
-    actual_weights: dict[str, int] = {}
+    actual_weights: dict[ClusterName, int] = {}
     """The new subset's percentage in each cluster where failed endpoints change it. Lists omit this."""
     elapsed_s: float = 0.0
     """Seconds from the start to the end of the run, or to the present."""

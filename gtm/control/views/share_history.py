@@ -14,6 +14,7 @@ import msgspec
 from gtm.control.manager_protocol import Manager
 from gtm.control.views.sampling import sampling
 from gtm.incidents import figures
+from gtm.model.ids import SourceName
 from gtm.model.plan import RoutingPlan, SourceKind
 from gtm.model.world import World
 from gtm.routing.inputs.demand import DemandByCluster, demand_of
@@ -34,7 +35,7 @@ class Series(msgspec.Struct, frozen=True, kw_only=True):
     `measured` is smoothed, and has the same definition as in a flow.
     """
 
-    source: str
+    source: SourceName
     cluster: str
     planned: list[int | None]
     measured: list[int | None]

@@ -18,13 +18,16 @@ STEPS = 180
 """The number of steps into which a time range is divided."""
 MetricValues = Sequence[float | None]
 
+MetricName = str
+"""The name of a metric."""
+
 
 class NamedSeries(msgspec.Struct, frozen=True, kw_only=True):
     """The values of one cluster or response code."""
 
     name: str
     """The cluster, response code or response class."""
-    values: dict[str, list[float | None]]
+    values: dict[MetricName, list[float | None]]
     """For each metric, one value for each time in `at_s`. Null means no data."""
 
 

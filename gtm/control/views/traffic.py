@@ -13,7 +13,7 @@ import msgspec
 
 from gtm.control.views.time_series import SeriesStore, TimeSeries
 from gtm.incidents import figures
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ServiceKey, ServiceName
 from gtm.model.impairment import ImpairmentState
 from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.report import LocalityHealth
@@ -54,7 +54,7 @@ class MeasuredTraffic(msgspec.Struct, frozen=True, kw_only=True):
 class ServiceSummary(MeasuredTraffic, frozen=True, kw_only=True):
     """One service, over all its clusters."""
 
-    service: str
+    service: ServiceName
     """The service, as `namespace/name`."""
     hosts: tuple[str, ...]
     """The service's DNS host names."""
@@ -114,7 +114,7 @@ class ServiceTraffic(msgspec.Struct, frozen=True, kw_only=True):
 class GraphEdge(msgspec.Struct, frozen=True, kw_only=True):
     """The traffic from a source to a service, or from a service to a cluster."""
 
-    service: str
+    service: ServiceName
     """The service."""
     peer: str
     """The source or the cluster."""

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from gtm.dns.answer_table.service_inputs import DEFAULT_SERVICE_DNS, ServiceDns
 from gtm.dns.zone import Zone
 from gtm.model.changes import changed_keys
+from gtm.model.ids import ServiceName
 from gtm.model.plan import ServicePlan
 
 GatewayAddresses = Mapping[str, Mapping[str, Mapping[int, tuple[bytes, ...]]]]
@@ -66,9 +67,9 @@ class TableInputs:
 
     localities: tuple[str, ...]
     gateway_addresses: GatewayAddresses
-    plans: Mapping[str, ServicePlan]
-    services: Mapping[str, ServiceDns]
-    steered_sets: Mapping[str, ServiceSteeredSets]
+    plans: Mapping[ServiceName, ServicePlan]
+    services: Mapping[ServiceName, ServiceDns]
+    steered_sets: Mapping[ServiceName, ServiceSteeredSets]
     stale_clusters: frozenset[str] = frozenset()
     layout: NameLayout | None = None
 

@@ -12,6 +12,11 @@ from gtm.model.report import HeadlessEndpointShard
 ReportedEndpoints = Mapping[ServiceKey, Mapping[tuple[str, str], HeadlessEndpointShard]]
 """Ready endpoints by service, then by cluster and shard, as in the fleet state."""
 
+PortNameAndNumber = tuple[str, int]
+"""The name and number of a port, for an SRV record."""
+Ipv4AndIpv6PrefixLengths = tuple[int, int]
+"""The IPv4 and IPv6 prefix lengths whose clients share an answer."""
+
 
 class HeadlessEndpoint(NamedTuple):
     cluster: str
@@ -30,8 +35,8 @@ class ServiceDns:
     zones resolves to its sorted `endpoints`, with a TTL of `ttl` seconds.
     """
 
-    ports: tuple[tuple[str, int], ...] = ()
-    affinity_prefixlens: tuple[int, int] | None = None
+    ports: tuple[PortNameAndNumber, ...] = ()
+    affinity_prefixlens: Ipv4AndIpv6PrefixLengths | None = None
     answers_partial_family: bool = False
     fails_open: bool = True
     create_revision: int = 0

@@ -13,6 +13,7 @@ from hashlib import blake2b
 import msgspec
 
 from gtm.dns.protocol.edns import Caveat
+from gtm.model.ids import ServiceName
 
 FALLBACK = "(fallback)"
 """The placeholder cluster name for a service's fallback addresses."""
@@ -22,6 +23,9 @@ _MAX_ROTATIONS = 64
 
 Shares = tuple[tuple[int, int], ...]
 """(cluster index, weight) pairs, sorted by cluster name. The weights have no common divisor."""
+
+Ipv4AndIpv6PrefixLengths = tuple[int, int]
+"""The IPv4 and IPv6 prefix lengths whose clients share an answer."""
 
 
 class SteeredSet(msgspec.Struct, frozen=True, array_like=True):
@@ -39,14 +43,14 @@ class SteeredSet(msgspec.Struct, frozen=True, array_like=True):
       Empty for a cluster without weights, or if no cluster has any.
     """
 
-    service: str
+    service: ServiceName
     ttl: int
     max_answers: int
     clusters: tuple[str, ...]
     addresses: tuple[tuple[bytes, ...], ...]
     shares: tuple[Shares, ...]
     by_locality: tuple[int, ...]
-    affinity: tuple[int, int] | None = None
+    affinity: Ipv4AndIpv6PrefixLengths | None = None
     caveats: tuple[int, ...] = ()
     reasons: tuple[bytes, ...] = ()
     words: tuple[str, ...] = ()

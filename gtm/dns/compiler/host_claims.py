@@ -22,6 +22,7 @@ from gtm.dns.protocol.name import (
     parent_of,
 )
 from gtm.dns.zone import Zone
+from gtm.model.ids import ServiceName
 from gtm.model.plan import RoutingPlan, ServicePlan
 
 _ADDRESS_TYPES = frozenset({int(Type.A), int(Type.AAAA)})
@@ -42,7 +43,7 @@ class HostClaims:
     tables_by_origin: Mapping[bytes, ZoneTable]
     zones: Mapping[bytes, Zone]
     inputs: TableInputs
-    services: Mapping[str, ServiceDns]
+    services: Mapping[ServiceName, ServiceDns]
     service_by_steered_name: dict[bytes, str] = field(default_factory=dict)
     service_by_headless_name: dict[bytes, str] = field(default_factory=dict)
     claim_errors: list[str] = field(default_factory=list)

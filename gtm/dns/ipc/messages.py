@@ -9,6 +9,17 @@ PROTOCOL = 3
 COMPILED = "compiled"
 """The value of `WorkerStatus.loop` when a worker uses the compiled loop."""
 
+TypeRcodeDecisionClusterAndCount = tuple[int, int, str, str, int]
+"""The labels of a query counter, followed by its value."""
+KindActionAndCount = tuple[str, str, int]
+"""The labels of a counter of rate-limited responses, followed by its value."""
+ReasonAndCount = tuple[str, int]
+"""A reason for closing TCP connections, and the number of connections closed for it."""
+CreatedAndReusedCounts = tuple[int, int]
+"""The numbers of created and reused DNSSEC signatures."""
+NameAndQueryCount = tuple[bytes, int]
+"""A DNS name and the number of queries for it."""
+
 
 class WorkerCommand(msgspec.Struct, frozen=True):
     """A supervisor command: status, load (from the attached file descriptor), serial, watch or quit.
@@ -42,9 +53,9 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     """The reason why a cookie secret, TSIG key or certificate could not be loaded."""
     dropped: int = 0
     """The number of datagrams that got no response."""
-    counts: tuple[tuple[int, int, str, str, int], ...] = ()
+    counts: tuple[TypeRcodeDecisionClusterAndCount, ...] = ()
     """Answered queries, as rows of type, RCODE, decision, cluster and count."""
-    limited: tuple[tuple[str, str, int], ...] = ()
+    limited: tuple[KindActionAndCount, ...] = ()
     """Rate-limited responses, as rows of kind, action and count."""
     connections: int = 0
     """The number of open TCP connections."""
@@ -52,9 +63,9 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     """The number of accepted TCP connections."""
     loop: str = ""
     """COMPILED, or the reason for the fallback to Python."""
-    ended: tuple[tuple[str, int], ...] = ()
+    ended: tuple[ReasonAndCount, ...] = ()
     """TCP connections that the server closed, as rows of reason and count."""
-    signatures: tuple[int, int] = (0, 0)
+    signatures: CreatedAndReusedCounts = (0, 0)
     """The numbers of created and reused DNSSEC signatures."""
     signing_s: float = 0.0
     """The total time that the worker has spent creating DNSSEC signatures."""
@@ -62,5 +73,5 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     """The number of denials that the signing rate limit rejected."""
     signing_fault: str = ""
     """An error message that lists the missing private keys."""
-    removed: tuple[tuple[bytes, int], ...] | None = None
+    removed: tuple[NameAndQueryCount, ...] | None = None
     """Each watched name and its queries since the last reply. A worker of release 0.2.0 sends None."""

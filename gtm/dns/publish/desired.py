@@ -23,6 +23,7 @@ from gtm.dns.table import compile_table
 from gtm.dns.zone import Zone
 from gtm.dns.zones.validation import RecordSet
 from gtm.model.document import ClientMapSpec, DnsPublicationSpec
+from gtm.model.ids import ServiceName
 from gtm.model.plan import RoutingPlan, ServicePlan
 
 _SERVER_APEX_TYPES = frozenset((Type.SOA, Type.NS))
@@ -34,7 +35,7 @@ class PublicationInputs:
     """The inputs of a publication. `zones` holds gtm's own zones by lower-case origin."""
 
     plan: RoutingPlan
-    services: Mapping[str, ServiceDns] = field(default_factory=dict)
+    services: Mapping[ServiceName, ServiceDns] = field(default_factory=dict)
     zones: Mapping[bytes, Zone] = field(default_factory=dict)
     client_map: ClientMapSpec | None = None
 
@@ -66,7 +67,7 @@ class DesiredName:
 
     rrsets: Mapping[int, Records]
     owned_types: tuple[int, ...]
-    service: str = ""
+    service: ServiceName = ""
     is_unresolved: bool = False
 
 

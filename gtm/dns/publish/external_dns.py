@@ -39,6 +39,7 @@ from gtm.dns.publish.desired import (
 from gtm.dns.publish.weights import Targets, percentages, set_identifier, with_departed_clusters
 from gtm.dns.rdata.parser import type_name
 from gtm.model.document import DnsEndpointPart, DnsPublicationSpec
+from gtm.model.ids import ServiceName
 from gtm.model.plan import RoutingPlan
 
 API_VERSION = "externaldns.k8s.io/v1alpha1"
@@ -60,7 +61,7 @@ class EndpointObject:
 
     host: str
     object_name: str
-    service: str
+    service: ServiceName
     manifest_text: str
     record_lines: tuple[str, ...]
     body: Body = field(default_factory=dict)

@@ -14,6 +14,9 @@ from gtm.dns.publish.txt_registry import character_strings
 
 _FORMAT = re.compile(r"heritage=gtm,node=([\w.-]+),process=(\w+),seconds=(\d{1,6}),renewal=(\d{1,18})", re.A)
 
+ProviderZoneAndOwner = tuple[str, str, str]
+"""The provider, zone and owner that identify a lease."""
+
 
 @dataclass(frozen=True, slots=True, order=True)
 class NodeIdentity:
@@ -49,7 +52,7 @@ class LeaseState:
     """One process's observations by provider, zone and owner. They outlive a reload of the publication."""
 
     local_node: NodeIdentity = FLEET
-    observation_by_lease: dict[tuple[str, str, str], LeaseObservation] = field(default_factory=dict)
+    observation_by_lease: dict[ProviderZoneAndOwner, LeaseObservation] = field(default_factory=dict)
 
 
 def lease_name(zone: str, owner_id: str) -> bytes:

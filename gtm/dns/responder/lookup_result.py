@@ -18,6 +18,9 @@ from gtm.dns.answer_table.table import AnswerTable, ZoneTable
 from gtm.dns.protocol.edns import Caveat
 from gtm.dns.protocol.message import Rcode, Rrset
 
+NameTypeAndLocality = tuple[bytes, int, int]
+"""The name, record type and client locality of an answer."""
+
 
 class LookupStepKind(StrEnum):
     """What happened at one name during a lookup."""
@@ -83,7 +86,7 @@ class LookupResult:
     glue: list[Rrset] = field(default_factory=list)
     additional: list[Rrset] = field(default_factory=list)
     selection: SteeredSelection | None = None
-    rotation_key: tuple[bytes, int, int] = (b"", 0, 0)
+    rotation_key: NameTypeAndLocality = (b"", 0, 0)
     rotated_record_count: int = 1
     any_name_matched_exactly: bool = False
     used_wildcard_or_dname: bool = False

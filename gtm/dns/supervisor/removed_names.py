@@ -11,6 +11,7 @@ from typing import NamedTuple
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.protocol.message import Type
 from gtm.dns.protocol.name import name_to_text
+from gtm.model.ids import UnixTime
 
 MAX_NAMES = 64
 """The most names that workers count queries for. `GTM_MAX_REMOVED` in loop.h is the same number."""
@@ -43,9 +44,9 @@ class SavedRemoval(NamedTuple):
     """A removed name that outlasts the process. The times are Unix times."""
 
     name: bytes
-    removed_at: float
+    removed_at: UnixTime
     query_count: int
-    queried_at: float
+    queried_at: UnixTime
 
 
 class RemovedNames:

@@ -26,6 +26,9 @@ _BUCKETS_PER_DECADE = 200
 _MIN_LATENCY_S = 1e-6
 _READ_SIZE = 65536
 
+NameAndType = tuple[str, str]
+"""The name and record type of a question."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BenchOptions:
@@ -36,7 +39,7 @@ class BenchOptions:
     """
 
     server: tuple[str, int]
-    questions: Sequence[tuple[str, str]]
+    questions: Sequence[NameAndType]
     transport: str = "udp"
     duration_s: float = 5.0
     client_count: int = 8

@@ -9,8 +9,12 @@ from enum import StrEnum
 
 import msgspec
 
+from gtm.model.ids import ClusterName, ServiceName
 from gtm.model.plan import RoutingPlan, SourceKind
 from gtm.routing.answered_addresses import answered_targets
+
+AddressOrCname = str
+"""An IP address or a CNAME target that DNS may return."""
 
 
 class Agreement(StrEnum):
@@ -29,12 +33,12 @@ class Agreement(StrEnum):
 class HostComparison(msgspec.Struct, frozen=True, kw_only=True):
     """The result for one host. `planned` maps each address and CNAME, in any locality, to its cluster."""
 
-    service: str
+    service: ServiceName
     host: str
     agreement: Agreement
     live: tuple[str, ...]
     """The addresses that live DNS returns."""
-    planned: dict[str, str]
+    planned: dict[AddressOrCname, ClusterName]
 
 
 def planned_addresses(plan: RoutingPlan, service: str) -> dict[str, str]:

@@ -21,6 +21,7 @@ from gtm.dns.rdata.parser import type_name, type_number
 from gtm.dns.responder.lookup import lookup
 from gtm.dns.responder.lookup_result import LookupResult, LookupStep, LookupStepKind
 from gtm.model.document import ClientMapSpec, TtlPart
+from gtm.model.ids import ServiceName
 from gtm.model.plan import Route, RoutingPlan, ServicePlan, Source, SourceKind
 
 _SENTENCES: dict[LookupStepKind, str] = {
@@ -80,7 +81,7 @@ class QueryTrace:
     rcode: str
     ttl_s: int | None
     ttl_reason: str
-    service: str | None
+    service: ServiceName | None
     variants: int
     caveat: str
     steps: tuple[str, ...]

@@ -7,6 +7,11 @@ import msgspec
 
 from gtm.dns.geo.ranges import IPAddress, unmapped
 
+NetworkAndKeyName = tuple[str, bytes]
+"""A network, and a TSIG key name in wire format."""
+HostPortAndKeyName = tuple[str, int, bytes]
+"""A secondary's host and port, and a TSIG key name in wire format."""
+
 
 class TransferRules(msgspec.Struct, frozen=True, array_like=True):
     """A zone's transfer rules. `allow` holds pairs of a network and a TSIG key name in wire format; both must
@@ -15,8 +20,8 @@ class TransferRules(msgspec.Struct, frozen=True, array_like=True):
     node assigns the zone's serials itself, so two nodes may use one serial for different content.
     """
 
-    allow: tuple[tuple[str, bytes], ...] = ()
-    notify: tuple[tuple[str, int, bytes], ...] = ()
+    allow: tuple[NetworkAndKeyName, ...] = ()
+    notify: tuple[HostPortAndKeyName, ...] = ()
     locality: int = 0
     node_serials: bool = False
 

@@ -9,12 +9,16 @@ import msgspec
 
 from gtm.drill.records import Event
 from gtm.drill.report.measurements import Counts, GatewayCounts, Second
+from gtm.model.ids import ClusterName
 from gtm.model.impact import Impact
 
 if TYPE_CHECKING:
     from gtm.model.document.drill_plan import ExpectPart
 
 SCHEMA = "gtm.drill-report/1"
+
+ServiceFromSource = str
+"""The label of one source's calls to one service, as `service from source`."""
 
 
 class Outcome(StrEnum):
@@ -99,11 +103,11 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     times: Times = Times()
     requests: Counts = Counts()
     envoy: dict[str, GatewayCounts] = {}
-    shares: dict[str, dict[str, float]] = {}
+    shares: dict[ServiceFromSource, dict[ClusterName, float]] = {}
     """The measured percentage of calls, by `service from source` and cluster."""
-    calls: dict[str, int] = {}
+    calls: dict[ServiceFromSource, int] = {}
     """The number of answered calls, by `service from source`."""
-    forecast_shares: dict[str, dict[str, int]] = {}
+    forecast_shares: dict[ServiceFromSource, dict[ClusterName, int]] = {}
     forecast_error: float | None = None
     expectations: tuple[Expectation, ...] = ()
     events: tuple[Event, ...] = ()

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from gtm.federation.bundle import Bundle, parse_bundle, render_bundle
+from gtm.model.ids import PlanTime
 
 _MEMBER = "gtm"
 SOURCE_MANUAL = "document"
@@ -26,7 +27,7 @@ class StoredBundle:
 
     bundle: Bundle
     source: str
-    fetched_at: float
+    fetched_at: PlanTime
     spec_bundle_digest: str = ""
 
 

@@ -9,6 +9,7 @@ whichever is longer. The old root is removed when its last SVID has expired (Tru
 import msgspec
 
 from gtm.federation.bundle import DEFAULT_REFRESH_HINT_S
+from gtm.model.ids import UnixTime
 
 FETCHES_BEFORE_USE = 5
 _UNKNOWN_TTL_S = 30 * 86400.0
@@ -18,9 +19,9 @@ _UNKNOWN_TTL_S = 30 * 86400.0
 class RootRotation(msgspec.Struct, frozen=True, kw_only=True):
     """A root rotation in progress. Times are in Unix seconds."""
 
-    signs_at: float
+    signs_at: UnixTime
     """When the next root begins to sign."""
-    retires_at: float | None = None
+    retires_at: UnixTime | None = None
     """When the old root is removed from the bundle. None until the next root starts signing."""
 
 

@@ -17,7 +17,7 @@ from prometheus_client import CollectorRegistry, Gauge
 from gtm.files.atomic import replacing
 from gtm.health.target_quorum import target_voters
 from gtm.manager.planning.cycle import Cycle
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ClusterName, GatewayName, ServiceKey, ServiceName
 from gtm.model.plan import RoutingPlan, ServicePlan, SourceKind
 from gtm.model.syntax.target_address import target_name
 from gtm.model.vote import AddressVote, DroppedDnsAddresses, TargetVotes
@@ -40,8 +40,8 @@ class LocalCheckResults(msgspec.Struct, frozen=True, kw_only=True):
     the node's probes have a result. The other clusters keep the plan's verdict.
     """
 
-    votes: dict[str, TargetVotes] = {}
-    gateways: dict[str, dict[str, AddressVote]] = {}
+    votes: dict[ServiceName, TargetVotes] = {}
+    gateways: dict[ClusterName, dict[GatewayName, AddressVote]] = {}
     connected: bool = True
     """Whether the node was connected to etcd."""
 

@@ -36,6 +36,7 @@ from gtm.model.document import (
 )
 from gtm.model.document.cluster import ClusterSpec
 from gtm.model.document_base import LocalityPart, Metadata
+from gtm.model.ids import ClusterName, WitnessName
 from gtm.model.workload_identity import WorkloadTrust, read_workload_trust
 from gtm.policy.translate.egress_gateway import inline_egress_gateway_routes
 from gtm.policy.translate.mixer_quota import MixerResources, read_mixer
@@ -45,8 +46,8 @@ from gtm.policy.translate.mixer_quota import MixerResources, read_mixer
 class DocumentSet:
     """All resources by kind, oldest first."""
 
-    clusters: Mapping[str, Cluster]
-    witnesses: Mapping[str, Witness]
+    clusters: Mapping[ClusterName, Cluster]
+    witnesses: Mapping[WitnessName, Witness]
     services: Sequence[GlobalService]
     zones: Sequence[DnsZone]
     client_maps: Sequence[ClientMap]

@@ -14,6 +14,9 @@ from gtm.model.ids import DocumentKey
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.hosts import MESH, HostIndex, host_breadth
 
+IsWildcardAndNegatedLength = tuple[bool, int]
+"""The sort key from `host_breadth`: exact hosts first, then wildcards from longest to shortest."""
+
 
 class HostOwner(NamedTuple):
     """The owner of an authority, and the specificity (`host_breadth`) of the host that matched.
@@ -23,7 +26,7 @@ class HostOwner(NamedTuple):
     """
 
     document: VirtualService
-    host_breadth: tuple[bool, int]
+    host_breadth: IsWildcardAndNegatedLength
     merged_documents: tuple[VirtualService, ...] = ()
 
 
@@ -34,7 +37,7 @@ class _HostClaim(NamedTuple):
     """
 
     document: VirtualService
-    host_breadth: tuple[bool, int]
+    host_breadth: IsWildcardAndNegatedLength
     for_internal_callers: bool
     for_public_clients: bool
     has_no_gateway: bool

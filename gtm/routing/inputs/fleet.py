@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from gtm.health.fleet import ClusterView, view_fleet
 from gtm.health.target_quorum import TargetVoters, target_voters
 from gtm.model.document import GlobalService
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.override import Override
 from gtm.model.world import World
 from gtm.routing.inputs.cluster_limits import Ceilings, ceilings_of
@@ -34,7 +34,7 @@ class FleetInputs:
 
     world: World
     services: Mapping[ServiceKey, GlobalService]
-    cluster_views: Mapping[str, ClusterView]
+    cluster_views: Mapping[ClusterName, ClusterView]
     traffic_sources: tuple[TrafficSource, ...]
     costs: CostMatrix
     overrides: StoredOverridesByCluster

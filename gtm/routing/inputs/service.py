@@ -18,7 +18,7 @@ from gtm.health.overrides import NO_OVERRIDES, ActiveOverrides, address_drains, 
 from gtm.health.rotation_status import Access, usable_gateways
 from gtm.health.target_quorum import ClusterDestinations, ServiceVotes, TargetVoters, target_voters
 from gtm.model.document import GlobalService, GlobalServiceSpec
-from gtm.model.ids import ServiceKey, Side
+from gtm.model.ids import ClusterName, PlanTime, ServiceKey, Side
 from gtm.model.ledger import ServiceLedger
 from gtm.model.override import Override, is_address_or_host_name
 from gtm.model.report import LocalityHealth, ServiceReport
@@ -54,14 +54,14 @@ class ServiceInputs:
 
     key: ServiceKey
     spec: GlobalServiceSpec
-    now: float
+    now: PlanTime
     ledger: ServiceLedger
-    cluster_views: Mapping[str, ClusterView]
+    cluster_views: Mapping[ClusterName, ClusterView]
     cluster_names: tuple[str, ...]
     """The known clusters that export the service or that it names, sorted."""
     report_by_cluster: Mapping[str, ServiceReport]
     counts_by_cluster: Mapping[str, EndpointCounts]
-    active_overrides: Mapping[str, ActiveOverrides]
+    active_overrides: Mapping[ClusterName, ActiveOverrides]
     """The overrides that are in force, by cluster."""
     overrides_by_id: Mapping[str, Override]
     """The overrides of those clusters and their targets by id, including expired ones."""

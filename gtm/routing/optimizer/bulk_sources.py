@@ -11,6 +11,7 @@ from dataclasses import dataclass
 import msgspec
 
 from gtm.health.rotation_status import Access
+from gtm.model.ids import ClusterName
 from gtm.model.plan import Exclusion, Fallback, Route, Target
 from gtm.model.reason import Because, Reason
 from gtm.routing.arrays import np
@@ -49,7 +50,7 @@ class UniformSources:
     """Entry `[k, j]` is cluster j as fallback k + 1."""
     excluded_by_access: Mapping[Access, Mapping[str, RoutingCandidate]]
     """The excluded candidates, by access path and cluster."""
-    local_only_reasons: Mapping[str, Because]
+    local_only_reasons: Mapping[ClusterName, Because]
     """The reasons, if any, of the clusters that serve only their own callers."""
 
     def routes(self, flows: Matrix, limit_reason_by_cluster: Mapping[str, Because]) -> dict[int, Route]:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 import msgspec
 
+from gtm.model.ids import PlanTime
 from gtm.model.ledger import BudgetedShares
 from gtm.model.plan import Route, Target
 from gtm.model.reason import Because, Reason
@@ -45,7 +46,7 @@ class BudgetedRoutes:
 
     routes: tuple[Route, ...]
     shares_to_record: BudgetedShares | msgspec.UnsetType | None = None
-    next_step_at: float | None = None
+    next_step_at: PlanTime | None = None
 
 
 @dataclass(slots=True, kw_only=True)

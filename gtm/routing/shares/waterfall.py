@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from gtm.model.document import Routing
+from gtm.model.ids import ClusterName
 from gtm.model.plan import Exclusion, Fallback, Route, Source, Target
 from gtm.model.reason import Because, Reason
 from gtm.routing.eligibility import FallbackRank, RotationPhase, RoutingCandidate
@@ -35,7 +36,7 @@ class RouteInputs(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     routing: Routing
     is_in_panic: bool
     """Whether the source is in panic mode."""
-    weight_override_reasons: Mapping[str, Because]
+    weight_override_reasons: Mapping[ClusterName, Because]
     """The reason for each weight override, by cluster."""
     tier_by_cluster: Mapping[str, int] = {}
     """Each cluster's locality tier, for strategies that use tiers."""

@@ -10,6 +10,7 @@ from typing import NamedTuple
 import msgspec
 
 from gtm.health.fleet import view_fleet
+from gtm.model.ids import ServiceName
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.routing.inputs.capacity import endpoint_rates
@@ -21,7 +22,7 @@ from gtm.routing.optimizer.load_cost import load_limits_of
 class ClusterLoad(msgspec.Struct, frozen=True, kw_only=True):
     """A service's load in one cluster, in requests/s. `limit` is the target and `capacity` the maximum."""
 
-    service: str
+    service: ServiceName
     cluster: str
     load: float
     limit: float
@@ -31,7 +32,7 @@ class ClusterLoad(msgspec.Struct, frozen=True, kw_only=True):
 class LoadChange(msgspec.Struct, frozen=True, kw_only=True):
     """One cluster's load of one service in requests per second."""
 
-    service: str
+    service: ServiceName
     """The service, as `namespace/name`."""
     cluster: str
     """The cluster."""

@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import asdict
 
 from gtm.health.fleet import view_fleet
+from gtm.model.ids import ServiceName
 from gtm.model.impact import Impact, Moved, StaleAnswers
 from gtm.model.plan import Route, RoutingPlan, SourceKind
 from gtm.model.world import World
@@ -40,7 +41,7 @@ HOUR_S = 3600
 class AddressChange(msgspec.Struct, frozen=True, kw_only=True):
     """The addresses and CNAMEs of targets that leave or enter a service's DNS answers."""
 
-    service: str
+    service: ServiceName
     """The service, as `namespace/name`."""
     removed: tuple[str, ...]
     """The ones that DNS would stop returning."""
@@ -64,7 +65,7 @@ class Loss(msgspec.Struct, frozen=True, kw_only=True):
     outcomes: tuple[str, ...]
     """One sentence for each route that would be in panic or have no healthy cluster."""
     totals: tuple[ClusterTotal, ...]
-    unserved: dict[str, float]
+    unserved: dict[ServiceName, float]
     """Requests per second beyond all capacity after the change, by service."""
     impact: Impact
     undetected: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
@@ -87,7 +88,7 @@ class _ForecastDemand:
 
     rps_by_service_and_source: Rates
     is_known: bool
-    gigabytes_per_request: Mapping[str, float]
+    gigabytes_per_request: Mapping[ServiceName, float]
     """By service, for the services that declare a size. Empty if demand is unknown."""
 
 

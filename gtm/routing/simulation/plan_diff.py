@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import msgspec
 from msgspec.structs import replace
 
+from gtm.model.ids import ServiceName, SourceName
 from gtm.model.plan import Route, RoutingPlan
 from gtm.model.world import World
 from gtm.routing.compute import replan
@@ -20,9 +21,9 @@ from gtm.routing.simulation.cluster_load import LoadChange, PlanWithLoads, load_
 class ShareChange(msgspec.Struct, frozen=True, kw_only=True):
     """One cluster's share of one source's demand, in percent, before and after."""
 
-    service: str
+    service: ServiceName
     """The service, as `namespace/name`."""
-    source: str
+    source: SourceName
     """The source of the demand: `clients:<locality>` or `cluster:<name>`."""
     cluster: str
     """The cluster."""
@@ -56,7 +57,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
     """The load of each service in each cluster, including unchanged loads."""
     totals: tuple[ClusterTotal, ...] = ()
     """The total load of each cluster."""
-    unserved: dict[str, float] = {}
+    unserved: dict[ServiceName, float] = {}
     """Requests per second beyond all capacity after the change, by service."""
 
     @property
@@ -70,7 +71,7 @@ class ComparisonBaseline:
 
     world: World
     current: PlanWithLoads
-    unchanged_loads: Mapping[str, tuple[LoadChange, ...]]
+    unchanged_loads: Mapping[ServiceName, tuple[LoadChange, ...]]
 
 
 def comparison_baseline(world: World, plan: RoutingPlan) -> ComparisonBaseline:

@@ -7,6 +7,8 @@ Any numbers are accepted: with an invalid step or period, the ramp finishes imme
 import math
 from dataclasses import dataclass
 
+from gtm.model.ids import PlanTime
+
 MAX_RAMP_STEPS = 10**6
 
 
@@ -14,7 +16,7 @@ MAX_RAMP_STEPS = 10**6
 class StepRamp:
     """A ramp that starts at `step_fraction` at plan time `started_at`, and adds as much at each step."""
 
-    started_at: float
+    started_at: PlanTime
     step_fraction: float
     step_interval_s: float
 

@@ -37,6 +37,9 @@ _Record = TypeVar("_Record")
 Write = tuple[str, bytes | None]
 """A key and its new value. None deletes the key."""
 
+OwnerAndReason = tuple[str, str]
+"""The user who confirms a mass deletion, and the reason."""
+
 
 class PendingBulkChange(msgspec.Struct, frozen=True, kw_only=True):
     """The bulk change that is committed and is being copied to `config/`, one step per transaction."""
@@ -47,7 +50,7 @@ class PendingBulkChange(msgspec.Struct, frozen=True, kw_only=True):
     """The total number of steps in the change."""
     steps_done: int = 0
     keys_done: int = 0
-    confirm_as: tuple[str, str] | None = None
+    confirm_as: OwnerAndReason | None = None
     """The owner and reason that confirm a mass deletion, if the change is one."""
 
     @property

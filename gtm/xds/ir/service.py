@@ -17,6 +17,9 @@ from gtm.xds.ir.port import Port, ServiceTimeouts
 PortKey = tuple[ServiceKey, int]
 """A service and the `Port.id` of one of its ports."""
 
+PortIdAndTargetPort = tuple[int, int]
+"""A `Port.id`, and the port that gateways connect to."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hosts:
@@ -94,7 +97,7 @@ class Service:
     """The sessions that keep a client in one cluster."""
     longest_route_timeout_s: float | None = None
     """The longest timeout of the rules that route here. 0 is unlimited; None means no rule sets one."""
-    wildcard_target_ports: tuple[tuple[int, int], ...] = ()
+    wildcard_target_ports: tuple[PortIdAndTargetPort, ...] = ()
     """For a wildcard host without endpoints: each `Port.id`, and the port that gateways connect to."""
     has_multi_port_endpoints: bool = False
     """The endpoints have several ports, so each Envoy cluster tells the agent which one it uses."""

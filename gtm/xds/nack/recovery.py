@@ -38,7 +38,16 @@ from gtm.xds.nack.blame import (
 from gtm.xds.patches import footprints, scoped_filters
 from gtm.xds.phased_updates.route_tables import parse_route_config, with_current_policies, with_virtual_hosts
 from gtm.xds.protocol.client_status import ClientStatus
-from gtm.xds.resource import EXTENSION_CONFIG, LISTENER, ROUTE, Resource, XdsSnapshot, make_resource
+from gtm.xds.resource import (
+    EXTENSION_CONFIG,
+    LISTENER,
+    ROUTE,
+    Resource,
+    ResourceName,
+    TypeUrl,
+    XdsSnapshot,
+    make_resource,
+)
 from gtm.xds.resources.http_filters.jwt_discovery import is_jwt_config
 from gtm.xds.resources.http_filters.wasm import plugin_document, revert_module_config
 from gtm.xds.resources.listener.peer_discovery import is_peer_config
@@ -61,9 +70,9 @@ class RevertSearch:
 class NackRecoveryState:
     """One gateway's NACK recovery state. ACKed resources and searches are keyed by type URL and name."""
 
-    acked_resources: Mapping[str, Mapping[str, Resource]] = field(default_factory=dict)
+    acked_resources: Mapping[TypeUrl, Mapping[ResourceName, Resource]] = field(default_factory=dict)
     blamed_parts: Blames = field(default_factory=dict)
-    searches_by_resource: Mapping[tuple[str, str], RevertSearch] = field(default_factory=dict)
+    searches_by_resource: Mapping[tuple[TypeUrl, ResourceName], RevertSearch] = field(default_factory=dict)
 
 
 def record_acks_and_nacks(

@@ -37,6 +37,9 @@ from gtm.xds.patches.protected_fields import patch_value_error
 from gtm.xds.resources import names
 from gtm.xds.service_policies import services_of
 
+IsOutsideRootNamespaceAndAgeRank = tuple[bool, int]
+"""A sort key for EnvoyFilters: those of the root namespace first, then the oldest."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Patches:
@@ -46,7 +49,7 @@ class Patches:
     targets_by_service: Mapping[ServiceKey, PatchTarget] = field(default_factory=dict)
     by_service: Mapping[ServiceKey, tuple[Patch, ...]] = field(default_factory=dict)
     """The patches that modify each service's own resources."""
-    name_precedence: Mapping[DocumentKey, tuple[bool, int]] = field(default_factory=dict)
+    name_precedence: Mapping[DocumentKey, IsOutsideRootNamespaceAndAgeRank] = field(default_factory=dict)
     """Decides which EnvoyFilter gets a name that several use. The lowest value wins."""
     listener_patches: tuple[Patch, ...] = ()
     """The patches that modify the shared listeners."""

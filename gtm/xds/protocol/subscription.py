@@ -18,7 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from gtm.xds.protocol.snapshot_index import NEVER, TypeIndex
-from gtm.xds.resource import CLUSTER, EXTENSION_CONFIG, LISTENER, ROUTE, Resource
+from gtm.xds.resource import CLUSTER, EXTENSION_CONFIG, LISTENER, ROUTE, Resource, ResourceName
 
 FULL_STATE_TYPES = frozenset({CLUSTER, LISTENER})
 """Types for which omission from a state-of-the-world response means deletion (xDS, "Deleting Resources")."""
@@ -70,7 +70,7 @@ class ParsedXdsRequest(msgspec.Struct, frozen=True, kw_only=True):
     resource_names: tuple[str, ...] = ()
     names_to_unsubscribe: tuple[str, ...] = ()
     version: str = ""
-    initial_versions: Mapping[str, str] = msgspec.field(default_factory=dict)
+    initial_versions: Mapping[ResourceName, str] = msgspec.field(default_factory=dict)
 
 
 class XdsResponse(msgspec.Struct, frozen=True, kw_only=True):
@@ -131,7 +131,7 @@ class XdsSubscription(msgspec.Struct, frozen=True, kw_only=True):
     last_nonce: str = ""
     unresolved_nack: XdsNack | None = None
     """The last NACK that is still unresolved."""
-    quarantined_versions: Mapping[str, str] = msgspec.field(default_factory=dict)
+    quarantined_versions: Mapping[ResourceName, str] = msgspec.field(default_factory=dict)
     """The versions that a NACK named. The rest of that response is resent without them."""
     bisection_batch_size: int = 0
     """The limit on resources per response while bisecting a NACK that names none (0 = no limit)."""
