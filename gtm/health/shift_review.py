@@ -178,15 +178,19 @@ class ShiftReview:
         earlier = {
             name
             for name, record in self._peer_impairments.items()
-            if (record.state is ImpairmentState.IMPAIRED and not self._may_have_overloaded(name, record))
+            if (record.state is ImpairmentState.IMPAIRED and not self._may_have_overloaded(record))
             or (record.state is ImpairmentState.SUSPECT and record.since <= self._impairment.since)
         }
         return [signal for name, signal in self._signal_by_receiver.items() if name not in earlier]
 
-    def _may_have_overloaded(self, receiver: str, record: Impairment) -> bool:
-        """Return whether a receiver has become impaired since this shift's last step, and is queueing."""
+    def _may_have_overloaded(self, record: Impairment) -> bool:
+        """Return whether a receiver became impaired after this shift's last step, and all are queueing."""
         is_later = self._impairment.percent < 100 and record.since > self._impairment.stepped_at
-        return is_later and record.percent == 100 and self._is_queueing(receiver, record)
+        all_queue = all(
+            name in self._peer_impairments and self._is_queueing(name, self._peer_impairments[name])
+            for name in self._signal_by_receiver
+        )
+        return is_later and record.percent == 100 and all_queue
 
     def _is_queueing(self, cluster: str, impairment: Impairment) -> bool:
         latency_ms = self._context.signal_by_cluster.get(cluster, NO_TRAFFIC).latency_ms(QUANTILE) or 0.0

@@ -358,8 +358,11 @@ class _ImpairmentTransitions:
         is_useless = peers_fail and (symptom is None or fails_more(self._detector, self._peer_signal, signal))
         is_needed = not is_useless and not self._have_errors_ended(signal, impairment.evidence)
         if waited_s < COMPARE_S and is_needed and self._review(impairment).reason_to_stop() is None:
-            has_passed_sample = self._peer_signal.attempts >= MIN_SAMPLE
-            return replace(impairment, percent=COMPARE_PERCENT) if has_passed_sample else impairment
+            # A failing standby reports at once, but a healthy one can take long to report a few requests.
+            has_passed = self._peer_signal.attempts >= MIN_SAMPLE or waited_s >= CONFIRM_S
+            if impairment.percent > COMPARE_PERCENT and has_passed:
+                return replace(impairment, percent=COMPARE_PERCENT, since=self._now)
+            return impairment
         ended = replace(self._enter(impairment, _State.BASELINE), percent=100)
         is_severe = impairment.evidence.error_ratio >= SEVERE_ERROR_RATIO
         if is_severe and not fails_more(self._detector, self._peer_signal, signal):

@@ -114,7 +114,10 @@ def run_one(options):
 
 def _seed_range(text):
     first, _, end = text.partition(":")
-    return range(int(first), int(end) if end else sys.maxsize)
+    seeds = range(int(first), int(end) if end else sys.maxsize)
+    if not seeds:
+        raise argparse.ArgumentTypeError(f"{text} contains no seed")
+    return seeds
 
 
 def main():

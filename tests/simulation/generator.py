@@ -110,7 +110,7 @@ def _fleet(rng, seed):
     if policy != "none" or (mode != "agents" and len({site.ipv6 for site in sites}) > 1):
         sites = tuple(replace(site, capacity=Site.capacity) for site in sites)
     allowed_regions = tuple(sorted(rng.sample(regions, rng.randint(1, max(1, len(regions) - 1)))))
-    return Scenario(
+    scenario = Scenario(
         sites=sites,
         mode=mode,
         strategy=strategy,
@@ -131,6 +131,17 @@ def _fleet(rng, seed):
         bake_s=rng.choice([20, 60]),
         seed=seed,
     )
+    return _with_room_for_ipv6_clients(scenario)
+
+
+def _with_room_for_ipv6_clients(scenario):
+    """Enlarge the sites with IPv6 if its clients would overload them before any incident."""
+    total_weight = sum(site.weight for site in scenario.sites)
+    ipv6_weight = sum(site.weight for site in scenario.sites if site.ipv6)
+    if not ipv6_weight or scenario.public_share * (total_weight / ipv6_weight - 1) < 2:
+        return scenario
+    sites = (replace(site, capacity=Site.capacity) if site.ipv6 else site for site in scenario.sites)
+    return replace(scenario, sites=tuple(sites))
 
 
 def _sites(rng, strategy):

@@ -389,21 +389,11 @@ def starts(run):
 
 def heals(run):
     """Routing is normal again in time, and stays so. A failure of all sites together is no failover."""
-    if _is_always_overloaded(run):
-        return
     deadline_s, since_s = run.heal_deadline_s(), run.normal_since_s()
     if deadline_s < (len(run.ticks) if since_s is None else since_s):
         end_s = run.scenario.last_incident_end_s
         took = f"more than {len(run.ticks) - end_s}" if since_s is None else since_s - end_s
         yield round(deadline_s), f"the return took {took} s (limit {deadline_s - end_s:.0f} s)"
-
-
-def _is_always_overloaded(run):
-    """Return whether normal routing itself overloads a cluster, which gtm must then shift again and again."""
-    scenario = run.scenario
-    return scenario.gray_action == "shift" and any(
-        run.usual_load[site.name] > site.capacity * scenario.rate for site in scenario.sites
-    )
 
 
 def rollouts(run):

@@ -461,6 +461,18 @@ def test_no_property_is_violated(name):
     assert violations(simulate(SCENARIOS[name])) == []
 
 
+def test_a_shift_stays_while_one_of_two_receivers_has_a_fault_of_its_own():
+    scenario = with_incidents(
+        Incident("5xx", 40, 200, "c1", fraction=0.6),
+        Incident("slow", 70, 100, "c2"),
+        Incident("5xx", 70, 100, "c2", fraction=0.9),
+        sites=(Site("c1", "eu"), Site("c2", "us"), Site("c3", "ap")),
+        strategy="weighted",
+        rate=100,
+    )
+    assert max(tick.gtm.load["c1"] for tick in simulate(scenario).ticks[70:240]) < 5
+
+
 @pytest.mark.parametrize("name", NO_REASON_TO_SHIFT)
 def test_no_traffic_moves(name):
     run = simulate(replace(NO_REASON_TO_SHIFT[name], background_errors=0.02))
