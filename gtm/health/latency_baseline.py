@@ -11,7 +11,7 @@ from statistics import median_low
 from msgspec.structs import replace
 
 from gtm.health.gray_failure import CLEAR_BELOW, QUANTILE, GrayFailureDetector
-from gtm.model.impairment import Impairment, ImpairmentEvidence, ImpairmentState, Symptom
+from gtm.model.impairment import Impairment, ImpairmentEvidence, ImpairmentState, Symptom, Symptom
 from gtm.model.signals import Signal
 
 ADOPT_S = 1800.0
@@ -30,9 +30,15 @@ def baseline_record(cluster_p90_ms: float | None, now: float) -> Impairment:
 def shared_slowdown(
     signal_by_cluster: Mapping[str, Signal], impairment_by_cluster: Mapping[str, Impairment]
 ) -> float:
-    """Return how many times slower than usual a typical one of these clusters is, but at least 1."""
+    """Return how many times slower than usual a typical one of these clusters is, but at least 1.
+
+    A cluster that has been shifted for its latency was slow by itself, so it does not count.
+    """
     slowdowns = []
     for name, impairment in impairment_by_cluster.items():
+        was_shifted = impairment.state is ImpairmentState.IMPAIRED and impairment.penalty is not None
+        if was_shifted and impairment.evidence.symptom is Symptom.LATENCY:
+            continue
         latency_ms = signal_by_cluster[name].latency_ms(QUANTILE) if name in signal_by_cluster else None
         if latency_ms is not None and impairment.usual_latency_ms:
             slowdowns.append(latency_ms / impairment.usual_latency_ms)

@@ -441,6 +441,21 @@ SCENARIOS = {
         bake_s=60,
         seed=230001688,
     ),
+    "a cluster hangs while the only other one is shifted for its latency": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=750, ipv6=True),
+            Site(name="c2", region="us", latency_ms=150, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="slow", start_s=86, duration_s=300, cluster="c2"),
+            Incident(kind="hang", start_s=296, duration_s=60, cluster="c1"),
+            Incident(kind="crash", start_s=386, duration_s=180, cluster="c2"),
+        ),
+        rate=150.0,
+        gray_action="shift",
+        declares_capacity=True,
+        seed=240001381,
+    ),
 }
 
 NO_REASON_TO_SHIFT = {
