@@ -11,7 +11,7 @@ from statistics import median_low
 from msgspec.structs import replace
 
 from gtm.health.gray_failure import CLEAR_BELOW, QUANTILE, GrayFailureDetector
-from gtm.model.impairment import Impairment, ImpairmentEvidence, ImpairmentState, Symptom, Symptom
+from gtm.model.impairment import Impairment, ImpairmentEvidence, ImpairmentState, Symptom
 from gtm.model.signals import Signal
 
 ADOPT_S = 1800.0
