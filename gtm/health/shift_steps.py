@@ -177,10 +177,12 @@ class _ImpairmentTransitions:
         if impairment.percent < 100:
             signal = with_all_failures(self._detector, signal, self._peer_signal)
         health = self._detector.recheck(signal, self._peer_signal, impairment.evidence)
-        if health is TrafficHealth.UNSURE and self._context.is_idle(self._cluster):
-            health = TrafficHealth.HEALTHY  # no sample will come, and the shift protects no request
+        percent_before = impairment.percent
         if health is not TrafficHealth.HEALTHY:
             impairment = self._correct_trickle(impairment, is_still_impaired=health is TrafficHealth.BAD)
+        stays_idle = impairment.percent == percent_before and self._context.is_idle(self._cluster)
+        if health is TrafficHealth.UNSURE and stays_idle:
+            health = TrafficHealth.HEALTHY  # no sample will come, and the shift protects no request
         if health is TrafficHealth.UNSURE:
             return self._raise_share_if_unsure(impairment)
         if impairment.unsure_since is not None:

@@ -94,6 +94,26 @@ SCENARIOS = {
         bake_s=60,
         seed=210000799,
     ),
+    "a trickle that routes have shrunk is raised before its cluster counts as idle": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=10, ipv6=True),
+            Site(name="c2", region="us", latency_ms=10, ipv6=True),
+            Site(name="c3", region="ap", latency_ms=10, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="slow", start_s=89, duration_s=300, cluster="c1"),
+            Incident(kind="drain", start_s=294, duration_s=60, cluster="c3"),
+        ),
+        rate=52.0,
+        public_share=1.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        request_timeout_s=15,
+        partial_family="answer",
+        forbidden=("c2",),
+        seed=300001139,
+    ),
 }
 
 
