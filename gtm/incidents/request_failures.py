@@ -21,7 +21,7 @@ from gtm.routing.impairments import detector_of
 
 _SUSPECT_FOR_S = 30.0
 """The time that the gray failure detector gets to blame one cluster for a service's errors."""
-_ERROR_KINDS = ("service-errors", "client-errors", "impaired", "service-down")
+_ERROR_KINDS = ("service-errors", "client-errors", "impaired", "service-down", "recovering")
 """A service that has one of these gets no such time, so that it does not look healthy in between."""
 _MIN_ERRORS = 5
 _RESTARTED_WINDOW_S = 15.0

@@ -122,6 +122,23 @@ SCENARIOS = {
         residency=(("us", ("us",)),),
         seed=3100095,
     ),
+    "a cluster that returns from an outage fails requests": Scenario(
+        sites=(Site(name="c1", region="eu", latency_ms=400), Site(name="c2", region="us", latency_ms=400)),
+        incidents=(
+            Incident(kind="dead", start_s=76, duration_s=300, cluster="c1"),
+            Incident(kind="dead", start_s=297, duration_s=12, cluster="c2"),
+            Incident(kind="fast-5xx", start_s=361, duration_s=180, cluster="c1", fraction=0.5),
+        ),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=28.0,
+        public_share=0.5,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        residency=(("eu", ("eu",)),),
+        bake_s=60,
+        seed=310000162,
+    ),
 }
 
 

@@ -73,6 +73,23 @@ SCENARIOS = {
         residency=(("eu", ("eu",)),),
         seed=220001244,
     ),
+    "a standby's first few 4xx responses are followed up at once": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=150, ipv6=True),
+            Site(name="c2", region="us", latency_ms=150, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="fast-4xx", start_s=83, duration_s=300, cluster="c2"),
+            Incident(kind="slow-dependency", start_s=208, duration_s=12),
+        ),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=15.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ttl_s=(5, 10),
+        seed=310000653,
+    ),
 }
 
 

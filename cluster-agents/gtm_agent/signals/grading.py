@@ -15,6 +15,8 @@ _SIGNIFICANT_SCORE = 12.0
 """The score at which a difference counts. Chance reaches it in about one test of 2,000."""
 _FEW_ATTEMPTS, _MANY_ATTEMPTS = 20, 1000
 """Below the first, a sample supports no decision. Above the second, a larger sample adds nothing."""
+_SMALLEST_USABLE_SAMPLE = 10
+"""The planner's MIN_SAMPLE, from which a receiver's failures stop a shift."""
 _FIRST_INTERVAL_S, _LOW_RATE = 7.5, 0.5
 _RECOVERY_GROWTH = 1.1
 
@@ -74,6 +76,7 @@ def _grade(stored: Signal | None, current: Signal | None) -> ChangeUrgency:
         or _rate_changed(stored, current, 3.0)
         or _failing_callers_changed(stored, current)
         or _failure_began(stored, current)
+        or _failure_became_clear(stored, current)
         or _failure_faded(stored, current)
         or _recovery_progressed(stored, current)
         or _hang_became_clear(stored, current)
@@ -94,6 +97,12 @@ def _failure_began(stored: Signal, current: Signal) -> bool:
         is_failing(max(signal.errors, signal.hung), signal.attempts) for signal in (stored, current)
     )
     return fails and not was_failing
+
+
+def _failure_became_clear(stored: Signal, current: Signal) -> bool:
+    """Return whether a sample that mostly fails is now large enough to stop a comparison with a standby."""
+    mostly_fails = 2 * (current.errors + current.client_errors) > current.attempts
+    return mostly_fails and stored.attempts < _SMALLEST_USABLE_SAMPLE <= current.attempts
 
 
 def _failure_faded(stored: Signal, current: Signal) -> bool:
