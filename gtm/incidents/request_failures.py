@@ -10,6 +10,7 @@ from gtm.health.shift_harm import FAR_MORE, client_error_outliers
 from gtm.incidents.advice import advise_move
 from gtm.incidents.figures import TrafficSplit
 from gtm.incidents.wording import abbreviate_names, describe_traffic_split
+from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.ids import ServiceKey
 from gtm.model.impairment import Impairment, ImpairmentState, ShiftBlocker, Symptom
 from gtm.model.incident import Incident, IncidentSeverity
@@ -24,7 +25,8 @@ _SUSPECT_FOR_S = 30.0
 _ERROR_KINDS = ("service-errors", "client-errors", "impaired", "service-down", "recovering")
 """A service that has one of these gets no such time, so that it does not look healthy in between."""
 _MIN_ERRORS = 5
-_RESTARTED_WINDOW_S = 15.0
+_RECOVERY_PROOF_S, _RECOVERY_PROOF_ATTEMPTS = 45.0, 200
+"""After a recovery, a sample with either this age or this size closes an incident, even if it is unclear."""
 _SAMPLE_LIFETIME_S = 330.0
 """The longest window of a signal, and the time until its successor is written."""
 _START_AT, _END_AT = 0.8, 0.5
@@ -132,7 +134,7 @@ def error_incidents(
     `explained_service_clusters` has the (service, cluster) pairs of other incidents, and `previous_incidents`
     is the last list.
     """
-    ongoing = {incident.id for incident in previous_incidents}
+    previous_by_id = {incident.id: incident for incident in previous_incidents}
     reported = {
         service
         for incident in previous_incidents
@@ -140,13 +142,16 @@ def error_incidents(
         for service in incident.services
     }
     for key, service in world.global_services().items():
-        settings = detector_of(service.spec).settings
+        settings, name = detector_of(service.spec).settings, str(key)
         floor = _END_AT * settings.error_rate
+        open_incident = previous_by_id.get(f"service-errors/{name}")
+        is_ongoing, was_reported = open_incident is not None, name in reported
         samples = world.signals.get(key, {}).values()
-        if not any(max(signal.errors, signal.unanswered) > floor * signal.attempts for signal in samples):
+        has_errors = any(
+            max(signal.errors, signal.unanswered) > floor * signal.attempts for signal in samples
+        )
+        if settings.action == "ignore" or not (has_errors or is_ongoing):
             continue
-        name = str(key)
-        is_ongoing, was_reported = f"service-errors/{name}" in ongoing, name in reported
         suspects = set() if was_reported else _suspect_clusters(world, key)
         signals = {
             cluster: replace(
@@ -160,42 +165,73 @@ def error_incidents(
             and (name, cluster) not in explained_service_clusters
             and cluster not in suspects
         }
-        attempts = sum(signal.attempts for signal in signals.values())
-        errors = sum(signal.errors for signal in signals.values())
-        still_fails = is_ongoing and any(_may_still_fail(signal, floor) for signal in signals.values())
-        has_sample = attempts >= settings.min_requests and errors >= _MIN_ERRORS
-        if settings.action == "ignore" or not (has_sample or still_fails):
+        if not signals:
             continue
-        rate = sum(signal.requests_per_second for signal in signals.values())
-        ratio = sum(signal.errors / signal.window_s for signal in signals.values()) / rate
-        lower_bound = wilson_interval(ratio * attempts, attempts, LENIENT_Z)[0]
-        is_starting = ratio > _START_AT * settings.error_rate and lower_bound > floor
-        if not (is_starting or (is_ongoing and ratio > floor)):
-            continue
-        failing = [cluster for cluster, signal in signals.items() if signal.error_ratio > floor]
-        is_everywhere = len(failing) > 1 and set(failing) >= set(world.services.get(key, ()))
-        location = f"all {len(failing)} clusters" if is_everywhere else abbreviate_names(failing)
-        advice = advise_move(world, plan, name, failing[0]) if len(failing) == 1 else ""
-        window_s = max(signal.window_s for signal in signals.values())
-        yield Incident(
-            id=f"service-errors/{name}",
-            kind="service-errors",
-            severity=IncidentSeverity.CRITICAL,
-            summary=f"{name} fails {100 * ratio:.0f} % of its requests, in {location}",
-            services=(name,),
-            clusters=tuple(failing),
-            effect=f"About {ratio * rate:.1f} of {rate:.1f} requests/s failed in the last {window_s:.0f} s. "
-            "Health checks pass.",
-            reaction="gtm shifts no traffic, because no other cluster is clearly healthier.",
-            next_step=f"Check the service's last release and its dependencies. `gtm explain {name}` has each "
-            f"cluster's numbers. {advice}".rstrip(),
-        )
+        if _shows_failure(signals.values(), settings, is_ongoing=is_ongoing):
+            yield _error_incident(world, plan, key, signals, floor)
+        elif open_incident is not None and _is_recovery_unproven(signals.values(), settings.error_rate):
+            yield open_incident
 
 
-def _may_still_fail(signal: Signal, error_ratio_floor: float) -> bool:
-    """Return whether a sample keeps an incident open, although it may be too small to open one."""
-    has_just_restarted = signal.after_recovery and signal.window_s <= _RESTARTED_WINDOW_S
-    return signal.error_ratio > (error_ratio_floor if has_just_restarted else 0.5)
+def _error_ratio(signals: Collection[Signal]) -> float:
+    """Return the failed share of the service's requests. The clusters' windows differ in length."""
+    rate = sum(signal.requests_per_second for signal in signals)
+    return sum(signal.errors / signal.window_s for signal in signals) / rate
+
+
+def _shows_failure(signals: Collection[Signal], settings: GrayFailurePart, *, is_ongoing: bool) -> bool:
+    """Return whether the samples open an incident, or confirm one that is open."""
+    floor, ratio = _END_AT * settings.error_rate, _error_ratio(signals)
+    attempts = sum(signal.attempts for signal in signals)
+    has_sample = attempts >= settings.min_requests and sum(signal.errors for signal in signals) >= _MIN_ERRORS
+    if is_ongoing:
+        return ratio > floor and (has_sample or any(signal.error_ratio > 0.5 for signal in signals))
+    lower_bound = wilson_interval(ratio * attempts, attempts, LENIENT_Z)[0]
+    return has_sample and ratio > _START_AT * settings.error_rate and lower_bound > floor
+
+
+def _is_recovery_unproven(signals: Collection[Signal], error_ratio_limit: float) -> bool:
+    """Return whether a restarted sample is still too small to tell a recovery from a milder failure."""
+    has_restarted = any(
+        signal.after_recovery
+        and signal.window_s <= _RECOVERY_PROOF_S
+        and signal.attempts < _RECOVERY_PROOF_ATTEMPTS
+        for signal in signals
+    )
+    attempts = sum(signal.attempts for signal in signals)
+    upper_bound = wilson_interval(_error_ratio(signals) * attempts, attempts, LENIENT_Z)[1]
+    return has_restarted and upper_bound > error_ratio_limit
+
+
+def _error_incident(
+    world: World,
+    plan: RoutingPlan,
+    key: ServiceKey,
+    signal_by_cluster: Mapping[str, Signal],
+    error_ratio_floor: float,
+) -> Incident:
+    name, signals = str(key), signal_by_cluster.values()
+    rate, ratio = sum(signal.requests_per_second for signal in signals), _error_ratio(signals)
+    failing = [
+        cluster for cluster, signal in signal_by_cluster.items() if signal.error_ratio > error_ratio_floor
+    ]
+    is_everywhere = len(failing) > 1 and set(failing) >= set(world.services.get(key, ()))
+    location = f"all {len(failing)} clusters" if is_everywhere else abbreviate_names(failing)
+    advice = advise_move(world, plan, name, failing[0]) if len(failing) == 1 else ""
+    window_s = max(signal.window_s for signal in signals)
+    return Incident(
+        id=f"service-errors/{name}",
+        kind="service-errors",
+        severity=IncidentSeverity.CRITICAL,
+        summary=f"{name} fails {100 * ratio:.0f} % of its requests, in {location}",
+        services=(name,),
+        clusters=tuple(failing),
+        effect=f"About {ratio * rate:.1f} of {rate:.1f} requests/s failed in the last {window_s:.0f} s. "
+        "Health checks pass.",
+        reaction="gtm shifts no traffic, because no other cluster is clearly healthier.",
+        next_step=f"Check the service's last release and its dependencies. `gtm explain {name}` has each "
+        f"cluster's numbers. {advice}".rstrip(),
+    )
 
 
 def _live_signals(world: World, key: ServiceKey) -> Mapping[str, Signal]:

@@ -139,6 +139,25 @@ SCENARIOS = {
         bake_s=60,
         seed=310000162,
     ),
+    "a total failure eases at a low rate, and the first small sample has one error": Scenario(
+        sites=(
+            Site(name="c1", region="eu", ipv6=True),
+            Site(name="c2", region="eu", ipv6=True),
+            Site(name="c3", region="us"),
+            Site(name="c4", region="ap"),
+            Site(name="c5", region="sa"),
+        ),
+        incidents=(
+            Incident(kind="5xx", start_s=93, duration_s=180, cluster="c1", fraction=0.33),
+            Incident(kind="dependency", start_s=145, duration_s=60),
+        ),
+        rate=2.9,
+        public_share=1.0,
+        background_errors=0.001,
+        gray_action="shift",
+        partial_family="answer",
+        seed=320002234,
+    ),
 }
 
 
