@@ -15,44 +15,35 @@ from statistics import median_low
 from msgspec.structs import replace
 
 from gtm.health.gray_failure import MIN_SAMPLE, NO_TRAFFIC, QUANTILE, STRICT_Z, TrafficHealth, evidence_of
-from gtm.health.latency_baseline import ADOPT_S, baseline_record, next_baseline, shared_slowdown
+from gtm.health.latency_baseline import baseline_record, next_baseline, shared_slowdown
 from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import fails_more, with_all_failures
-from gtm.health.shift_review import FOLLOW_S, ShiftReview
+from gtm.health.shift_review import ShiftReview
+from gtm.health.shift_timing import (
+    COMPARE_PERCENT,
+    COMPARE_RETRY_S,
+    COMPARE_S,
+    CONFIRM_REQUESTS,
+    CONFIRM_S,
+    HARMFUL_RETRY_S,
+    HEALTHY_S,
+    MARGINAL_CONFIRM_S,
+    MAX_CONFIRM_S,
+    MIN_COMPARE_RATE,
+    REMEMBER_S,
+    REPORT_ROUND_S,
+    SETTLE_S,
+    SEVERE_ERROR_RATIO,
+    STEP_S,
+    STEPS,
+    UNBLOCK_S,
+    UNSURE_S,
+    damped_wait_s,
+    retry_wait_s,
+)
 from gtm.health.trickle import MAX_TRICKLE, corrected_trickle, initial_trickle, percent_kept_in_retry
 from gtm.model.impairment import Impairment, ImpairmentEvidence, ImpairmentState, ShiftBlocker, Symptom
 from gtm.model.signals import Signal
-
-CONFIRM_S, CONFIRM_REQUESTS, MAX_CONFIRM_S = 10.0, 150, 600.0
-"""A suspect must stay one until its peers have had the time and the requests to report the same problem."""
-REPORT_ROUND_S = 6.0
-"""Every busy cluster reports a change within this time. Until then, a difference may be an old report."""
-MARGINAL_CONFIRM_S = 90.0
-"""One bad minute can put a sample just above a limit, so such a suspect waits for a later sample."""
-STEPS, STEP_S = (50, 20), 5.0
-"""The percentages above the trickle, and the time between two steps."""
-UNBLOCK_S = 10.0
-"""A shift starts this long after it was last blocked."""
-RETRY_S = (0.0, 40.0, 160.0, 640.0, 1800.0)
-"""The further wait after the first undo, the second, and so on."""
-HARMFUL_RETRY_S = 600.0
-"""The shortest wait after a shift has overloaded the receiving clusters or has taken its errors along."""
-COMPARE_RETRY_S = (40.0, 160.0, 640.0)
-"""The waits after comparisons without a result. After the last, the cluster's numbers count as usual."""
-SEVERE_ERROR_RATIO = 0.2
-"""Such errors never count as usual. The wait does not grow either, unless a comparison has done harm."""
-HEALTHY_S = 30.0
-"""A cluster must be healthy this long before it ramps up."""
-SETTLE_S = 30.0
-"""If a recovery takes longer than this to show, the extra time counts towards `HEALTHY_S`."""
-UNSURE_S = 120.0
-"""After this long without a clear sample, a cluster gets more traffic."""
-REMEMBER_S = 1800.0
-"""How long a healthy cluster's relapses are remembered."""
-MAX_DOUBLINGS = 5
-"""Each relapse doubles `HEALTHY_S` and `UNSURE_S`, up to this many times."""
-COMPARE_PERCENT, COMPARE_S, MIN_COMPARE_RATE = 80, 60.0, 2.0
-"""The share that a cluster keeps during a comparison, its longest duration, and the requests/s it needs."""
 
 _State = ImpairmentState
 
@@ -84,43 +75,6 @@ def next_impairments(
         else:
             next_by_cluster[name] = advanced
     return dict(sorted(next_by_cluster.items()))
-
-
-def damped_wait_s(impairment: Impairment, base_wait_s: float) -> float:
-    """Return a wait, doubled for each of the cluster's relapses."""
-    return base_wait_s * (1 << max(0, min(impairment.relapses, MAX_DOUBLINGS)))
-
-
-def _retry_wait_s(undone_shift_count: int) -> float:
-    return RETRY_S[max(0, min(undone_shift_count, len(RETRY_S) - 1))]
-
-
-def may_be_due(impairment: Impairment, last_checked_at: float, now: float) -> bool:
-    """Return False if the time from `last_checked_at` to `now` cannot by itself lead to a step."""
-    if impairment.blocker is ShiftBlocker.FOLLOWED and last_checked_at < impairment.stepped_at + FOLLOW_S:
-        return True  # it holds back the other clusters' shifts
-    if impairment.retry_at is not None and last_checked_at < impairment.retry_at <= now:
-        return True
-    match impairment.state:
-        case _State.BASELINE:
-            return (
-                impairment.unsure_since is not None
-                and last_checked_at - impairment.unsure_since < ADOPT_S <= now - impairment.unsure_since
-            )
-        case _State.RECOVERED:
-            return last_checked_at - impairment.since < REMEMBER_S <= now - impairment.since
-        case _State.SUSPECT:
-            return now - impairment.since >= CONFIRM_S
-        case _State.COMPARING:
-            return True
-        case _ if impairment.unsure_since is not None:
-            return now - impairment.unsure_since >= UNSURE_S
-        case _State.RECOVERING:
-            return now - impairment.since >= HEALTHY_S
-        case _:
-            return impairment.percent > impairment.trickle and (
-                impairment.percent < 100 or impairment.blocker is None
-            )
 
 
 class _ImpairmentTransitions:
@@ -203,7 +157,7 @@ class _ImpairmentTransitions:
             return replace(impairment, percent=100, stepped_at=self._now, blocker=blocker, retry_at=self._now)
         if (blocker := review.reason_to_undo()) is None:
             return None
-        wait_s = _retry_wait_s(impairment.undos)
+        wait_s = retry_wait_s(impairment.undos)
         if blocker is not ShiftBlocker.PEERS_DEGRADED:
             wait_s = max(wait_s, HARMFUL_RETRY_S)
         undone = replace(impairment, percent=100, stepped_at=self._now, blocker=blocker)
@@ -354,7 +308,7 @@ class _ImpairmentTransitions:
                 return confirmed
             # An idle standby soon has no signal, so only a wait prevents the next comparison.
             undos = impairment.undos + 1
-            return replace(confirmed, undos=undos, retry_at=self._now + _retry_wait_s(undos))
+            return replace(confirmed, undos=undos, retry_at=self._now + retry_wait_s(undos))
         peers = with_all_failures(self._detector, self._peer_signal, signal)
         peers_fail = self._detector.exceeds(peers, 0.0, None, STRICT_Z) is not None
         is_useless = peers_fail and (symptom is None or fails_more(self._detector, self._peer_signal, signal))
@@ -407,7 +361,7 @@ class _ImpairmentTransitions:
             )
             return self._step_down(impairment) if may_step else impairment
         if self._review(impairment).is_follow_verdict_outdated():
-            retry_at = impairment.stepped_at + _retry_wait_s(impairment.undos - 1)
+            retry_at = impairment.stepped_at + retry_wait_s(impairment.undos - 1)
             return replace(impairment, blocker=ShiftBlocker.PEERS_DEGRADED, retry_at=retry_at)
         if impairment.retry_at is not None and self._now < impairment.retry_at:
             return impairment
@@ -422,9 +376,9 @@ class _ImpairmentTransitions:
         if self._now - impairment.stepped_at < UNBLOCK_S:
             return impairment
         if symptom is not None and self._is_convincing(signal, symptom, self._now - impairment.stepped_at):
-            return self._step_down(
-                replace(impairment, evidence=evidence_of(signal, self._peer_signal, symptom))
-            )
+            evidence = evidence_of(signal, self._peer_signal, symptom)
+            trickle = initial_trickle(self._context, self._cluster, evidence)
+            return self._step_down(replace(impairment, evidence=evidence, trickle=trickle))
         if self._are_peers_idle(signal) and not signal.errors_subsided:
             return self._enter_comparison(impairment, signal)
         return impairment

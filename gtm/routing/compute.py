@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from itertools import filterfalse, islice
 from operator import attrgetter
 
-from gtm.health.shift_steps import may_be_due
+from gtm.health.shift_timing import may_be_due
 from gtm.health.withdrawal import UnreachableClustersByWitness, cluster_ledger_writes, unreachable_reports
 from gtm.model.changes import changed_keys
 from gtm.model.document import GlobalService

@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from gtm.health.gray_failure import QUANTILE, GrayFailureDetector
 from gtm.health.shift_context import ShiftContext
-from gtm.health.shift_steps import HEALTHY_S, UNSURE_S, damped_wait_s, next_impairments
+from gtm.health.shift_steps import next_impairments
+from gtm.health.shift_timing import HEALTHY_S, UNSURE_S, damped_wait_s
 from gtm.model.document import DelayedFailback, GlobalServiceSpec
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.ids import ServiceKey

@@ -9,7 +9,7 @@ from immutables import Map
 
 from gtm.control.diagnostics.service_health import impairment_problems
 from gtm.control.views.alerts import active_alerts
-from gtm.health.shift_steps import may_be_due
+from gtm.health.shift_timing import may_be_due
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.override import Action
 from gtm.model.signals import Signal

@@ -22,6 +22,8 @@ LASTING_S = 10
 STANDBY_TRIAL_S = 5
 """Never worse: the time for one report from an idle cluster that has just got its first requests."""
 SECOND_UNDO_WAIT_S = 40
+OVERLOAD_WINDOW_S, OVERLOAD_WAIT_S = 60, 600
+"""Helps: a receiver that turns slow and failing this soon after a shift may delay the next one this long."""
 PROPAGATION_S = 2
 CHECK_TIMEOUT_S = 2
 DRAIN_S = 50

@@ -171,7 +171,7 @@ def helps(run):
         situation = faults, removed.intersection(fault.cluster for fault in faults)
         if situation != previous:
             previous, since_s, late_s = situation, now_s, 0
-        if not faults or now_s < since_s + _reaction_s(run, faults) + _retry_s(scenario, faults, now_s):
+        if not faults or now_s < since_s + _reaction_s(run, faults) + _retry_s(run, faults, now_s):
             continue
         if faults[0].kind == "slow":
             what, remaining, avoidable = "slow", tick.gtm.slow, tick.frozen.slow
@@ -186,8 +186,11 @@ def helps(run):
             yield now_s, f"{rates}, {now_s - since_s} s after a move became possible"
 
 
-def _retry_s(scenario, faults, now_s):
-    """Return the wait of a shift that two passing failures of its receivers may have undone."""
+def _retry_s(run, faults, now_s):
+    """Return the wait of a shift that passing failures of its receivers may have undone."""
+    if any(_receiver_seemed_overloaded(run, fault, now_s) for fault in faults):
+        return limits.OVERLOAD_WAIT_S
+    scenario = run.scenario
     for fault in faults:
         interruptions = [
             other
@@ -197,6 +200,22 @@ def _retry_s(scenario, faults, now_s):
         if fault.kind in GRAY_FAILURES and len(interruptions) > 1:
             return limits.SECOND_UNDO_WAIT_S
     return 0
+
+
+def _receiver_seemed_overloaded(run, fault, now_s):
+    """Return whether the only other cluster turned both slow and failing just after this fault's shift."""
+    scenario = run.scenario
+    if fault.kind not in GRAY_FAILURES or len(scenario.sites) != 2:
+        return False
+    last_s = fault.start_s + _reaction_s(run, [fault]) + limits.OVERLOAD_WINDOW_S
+    others = [other for other in scenario.incidents_of(GRAY_FAILURES) if other.cluster != fault.cluster]
+    return any(
+        fault.start_s < max(slow.start_s, failing.start_s) < min(slow.end_s, failing.end_s, last_s, now_s)
+        for slow in others
+        if slow.kind in {"slow", "cold-cache"}
+        for failing in others
+        if failing.kind not in {"slow", "cold-cache"}
+    )
 
 
 def _faults_to_avoid(run, now_s):

@@ -114,9 +114,69 @@ SCENARIOS = {
         forbidden=("c2",),
         seed=300001139,
     ),
+    "clients that residency binds to a shifted cluster exceed its reduced capacity": Scenario(
+        sites=(
+            Site(name="c1", region="eu"),
+            Site(name="c2", region="us", ipv6=True),
+            Site(name="c3", region="ap", ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="slow", start_s=92, duration_s=300, cluster="c1"),
+            Incident(kind="crash", start_s=396, duration_s=20, cluster="c2"),
+        ),
+        strategy="failover",
+        order=("c1", "c2", "c3"),
+        rate=92.0,
+        public_share=1.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        declares_capacity=True,
+        residency=(("ap", ("eu",)),),
+        bake_s=60,
+        seed=230001534,
+    ),
+    "a blocked shift starts long after its failure has become milder": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=2000, ipv6=True),
+            Site(name="c2", region="us", latency_ms=400, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="fast-4xx", start_s=84, duration_s=300, cluster="c1"),
+            Incident(kind="fast-5xx", start_s=110, duration_s=180, cluster="c2", fraction=0.33),
+            Incident(kind="one-url", start_s=316, duration_s=180, cluster="c2", fraction=0.1),
+        ),
+        rate=460.0,
+        public_share=1.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        ttl_s=(5, 10),
+        partial_family="answer",
+        seed=400000254,
+    ),
 }
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_no_property_is_violated(name):
     assert violations(simulate(SCENARIOS[name])) == []
+
+
+def test_a_shift_starts_again_ten_minutes_after_its_receiver_seemed_overloaded():
+    scenario = Scenario(
+        sites=(Site("c1", "eu"), Site("c2", "us")),
+        incidents=(
+            Incident("5xx", 40, 800, "c1", fraction=0.6),
+            Incident("slow", 70, 40, "c2"),
+            Incident("5xx", 70, 40, "c2", fraction=0.9),
+        ),
+        strategy="weighted",
+        rate=100,
+        gray_action="shift",
+        seed=1,
+    )
+    run = simulate(scenario)
+    assert run.ticks[600].gtm.load["c1"] == pytest.approx(50)
+    assert run.ticks[740].gtm.load["c1"] < 5
+    assert violations(run) == []

@@ -326,11 +326,24 @@ def optimizer_source_of(
             route_inputs=route_inputs,
             cost_matrix_row=cost_matrix_row,
             eligible_candidates=tuple(usable),
-            demand_rps=demand_rps,
+            demand_rps=demand_rps * _fraction_not_forwarded(route_inputs, usable),
         )
         if usable
         else None
     )
+
+
+def _fraction_not_forwarded(route_inputs: RouteInputs, candidates: Sequence[RoutingCandidate]) -> float:
+    """Return the part of a source's demand that counts against its clusters' limits.
+
+    DNS clients whose only choice is a shifted cluster still reach its gateway, which forwards most of them.
+    In full, they would use up the cluster's reduced limit, and no route would give it a trickle.
+    """
+    only, *others = candidates
+    is_shifted = only.because is not None and only.because.reason is Reason.IMPAIRED
+    if route_inputs.source.kind is SourceKind.CLIENTS and is_shifted and not others:
+        return only.allowed_share_percent / 100
+    return 1.0
 
 
 def _limits_by_cluster(

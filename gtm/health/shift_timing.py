@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The waits and steps of the gray failure state machine, and when one of its waits can end. Pure."""
+
+from gtm.health.latency_baseline import ADOPT_S
+from gtm.health.shift_review import FOLLOW_S
+from gtm.model.impairment import Impairment, ImpairmentState, ShiftBlocker
+
+CONFIRM_S, CONFIRM_REQUESTS, MAX_CONFIRM_S = 10.0, 150, 600.0
+"""A suspect must stay one until its peers have had the time and the requests to report the same problem."""
+REPORT_ROUND_S = 6.0
+"""Every busy cluster reports a change within this time. Until then, a difference may be an old report."""
+MARGINAL_CONFIRM_S = 90.0
+"""One bad minute can put a sample just above a limit, so such a suspect waits for a later sample."""
+STEPS, STEP_S = (50, 20), 5.0
+"""The percentages above the trickle, and the time between two steps."""
+UNBLOCK_S = 10.0
+"""A shift starts this long after it was last blocked."""
+RETRY_S = (0.0, 40.0, 160.0, 640.0, 1800.0)
+"""The further wait after the first undo, the second, and so on."""
+HARMFUL_RETRY_S = 600.0
+"""The shortest wait after a shift has overloaded the receiving clusters or has taken its errors along."""
+COMPARE_RETRY_S = (40.0, 160.0, 640.0)
+"""The waits after comparisons without a result. After the last, the cluster's numbers count as usual."""
+SEVERE_ERROR_RATIO = 0.2
+"""Such errors never count as usual. The wait does not grow either, unless a comparison has done harm."""
+HEALTHY_S = 30.0
+"""A cluster must be healthy this long before it ramps up."""
+SETTLE_S = 30.0
+"""If a recovery takes longer than this to show, the extra time counts towards `HEALTHY_S`."""
+UNSURE_S = 120.0
+"""After this long without a clear sample, a cluster gets more traffic."""
+REMEMBER_S = 1800.0
+"""How long a healthy cluster's relapses are remembered."""
+MAX_DOUBLINGS = 5
+"""Each relapse doubles `HEALTHY_S` and `UNSURE_S`, up to this many times."""
+COMPARE_PERCENT, COMPARE_S, MIN_COMPARE_RATE = 80, 60.0, 2.0
+"""The share that a cluster keeps during a comparison, its longest duration, and the requests/s it needs."""
+
+
+def damped_wait_s(impairment: Impairment, base_wait_s: float) -> float:
+    """Return a wait, doubled for each of the cluster's relapses."""
+    return base_wait_s * (1 << max(0, min(impairment.relapses, MAX_DOUBLINGS)))
+
+
+def retry_wait_s(undone_shift_count: int) -> float:
+    """Return the wait before an undone shift starts again."""
+    return RETRY_S[max(0, min(undone_shift_count, len(RETRY_S) - 1))]
+
+
+def may_be_due(impairment: Impairment, last_checked_at: float, now: float) -> bool:
+    """Return False if the time from `last_checked_at` to `now` cannot by itself lead to a step."""
+    if impairment.blocker is ShiftBlocker.FOLLOWED and last_checked_at < impairment.stepped_at + FOLLOW_S:
+        return True  # it holds back the other clusters' shifts
+    if impairment.retry_at is not None and last_checked_at < impairment.retry_at <= now:
+        return True
+    match impairment.state:
+        case ImpairmentState.BASELINE:
+            return (
+                impairment.unsure_since is not None
+                and last_checked_at - impairment.unsure_since < ADOPT_S <= now - impairment.unsure_since
+            )
+        case ImpairmentState.RECOVERED:
+            return last_checked_at - impairment.since < REMEMBER_S <= now - impairment.since
+        case ImpairmentState.SUSPECT:
+            return now - impairment.since >= CONFIRM_S
+        case ImpairmentState.COMPARING:
+            return True
+        case _ if impairment.unsure_since is not None:
+            return now - impairment.unsure_since >= UNSURE_S
+        case ImpairmentState.RECOVERING:
+            return now - impairment.since >= HEALTHY_S
+        case _:
+            return impairment.percent > impairment.trickle and (
+                impairment.percent < 100 or impairment.blocker is None
+            )
